@@ -9,8 +9,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the root exists")
 }
 
-/// The paths that ARCHITECTURE.md names in backquotes and that have a slash.
-fn mapped() -> Vec<String> {
+/// Returns the repository paths that ARCHITECTURE.md names in backquotes.
+fn architecture_paths() -> Vec<String> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it exists");
     let quoted = text.split('`').skip(1).step_by(2);
     let starts = ["crates/", "testing/", "bench/", "docs/", ".ci/"];
@@ -21,16 +21,16 @@ fn mapped() -> Vec<String> {
 }
 
 #[test]
-fn what_the_map_names_exists() {
-    let mapped = mapped();
-    assert!(!mapped.is_empty(), "the map was read");
-    for path in mapped {
+fn paths_in_the_architecture_page_exist() {
+    let paths = architecture_paths();
+    assert!(!paths.is_empty(), "ARCHITECTURE.md names no paths");
+    for path in paths {
         assert!(root().join(&path).exists(), "ARCHITECTURE.md names {path}, which is not there");
     }
 }
 
 #[test]
-fn links_in_documents_lead_somewhere() {
+fn relative_links_resolve() {
     let mut documents: Vec<PathBuf> = Vec::new();
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {

@@ -1,6 +1,6 @@
-//! Checks the source tree: dependencies and documentation links.
+//! Checks the source tree: dependencies, layers, documentation links and the safety table.
 
-mod arrows;
+mod boundaries;
 mod layers;
 mod links;
 mod safety;

@@ -1,6 +1,7 @@
-//! Arrows between crates point one way only, and what must live in one file does.
+//! Checks crate dependencies, module headers, and which files use the runtime or unsafe code.
 //!
-//! `core <- store <- redis | sqlite | quorum <- fencelock <- cli`. `core` depends on nothing at all.
+//! Dependencies point left: `core <- store <- redis | sqlite | quorum <- fencelock <- cli`.
+//! `core` has no dependencies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,8 +10,8 @@ use std::{
     process::Command,
 };
 
-/// Who may depend on whom, tests left out.
-const ARROWS: &[(&str, &[&str])] = &[
+/// The workspace crates that each crate may depend on, excluding dev-dependencies.
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("fencelock-core", &[]),
     ("fencelock-store", &["fencelock-core"]),
     ("fencelock-redis", &["fencelock-core", "fencelock-store"]),
@@ -33,7 +34,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the root exists")
 }
 
-/// The normal dependencies of each package of the workspace.
+/// Returns the normal dependencies of each workspace package.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
@@ -55,9 +56,9 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn arrows_between_crates_point_one_way() {
+fn crate_dependencies_point_one_way() {
     let dependencies = dependencies();
-    for (package, allowed) in ARROWS {
+    for (package, allowed) in ALLOWED_DEPENDENCIES {
         let own = dependencies[*package].iter().filter(|name| name.starts_with("fencelock"));
         for name in own {
             assert!(allowed.contains(&name.as_str()), "{package} must not depend on {name}");
@@ -79,7 +80,7 @@ fn core_depends_on_nothing_and_is_no_std() {
 }
 
 #[test]
-fn the_runtime_is_known_in_one_file_of_the_library() {
+fn only_rt_modules_use_the_runtime() {
     for folder in [
         "crates/store/src",
         "crates/redis/src",
@@ -116,7 +117,7 @@ fn unsafe_code_lives_in_sys_files_only() {
 }
 
 #[test]
-fn every_source_file_opens_with_what_it_is() {
+fn every_source_file_has_a_module_header() {
     for folder in ["crates", "testing", "bench"] {
         for (path, text) in sources(folder) {
             assert!(text.starts_with("//!"), "{path} must open with `//!`");
@@ -124,7 +125,7 @@ fn every_source_file_opens_with_what_it_is() {
     }
 }
 
-/// All Rust files below a folder: path from the root, and text.
+/// Returns the workspace-relative path and the contents of each Rust file under `folder`.
 fn sources(folder: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut folders = vec![root().join(folder)];
