@@ -3,7 +3,7 @@
 use std::fs;
 
 use fencelock_interop::{
-    checks::{Check, Extent},
+    checks::{Check, Extent, Outcome},
     peers::{PEERS, Peer},
     report,
     stage::Stage,
@@ -24,6 +24,11 @@ fn with_peers(check: Check, select: fn(&Peer) -> bool) {
             scope.spawn(move || {
                 let outcome = check.make(&Stage::set(peer), extent);
                 eprintln!("{}: {}: {outcome:?}", check.title(), peer.name);
+                assert!(
+                    matches!(outcome, Outcome::Holds | Outcome::Woken(_)),
+                    "{check:?} did not run for {}: {outcome:?}",
+                    peer.name
+                );
             });
         }
     });
@@ -69,6 +74,14 @@ check!(our_release_wakes_their_waiter, WokenByUs);
 check!(a_late_release_of_either_leaves_the_lock_of_the_other_alone, LateRelease);
 check!(in_contention_never_both_are_inside, Rounds);
 check!(a_lock_of_a_dead_holder_is_the_others_when_its_lease_is_over, Death);
+
+/// Needs no toolchain, so it also covers the peers that only soak runs start.
+#[test]
+fn no_peer_skips_a_check() {
+    for peer in PEERS {
+        assert!(peer.not_checked.is_empty(), "{} skips {:?}", peer.name, peer.not_checked);
+    }
+}
 
 #[test]
 fn the_readme_has_a_row_for_each_peer() {
