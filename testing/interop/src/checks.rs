@@ -1,13 +1,13 @@
 //! What is checked of each peer. A check that does not hold panics.
 
 mod contention;
-mod ending;
-mod holding;
-mod waking;
+mod exclusion;
+mod expiry;
+mod wakeup;
 
 use std::time::Duration;
 
-use crate::stage::Stage;
+use crate::fixture::Fixture;
 
 /// One column of the matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +41,15 @@ pub enum Outcome {
 
 /// How much of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct Iterations {
     /// Rounds of contention.
     pub rounds: usize,
     /// Wake-ups, of which the median counts.
     pub wakes: usize,
 }
+
+#[doc(hidden)]
+pub use Iterations as Extent;
 
 impl Check {
     /// All of them, in the order of the table.
@@ -79,24 +82,24 @@ impl Check {
     /// # Panics
     /// When it does not hold.
     #[must_use]
-    pub fn make(self, stage: &Stage, extent: Extent) -> Outcome {
-        if let Some(why) = stage.peer.why_not(self) {
+    pub fn make(self, fixture: &Fixture, iterations: Iterations) -> Outcome {
+        if let Some(why) = fixture.peer.why_not(self) {
             return Outcome::NotApplicable(why);
         }
         match self {
-            Self::TheyHold => holding::they_hold(stage),
-            Self::WeHold => holding::we_hold(stage),
-            Self::WokenByThem => return waking::by_them(stage, extent.wakes),
-            Self::WokenByUs => return waking::by_us(stage, extent.wakes),
-            Self::LateRelease => ending::late_release(stage),
-            Self::Rounds => contention::rounds(stage, extent.rounds),
-            Self::Death => ending::death(stage),
+            Self::TheyHold => exclusion::they_hold(fixture),
+            Self::WeHold => exclusion::we_hold(fixture),
+            Self::WokenByThem => return wakeup::by_them(fixture, iterations.wakes),
+            Self::WokenByUs => return wakeup::by_us(fixture, iterations.wakes),
+            Self::LateRelease => expiry::late_release(fixture),
+            Self::Rounds => contention::rounds(fixture, iterations.rounds),
+            Self::Death => expiry::death(fixture),
         }
         Outcome::Holds
     }
 }
 
-impl Extent {
+impl Iterations {
     /// What every change must pass.
     pub const SMALL: Self = Self { rounds: 40, wakes: 3 };
     /// What is done nightly and for the README.

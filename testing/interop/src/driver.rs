@@ -13,7 +13,7 @@ use crate::peers::Peer;
 
 /// One answer of a driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Reply {
     /// It was done; with what is told about it.
     Done(String),
     /// Somebody else holds it.
@@ -25,6 +25,9 @@ pub enum Answer {
     /// It failed.
     Failed(String),
 }
+
+#[doc(hidden)]
+pub use Reply as Answer;
 
 /// A running driver; killed when the value goes.
 #[derive(Debug)]
@@ -89,14 +92,14 @@ impl Driver {
     /// # Panics
     /// When none comes within the bound, or it is none of the protocol's.
     #[must_use]
-    pub fn answer(&mut self) -> Answer {
+    pub fn answer(&mut self) -> Reply {
         let line = self.line();
         match line.split_once(' ').unwrap_or((&line, "")) {
-            ("ok", rest) => Answer::Done(rest.to_owned()),
-            ("busy", _) => Answer::Busy,
-            ("expired", _) => Answer::Expired,
-            ("error", what) if what.starts_with("unsupported") => Answer::Unsupported,
-            ("error", what) => Answer::Failed(what.to_owned()),
+            ("ok", rest) => Reply::Done(rest.to_owned()),
+            ("busy", _) => Reply::Busy,
+            ("expired", _) => Reply::Expired,
+            ("error", what) if what.starts_with("unsupported") => Reply::Unsupported,
+            ("error", what) => Reply::Failed(what.to_owned()),
             _ => panic!("not an answer: {line:?}"),
         }
     }
@@ -105,7 +108,7 @@ impl Driver {
     ///
     /// # Panics
     /// As [`Driver::send`] and [`Driver::answer`].
-    pub fn ask(&mut self, command: &str) -> Answer {
+    pub fn ask(&mut self, command: &str) -> Reply {
         self.send(command);
         self.answer()
     }
@@ -120,7 +123,7 @@ impl Driver {
     }
 
     fn line(&self) -> String {
-        self.lines.recv_timeout(ANSWERS_WITHIN).expect("the driver answers")
+        self.lines.recv_timeout(REPLY_TIMEOUT).expect("the driver answers")
     }
 }
 
@@ -131,7 +134,7 @@ impl Drop for Driver {
     }
 }
 
-impl Answer {
+impl Reply {
     /// Whether it was done.
     #[must_use]
     pub fn is_done(&self) -> bool {
@@ -140,4 +143,4 @@ impl Answer {
 }
 
 /// Only a driver that hangs comes near.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(90);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(90);

@@ -16,6 +16,12 @@
 
 pub mod checks;
 pub mod driver;
+pub mod fixture;
 pub mod peers;
 pub mod report;
-pub mod stage;
+
+/// The former names of [`fixture`] and its items.
+#[doc(hidden)]
+pub mod stage {
+    pub use crate::fixture::{Fixture as Stage, LONG};
+}

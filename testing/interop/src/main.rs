@@ -2,10 +2,10 @@
 //! choose the peers whose names have one of them.
 
 use fencelock_interop::{
-    checks::{Check, Extent},
-    peers::{Built, PEERS, Peer},
+    checks::{Check, Iterations},
+    fixture::Fixture,
+    peers::{BuildStatus, PEERS, Peer},
     report::{self, Row},
-    stage::Stage,
 };
 
 fn main() {
@@ -34,15 +34,15 @@ fn main() {
 
 /// What one peer gave, and on which server; nothing of the latter when it was skipped.
 fn row(peer: &'static Peer) -> (Row, String) {
-    if let Built::Skipped(why) = peer.build() {
+    if let BuildStatus::Skipped(why) = peer.build() {
         return (Row { peer, result: Err(why) }, String::new());
     }
-    let stage = Stage::set(peer);
-    let driver = stage.driver();
+    let fixture = Fixture::start(peer);
+    let driver = fixture.driver();
     let version = format!("{} {}", driver.library, driver.version);
     let outcomes = Check::ALL.map(|check| {
         eprintln!("{}: {}", peer.name, check.title());
-        check.make(&stage, Extent::WHOLE)
+        check.make(&fixture, Iterations::WHOLE)
     });
-    (Row { peer, result: Ok((version, outcomes.to_vec())) }, stage.server_version())
+    (Row { peer, result: Ok((version, outcomes.to_vec())) }, fixture.server_version())
 }

@@ -112,12 +112,15 @@ pub const PEERS: &[Peer] = &[
 
 /// What a build script gave.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Built {
+pub enum BuildStatus {
     /// Its driver can be started.
     Ready,
     /// Its tool chain is missing, in words.
     Skipped(String),
 }
+
+#[doc(hidden)]
+pub use BuildStatus as Built;
 
 impl Peer {
     /// Builds the driver, once for each folder in this process.
@@ -125,8 +128,8 @@ impl Peer {
     /// # Panics
     /// When the build fails for another reason than a missing tool chain.
     #[must_use]
-    pub fn build(&self) -> Built {
-        static BUILT: OnceLock<Mutex<BTreeMap<&'static str, Built>>> = OnceLock::new();
+    pub fn build(&self) -> BuildStatus {
+        static BUILT: OnceLock<Mutex<BTreeMap<&'static str, BuildStatus>>> = OnceLock::new();
         let mut built = BUILT.get_or_init(Mutex::default).lock().expect("no build panicked");
         built.entry(self.folder).or_insert_with(|| self.build_now()).clone()
     }
@@ -136,19 +139,19 @@ impl Peer {
     /// # Panics
     /// Panics if the toolchain is missing or the build fails.
     pub fn require(&self) {
-        assert_eq!(self.build(), Built::Ready, "cannot build {}", self.name);
+        assert_eq!(self.build(), BuildStatus::Ready, "cannot build {}", self.name);
     }
 
-    fn build_now(&self) -> Built {
+    fn build_now(&self) -> BuildStatus {
         let output = Command::new(self.script("build")).output().expect("a build script");
-        let said = String::from_utf8_lossy(&output.stdout);
+        let stdout = String::from_utf8_lossy(&output.stdout);
         match output.status.code() {
-            Some(0) => Built::Ready,
-            Some(SKIPPED | SKIPPED_BEFORE) => {
-                Built::Skipped(said.trim().trim_start_matches("SKIPPED: ").to_owned())
+            Some(0) => BuildStatus::Ready,
+            Some(SKIPPED | LEGACY_SKIPPED) => {
+                BuildStatus::Skipped(stdout.trim().trim_start_matches("SKIPPED: ").to_owned())
             }
             _ => panic!(
-                "{} could not be built ({}): {said}{}",
+                "{} could not be built ({}): {stdout}{}",
                 self.folder,
                 output.status,
                 String::from_utf8_lossy(&output.stderr)
@@ -173,4 +176,4 @@ impl Peer {
 const SKIPPED: i32 = 3;
 
 /// The same, of the scripts that are older than the protocol.
-const SKIPPED_BEFORE: i32 = 77;
+const LEGACY_SKIPPED: i32 = 77;

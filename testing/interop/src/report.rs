@@ -108,7 +108,7 @@ pub fn line(row: &Row) -> String {
 fn cell(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Holds => "ok".to_owned(),
-        Outcome::Woken(span) => format!("ok, {:.1} ms", span.as_secs_f64() * 1e3),
+        Outcome::Woken(latency) => format!("ok, {:.1} ms", latency.as_secs_f64() * 1e3),
         Outcome::NotApplicable(why) => format!("n/a: {why}"),
     }
 }

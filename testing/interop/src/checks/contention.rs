@@ -3,15 +3,15 @@
 use fencelock::Released;
 use fencelock_testkit::Witness;
 
-use crate::stage::{LONG, Stage};
+use crate::fixture::{Fixture, LONG};
 
 /// In each round both begin to ask for a free lock at the same time, and both get it once: who is
 /// second waits in its own way. So none can starve the other, and each round has contention.
-pub(super) fn rounds(stage: &Stage, rounds: usize) {
+pub(super) fn rounds(fixture: &Fixture, rounds: usize) {
     let directory = tempfile::tempdir().expect("a directory");
     let witness = Witness::in_directory(directory.path());
-    let mut driver = stage.driver();
-    let ours = stage.mutex("contended", LONG);
+    let mut driver = fixture.driver();
+    let ours = fixture.mutex("contended", LONG);
     for _ in 0..rounds {
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| {
@@ -21,7 +21,7 @@ pub(super) fn rounds(stage: &Stage, rounds: usize) {
                 drop(inside);
                 assert_eq!(guard.release(), Released::Held);
             });
-            stage.waits(&mut driver, "contended", LONG);
+            fixture.waits(&mut driver, "contended", LONG);
             let inside = witness.enter("theirs").expect("we are outside");
             // Only to be inside for a while: not all peers can tell.
             let _ = driver.ask("holding");

@@ -3,10 +3,10 @@
 use std::fs;
 
 use fencelock_interop::{
-    checks::{Check, Extent, Outcome},
+    checks::{Check, Iterations, Outcome},
+    fixture::Fixture,
     peers::{PEERS, Peer},
     report,
-    stage::Stage,
 };
 
 fn whole() -> bool {
@@ -15,14 +15,14 @@ fn whole() -> bool {
 
 /// Runs `check` with the selected peers in parallel, each on its own server.
 fn with_peers(check: Check, select: fn(&Peer) -> bool) {
-    let extent = if whole() { Extent::WHOLE } else { Extent::SMALL };
+    let iterations = if whole() { Iterations::WHOLE } else { Iterations::SMALL };
     let peers: Vec<_> =
         PEERS.iter().filter(|peer| select(peer) && (whole() || peer.in_small)).collect();
     assert!(!peers.is_empty(), "these peers need FENCELOCK_SOAK=1");
     std::thread::scope(|scope| {
         for peer in peers {
             scope.spawn(move || {
-                let outcome = check.make(&Stage::set(peer), extent);
+                let outcome = check.make(&Fixture::start(peer), iterations);
                 eprintln!("{}: {}: {outcome:?}", check.title(), peer.name);
                 assert!(
                     matches!(outcome, Outcome::Holds | Outcome::Woken(_)),

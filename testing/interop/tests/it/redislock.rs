@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use fencelock::{LockName, Names, Released, Token};
 use fencelock_interop::{
-    driver::{Answer, Driver},
+    driver::{Driver, Reply},
+    fixture::Fixture,
     peers::{PEERS, Peer},
-    stage::Stage,
 };
 
 const LEASE: &str = "60000";
 const TTL: Duration = Duration::from_secs(60);
 
 /// A stage with the Go library.
-fn stage() -> Stage {
+fn fixture() -> Fixture {
     let peer: &'static Peer = PEERS.iter().find(|peer| peer.name == "redislock").expect("a row");
-    Stage::set(peer)
+    Fixture::start(peer)
 }
 
 fn done(driver: &mut Driver, command: &str) -> String {
     match driver.ask(command) {
-        Answer::Done(text) => text,
+        Reply::Done(text) => text,
         other => panic!("{command}: {other:?}"),
     }
 }
@@ -39,17 +39,17 @@ fn only(name: &str) -> Names {
 #[test]
 #[ignore = "needs Go"]
 fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
-    let stage = stage();
-    let mut theirs = stage.driver();
+    let fixture = fixture();
+    let mut theirs = fixture.driver();
     let _ = done(&mut theirs, "with - theirs");
     let hex = done(&mut theirs, &format!("acquire n {LEASE} 0"));
-    let shown = stage.refused("n").holder;
+    let shown = fixture.refused("n").holder;
     assert!(shown.remaining.is_some_and(|left| left <= TTL));
     let token = Token::from_base64url(&text(&hex)).expect("a token of 16 bytes");
-    let guard = stage.locks().lease(only("n"), token).adopt(TTL).expect("it is theirs to give");
+    let guard = fixture.locks().lease(only("n"), token).adopt(TTL).expect("it is theirs to give");
     for late in ["extend 60000", "release"] {
         let answer = theirs.ask(late);
-        assert!(matches!(answer, Answer::Expired), "{late}: {answer:?}");
+        assert!(matches!(answer, Reply::Expired), "{late}: {answer:?}");
     }
     assert!(guard.is_valid());
     assert_eq!(guard.release(), Released::Held);
@@ -59,54 +59,54 @@ fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
 #[test]
 #[ignore = "needs Go"]
 fn a_lease_of_ours_is_taken_over_by_its_token_needs_go() {
-    let stage = stage();
-    let mut theirs = stage.driver();
-    let guard = stage.mutex("n", TTL).lock().expect("it is free");
+    let fixture = fixture();
+    let mut theirs = fixture.driver();
+    let guard = fixture.mutex("n", TTL).lock().expect("it is free");
     let ticket = guard.detach().expect("it is ours to give");
-    assert!(matches!(theirs.ask(&format!("acquire n {LEASE} 0")), Answer::Busy));
+    assert!(matches!(theirs.ask(&format!("acquire n {LEASE} 0")), Reply::Busy));
     let _ = done(&mut theirs, &format!("with {} theirs", ticket.token().reveal_base64url()));
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let _ = done(&mut theirs, "extend 60000");
     let _ = done(&mut theirs, "release");
-    assert!(stage.mutex("n", TTL).try_lock().expect("it answers").granted().is_some());
+    assert!(fixture.mutex("n", TTL).try_lock().expect("it answers").granted().is_some());
 }
 
 #[test]
 #[ignore = "needs Go"]
 fn sets_of_keys_are_all_or_nothing_on_both_sides_needs_go() {
-    let stage = stage();
-    let mut theirs = stage.driver();
-    let set = || stage.locks().mutexes(["a", "b"]).ttl(TTL);
+    let fixture = fixture();
+    let mut theirs = fixture.driver();
+    let set = || fixture.locks().mutexes(["a", "b"]).ttl(TTL);
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
-    let _ = stage.refused("c");
+    let _ = fixture.refused("c");
     assert!(set().try_lock().expect("it answers").granted().is_none());
-    let a = stage.mutex("a", TTL).try_lock().expect("it answers").granted().expect("it is free");
+    let a = fixture.mutex("a", TTL).try_lock().expect("it answers").granted().expect("it is free");
     assert_eq!(a.release(), Released::Held);
     let _ = done(&mut theirs, "release");
     let guard = set().lock().expect("all are free");
-    assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Answer::Busy));
-    let c = stage.mutex("c", TTL).try_lock().expect("it answers").granted().expect("it is free");
+    assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Reply::Busy));
+    let c = fixture.mutex("c", TTL).try_lock().expect("it answers").granted().expect("it is free");
     assert_eq!((c.release(), guard.release()), (Released::Held, Released::Held));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
 }
 
-fn worker(stage: &Stage, names: &str, token: &str) -> fencelock::blocking::Mutex {
-    stage.locks().mutexes(names.split(',')).ttl(TTL).chosen_token(token.parse().expect("a token"))
+fn worker(fixture: &Fixture, names: &str, token: &str) -> fencelock::blocking::Mutex {
+    fixture.locks().mutexes(names.split(',')).ttl(TTL).chosen_token(token.parse().expect("a token"))
 }
 
 #[test]
 #[ignore = "needs Go"]
 fn we_retake_a_go_lock_with_its_chosen_token_needs_go() {
-    let stage = stage();
-    let mut go = stage.driver();
+    let fixture = fixture();
+    let mut go = fixture.driver();
     for (names, token) in [("n", "w"), ("a,b", &"long".repeat(256))] {
         done(&mut go, &format!("with {token} go"));
         done(&mut go, &format!("acquire {names} 3600000 0"));
-        let take = |token| worker(&stage, names, token).try_lock().expect("a reply").granted();
+        let take = |token| worker(&fixture, names, token).try_lock().expect("a reply").granted();
         assert!(take("other").is_none());
         let guard = take(token).expect("the token matches");
         for late in ["ttl", "extend 60000", "release"] {
-            assert_eq!(go.ask(late), Answer::Expired, "{late}");
+            assert_eq!(go.ask(late), Reply::Expired, "{late}");
         }
         assert!(guard.ttl().expect("a reply").is_some_and(|left| left <= TTL));
         assert_eq!(guard.release(), Released::Held);
@@ -116,16 +116,16 @@ fn we_retake_a_go_lock_with_its_chosen_token_needs_go() {
 #[test]
 #[ignore = "needs Go"]
 fn go_retakes_our_lock_and_our_guard_leaves_it_alone_needs_go() {
-    let stage = stage();
-    let mut go = stage.driver();
+    let fixture = fixture();
+    let mut go = fixture.driver();
     for names in ["n", "a,b"] {
-        let mutex = worker(&stage, names, "w");
+        let mutex = worker(&fixture, names, "w");
         // With empty metadata our value is a prefix of Go's.
         for mutex in [mutex.clone(), mutex.raw_metadata("")] {
             let guard = mutex.lock().expect("it is free");
             let acquire = format!("acquire {names} {LEASE} 0");
             done(&mut go, "with other go");
-            assert_eq!(go.ask(&acquire), Answer::Busy);
+            assert_eq!(go.ask(&acquire), Reply::Busy);
             done(&mut go, "with w go");
             done(&mut go, &acquire);
             assert!(guard.refresh(TTL).expect_err("Go holds it").is_lost());
@@ -138,11 +138,11 @@ fn go_retakes_our_lock_and_our_guard_leaves_it_alone_needs_go() {
 #[test]
 #[ignore = "needs Go"]
 fn raw_metadata_produces_the_same_value_as_go_needs_go() {
-    let stage = stage();
-    let mut go = stage.driver();
+    let fixture = fixture();
+    let mut go = fixture.driver();
     done(&mut go, "with w same");
     done(&mut go, &format!("acquire n {LEASE} 0"));
-    let guard = worker(&stage, "n", "w").raw_metadata("same").lock().expect("a re-take");
+    let guard = worker(&fixture, "n", "w").raw_metadata("same").lock().expect("a re-take");
     done(&mut go, "release");
     assert!(!guard.is_owned().expect("a reply"));
 }

@@ -8,29 +8,29 @@ use std::{
 
 use fencelock::{Attempt, Inspection, Released};
 use fencelock_interop::{
-    driver::{Answer, Driver},
+    driver::{Driver, Reply},
+    fixture::Fixture,
     peers::{PEERS, Peer},
-    stage::Stage,
 };
 use fencelock_testkit::eventually;
 
 const LEASE: &str = "60000";
 
 /// A stage for one kind of Redisson's locks.
-fn stage(name: &str) -> Stage {
+fn fixture(name: &str) -> Fixture {
     let peer: &'static Peer = PEERS.iter().find(|peer| peer.name == name).expect("a row");
-    Stage::set(peer)
+    Fixture::start(peer)
 }
 
 fn done(driver: &mut Driver, command: &str) -> String {
     match driver.ask(command) {
-        Answer::Done(text) => text,
+        Reply::Done(text) => text,
         other => panic!("{command}: {other:?}"),
     }
 }
 
-fn is_free(stage: &Stage, name: &str) -> bool {
-    match stage.mutex(name, Duration::from_secs(60)).try_lock().expect("the server answers") {
+fn is_free(fixture: &Fixture, name: &str) -> bool {
+    match fixture.mutex(name, Duration::from_secs(60)).try_lock().expect("the server answers") {
         Attempt::Granted(guard) => {
             assert_eq!(guard.release(), Released::Held);
             true
@@ -42,32 +42,32 @@ fn is_free(stage: &Stage, name: &str) -> bool {
 #[test]
 #[ignore = "needs Java and Maven"]
 fn a_lock_that_they_hold_twice_is_free_after_the_second_release_needs_redisson() {
-    let stage = stage("Redisson, lock");
-    let mut theirs = stage.driver();
+    let fixture = fixture("Redisson, lock");
+    let mut theirs = fixture.driver();
     for _ in 0..2 {
         let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     }
-    assert!(!is_free(&stage, "n"));
-    let Inspection::Held(holder) = stage.locks().inspect("n").expect("the server answers") else {
+    assert!(!is_free(&fixture, "n"));
+    let Inspection::Held(holder) = fixture.locks().inspect("n").expect("the server answers") else {
         panic!("they hold it");
     };
     assert_eq!(holder.sharing.map(|sharing| sharing.holders), Some(2));
     let _ = done(&mut theirs, "release");
-    assert!(!is_free(&stage, "n"));
+    assert!(!is_free(&fixture, "n"));
     let _ = done(&mut theirs, "release");
-    assert!(is_free(&stage, "n"));
+    assert!(is_free(&fixture, "n"));
 }
 
 #[test]
 #[ignore = "needs Java and Maven"]
 fn holds_of_one_owner_of_ours_keep_them_out_until_the_last_is_given_back_needs_redisson() {
-    let stage = stage("Redisson, lock");
-    let mut theirs = stage.driver();
-    let lock = stage.locks().reentrant("n", "order 42").ttl(Duration::from_secs(60));
+    let fixture = fixture("Redisson, lock");
+    let mut theirs = fixture.driver();
+    let lock = fixture.locks().reentrant("n", "order 42").ttl(Duration::from_secs(60));
     let holds = [(); 2].map(|()| lock.lock().expect("it is ours"));
     for hold in holds {
         let answer = theirs.ask(&format!("acquire n {LEASE} 0"));
-        assert!(matches!(answer, Answer::Busy), "{answer:?}");
+        assert!(matches!(answer, Reply::Busy), "{answer:?}");
         assert_eq!(hold.release(), Released::Held);
     }
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
@@ -77,10 +77,10 @@ fn holds_of_one_owner_of_ours_keep_them_out_until_the_last_is_given_back_needs_r
 #[test]
 #[ignore = "needs Java and Maven"]
 fn fencing_tokens_grow_from_one_side_to_the_other_needs_redisson() {
-    let stage = stage("Redisson, fenced lock");
-    let mut theirs = stage.driver();
+    let fixture = fixture("Redisson, fenced lock");
+    let mut theirs = fixture.driver();
     let ours = || {
-        let guard = stage.mutex("n", Duration::from_secs(60)).lock().expect("it is free");
+        let guard = fixture.mutex("n", Duration::from_secs(60)).lock().expect("it is free");
         let token = guard.fencing_token().expect("it is fenced").as_u64();
         assert_eq!(guard.release(), Released::Held);
         token
@@ -88,8 +88,8 @@ fn fencing_tokens_grow_from_one_side_to_the_other_needs_redisson() {
     for round in 0..3 {
         assert_eq!(ours(), 2 * round + 1);
         let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
-        let said = done(&mut theirs, "token");
-        assert!(said.contains(&(2 * round + 2).to_string()), "round {round}: {said}");
+        let reply = done(&mut theirs, "token");
+        assert!(reply.contains(&(2 * round + 2).to_string()), "round {round}: {reply}");
         let _ = done(&mut theirs, "release");
     }
 }
@@ -125,9 +125,9 @@ fn permits_without_an_end_are_counted_together_and_each_side_wakes_the_other_nee
 }
 
 fn permits_are_counted_together(peer: &'static Peer) {
-    let stage = Stage::set(peer);
-    let mut theirs = stage.driver();
-    let permits = stage.locks().semaphore("n", 2).ttl(Duration::from_secs(60));
+    let fixture = Fixture::start(peer);
+    let mut theirs = fixture.driver();
+    let permits = fixture.locks().semaphore("n", 2).ttl(Duration::from_secs(60));
     // Who comes first says how many there are.
     let ours = permits.acquire().expect("two are free");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
@@ -135,16 +135,16 @@ fn permits_are_counted_together(peer: &'static Peer) {
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| permits.acquire().expect("one becomes free"));
         eventually(Duration::from_secs(60), "our waiter listens", || {
-            stage.subscribers("redisson_sc:{n}") == 1
+            fixture.subscribers("redisson_sc:{n}") == 1
         });
         let _ = done(&mut theirs, "release");
         assert_eq!(waiter.join().expect("no panic").release(), Released::Held);
     });
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
-    let mut second = stage.driver();
+    let mut second = fixture.driver();
     second.send(&format!("acquire n {LEASE} 20000"));
     eventually(Duration::from_secs(60), "their waiter listens", || {
-        stage.subscribers("redisson_sc:{n}") == 2
+        fixture.subscribers("redisson_sc:{n}") == 2
     });
     assert_eq!(ours.release(), Released::Held);
     assert!(second.answer().is_done(), "ours became free");
@@ -157,28 +157,28 @@ static MULTI: Peer =
 #[test]
 #[ignore = "needs Java and Maven"]
 fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
-    let stage = Stage::set(&MULTI);
-    let mut theirs = stage.driver();
-    let set = || stage.locks().mutexes(["a", "b"]).ttl(Duration::from_secs(60));
+    let fixture = Fixture::start(&MULTI);
+    let mut theirs = fixture.driver();
+    let set = || fixture.locks().mutexes(["a", "b"]).ttl(Duration::from_secs(60));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
-    let _ = stage.refused("c");
+    let _ = fixture.refused("c");
     assert!(set().try_lock().expect("it answers").granted().is_none());
-    assert!(is_free(&stage, "a"), "a refused set has nothing");
+    assert!(is_free(&fixture, "a"), "a refused set has nothing");
     let _ = done(&mut theirs, "release");
 
     let guard = set().lock().expect("all are free");
-    assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Answer::Busy));
-    assert!(is_free(&stage, "c"), "theirs has nothing, either");
+    assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Reply::Busy));
+    assert!(is_free(&fixture, "c"), "theirs has nothing, either");
     theirs.send(&format!("acquire b,c {LEASE} 20000"));
     eventually(Duration::from_secs(60), "their waiter listens", || {
-        stage.subscribers("redisson_lock__channel:{b}") == 1
+        fixture.subscribers("redisson_lock__channel:{b}") == 1
     });
     assert_eq!(guard.release(), Released::Held);
     assert!(theirs.answer().is_done(), "ours became free");
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| set().lock().expect("theirs becomes free"));
         eventually(Duration::from_secs(60), "our waiter listens", || {
-            stage.subscribers("redisson_lock__channel:{b}") == 1
+            fixture.subscribers("redisson_lock__channel:{b}") == 1
         });
         let _ = done(&mut theirs, "release");
         assert_eq!(waiter.join().expect("no panic").release(), Released::Held);
@@ -190,7 +190,7 @@ fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
 #[ignore = "needs Java and Maven"]
 fn rounds_of_sets_never_overlap_needs_redisson() {
     const ROUNDS: usize = 50;
-    let stage = Stage::set(&MULTI);
+    let fixture = Fixture::start(&MULTI);
     let is_inside = AtomicBool::new(false);
     let visit = || {
         assert!(!is_inside.swap(true, Ordering::SeqCst), "both are inside");
@@ -198,7 +198,7 @@ fn rounds_of_sets_never_overlap_needs_redisson() {
     };
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut theirs = stage.driver();
+            let mut theirs = fixture.driver();
             for _ in 0..ROUNDS {
                 let _ = done(&mut theirs, &format!("acquire c,b {LEASE} 60000"));
                 visit();
@@ -206,7 +206,7 @@ fn rounds_of_sets_never_overlap_needs_redisson() {
             }
         });
         for _ in 0..ROUNDS {
-            let set = stage.locks().mutexes(["a", "b", "c"]).ttl(Duration::from_secs(60));
+            let set = fixture.locks().mutexes(["a", "b", "c"]).ttl(Duration::from_secs(60));
             let guard = set.lock().expect("theirs becomes free");
             visit();
             assert_eq!(guard.release(), Released::Held);
@@ -221,26 +221,26 @@ static LATCH: Peer = semaphore("Redisson, latch", "latch", "redisson-latch");
 #[ignore = "needs Java and Maven"]
 fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
     const LIMIT: Duration = Duration::from_secs(60);
-    let stage = Stage::set(&LATCH);
-    let (mut theirs, mut others) = (stage.driver(), stage.driver());
+    let fixture = Fixture::start(&LATCH);
+    let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     for driver in [&mut theirs, &mut others] {
         let _ = done(driver, "name n");
     }
-    let ours = || stage.locks().latch("n", 3).wait_limit(LIMIT);
+    let ours = || fixture.locks().latch("n", 3).wait_limit(LIMIT);
     for they_set_it_up in [true, false] {
         if they_set_it_up {
             let _ = done(&mut theirs, "count 3");
             assert!(!ours().set_up().expect("it answers"), "it was shut before");
         } else {
             assert!(ours().set_up().expect("it answers"));
-            assert!(matches!(theirs.ask("count 3"), Answer::Busy));
+            assert!(matches!(theirs.ask("count 3"), Reply::Busy));
         }
         assert_eq!(ours().remaining().expect("it answers"), 3);
         others.send("await 60000");
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| ours().wait());
             eventually(LIMIT, "both sides listen", || {
-                stage.subscribers("redisson_countdownlatch__channel__{n}") == 2
+                fixture.subscribers("redisson_countdownlatch__channel__{n}") == 2
             });
             ours().count_down_as("one").expect("it is counted");
             ours().count_down_as("one").expect("once");
@@ -266,16 +266,16 @@ fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
 #[ignore = "needs Java and Maven"]
 fn readers_of_both_sides_are_beside_each_other_and_a_release_of_theirs_leaves_ours_needs_redisson()
 {
-    let stage = stage("Redisson, write lock");
-    let (mut theirs, mut others) = (stage.driver(), stage.driver());
-    let lock = stage.locks().rwlock("n").ttl(Duration::from_secs(60));
+    let fixture = fixture("Redisson, write lock");
+    let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
+    let lock = fixture.locks().rwlock("n").ttl(Duration::from_secs(60));
     let _ = done(&mut theirs, "as read");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let guard = lock.read().expect("they read, too");
     assert!(lock.try_write().expect("the server answers").granted().is_none());
     let _ = done(&mut theirs, "release");
     let answer = others.ask(&format!("acquire n {LEASE} 0"));
-    assert!(matches!(answer, Answer::Busy), "we read: {answer:?}");
+    assert!(matches!(answer, Reply::Busy), "we read: {answer:?}");
     assert_eq!(guard.release(), Released::Held);
     let _ = done(&mut others, &format!("acquire n {LEASE} 0"));
     assert!(lock.try_read().expect("the server answers").granted().is_none(), "they write");

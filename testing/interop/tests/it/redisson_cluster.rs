@@ -7,7 +7,7 @@ use std::{
 
 use fencelock::{Attempt, Client, Released, Renew, blocking};
 use fencelock_interop::{
-    driver::{Answer, Driver},
+    driver::{Driver, Reply},
     peers::{PEERS, Peer},
 };
 use fencelock_testkit::{RedisCluster, eventually};
@@ -19,14 +19,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 const NAMES: [&str; 6] = ["a", "b", "c", "order:1", "order:2", "{tag}x"];
 
 /// One cluster, with both sides on it.
-struct Stage {
+struct Fixture {
     peer: &'static Peer,
     cluster: RedisCluster,
     locks: blocking::Client,
 }
 
-impl Stage {
-    fn set(name: &str) -> Self {
+impl Fixture {
+    fn start(name: &str) -> Self {
         let peer = PEERS.iter().find(|peer| peer.name == name).expect("a row");
         peer.require();
         let cluster = RedisCluster::start();
@@ -47,10 +47,10 @@ impl Stage {
     /// How many listen to the channel of a lock, by its slot.
     fn listeners(&self, channel: &str) -> u64 {
         let ask = |server: &fencelock_testkit::RedisServer| {
-            let mut question = redis::cmd("PUBSUB");
-            question.arg("SHARDNUMSUB").arg(channel);
+            let mut request = redis::cmd("PUBSUB");
+            request.arg("SHARDNUMSUB").arg(channel);
             let (_, count): (String, u64) =
-                question.query(&mut server.connect()).expect("the server counts");
+                request.query(&mut server.connect()).expect("the server counts");
             count
         };
         self.cluster.servers().iter().map(ask).sum()
@@ -59,7 +59,7 @@ impl Stage {
 
 fn done(driver: &mut Driver, command: &str) -> String {
     match driver.ask(command) {
-        Answer::Done(text) => text,
+        Reply::Done(text) => text,
         other => panic!("{command}: {other:?}"),
     }
 }
@@ -90,18 +90,18 @@ fn the_names_are_in_slots_of_all_primaries() {
 #[test]
 #[ignore = "needs Java and Maven"]
 fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
-    let stage = Stage::set("Redisson, lock");
-    let (mut theirs, mut others) = (stage.driver(), stage.driver());
+    let fixture = Fixture::start("Redisson, lock");
+    let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     for name in NAMES {
         let _ = done(&mut theirs, &acquire(name, Duration::ZERO));
-        let Attempt::Busy(busy) = stage.mutex(name).try_lock().expect("it answers") else {
+        let Attempt::Busy(busy) = fixture.mutex(name).try_lock().expect("it answers") else {
             panic!("they hold {name}")
         };
         let left = busy.holder.remaining.expect("it ends");
         assert!(left <= LONG && left > LONG / 2, "{name}: {left:?}");
         let ours = std::thread::scope(|scope| {
-            let waiter = scope.spawn(|| (stage.mutex(name).lock(), Instant::now()));
-            eventually(LIMIT, "we listen", || stage.listeners(&channel(name)) == 1);
+            let waiter = scope.spawn(|| (fixture.mutex(name).lock(), Instant::now()));
+            eventually(LIMIT, "we listen", || fixture.listeners(&channel(name)) == 1);
             let released = Instant::now();
             let _ = done(&mut theirs, "release");
             let (guard, at) = waiter.join().expect("no panic");
@@ -110,16 +110,16 @@ fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
         });
 
         let answer = theirs.ask(&acquire(name, Duration::ZERO));
-        assert!(matches!(answer, Answer::Busy), "{name}: {answer:?}");
+        assert!(matches!(answer, Reply::Busy), "{name}: {answer:?}");
         others.send(&acquire(name, LIMIT));
         // Ours may still listen: channels are kept for a while.
-        let before = stage.listeners(&channel(name));
-        eventually(LIMIT, "they listen", || stage.listeners(&channel(name)) > before.min(1));
+        let before = fixture.listeners(&channel(name));
+        eventually(LIMIT, "they listen", || fixture.listeners(&channel(name)) > before.min(1));
         assert_eq!(ours.release(), Released::Held);
         let answer = others.answer();
         assert!(answer.is_done(), "{name}: {answer:?}");
         let _ = done(&mut others, "release");
-        let free = stage.mutex(name).try_lock().expect("it answers").granted();
+        let free = fixture.mutex(name).try_lock().expect("it answers").granted();
         assert_eq!(free.expect("nobody has it").release(), Released::Held);
     }
 }
@@ -128,13 +128,13 @@ fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
 #[ignore = "needs Java and Maven"]
 fn rounds_on_a_cluster_never_overlap_needs_redisson() {
     const ROUNDS: usize = 100;
-    let stage = Stage::set("Redisson, lock");
+    let fixture = Fixture::start("Redisson, lock");
     let is_inside = AtomicBool::new(false);
     let enter = || assert!(!is_inside.swap(true, Ordering::SeqCst), "both are inside");
     let leave = || is_inside.store(false, Ordering::SeqCst);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut theirs = stage.driver();
+            let mut theirs = fixture.driver();
             for _ in 0..ROUNDS {
                 let _ = done(&mut theirs, &acquire("a", LIMIT));
                 enter();
@@ -143,7 +143,7 @@ fn rounds_on_a_cluster_never_overlap_needs_redisson() {
             }
         });
         for _ in 0..ROUNDS {
-            let guard = stage.mutex("a").lock().expect("they give it back");
+            let guard = fixture.mutex("a").lock().expect("they give it back");
             enter();
             leave();
             assert_eq!(guard.release(), Released::Held);

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use fencelock::{Inspection, Released, blocking::Client};
 use fencelock_interop::{
-    driver::{Answer, Driver},
+    driver::{Driver, Reply},
     peers::PEERS,
 };
 use fencelock_testkit::{RedisServer, eventually};
 use redis::Value;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// `tryLock()`, with the watchdog.
 const TRY_LOCK: &str = "acquire n 0 -1";
 /// `tryLock(60 s, 60 s)`.
@@ -34,7 +34,7 @@ fn redisson_red_lock_and_fencelock_share_a_lock_needs_redisson() {
     let mut java = Driver::start_with(peer, &urls[0], &[&others]);
     assert!(java.ask("as red").is_done());
     let builder = fencelock::Client::quorum_builder(urls).dialect("redisson");
-    let client = builder.node_timeout(PATIENCE).request_timeout(PATIENCE).build();
+    let client = builder.node_timeout(TIMEOUT).request_timeout(TIMEOUT).build();
     let rust = client.and_then(Client::new).expect("a client");
 
     let mut quorum = Quorum { java, rust, servers };
@@ -59,18 +59,18 @@ impl Quorum {
 
     fn until_held_on(&self, count: usize) {
         let has_key = |server: &&RedisServer| server.cli(&["EXISTS", "n"]) == Value::Int(1);
-        eventually(PATIENCE, "the key count", || {
+        eventually(TIMEOUT, "the key count", || {
             self.servers.iter().filter(has_key).count() == count
         });
     }
 
     fn until_subscribed(&self, server: usize) {
         let channels = || self.servers[server].cli(&["PUBSUB", "CHANNELS", "redisson_lock__*"]);
-        eventually(PATIENCE, "a subscription", || channels() != Value::Array(Vec::new()));
+        eventually(TIMEOUT, "a subscription", || channels() != Value::Array(Vec::new()));
     }
 
     fn each_side_wakes_the_other(&mut self) {
-        let mutex = self.rust.mutex("n").wait(PATIENCE);
+        let mutex = self.rust.mutex("n").wait(TIMEOUT);
         let guard = mutex.lock().expect("a grant");
         self.until_held_on(3);
         self.java.send(LOCK);
@@ -93,7 +93,7 @@ impl Quorum {
             assert!(lock.try_lock().expect("a reply").granted().is_none());
             self.java("release");
         }
-        assert_eq!(lock.wait(PATIENCE).lock().expect("a grant").release(), Released::Held);
+        assert_eq!(lock.wait(TIMEOUT).lock().expect("a grant").release(), Released::Held);
     }
 
     fn rust_excludes_java_until_its_last_release(&mut self) {
@@ -101,8 +101,8 @@ impl Quorum {
         let holds = [(); 2].map(|()| lock.lock().expect("a grant"));
         let deadlines = holds.each_ref().map(|hold| hold.deadline());
         for (hold, deadline) in holds.into_iter().zip(deadlines) {
-            eventually(PATIENCE, "a renewal", || hold.deadline() > deadline);
-            assert_eq!(self.java.ask(TRY_LOCK), Answer::Busy);
+            eventually(TIMEOUT, "a renewal", || hold.deadline() > deadline);
+            assert_eq!(self.java.ask(TRY_LOCK), Reply::Busy);
             assert_eq!(hold.release(), Released::Held);
         }
         self.java(LOCK);
@@ -114,11 +114,11 @@ impl Quorum {
         assert!(matches!(self.rust.inspect("n"), Ok(Inspection::Held(_))));
         assert_eq!(self.rust.list(b"n").expect("a reply").len(), 1);
         for unsupported in ["isLocked", "holdcount", "force", "ttl"] {
-            assert_eq!(self.java.ask(unsupported), Answer::Unsupported, "{unsupported}");
+            assert_eq!(self.java.ask(unsupported), Reply::Unsupported, "{unsupported}");
         }
         let forced = self.rust.danger().force_release("n").expect("a reply");
         assert!(forced.is_some());
-        assert_eq!(self.java.ask("holding"), Answer::Expired);
+        assert_eq!(self.java.ask("holding"), Reply::Expired);
     }
 
     fn a_majority_is_enough_for_both(&mut self) {
@@ -127,7 +127,7 @@ impl Quorum {
         assert!(self.rust.mutex("n").try_lock().expect("a reply").granted().is_none());
         self.java("release");
         self.servers[2].kill();
-        let _guard = self.rust.mutex("n").wait(PATIENCE).lock().expect("a grant");
-        assert_eq!(self.java.ask(TRY_LOCK), Answer::Busy);
+        let _guard = self.rust.mutex("n").wait(TIMEOUT).lock().expect("a grant");
+        assert_eq!(self.java.ask(TRY_LOCK), Reply::Busy);
     }
 }

@@ -8,15 +8,15 @@ use std::{
 use fencelock::Released;
 
 use super::Outcome;
-use crate::stage::{LONG, Stage};
+use crate::fixture::{Fixture, LONG};
 
 /// They release, we wait.
-pub(super) fn by_them(stage: &Stage, wakes: usize) -> Outcome {
-    let mut driver = stage.driver();
-    let spans = (0..wakes).map(|_| {
-        stage.takes(&mut driver, "wake-us", LONG);
+pub(super) fn by_them(fixture: &Fixture, wakes: usize) -> Outcome {
+    let mut driver = fixture.driver();
+    let latencies = (0..wakes).map(|_| {
+        fixture.takes(&mut driver, "wake-us", LONG);
         let (refused, was_refused) = channel();
-        let mutex = stage.mutex("wake-us", LONG).on_busy(move |_| {
+        let mutex = fixture.mutex("wake-us", LONG).on_busy(move |_| {
             let _ = refused.send(());
         });
         std::thread::scope(|scope| {
@@ -32,26 +32,26 @@ pub(super) fn by_them(stage: &Stage, wakes: usize) -> Outcome {
             waiter.join().expect("the waiter got it") - released
         })
     });
-    Outcome::Woken(median(spans.collect()))
+    Outcome::Woken(median(latencies.collect()))
 }
 
 /// We release, they wait.
-pub(super) fn by_us(stage: &Stage, wakes: usize) -> Outcome {
-    let mut driver = stage.driver();
-    let spans = (0..wakes).map(|_| {
-        let guard = stage.mutex("wake-them", LONG).lock().expect("it is free");
-        stage.begins_to_wait(&mut driver, "wake-them", LONG);
+pub(super) fn by_us(fixture: &Fixture, wakes: usize) -> Outcome {
+    let mut driver = fixture.driver();
+    let latencies = (0..wakes).map(|_| {
+        let guard = fixture.mutex("wake-them", LONG).lock().expect("it is free");
+        fixture.begins_to_wait(&mut driver, "wake-them", LONG);
         let released = Instant::now();
         assert_eq!(guard.release(), Released::Held);
-        stage.is_granted(&mut driver, "wake-them", LONG);
-        let span = released.elapsed();
+        fixture.is_granted(&mut driver, "wake-them", LONG);
+        let latency = released.elapsed();
         assert!(driver.ask("release").is_done());
-        span
+        latency
     });
-    Outcome::Woken(median(spans.collect()))
+    Outcome::Woken(median(latencies.collect()))
 }
 
-fn median(mut spans: Vec<Duration>) -> Duration {
-    spans.sort();
-    spans[spans.len() / 2]
+fn median(mut latencies: Vec<Duration>) -> Duration {
+    latencies.sort();
+    latencies[latencies.len() / 2]
 }

@@ -6,13 +6,13 @@ use fencelock::{Attempt, BusyView, Renew, blocking};
 use fencelock_testkit::{Monitor, RedisServer, eventually};
 
 use crate::{
-    driver::{Answer, Driver},
+    driver::{Driver, Reply},
     peers::Peer,
 };
 
 /// Where one peer and we meet.
 #[derive(Debug)]
-pub struct Stage {
+pub struct Fixture {
     /// Who it is for.
     pub peer: &'static Peer,
     server: RedisServer,
@@ -20,13 +20,13 @@ pub struct Stage {
     locks: blocking::Client,
 }
 
-impl Stage {
+impl Fixture {
     /// Starts the server and connects our side.
     ///
     /// # Panics
     /// When there is no server to start.
     #[must_use]
-    pub fn set(peer: &'static Peer) -> Self {
+    pub fn start(peer: &'static Peer) -> Self {
         peer.require();
         let server = RedisServer::start();
         let mut builder = fencelock::Client::builder(server.url()).dialect(peer.dialect);
@@ -35,6 +35,12 @@ impl Stage {
         }
         let locks = builder.build_blocking().expect("a client");
         Self { peer, monitor: server.monitor(), server, locks }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn set(peer: &'static Peer) -> Self {
+        Self::start(peer)
     }
 
     /// The server's name and version.
@@ -124,7 +130,7 @@ impl Stage {
         });
     }
 
-    /// The peer has waited, by what [`Stage::begins_to_wait`] sent or afresh, until it is granted.
+    /// The peer has waited, by what [`Fixture::begins_to_wait`] sent or afresh, until it is granted.
     ///
     /// # Panics
     /// When it is refused again and again, or fails.
@@ -132,8 +138,8 @@ impl Stage {
     pub fn is_granted(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         for _ in 0..WAITS {
             match driver.answer() {
-                Answer::Done(_) => return,
-                Answer::Busy => driver.send(&self.acquire(name, ttl)),
+                Reply::Done(_) => return,
+                Reply::Busy => driver.send(&self.acquire(name, ttl)),
                 other => panic!("the peer waits for {name} and was answered {other:?}"),
             }
         }
@@ -143,7 +149,7 @@ impl Stage {
     /// The peer waits for a lock until it has it.
     ///
     /// # Panics
-    /// As [`Stage::is_granted`].
+    /// As [`Fixture::is_granted`].
     #[track_caller]
     pub fn waits(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         driver.send(&self.acquire(name, ttl));
