@@ -1,4 +1,4 @@
-//! What is checked of each peer. A check that does not hold panics.
+//! The checks that run against each peer. A failed check panics.
 
 mod contention;
 mod exclusion;
@@ -12,39 +12,39 @@ use crate::fixture::Fixture;
 /// One column of the matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// They hold: we are refused, and see how long their lease runs.
+    /// While the peer holds the lock, Fencelock finds it busy and reads its TTL.
     TheyHold,
-    /// We hold: they are refused.
+    /// While Fencelock holds the lock, the peer finds it busy.
     WeHold,
-    /// Our waiter gets the lock when they release it.
+    /// A Fencelock waiter acquires the lock when the peer releases it.
     WokenByThem,
-    /// Their waiter gets the lock when we release it, before its own wait is over.
+    /// A waiting peer acquires the lock when Fencelock releases it.
     WokenByUs,
-    /// A release that comes too late, of either, does not touch the other's lock.
+    /// A release after expiry does not affect the other library's lock.
     LateRelease,
-    /// Rounds in which both ask at once, with a witness.
+    /// Both libraries contend repeatedly while a witness checks for overlap.
     Rounds,
-    /// The holder dies: the other has the lock when the lease is over, and not before.
+    /// A crashed holder's lock becomes available when its lease expires, and no earlier.
     Death,
 }
 
-/// What a check gave.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It holds.
+    /// The check passed.
     Holds,
-    /// It holds, and this was the median from the release to the grant.
+    /// The check passed, with this median latency from release to grant.
     Woken(Duration),
-    /// It is not checked, and why.
+    /// The check was skipped for this reason. The tests treat this as a failure.
     NotApplicable(&'static str),
 }
 
-/// How much of each.
+/// The iteration counts of the repeated checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Iterations {
-    /// Rounds of contention.
+    /// The number of contention rounds.
     pub rounds: usize,
-    /// Wake-ups, of which the median counts.
+    /// The number of wakeup latency samples.
     pub wakes: usize,
 }
 
@@ -52,7 +52,7 @@ pub struct Iterations {
 pub use Iterations as Extent;
 
 impl Check {
-    /// All of them, in the order of the table.
+    /// All checks, in column order.
     pub const ALL: [Self; 7] = [
         Self::TheyHold,
         Self::WeHold,
@@ -63,7 +63,7 @@ impl Check {
         Self::Death,
     ];
 
-    /// The head of its column.
+    /// Returns the column heading.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -77,10 +77,10 @@ impl Check {
         }
     }
 
-    /// Makes it.
+    /// Runs the check.
     ///
     /// # Panics
-    /// When it does not hold.
+    /// Panics if the check fails.
     #[must_use]
     pub fn make(self, fixture: &Fixture, iterations: Iterations) -> Outcome {
         if let Some(why) = fixture.peer.why_not(self) {
@@ -100,8 +100,8 @@ impl Check {
 }
 
 impl Iterations {
-    /// What every change must pass.
+    /// The counts for ordinary test runs.
     pub const SMALL: Self = Self { rounds: 40, wakes: 3 };
-    /// What is done nightly and for the README.
+    /// The counts for nightly runs and the README.
     pub const WHOLE: Self = Self { rounds: 200, wakes: 11 };
 }

@@ -1,4 +1,4 @@
-//! One process that calls a peer, as `peers/PROTOCOL.md` describes it.
+//! Controls a peer library in a child process, using the protocol in `peers/PROTOCOL.md`.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -11,50 +11,50 @@ use fencelock_testkit::process::spawn_tied;
 
 use crate::peers::Peer;
 
-/// One answer of a driver.
+/// A driver's reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// It was done; with what is told about it.
+    /// The command succeeded with this payload.
     Done(String),
-    /// Somebody else holds it.
+    /// Another client holds the lock.
     Busy,
-    /// It is not theirs any more.
+    /// The peer no longer holds the lock.
     Expired,
-    /// The library can't do it.
+    /// The library does not support the command.
     Unsupported,
-    /// It failed.
+    /// The command failed with this message.
     Failed(String),
 }
 
 #[doc(hidden)]
 pub use Reply as Answer;
 
-/// A running driver; killed when the value goes.
+/// A driver process, which is killed on drop.
 #[derive(Debug)]
 pub struct Driver {
     child: Child,
     input: ChildStdin,
     lines: Receiver<String>,
-    /// The library, as it calls itself.
+    /// The library name that the driver reports.
     pub library: String,
-    /// Its version.
+    /// The library version.
     pub version: String,
 }
 
 impl Driver {
-    /// Starts it and waits until it is connected.
+    /// Starts a driver and waits until it has connected.
     ///
     /// # Panics
-    /// When it does not start, or says nothing within the bound.
+    /// Panics if the driver does not start or is not ready in time.
     #[must_use]
     pub fn start(peer: &Peer, url: &str) -> Self {
         Self::start_with(peer, url, &[])
     }
 
-    /// The same with options of its own, `OPTION=VALUE`.
+    /// Starts a driver with extra `OPTION=VALUE` arguments.
     ///
     /// # Panics
-    /// As [`Driver::start`].
+    /// Panics if the driver does not start or is not ready in time.
     #[must_use]
     pub fn start_with(peer: &Peer, url: &str, options: &[&str]) -> Self {
         let mut command = Command::new(peer.script("run"));
@@ -79,18 +79,18 @@ impl Driver {
         driver
     }
 
-    /// Asks; the answer is waited for by [`Driver::answer`].
+    /// Sends a command. Use [`Driver::answer`] to receive the reply.
     ///
     /// # Panics
-    /// When the driver has ended.
+    /// Panics if the driver has exited.
     pub fn send(&mut self, command: &str) {
         writeln!(self.input, "{command}").expect("the driver reads");
     }
 
-    /// The answer to the oldest command that has none.
+    /// Waits for the reply to the oldest pending command.
     ///
     /// # Panics
-    /// When none comes within the bound, or it is none of the protocol's.
+    /// Panics on a timeout or a malformed reply.
     #[must_use]
     pub fn answer(&mut self) -> Reply {
         let line = self.line();
@@ -104,19 +104,19 @@ impl Driver {
         }
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a command and waits for the reply.
     ///
     /// # Panics
-    /// As [`Driver::send`] and [`Driver::answer`].
+    /// Panics if [`Driver::send`] or [`Driver::answer`] does.
     pub fn ask(&mut self, command: &str) -> Reply {
         self.send(command);
         self.answer()
     }
 
-    /// Kills it at once, as a machine that loses its power.
+    /// Kills the driver to simulate a crash.
     ///
     /// # Panics
-    /// When it can't be killed.
+    /// Panics if the process cannot be killed.
     pub fn kill(mut self) {
         self.child.kill().expect("it can be killed");
         self.child.wait().expect("it ends");
@@ -135,12 +135,12 @@ impl Drop for Driver {
 }
 
 impl Reply {
-    /// Whether it was done.
+    /// Returns whether the command succeeded.
     #[must_use]
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
     }
 }
 
-/// Only a driver that hangs comes near.
+/// Long enough that only a hung driver times out.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);

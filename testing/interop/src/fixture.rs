@@ -1,4 +1,4 @@
-//! A server of its own for one peer, our client on it, and how each side is asked.
+//! A private Redis server and a Fencelock client for testing one peer.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::{
     peers::Peer,
 };
 
-/// Where one peer and we meet.
+/// A Redis server and a Fencelock client that uses one peer's dialect.
 #[derive(Debug)]
 pub struct Fixture {
-    /// Who it is for.
+    /// The peer under test.
     pub peer: &'static Peer,
     server: RedisServer,
     monitor: Monitor,
@@ -21,10 +21,10 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Starts the server and connects our side.
+    /// Builds the peer's driver, starts the server and creates the client.
     ///
     /// # Panics
-    /// When there is no server to start.
+    /// Panics if the driver cannot be built or the server cannot be started.
     #[must_use]
     pub fn start(peer: &'static Peer) -> Self {
         peer.require();
@@ -43,10 +43,10 @@ impl Fixture {
         Self::start(peer)
     }
 
-    /// The server's name and version.
+    /// Returns the server's name and version.
     ///
     /// # Panics
-    /// When it does not answer.
+    /// Panics if the server does not reply.
     #[must_use]
     pub fn server_version(&self) -> String {
         let info = format!("{:?}", self.server.cli(&["INFO", "server"]));
@@ -60,16 +60,16 @@ impl Fixture {
         }
     }
 
-    /// Another process of the peer.
+    /// Starts a new driver process for the peer.
     #[must_use]
     pub fn driver(&self) -> Driver {
         Driver::start(self.peer, &self.server.url())
     }
 
-    /// How many connections listen to a channel.
+    /// Returns the number of subscribers to `channel`.
     ///
     /// # Panics
-    /// When the server does not answer.
+    /// Panics if the server does not reply.
     #[must_use]
     pub fn subscribers(&self, channel: &str) -> u64 {
         let answer = format!("{:?}", self.server.cli(&["PUBSUB", "NUMSUB", channel]));
@@ -78,21 +78,21 @@ impl Fixture {
         number.chars().take_while(digits).collect::<String>().parse().unwrap_or_default()
     }
 
-    /// Our side.
+    /// Returns the Fencelock client.
     #[must_use]
     pub fn locks(&self) -> &blocking::Client {
         &self.locks
     }
 
-    /// Our side of a lock: it waits for a minute and is renewed by nobody.
+    /// Returns a mutex with a one-minute wait limit and no automatic renewal.
     pub fn mutex(&self, name: &str, ttl: Duration) -> blocking::Mutex {
         self.locks.mutex(name).ttl(ttl).wait(Duration::from_secs(60)).renewal(Renew::Manual)
     }
 
-    /// Who holds it, seen by one try of ours.
+    /// Tries to acquire a held lock and returns the busy result.
     ///
     /// # Panics
-    /// When nobody does.
+    /// Panics if the lock is free.
     #[track_caller]
     #[must_use]
     pub fn refused(&self, name: &str) -> BusyView {
@@ -102,20 +102,20 @@ impl Fixture {
         }
     }
 
-    /// The peer takes a lock that is free, in one try.
+    /// Makes the peer acquire a free lock without waiting.
     ///
     /// # Panics
-    /// When it does not get it.
+    /// Panics if the lock is not granted.
     #[track_caller]
     pub fn takes(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         let answer = driver.ask(&format!("acquire {name} {} 0", ttl.as_millis()));
         assert!(answer.is_done(), "{name} is free, and the peer was answered {answer:?}");
     }
 
-    /// The peer begins to wait for a lock that we hold: its first try was refused.
+    /// Makes the peer wait for a held lock, and returns once the server has seen its request.
     ///
     /// # Panics
-    /// When it does not try.
+    /// Panics if no request arrives within a minute.
     #[track_caller]
     pub fn begins_to_wait(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         let _ = self.monitor.take();
@@ -130,10 +130,11 @@ impl Fixture {
         });
     }
 
-    /// The peer has waited, by what [`Fixture::begins_to_wait`] sent or afresh, until it is granted.
+    /// Waits until the acquire sent by [`Fixture::begins_to_wait`] succeeds, retrying if it times
+    /// out.
     ///
     /// # Panics
-    /// When it is refused again and again, or fails.
+    /// Panics if the peer fails or runs out of retries.
     #[track_caller]
     pub fn is_granted(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         for _ in 0..WAITS {
@@ -146,10 +147,10 @@ impl Fixture {
         panic!("the peer never got {name}");
     }
 
-    /// The peer waits for a lock until it has it.
+    /// Makes the peer acquire a lock, waiting if necessary.
     ///
     /// # Panics
-    /// As [`Fixture::is_granted`].
+    /// Panics under the same conditions as [`Fixture::is_granted`].
     #[track_caller]
     pub fn waits(&self, driver: &mut Driver, name: &str, ttl: Duration) {
         driver.send(&self.acquire(name, ttl));
@@ -161,8 +162,8 @@ impl Fixture {
     }
 }
 
-/// A lease that no check outlives.
+/// A TTL that outlasts every check.
 pub const LONG: Duration = Duration::from_secs(300);
 
-/// How often a peer whose wait ended is asked again.
+/// The maximum number of waits for one acquire by a peer.
 const WAITS: u32 = 60;

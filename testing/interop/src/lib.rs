@@ -1,18 +1,13 @@
-//! Fencelock and the real other libraries, on the same locks at the same time.
+//! Tests Fencelock against other lock libraries, called peers, on the same locks.
 //!
-//! ```text
-//!   peers.rs    the table: which library, which dialect, what can't be checked
-//!   driver.rs   one process that calls such a library; its lines are in peers/PROTOCOL.md
-//!   stage.rs    a server, our client, and how each side is asked
-//!   checks.rs   what is checked, and checks/ how
-//!   report.rs   the table in README.md
-//! ```
+//! [`peers`] lists the libraries, and a [`driver`] runs one in a child process. The [`checks`] run
+//! on a [`fixture`], and [`report`] renders their results. Only Fencelock's public API is used.
 //!
-//! The small matrix is part of the tests (`tests/it/matrix.rs`); `FENCELOCK_SOAK=1` makes it the whole;
-//! `testing/interop/run --write` runs the whole and writes its results into `README.md`.
+//! `tests/it/matrix.rs` runs a subset of the matrix, or all of it with `FENCELOCK_SOAK=1`.
+//! `testing/interop/run --write` runs the full matrix and writes the results to `README.md`.
 //!
 //! Tests that need a peer are `#[ignore]`d, and fail if they are run without its toolchain.
-//! `testing/run` selects them. Fencelock is used through its public API only.
+//! `testing/run` selects them.
 
 pub mod checks;
 pub mod driver;

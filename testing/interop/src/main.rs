@@ -1,5 +1,6 @@
-//! The whole matrix: `testing/interop/run` prints its table, with `--write` it goes into the README. Words
-//! choose the peers whose names have one of them.
+//! Runs the full matrix and prints the results, or writes them to the README with `--write`.
+//!
+//! Other arguments select the peers whose names contain one of them.
 
 use fencelock_interop::{
     checks::{Check, Iterations},
@@ -18,7 +19,7 @@ fn main() {
         eprintln!("testing/interop/run takes nothing, --write, or words of the names of peers");
         std::process::exit(64);
     }
-    // All at once: they wait nearly all the time, each on a server of its own.
+    // Peers run in parallel, because each has its own server and mostly waits.
     let rows: Vec<(Row, String)> = std::thread::scope(|scope| {
         let rows: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || row(peer))).collect();
         rows.into_iter().map(|row| row.join().expect("all checks hold")).collect()
@@ -32,7 +33,8 @@ fn main() {
     }
 }
 
-/// What one peer gave, and on which server; nothing of the latter when it was skipped.
+/// Runs all checks for `peer`. Also returns the server version, which is empty if the peer was
+/// skipped.
 fn row(peer: &'static Peer) -> (Row, String) {
     if let BuildStatus::Skipped(why) = peer.build() {
         return (Row { peer, result: Err(why) }, String::new());

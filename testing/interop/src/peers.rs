@@ -1,6 +1,6 @@
-//! The table of peers: one row for each kind of lock of each library.
+//! Lists the peers, with one entry for each lock type of each library.
 //!
-//! A new one is a row here and a folder with the scripts that `peers/PROTOCOL.md` describes.
+//! To add a peer, add an entry and a folder with the scripts that `peers/PROTOCOL.md` describes.
 
 use std::{
     collections::BTreeMap,
@@ -14,25 +14,25 @@ use crate::checks::Check;
 /// One kind of lock of one library.
 #[derive(Debug)]
 pub struct Peer {
-    /// As the README shows it; also the folder's name with its kind, where that is clear.
+    /// The name shown in the README.
     pub name: &'static str,
     /// The folder in `peers`.
     pub folder: &'static str,
-    /// What its driver is told to be.
+    /// The lock type that is passed to the driver.
     pub kind: &'static str,
-    /// What its driver is written in.
+    /// The driver's programming language.
     pub language: &'static str,
-    /// The dialect of our side.
+    /// The dialect that Fencelock uses.
     pub dialect: &'static str,
-    /// The key prefix of our side, where it needs one.
+    /// The key prefix that Fencelock uses, if any.
     pub prefix: Option<&'static str>,
     /// The key of a lock called `NAME`, as the README shows it.
     pub key: &'static str,
-    /// How long one of its acquires waits, in milliseconds; a busy one is asked again.
+    /// The wait limit of one acquire, in milliseconds. The fixture retries after a timeout.
     pub wait_ms: u64,
-    /// Whether the small matrix has it: one for each family of languages.
+    /// Whether ordinary test runs include this peer. They cover each language family.
     pub in_small: bool,
-    /// What is not checked, and why.
+    /// The checks to skip, with reasons. The tests fail unless this is empty.
     pub not_checked: &'static [(Check, &'static str)],
 }
 
@@ -57,14 +57,13 @@ const fn peer(
     }
 }
 
-/// All of them.
+/// All peers in the matrix.
 pub const PEERS: &[Peer] = &[
     Peer { in_small: true, ..peer("redis-py", "python", "redis-py", "Python", "redis-py") },
     peer("redis-py, asyncio", "python", "redis-py-asyncio", "Python", "redis-py"),
     Peer {
         key: "lock:NAME",
-        // Its waiter hears only the signal, which a dead holder does not give: it tries again when its
-        // wait is over.
+        // A crashed holder sends no signal, so the waiter retries only after its wait times out.
         wait_ms: 1000,
         in_small: true,
         ..peer("python-redis-lock", "python", "python-redis-lock", "Python", "python-redis-lock")
@@ -83,14 +82,14 @@ pub const PEERS: &[Peer] = &[
     Peer {
         prefix: Some("registry"),
         key: "registry:NAME",
-        // Its waiter hears only what is published, and a dead holder publishes nothing.
+        // The waiter relies on Pub/Sub, and a crashed holder publishes nothing.
         wait_ms: 1000,
         ..peer("Spring, PUB_SUB_LOCK", "spring", "pubsub", "Java", "spring")
     },
     Peer {
         prefix: Some("registry"),
         key: "registry:NAME",
-        // Its waiter hears only what is published, and a dead holder publishes nothing.
+        // The waiter relies on Pub/Sub, and a crashed holder publishes nothing.
         wait_ms: 1000,
         ..peer("Spring, PUB_SUB_LOCK of the old channel", "spring", "pubsub-6.4", "Java", "spring")
     },
@@ -110,12 +109,12 @@ pub const PEERS: &[Peer] = &[
     peer("redlock", "redlock", "lock", "Rust", "redlock"),
 ];
 
-/// What a build script gave.
+/// The result of building a driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BuildStatus {
-    /// Its driver can be started.
+    /// The driver can be started.
     Ready,
-    /// Its tool chain is missing, in words.
+    /// The toolchain is missing. Contains the build script's message.
     Skipped(String),
 }
 
@@ -126,7 +125,7 @@ impl Peer {
     /// Builds the driver, once for each folder in this process.
     ///
     /// # Panics
-    /// When the build fails for another reason than a missing tool chain.
+    /// Panics if the build fails for a reason other than a missing toolchain.
     #[must_use]
     pub fn build(&self) -> BuildStatus {
         static BUILT: OnceLock<Mutex<BTreeMap<&'static str, BuildStatus>>> = OnceLock::new();
@@ -159,13 +158,13 @@ impl Peer {
         }
     }
 
-    /// The path of one of its scripts.
+    /// Returns the path of one of the peer's scripts.
     #[must_use]
     pub fn script(&self, script: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(self.folder).join(script)
     }
 
-    /// Why a check is not made, if it is not.
+    /// Returns the reason for skipping `check`, if any.
     #[must_use]
     pub fn why_not(&self, check: Check) -> Option<&'static str> {
         self.not_checked.iter().find(|(not, _)| *not == check).map(|(_, why)| *why)
@@ -175,5 +174,5 @@ impl Peer {
 /// The exit status of a build script whose tool chain is missing.
 const SKIPPED: i32 = 3;
 
-/// The same, of the scripts that are older than the protocol.
+/// The equivalent of `SKIPPED` in scripts that predate the protocol.
 const LEGACY_SKIPPED: i32 = 77;

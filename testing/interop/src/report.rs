@@ -1,4 +1,4 @@
-//! The table in `README.md`: made from results, and read again to see whether its rows are all there.
+//! Renders the results table in `README.md`, and checks that it lists every peer.
 
 use std::{fs, path::PathBuf};
 
@@ -7,19 +7,19 @@ use crate::{
     peers::{PEERS, Peer},
 };
 
-/// What one peer gave.
+/// The results for one peer.
 #[derive(Debug)]
 pub struct Row {
-    /// Who.
+    /// The peer under test.
     pub peer: &'static Peer,
-    /// Its library and version, and what each check gave; or why it was left out.
+    /// The library's name and version with each check's outcome, or the reason for skipping.
     pub result: Result<(String, Vec<Outcome>), String>,
 }
 
-/// The README with this table in the place of its old one.
+/// Returns `readme` with its results table replaced.
 ///
 /// # Panics
-/// When it has no markers.
+/// Panics if the table's markers are missing.
 #[must_use]
 pub fn with_table(readme: &str, server: &str, rows: &[Row]) -> String {
     let (before, rest) = readme.split_once(BEGIN).expect("the marker of the beginning");
@@ -27,20 +27,20 @@ pub fn with_table(readme: &str, server: &str, rows: &[Row]) -> String {
     format!("{before}{BEGIN}\n{}\n{END}{after}", table(server, rows))
 }
 
-/// The heads of the table.
+/// Returns the header row.
 #[must_use]
 pub fn heads() -> String {
     let checks: Vec<&str> = Check::ALL.iter().map(|check| check.title()).collect();
     format!("| peer | our dialect, key | version | {} |", checks.join(" | "))
 }
 
-/// The first two columns of a row, which the table of peers decides.
+/// Returns the first two cells of a peer's row, which do not depend on the results.
 #[must_use]
 pub fn beginning(peer: &Peer) -> String {
     format!("| {} ({}) | {}, `{}` |", peer.name, peer.language, peer.dialect, peer.key)
 }
 
-/// What differs between the README and the table of peers.
+/// Returns the differences between the README's table and [`PEERS`].
 #[must_use]
 pub fn stale(readme: &str) -> Vec<String> {
     let lines: Vec<&str> = readme.lines().collect();
@@ -53,7 +53,7 @@ pub fn stale(readme: &str) -> Vec<String> {
             stale.push(format!("it has no row {}", beginning(peer)));
         }
     }
-    // The rest of the table are its heads and the line below them.
+    // The two extra lines are the header and its separator.
     let rows = lines.iter().filter(|line| line.starts_with('|')).count();
     if rows != PEERS.len() + 2 {
         stale.push(format!("it has {} lines for {} peers", rows.saturating_sub(2), PEERS.len()));
@@ -61,7 +61,7 @@ pub fn stale(readme: &str) -> Vec<String> {
     stale
 }
 
-/// Where the README is.
+/// Returns the path of the README.
 #[must_use]
 pub fn path() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md"))
@@ -70,13 +70,13 @@ pub fn path() -> PathBuf {
 /// Writes the table into the README.
 ///
 /// # Panics
-/// When the file can't be read or written.
+/// Panics if the file cannot be read or written.
 pub fn write(server: &str, rows: &[Row]) {
     let readme = fs::read_to_string(path()).expect("the README");
     fs::write(path(), with_table(&readme, server, rows)).expect("it can be written");
 }
 
-/// The table, and what it was measured on.
+/// Renders the server version and the results table.
 #[must_use]
 pub fn table(server: &str, rows: &[Row]) -> String {
     let mut text = format!("Server: {server}. Times are medians from release to grant.\n\n");
@@ -87,7 +87,7 @@ pub fn table(server: &str, rows: &[Row]) -> String {
     text
 }
 
-/// One row.
+/// Renders one row.
 #[must_use]
 pub fn line(row: &Row) -> String {
     let cells = match &row.result {

@@ -1,12 +1,12 @@
-//! Both ask at once, again and again, and a witness looks whether ever both are inside.
+//! Checks that critical sections never overlap while both libraries contend for a lock.
 
 use fencelock::Released;
 use fencelock_testkit::Witness;
 
 use crate::fixture::{Fixture, LONG};
 
-/// In each round both begin to ask for a free lock at the same time, and both get it once: who is
-/// second waits in its own way. So none can starve the other, and each round has contention.
+/// Races both libraries for a free lock. Each acquires it once per round, so neither can starve the
+/// other.
 pub(super) fn rounds(fixture: &Fixture, rounds: usize) {
     let directory = tempfile::tempdir().expect("a directory");
     let witness = Witness::in_directory(directory.path());
@@ -23,7 +23,7 @@ pub(super) fn rounds(fixture: &Fixture, rounds: usize) {
             });
             fixture.waits(&mut driver, "contended", LONG);
             let inside = witness.enter("theirs").expect("we are outside");
-            // Only to be inside for a while: not all peers can tell.
+            // This only prolongs the critical section. Some peers do not support the command.
             let _ = driver.ask("holding");
             drop(inside);
             assert!(driver.ask("release").is_done());

@@ -1,4 +1,4 @@
-//! Who holds is respected by the other, and its lease is seen as long as it is.
+//! Checks that each library excludes the other, and that Fencelock reads the peer's TTL correctly.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::{
     fixture::{Fixture, LONG},
 };
 
-/// They hold: we are refused and see their lease; a renewal of theirs is seen, too.
+/// Checks that the peer's lock excludes Fencelock, which sees its TTL before and after a renewal.
 pub(super) fn they_hold(fixture: &Fixture) {
     let mut driver = fixture.driver();
     let asked = Instant::now();
@@ -17,7 +17,7 @@ pub(super) fn they_hold(fixture: &Fixture) {
     let busy = fixture.refused("theirs");
     let seen = busy.holder.remaining.expect("their lease ends");
     assert!(seen <= TTL, "a lease of {TTL:?} is seen with {seen:?} left");
-    // It began after it was asked for, and was seen before now.
+    // The lease started after `asked`, which bounds how much of it has elapsed.
     let least = TTL.saturating_sub(asked.elapsed() + ROUNDING);
     assert!(seen >= least, "{seen:?} are seen where at least {least:?} are left");
 
@@ -37,7 +37,7 @@ pub(super) fn they_hold(fixture: &Fixture) {
     assert_eq!(guard.expect("it was released").release(), Released::Held);
 }
 
-/// We hold: they are refused, and get it once we have released it.
+/// Checks that Fencelock's lock excludes the peer until it is released.
 pub(super) fn we_hold(fixture: &Fixture) {
     let mut driver = fixture.driver();
     let guard = fixture.mutex("ours", LONG).lock().expect("it is free");
@@ -47,7 +47,7 @@ pub(super) fn we_hold(fixture: &Fixture) {
     assert!(driver.ask("release").is_done());
 }
 
-/// Long enough that no machine is so slow that it ends within the check.
+/// Long enough to outlast the check on a slow machine.
 const TTL: Duration = Duration::from_secs(120);
 
 const TWICE: Duration = Duration::from_secs(240);

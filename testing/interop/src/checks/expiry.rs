@@ -1,4 +1,4 @@
-//! Leases that end by themselves, while their holder lives on or not.
+//! Checks lease expiry when the holder releases too late or crashes.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::{
     fixture::{Fixture, LONG},
 };
 
-/// Whoever releases after its lease ended finds that out, and the other's lock stays.
+/// Checks that a release after expiry reports the loss and leaves the new holder's lock intact.
 pub(super) fn late_release(fixture: &Fixture) {
     let mut driver = fixture.driver();
     fixture.takes(&mut driver, "late-they", SHORT);
@@ -28,7 +28,7 @@ pub(super) fn late_release(fixture: &Fixture) {
     assert!(driver.ask("release").is_done(), "still theirs");
 }
 
-/// Whoever waits for a dead holder has the lock when its lease is over, and not before.
+/// Checks that a waiter acquires a crashed holder's lock only after the lease expires.
 pub(super) fn death(fixture: &Fixture) {
     let mut driver = fixture.driver();
     let asked = Instant::now();
@@ -47,13 +47,13 @@ pub(super) fn death(fixture: &Fixture) {
     assert!(driver.ask("release").is_done());
 }
 
-/// We take a lock and are gone; gives the moment just before it was asked for.
+/// Acquires and abandons a lock. Returns the time just before the request.
 fn we_die(fixture: &Fixture) -> Instant {
     for _ in 0..TRIES {
         let asked = Instant::now();
         let guard = fixture.mutex("we-die", SHORT).lock().expect("it is free");
-        // Leaked, a lease is what a killed process leaves: nobody renews it nor gives it back. What
-        // ended before, on a machine that stood still, is no such lease.
+        // Leaking simulates a crash: the lease is neither renewed nor released. Retry if the
+        // machine stalled and the lease has already expired.
         if guard.leak().is_ok() {
             return asked;
         }
@@ -63,5 +63,5 @@ fn we_die(fixture: &Fixture) -> Instant {
 
 const TRIES: u32 = 10;
 
-/// Whole seconds, since some peers know no others.
+/// A TTL in whole seconds, because some peers support no finer unit.
 const SHORT: Duration = Duration::from_secs(3);

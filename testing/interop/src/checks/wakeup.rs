@@ -1,4 +1,6 @@
-//! A waiter gets the lock when the other releases it; how long that takes is measured, not judged.
+//! Checks that a waiter acquires the lock after the other library releases it.
+//!
+//! The latency is reported but not asserted.
 
 use std::{
     sync::mpsc::channel,
@@ -10,7 +12,7 @@ use fencelock::Released;
 use super::Outcome;
 use crate::fixture::{Fixture, LONG};
 
-/// They release, we wait.
+/// Measures the time from the peer's release to Fencelock's grant.
 pub(super) fn by_them(fixture: &Fixture, wakes: usize) -> Outcome {
     let mut driver = fixture.driver();
     let latencies = (0..wakes).map(|_| {
@@ -35,7 +37,7 @@ pub(super) fn by_them(fixture: &Fixture, wakes: usize) -> Outcome {
     Outcome::Woken(median(latencies.collect()))
 }
 
-/// We release, they wait.
+/// Measures the time from Fencelock's release to the peer's grant.
 pub(super) fn by_us(fixture: &Fixture, wakes: usize) -> Outcome {
     let mut driver = fixture.driver();
     let latencies = (0..wakes).map(|_| {

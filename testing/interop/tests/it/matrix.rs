@@ -1,4 +1,4 @@
-//! The matrix of peers and checks: the small one, or with `FENCELOCK_SOAK=1` the whole.
+//! Runs every check against a subset of the peers, or against all with `FENCELOCK_SOAK=1`.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What the matrix can't say of redislock: leases that go from one side to the other, and sets of keys.
+//! Tests lease transfer, chosen tokens and multi-key locks against redislock.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use fencelock_interop::{
 const LEASE: &str = "60000";
 const TTL: Duration = Duration::from_secs(60);
 
-/// A stage with the Go library.
+/// Starts a fixture for the Go library.
 fn fixture() -> Fixture {
     let peer: &'static Peer = PEERS.iter().find(|peer| peer.name == "redislock").expect("a row");
     Fixture::start(peer)
@@ -25,7 +25,7 @@ fn done(driver: &mut Driver, command: &str) -> String {
     }
 }
 
-/// The text of a token that a driver told in hex.
+/// Decodes a token that the driver reported in hex.
 fn text(hex: &str) -> String {
     let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
     String::from_utf8((0..hex.len()).step_by(2).map(byte).collect()).expect("base64")
@@ -35,7 +35,7 @@ fn only(name: &str) -> Names {
     Names::one(LockName::new(name).expect("a name"))
 }
 
-/// Goal: a lease of a Go service goes on in ours, with other metadata, and its old owner is late.
+/// Adopting a Go lease changes its metadata, so Go can no longer renew or release it.
 #[test]
 #[ignore = "needs Go"]
 fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
@@ -55,7 +55,7 @@ fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
     assert_eq!(guard.release(), Released::Held);
 }
 
-/// The other way round: by the same token with new metadata, as `Obtain` with a token does.
+/// Go takes over the lease by calling `Obtain` with the same token and new metadata.
 #[test]
 #[ignore = "needs Go"]
 fn a_lease_of_ours_is_taken_over_by_its_token_needs_go() {

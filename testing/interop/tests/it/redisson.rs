@@ -1,5 +1,4 @@
-//! What the matrix can't say of Redisson: holds that are counted, readers beside each other, and one
-//! counter of fencing tokens for both sides.
+//! Tests re-entry, fencing tokens, semaphores, multi-locks, latches and readers against Redisson.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -16,7 +15,7 @@ use fencelock_testkit::eventually;
 
 const LEASE: &str = "60000";
 
-/// A stage for one kind of Redisson's locks.
+/// Starts a fixture for one of Redisson's lock types.
 fn fixture(name: &str) -> Fixture {
     let peer: &'static Peer = PEERS.iter().find(|peer| peer.name == name).expect("a row");
     Fixture::start(peer)
@@ -128,7 +127,7 @@ fn permits_are_counted_together(peer: &'static Peer) {
     let fixture = Fixture::start(peer);
     let mut theirs = fixture.driver();
     let permits = fixture.locks().semaphore("n", 2).ttl(Duration::from_secs(60));
-    // Who comes first says how many there are.
+    // The first client sets the number of permits.
     let ours = permits.acquire().expect("two are free");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     assert!(permits.try_acquire().expect("the server answers").granted().is_none());
@@ -153,7 +152,7 @@ fn permits_are_counted_together(peer: &'static Peer) {
 static MULTI: Peer =
     Peer { in_small: true, ..semaphore("Redisson, multi-lock", "multi", "redisson") };
 
-/// Goal: a lock of several of theirs is one set of names of ours, whichever way round.
+/// A Redisson multi-lock and a Fencelock lock on several names exclude and wake each other.
 #[test]
 #[ignore = "needs Java and Maven"]
 fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
@@ -185,7 +184,7 @@ fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
     });
 }
 
-/// Goal: both ask for overlapping sets at once, and never both have theirs.
+/// Both libraries contend for overlapping sets of names and never hold them at the same time.
 #[test]
 #[ignore = "needs Java and Maven"]
 fn rounds_of_sets_never_overlap_needs_redisson() {
@@ -216,7 +215,7 @@ fn rounds_of_sets_never_overlap_needs_redisson() {
 
 static LATCH: Peer = semaphore("Redisson, latch", "latch", "redisson-latch");
 
-/// Goal: one latch of both: whoever sets it up and whoever counts, all who wait go on when it opens.
+/// Either library can create the latch or count it down, and opening it wakes the waiters of both.
 #[test]
 #[ignore = "needs Java and Maven"]
 fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
@@ -260,8 +259,7 @@ fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
     }
 }
 
-/// Method: their release of a read lock looks at the leases of all readers, and drops the hash where it
-/// finds none.
+/// When Redisson releases a read lock, it deletes the hash unless it finds another reader's lease.
 #[test]
 #[ignore = "needs Java and Maven"]
 fn readers_of_both_sides_are_beside_each_other_and_a_release_of_theirs_leaves_ours_needs_redisson()

@@ -1,4 +1,4 @@
-//! Redisson on a cluster: there it tells and hears by the channels of slots.
+//! Tests against Redisson on Redis Cluster, where release notifications use sharded Pub/Sub.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -12,13 +12,13 @@ use fencelock_interop::{
 };
 use fencelock_testkit::{RedisCluster, eventually};
 
-/// So long that nobody who waits for it was woken by its end.
+/// Long enough that expiry never wakes a waiter.
 const LONG: Duration = Duration::from_secs(300);
 const LIMIT: Duration = Duration::from_secs(60);
-/// In slots of all three primaries.
+/// Names whose slots cover all three primaries.
 const NAMES: [&str; 6] = ["a", "b", "c", "order:1", "order:2", "{tag}x"];
 
-/// One cluster, with both sides on it.
+/// A cluster that Fencelock and Redisson share.
 struct Fixture {
     peer: &'static Peer,
     cluster: RedisCluster,
@@ -44,7 +44,7 @@ impl Fixture {
         self.locks.mutex(name).ttl(LONG).wait(LIMIT).renewal(Renew::Manual)
     }
 
-    /// How many listen to the channel of a lock, by its slot.
+    /// Returns the number of subscribers to a sharded channel.
     fn listeners(&self, channel: &str) -> u64 {
         let ask = |server: &fencelock_testkit::RedisServer| {
             let mut request = redis::cmd("PUBSUB");
@@ -85,8 +85,8 @@ fn the_names_are_in_slots_of_all_primaries() {
     assert_eq!(primaries, [0, 1, 2]);
 }
 
-/// Goal: on whichever primary a lock is, both sides keep each other out, agree on its end, and wake each other
-/// by its channel. Method: the leases end long after the limits of those who wait, who ask no more before that.
+/// On every primary, the libraries exclude each other, agree on the TTL and wake each other. The
+/// leases outlast the wait limits, so a waiter retries only when it is notified.
 #[test]
 #[ignore = "needs Java and Maven"]
 fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
@@ -112,7 +112,7 @@ fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
         let answer = theirs.ask(&acquire(name, Duration::ZERO));
         assert!(matches!(answer, Reply::Busy), "{name}: {answer:?}");
         others.send(&acquire(name, LIMIT));
-        // Ours may still listen: channels are kept for a while.
+        // Fencelock may still be subscribed, because it keeps idle subscriptions for a while.
         let before = fixture.listeners(&channel(name));
         eventually(LIMIT, "they listen", || fixture.listeners(&channel(name)) > before.min(1));
         assert_eq!(ours.release(), Released::Held);
