@@ -130,8 +130,8 @@ mod plain {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::Plain), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, wakeups,
-        shared, downgrade, owned, permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        wakeups, shared, downgrade, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -139,8 +139,8 @@ mod redislock {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::Redislock), lacks: [
-        fencing, writes_fences, remembers_tokens, store_time, queue, revoke, wakeups, shared,
-        downgrade, owned, permits, latch, barrier, all_modes,
+        fencing, writes_fences, remembers_tokens, store_time, queue, revoke, conditional, wakeups,
+        shared, downgrade, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -148,8 +148,8 @@ mod python_redis_lock {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::PythonRedisLock), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, shared,
-        downgrade, owned, permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        shared, downgrade, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -157,8 +157,8 @@ mod redisson {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::Redisson), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, shared,
-        downgrade, permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        shared, downgrade, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -166,8 +166,8 @@ mod redisson_fenced {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::RedissonFenced), lacks: [
-        writes_fences, metadata, remembers_tokens, store_time, queue, revoke, shared, downgrade,
-        permits, latch, barrier, all_modes,
+        writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional, shared,
+        downgrade, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -175,8 +175,8 @@ mod redislock_fenced {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::RedislockFenced), lacks: [
-        writes_fences, remembers_tokens, store_time, queue, revoke, wakeups, sets, shared,
-        downgrade, owned, permits, latch, barrier, all_modes,
+        writes_fences, remembers_tokens, store_time, queue, revoke, conditional, wakeups, sets,
+        shared, downgrade, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -184,8 +184,8 @@ mod symfony {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::Symfony), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, wakeups,
-        owned, permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        wakeups, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -193,8 +193,8 @@ mod redisson_fair {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::RedissonFair), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, sets, shared,
-        downgrade, owned, permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        sets, shared, downgrade, owned, permits, latch, barrier, all_modes,
     ]);
 }
 
@@ -202,8 +202,8 @@ mod redisson_rw {
     use super::*;
 
     fencelock_store::conformance_suite!(Server::new(Dialect::RedissonRw), lacks: [
-        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, owned,
-        permits, latch, barrier, all_modes,
+        fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+        owned, permits, latch, barrier, all_modes,
     ]);
 }
 

@@ -17,6 +17,7 @@ pub async fn check<H: Harness>(harness: &H, declared: &[&str]) {
         ("store_time", can.store_time),
         ("queue", can.queue),
         ("revoke", can.revoke),
+        ("conditional", can.conditional),
         ("wakeups", can.wakeups),
         ("sets", can.max_names >= 3),
         ("shared", can.modes.shared),

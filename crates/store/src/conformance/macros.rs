@@ -30,8 +30,8 @@ macro_rules! conformance_suite {
                 another_client_sees_the_grant_and_its_end
                 of_many_at_once_exactly_one_is_granted
                 names_do_not_disturb_each_other
-                fencing_tokens_grow_from_grant_to_grant
-                fencing_tokens_grow_though_the_record_was_forgotten
+                fencing_tokens_grow_from_grant_to_grant [fencing]
+                fencing_tokens_grow_though_the_record_was_forgotten [fencing]
                 the_fencing_token_is_above_the_callers_floor [fencing]
                 a_floor_too_far_ahead_is_refused_and_changes_nothing [fencing]
                 a_proposed_fencing_token_is_taken_where_it_is_above [writes_fences]
@@ -61,7 +61,7 @@ macro_rules! conformance_suite {
                 a_release_at_the_end_says_expired_however_often
                 a_release_after_somebody_else_took_it_says_so_and_harms_nobody
                 a_late_release_of_one_attempt_never_frees_the_next
-                the_fencing_token_outlives_the_lease
+                the_fencing_token_outlives_the_lease [fencing]
             }
             shorten {
                 a_shortened_lease_ends_at_its_new_end
@@ -77,9 +77,9 @@ macro_rules! conformance_suite {
                 an_exchange_never_moves_the_end_back
                 an_ended_lease_is_not_exchanged
                 a_released_lease_is_not_exchanged
-                the_new_holder_says_of_itself_what_it_likes
-                an_exchange_after_its_deadline_is_refused
-                an_exchange_with_a_floor_too_far_ahead_is_refused
+                the_new_holder_says_of_itself_what_it_likes [metadata]
+                an_exchange_after_its_deadline_is_refused [store_time]
+                an_exchange_with_a_floor_too_far_ahead_is_refused [fencing]
             }
             fence {
                 a_larger_fencing_token_is_written_by_the_holder [writes_fences]
@@ -95,18 +95,18 @@ macro_rules! conformance_suite {
                 a_free_name_is_taken
                 a_lease_that_is_there_stays_as_it_is
                 a_name_that_somebody_else_holds_is_busy
-                a_released_lease_is_not_healed
+                a_released_lease_is_not_healed [remembers_tokens]
                 a_lease_that_ended_here_is_taken_again
                 the_fencing_token_comes_along_and_never_goes_back [writes_fences]
-                a_healed_fencing_token_too_far_ahead_is_refused
-                a_heal_after_its_deadline_is_refused
+                a_healed_fencing_token_too_far_ahead_is_refused [writes_fences]
+                a_heal_after_its_deadline_is_refused [store_time]
             }
             force {
                 a_held_name_is_freed_and_the_answer_says_from_whom
                 a_free_name_stays_free
                 the_old_holder_learns_that_it_lost_the_lock
-                a_late_copy_of_the_acquire_does_not_take_it_back
-                a_conditional_action_affects_only_the_expected_holder
+                a_late_copy_of_the_acquire_does_not_take_it_back [remembers_tokens]
+                a_conditional_action_affects_only_the_expected_holder [conditional]
             }
             inspect {
                 a_name_that_nobody_took_is_free
@@ -120,7 +120,7 @@ macro_rules! conformance_suite {
                 an_ended_lease_is_not_listed
                 pages_together_are_complete
                 a_prefix_is_bytes_and_no_pattern
-                foreign_values_are_listed_as_what_they_are
+                foreign_values_are_listed_as_what_they_are [foreign]
             }
             sets {
                 a_set_is_granted_whole_with_one_fencing_token [sets]
@@ -135,11 +135,11 @@ macro_rules! conformance_suite {
             }
             repeat {
                 the_same_acquire_again_has_the_same_fencing_token_and_prolongs_nothing
-                a_late_copy_of_an_acquire_whose_lease_was_released_is_refused
-                a_late_copy_of_an_acquire_whose_lease_ended_is_refused
+                a_late_copy_of_an_acquire_whose_lease_was_released_is_refused [remembers_tokens]
+                a_late_copy_of_an_acquire_whose_lease_ended_is_refused [remembers_tokens]
                 a_late_copy_does_not_disturb_the_next_holder
-                the_same_release_again_says_the_same
-                a_released_token_is_forgotten_with_its_record
+                the_same_release_again_says_the_same [remembers_tokens]
+                a_released_token_is_forgotten_with_its_record [remembers_tokens]
                 the_same_renewal_again_changes_nothing_more
                 the_same_shorten_again_changes_nothing_more
                 the_same_exchange_again_has_the_same_fencing_token_and_prolongs_nothing
@@ -152,13 +152,13 @@ macro_rules! conformance_suite {
                 renewals_and_shortenings_are_told_so [foreign]
                 a_release_says_taken [foreign]
                 an_exchange_and_a_heal_are_told_so [foreign]
-                a_raise_is_told_so [foreign]
+                a_raise_is_told_so [foreign writes_fences]
                 an_inspection_shows_it_and_force_does_not_help [foreign]
                 a_foreign_value_over_a_lease_is_a_loss [foreign]
             }
             limits {
                 awkward_names_live_a_whole_life_and_are_different_locks
-                every_byte_of_metadata_comes_back
+                every_byte_of_metadata_comes_back [metadata]
                 the_shortest_ttl_ends_when_it_should
                 the_longest_ttl_lasts
                 a_ttl_of_an_odd_number_of_milliseconds_is_kept_exactly
@@ -312,7 +312,7 @@ macro_rules! conformance_cases {
                 stringify!($lacks).trim_matches(['[', ']']).split_whitespace().collect();
             let harness = $harness;
             $crate::rt::block_on($crate::conformance::check_lacks(&harness, &lacks));
-            // An ignored case checks the refusal and returns.
+            // An ignored case still checks how the store behaves without the capability.
             $($($(
                 if [$(stringify!($need)),*].iter().any(|need| lacks.contains(need)) {
                     $crate::rt::block_on($crate::conformance::$group::$case(&harness));

@@ -304,8 +304,8 @@ impl Harness for OnBare {
 }
 
 conformance_suite!(OnBare, lacks: [
-    fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, wakeups, shared,
-    downgrade, owned, permits, latch, barrier, all_modes, foreign,
+    fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
+    wakeups, shared, downgrade, owned, permits, latch, barrier, all_modes, foreign,
 ]);
 
 proptest::proptest! {

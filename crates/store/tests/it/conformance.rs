@@ -93,7 +93,14 @@ mod on_a_clock_that_runs {
         }
     }
 
-    conformance_suite!(Running);
+    conformance_suite!(Running, lacks: []);
+}
+
+/// Checks that the form without `lacks`, which released versions document, keeps working.
+mod without_lacks {
+    use super::*;
+
+    conformance_suite!(Memory);
 }
 
 #[test]
