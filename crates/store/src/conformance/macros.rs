@@ -250,10 +250,10 @@ macro_rules! conformance_suite {
             together {
                 readers_share_a_name_and_a_writer_is_alone [shared]
                 a_share_that_ends_unrenewed_keeps_nobody_out [shared]
-                a_writer_is_before_readers_that_came_later_and_they_come_in_one_batch [all_modes]
+                a_writer_is_before_readers_that_came_later_and_they_come_in_one_batch [shared queue]
                 a_share_is_renewed_shortened_and_released_by_itself [shared]
                 a_copy_of_a_share_is_repeated_and_a_late_one_is_refused [all_modes]
-                the_release_of_a_share_says_the_same_again [all_modes]
+                the_release_of_a_share_says_the_same_again [shared remembers_tokens]
                 a_writer_becomes_a_reader_under_the_same_number [all_modes]
                 permits_are_as_many_as_the_limit_and_large_requests_keep_their_place [all_modes]
                 another_limit_is_answered_with_the_one_that_is_kept [permits]
@@ -264,14 +264,16 @@ macro_rules! conformance_suite {
                 a_party_that_gave_up_is_not_counted [all_modes]
                 another_kind_of_lock_is_foreign_until_the_name_is_free [all_modes]
                 an_inspection_shows_the_holders_and_a_contender_hears_how_many [all_modes]
-                everybody_is_asked_back_and_forced_out [all_modes]
+                everybody_is_asked_back_and_forced_out [shared queue revoke]
                 a_share_is_adopted_with_a_larger_number [shared]
                 metadata_and_listeners_belong_to_each_share [all_modes]
-                many_shares_come_and_go [all_modes]
-                a_handed_share_runs_for_its_claim [all_modes]
+                many_shares_come_and_go [shared]
+                a_handed_share_runs_for_its_claim [shared queue]
                 what_is_left_of_a_crowd_is_a_free_name_with_its_number [shared]
                 a_downgrade_admits_readers_but_no_writer [downgrade]
                 each_hold_of_an_owner_counts_once [owned]
+                a_readers_resent_requests_count_once [shared]
+                a_forced_release_removes_every_reader [shared]
             }
             stale {
                 a_stale_writer_cannot_affect_its_successor

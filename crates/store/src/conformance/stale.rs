@@ -23,7 +23,7 @@ enum End {
 /// token. A request in the mode `rival` must stay excluded.
 async fn successor_is_untouched(harness: &impl Harness, mode: Mode, rival: Mode) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.has(&mode)).await {
+    if !supports(&store, |can| can.modes.has(&mode)).await {
         return;
     }
     let can = store.capabilities().modes;
@@ -80,7 +80,7 @@ pub async fn a_stale_permit_cannot_affect_its_successor(harness: &impl Harness) 
 
 pub async fn a_stale_count_down_cannot_affect_the_next_latch(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.latch).await {
+    if !supports(&store, |can| can.modes.latch).await {
         return;
     }
     let (step, open) = (Mode::CountDown { count: 2 }, Mode::Opening { count: 2 });
@@ -101,7 +101,7 @@ pub async fn a_stale_count_down_cannot_affect_the_next_latch(harness: &impl Harn
 
 pub async fn a_stale_party_cannot_affect_the_next_barrier(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.barrier).await {
+    if !supports(&store, |can| can.modes.barrier).await {
         return;
     }
     let meet = Mode::Meeting { parties: 2 };

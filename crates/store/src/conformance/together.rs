@@ -19,7 +19,7 @@ use super::{
     },
     wakeups::listening,
 };
-use crate::{Modes, Store};
+use crate::{Capabilities, Modes, Store};
 
 const READ: Mode = Mode::Shared;
 const WRITE: Mode = Mode::Exclusive;
@@ -53,13 +53,13 @@ pub(super) fn waits(mode: &Mode, token: Token) -> AcquireRequest {
 /// Returns whether the store has every mode. The cases that ask also rely on a queue, fencing
 /// tokens, metadata or remembered tokens.
 async fn has_all_modes(store: &impl Store) -> bool {
-    supports(store, |can| can == Modes::ALL).await
+    supports(store, |can| can.modes == Modes::ALL).await
 }
 
-/// Returns whether the store has the modes that a case needs. If not, checks that it refuses the
-/// modes that it lacks.
-pub(super) async fn supports(store: &impl Store, needed: impl Fn(Modes) -> bool) -> bool {
-    if needed(store.capabilities().modes) {
+/// Returns whether the store has the capabilities that a case needs. If not, checks that it refuses
+/// the modes that it lacks.
+pub(super) async fn supports(store: &impl Store, needed: impl Fn(Capabilities) -> bool) -> bool {
+    if needed(store.capabilities()) {
         return true;
     }
     let by = store.by();
@@ -140,7 +140,7 @@ async fn limit(store: &impl Store, limit: u32) -> LimitSet {
 
 pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.shared).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let other = harness.another(&store).await;
@@ -162,7 +162,7 @@ pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) 
 
 pub async fn a_share_that_ends_unrenewed_keeps_nobody_out(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.shared).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let mut short = tries(&READ, token());
@@ -185,7 +185,7 @@ pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_bat
     harness: &impl Harness,
 ) {
     let store = harness.fresh().await;
-    if !has_all_modes(&store).await {
+    if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
     }
     let reader = enter(&store, &READ).await;
@@ -211,7 +211,7 @@ pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_bat
 
 pub async fn a_share_is_renewed_shortened_and_released_by_itself(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.shared).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
@@ -257,7 +257,7 @@ pub async fn a_copy_of_a_share_is_repeated_and_a_late_one_is_refused(harness: &i
 
 pub async fn the_release_of_a_share_says_the_same_again(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !has_all_modes(&store).await {
+    if !supports(&store, |can| can.modes.shared && can.remembers_tokens).await {
         return;
     }
     let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
@@ -327,7 +327,7 @@ pub async fn permits_are_as_many_as_the_limit_and_large_requests_keep_their_plac
 
 pub async fn another_limit_is_answered_with_the_one_that_is_kept(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.permits).await {
+    if !supports(&store, |can| can.modes.permits).await {
         return;
     }
     let holder = enter(&store, &permits(1, 4)).await;
@@ -505,7 +505,7 @@ pub async fn an_inspection_shows_the_holders_and_a_contender_hears_how_many(
 
 pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !has_all_modes(&store).await {
+    if !supports(&store, |can| can.modes.shared && can.queue && can.revoke).await {
         return;
     }
     let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
@@ -528,7 +528,7 @@ pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
 
 pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.shared).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let (first, heir) = (token(), token());
@@ -578,28 +578,36 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
 
 pub async fn many_shares_come_and_go(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !has_all_modes(&store).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let mut tokens = Vec::new();
     for _ in 0..100 {
         tokens.push(enter(&store, &READ).await);
     }
-    let writer = queue(&store, &WRITE, 1).await;
+    let can = store.capabilities();
+    let waiter = if can.queue { Some(queue(&store, &WRITE, 1).await) } else { None };
     let sharing = store.holder(&k()).await.sharing.expect("`sharing` must be set");
-    assert_eq!((sharing.holders, sharing.others.len()), (100, 15));
+    assert_eq!(sharing.holders, 100);
+    // The formats of other libraries count readers without listing them.
+    if can.modes == Modes::ALL {
+        assert_eq!(sharing.others.len(), 15);
+    }
     for (index, token) in tokens.into_iter().enumerate() {
         if index % 7 == 0 {
             assert!(store.renew_for(k(), token, MINUTE).await.remaining().is_some());
         }
         leave(&store, token).await;
     }
-    let _ = store.fetch(&writer).await;
+    let _ = match waiter {
+        Some(waiter) => store.fetch(&waiter).await,
+        None => share(&store, &WRITE, token()).await,
+    };
 }
 
 pub async fn a_handed_share_runs_for_its_claim(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !has_all_modes(&store).await {
+    if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
     }
     let writer = enter(&store, &WRITE).await;
@@ -615,7 +623,7 @@ pub async fn a_handed_share_runs_for_its_claim(harness: &impl Harness) {
 
 pub async fn what_is_left_of_a_crowd_is_a_free_name_with_its_number(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.shared).await {
+    if !supports(&store, |can| can.modes.shared).await {
         return;
     }
     let (first, second) = (token(), token());
@@ -635,7 +643,7 @@ pub async fn what_is_left_of_a_crowd_is_a_free_name_with_its_number(harness: &im
 
 pub async fn a_downgrade_admits_readers_but_no_writer(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.downgrade).await {
+    if !supports(&store, |can| can.modes.downgrade).await {
         return;
     }
     let writer = enter(&store, &WRITE).await;
@@ -653,7 +661,7 @@ pub async fn a_downgrade_admits_readers_but_no_writer(harness: &impl Harness) {
 
 pub async fn each_hold_of_an_owner_counts_once(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.owned).await {
+    if !supports(&store, |can| can.modes.owned).await {
         return;
     }
     let mode = owned("job-7");
@@ -666,4 +674,32 @@ pub async fn each_hold_of_an_owner_counts_once(harness: &impl Harness) {
     assert!(is_busy(&store, &owned("job-8")).await);
     leave(&store, outer).await;
     store.assert_free(&k()).await;
+}
+
+pub async fn a_readers_resent_requests_count_once(harness: &impl Harness) {
+    let store = harness.fresh().await;
+    if !supports(&store, |can| can.modes.shared).await {
+        return;
+    }
+    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
+    let _ = store.fetch(&tries(&READ, first)).await;
+    leave(&store, first).await;
+    let _ = store.give_back(k(), first).await;
+    assert!(is_busy(&store, &WRITE).await);
+    leave(&store, second).await;
+    store.assert_free(&k()).await;
+}
+
+pub async fn a_forced_release_removes_every_reader(harness: &impl Harness) {
+    let store = harness.fresh().await;
+    if !supports(&store, |can| can.modes.shared).await {
+        return;
+    }
+    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
+    assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
+    let writer = enter(&store, &WRITE).await;
+    for reader in [first, second] {
+        assert_eq!(store.give_back(k(), reader).await, Released::Taken);
+    }
+    leave(&store, writer).await;
 }
