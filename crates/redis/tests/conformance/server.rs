@@ -1,6 +1,6 @@
 //! The dialects keep the Contract, on a real server whose clock the suite moves.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use fencelock_redis::{Dialect, IfUsed, RedisStore};
 use fencelock_store::{
@@ -240,21 +240,30 @@ async fn redisson_permits_refuses_another_limit() {
     together::another_limit_is_answered_with_the_one_that_is_kept(&harness).await;
 }
 
-/// Goal: equal answers of the plain dialect and the table, as far as it can keep what the table
-/// does. Method: the suite's own comparison, on one server for all sequences.
+/// A slow machine cuts sequences short, so rounds repeat until enough operations were compared.
 #[test]
 fn the_plain_dialect_answers_as_the_table() {
+    // A complete round has about 800 operations.
+    const MIN_COMPARED: usize = 500;
+    const MAX_ROUNDS: usize = 20;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
     let harness = Server::new(Dialect::Plain);
     let store = harness.store();
     let config =
         ProptestConfig { cases: 40, source_file: Some(file!()), ..ProptestConfig::default() };
-    let outcome = TestRunner::new(config).run(&differential::operations(), |operations| {
-        let result = runtime.block_on(differential::run(&harness, &store, &operations));
-        result.map(|_| ()).map_err(TestCaseError::fail)
-    });
-    if let Err(error) = outcome {
-        panic!("{error}");
+    let compared = Cell::new(0);
+    for _ in 0..MAX_ROUNDS {
+        let mut runner = TestRunner::new(config.clone());
+        let outcome = runner.run(&differential::operations(), |operations| {
+            let count = runtime.block_on(differential::run(&harness, &store, &operations));
+            compared.set(compared.get() + count.map_err(TestCaseError::fail)?);
+            Ok(())
+        });
+        outcome.unwrap_or_else(|error| panic!("{error}"));
+        if compared.get() >= MIN_COMPARED {
+            return;
+        }
     }
+    panic!("only {} operations were compared in {MAX_ROUNDS} rounds", compared.get());
 }

@@ -67,12 +67,14 @@ pub async fn run<H: Harness>(
 ) -> Result<usize, String> {
     let mut pair = Pair::new(harness, store).await;
     for (index, operation) in operations.iter().enumerate() {
-        if pair.pause(operation).await.is_err() {
-            return Ok(index);
-        }
+        pair.pause(operation).await;
         pair.step(operation)
             .await
             .map_err(|difference| format!("{difference}\nafter {:#?}", &operations[..=index]))?;
+        // Check before the next pause, which could absorb the delay and hide a skipped step.
+        if pair.is_late().await {
+            return Ok(index);
+        }
     }
     pair.finish().await.map_err(|difference| format!("{difference}\nafter {operations:#?}"))?;
     Ok(operations.len())
@@ -91,9 +93,6 @@ struct Pair<'a, H: Harness> {
     /// The expected time of a store that does not report it.
     planned: StoreNow,
 }
-
-/// The store's clock ran further than a sequence in whole seconds allows.
-struct TooSlow;
 
 impl<'a, H: Harness> Pair<'a, H> {
     async fn new(harness: &'a H, store: &'a H::Store) -> Self {
@@ -125,13 +124,13 @@ impl<'a, H: Harness> Pair<'a, H> {
     }
 
     /// Lets time pass before an operation.
-    async fn pause(&mut self, operation: &Operation) -> Result<(), TooSlow> {
+    async fn pause(&mut self, operation: &Operation) {
         let pause = operation.pause(self.can.store_time);
         if self.can.store_time {
             if !pause.is_zero() {
                 self.harness.advance(self.store, pause).await;
             }
-            return Ok(());
+            return;
         }
         self.planned = StoreNow {
             lease: self.planned.lease.saturating_add(pause),
@@ -142,16 +141,12 @@ impl<'a, H: Harness> Pair<'a, H> {
         if !missing.is_zero() {
             self.harness.advance(self.store, missing).await;
         }
-        self.check_planned().await
     }
 
-    async fn check_planned(&self) -> Result<(), TooSlow> {
+    /// Returns `true` if the store's clock has run further than a sequence in whole seconds allows.
+    async fn is_late(&self) -> bool {
         let now = self.harness.time(self.store).await;
-        let unasked = now.lease.saturating_since(self.planned.lease);
-        if !self.can.store_time && unasked > UNASKED_MAX {
-            return Err(TooSlow);
-        }
-        Ok(())
+        !self.can.store_time && now.lease.saturating_since(self.planned.lease) > UNASKED_MAX
     }
 
     async fn step(&mut self, operation: &Operation) -> Result<(), String> {
@@ -171,8 +166,8 @@ impl<'a, H: Harness> Pair<'a, H> {
             Ok(reply) => self.time_of(clocks, reply.at)?,
             Err(_) => self.planned,
         };
-        if self.check_planned().await.is_err() {
-            // This reply may fall in the next second. The next pause ends the sequence.
+        if self.is_late().await {
+            // This reply may fall in the next second, so `run` ends the sequence.
             return Ok(());
         }
         let actual = match reply {
@@ -274,7 +269,7 @@ impl<'a, H: Harness> Pair<'a, H> {
             let reply = self.store.list(&request, self.store.by()).await;
             let reply = reply.map_err(|error| format!("a list failed: {error}"))?;
             let now = self.time_of(clocks, reply.at)?;
-            if self.check_planned().await.is_err() {
+            if self.is_late().await {
                 return Ok(());
             }
             self.forget(now);

@@ -323,6 +323,56 @@ proptest::proptest! {
         });
         proptest::prop_assert_eq!(result, Ok(operations.len()));
     }
+
+    #[test]
+    fn a_late_reply_ends_the_sequence_and_is_not_counted(operations in differential::operations()) {
+        let result = rt::block_on(async {
+            differential::run(&Stalling::default(), &OnBare.fresh().await, &operations).await
+        });
+        proptest::prop_assert_eq!(result, Ok(0));
+    }
+}
+
+/// A harness on which the reply to the first operation is half a second late.
+#[derive(Default)]
+struct Stalling {
+    clock_reads: std::cell::Cell<u32>,
+}
+
+impl Harness for Stalling {
+    type Store = Bare;
+
+    fn timing(&self) -> Timing {
+        Timing::MANUAL
+    }
+
+    async fn fresh(&self) -> Bare {
+        OnBare.fresh().await
+    }
+
+    async fn another(&self, store: &Bare) -> Bare {
+        OnBare.another(store).await
+    }
+
+    async fn advance(&self, store: &Bare, by: Duration) {
+        OnBare.advance(store, by).await;
+    }
+
+    async fn time(&self, store: &Bare) -> StoreNow {
+        // The first three reads are for the set-up, the pause and the request.
+        if self.clock_reads.replace(self.clock_reads.get() + 1) == 3 {
+            self.advance(store, Duration::from_millis(500)).await;
+        }
+        OnBare.time(store).await
+    }
+
+    async fn plant_foreign(&self, _: &Bare, _: &LockName) -> bool {
+        false
+    }
+
+    async fn read_foreign(&self, _: &Bare, _: &LockName) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// A harness under which the store breaks rules.
