@@ -15,12 +15,12 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Fence, FencingToken, ForceReleaseRequest, LockName,
-    RaiseFenceRequest, Raised, Record, Rules, StoreNow, StoreTime, Token, Ttl,
+    AcquireRequest, Acquired, Fence, FencingToken, ForceReleaseRequest, RaiseFenceRequest, Raised,
+    Record, Rules, StoreNow, StoreTime, Token, Ttl,
 };
 use stateright::{Model, Property};
 
-use crate::nobody::Nobody;
+use crate::{common::name, nobody::Nobody};
 
 /// How many nodes there are, and how many make a majority.
 const NODES: usize = 3;
@@ -399,10 +399,6 @@ fn token(client: usize, attempt: usize) -> Token {
 
 fn number(token: Token) -> u8 {
     (1..=u8::MAX).find(|n| Token::from_bytes([*n; Token::BYTES]) == token).unwrap_or(0)
-}
-
-fn name() -> LockName {
-    LockName::new("k").expect("a name within the limits")
 }
 
 fn ttl() -> Ttl {

@@ -6,6 +6,7 @@
 //! therefore tests the Rust implementation of these, not a copy. Each model also has deliberate
 //! bugs that the checker must find, to show that it can detect violations.
 
+mod common;
 pub mod crowd;
 pub mod fence;
 mod nobody;

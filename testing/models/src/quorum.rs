@@ -14,12 +14,12 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, HealRequest, Healed, LockName, NotHeld, Record, ReleaseRequest,
-    RenewRequest, Renewed, Rules, StoreNow, StoreTime, Token, Ttl,
+    AcquireRequest, Acquired, HealRequest, Healed, NotHeld, Record, ReleaseRequest, RenewRequest,
+    Renewed, Rules, StoreNow, StoreTime, Token, Ttl,
 };
 use stateright::{Model, Property};
 
-use crate::nobody::Nobody;
+use crate::{common::name, nobody::Nobody};
 
 /// How many nodes there are, and how many make a majority.
 const NODES: usize = 3;
@@ -366,10 +366,6 @@ fn token(client: usize) -> Token {
 
 fn number(token: Token) -> u8 {
     (1..=u8::MAX).find(|n| Token::from_bytes([*n; Token::BYTES]) == token).unwrap_or(0)
-}
-
-fn name() -> LockName {
-    LockName::new("k").expect("a name within the limits")
 }
 
 fn ttl() -> Ttl {

@@ -5,27 +5,17 @@ mod view;
 use std::hash::{Hash, Hasher};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ForceReleaseRequest, ListenerId,
-    LockName, LockTable, Mode, PlaceRequest, RecordState, ReleaseRequest, Released, Rules,
-    StoreNow, StoreTime, Token, Wakeup,
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ForceReleaseRequest, LockName,
+    LockTable, Mode, PlaceRequest, RecordState, ReleaseRequest, Released, Rules, StoreTime, Wakeup,
 };
 
 use super::{
     Crowd, Event, Fault,
     client::{Client, LIVE, Phase, Reply, Verb, claim, ttl},
 };
+use crate::common::{self, listener, name, store_now, token};
 
-/// The messages in flight between a client and the store.
-#[derive(Clone, Debug, Default)]
-struct Wire {
-    request: Option<Verb>,
-    /// A duplicate, or a request whose reply is no longer awaited.
-    late: Option<Verb>,
-    reply: Option<Reply>,
-    message: Option<Wakeup>,
-    /// Whether the client released a share, with no exclusive grant since.
-    gave_back: bool,
-}
+type Wire = common::Connection<Verb, Reply, Wakeup>;
 
 /// The global state. States that differ only in absolute time are equal.
 #[derive(Clone, Debug)]
@@ -36,6 +26,8 @@ pub struct World {
     /// The clients.
     pub clients: Vec<Client>,
     wires: Vec<Wire>,
+    /// Whether each client released a share, with no exclusive grant since.
+    released: Vec<bool>,
     losses: u8,
     crashes: u8,
     fault: Option<Fault>,
@@ -66,9 +58,10 @@ impl World {
         Self {
             now: StoreTime::from_micros(1_000_000_000),
             table: LockTable::new(Rules::default()),
-            name: LockName::new("k").expect("a name within the limits"),
+            name: name(),
             clients: crowd.wishes.iter().map(|wish| Client::new(*wish)).collect(),
-            wires: vec![Wire::default(); crowd.wishes.len()],
+            wires: vec![Wire::IDLE; crowd.wishes.len()],
+            released: vec![false; crowd.wishes.len()],
             losses: crowd.losses,
             crashes: crowd.crashes,
             fault: crowd.fault,
@@ -119,8 +112,7 @@ impl World {
                     events.push(Event::LoseAnswer(index));
                 }
             }
-            let on_its_way = wire.request.is_some() || wire.reply.is_some();
-            let has_timed_out = client.pending.is_some() && !on_its_way;
+            let has_timed_out = client.pending.is_some() && !wire.is_busy();
             if has_timed_out {
                 events.push(Event::TimeOut(index));
             }
@@ -140,7 +132,7 @@ impl World {
                 events.push(Event::Vanish(index));
             }
             let asks = client.phase == Phase::Waiting && client.may_ask(self.now);
-            may_tick &= !(is_late || asks || has_timed_out || on_its_way);
+            may_tick &= !(is_late || asks || has_timed_out || wire.is_busy());
         }
         if may_tick {
             events.push(Event::Tick);
@@ -187,7 +179,7 @@ impl World {
             }
             Event::Vanish(index) => {
                 self.crashes -= 1;
-                self.forget_request(index);
+                self.wires[index].abandon_request();
                 self.clients[index].phase = Phase::Dead;
                 self.clients[index].pending = None;
             }
@@ -202,31 +194,15 @@ impl World {
     }
 
     fn send(&mut self, index: usize, verb: Verb) {
-        self.forget_request(index);
         self.clients[index].send(verb, self.now);
-        let wire = &mut self.wires[index];
-        (wire.request, wire.reply) = (Some(verb), None);
-    }
-
-    /// Abandons the request in flight, which may still execute at any time. The model keeps only
-    /// one such request per client.
-    fn forget_request(&mut self, index: usize) {
-        let wire = &mut self.wires[index];
-        if let Some(request) = wire.request.take() {
-            wire.late = Some(request);
-        }
-        wire.reply = None;
-    }
-
-    fn store_now(&self) -> StoreNow {
-        // The wall clock is frozen, so fencing tokens are a counter, independent of time.
-        StoreNow { lease: self.now, wall: StoreTime::from_micros(1) }
+        self.wires[index].send(verb);
     }
 
     fn execute(&mut self, index: usize, verb: Verb, is_late: bool) -> Reply {
-        let now = self.store_now();
+        let now = store_now(self.now);
+        // A duplicate that the store fails to recognise is modelled as a second token.
         let is_new = is_late && self.fault == Some(Fault::CopiesAreNew);
-        let (name, token) = (self.name.clone(), token(index, is_new));
+        let (name, token) = (self.name.clone(), token(index, u8::from(is_new)));
         let record = self.table.record(&self.name);
         let had_share = record.is_some_and(|record| record.live_share(token, now).is_some());
         let reply = match verb {
@@ -266,26 +242,26 @@ impl World {
 
     /// Checks that no released share has reappeared.
     fn look_after(&mut self, index: usize, gave: bool) {
-        let now = self.store_now();
+        let now = store_now(self.now);
         let record = self.table.record(&self.name);
         let is_alone = record.is_some_and(|record| record.crowd.is_none());
         let has = |index: usize| {
-            [false, true].into_iter().map(|is_new| token(index, is_new)).any(|token| {
+            [token(index, 0), token(index, 1)].into_iter().any(|token| {
                 let holds = record.is_some_and(|record| record.is_live_for(token, now));
                 holds || self.table.line(&self.name).any(|place| place.token == token)
             })
         };
-        let back = (0..self.wires.len()).any(|index| self.wires[index].gave_back && has(index));
+        let back = (0..self.wires.len()).any(|index| self.released[index] && has(index));
         self.came_back |= back;
-        for (at, wire) in self.wires.iter_mut().enumerate() {
+        for (at, released) in self.released.iter_mut().enumerate() {
             // The store remembers released tokens only until the next exclusive grant.
-            wire.gave_back = !is_alone && (wire.gave_back || gave && at == index);
+            *released = !is_alone && (*released || gave && at == index);
         }
     }
 
     /// Returns whether the first unexpired waiter is compatible with the current holders.
     fn head_fits(&self) -> bool {
-        let now = self.store_now();
+        let now = store_now(self.now);
         let Some(head) = self.table.line(&self.name).find(|place| !place.is_lapsed(self.now))
         else {
             return false;
@@ -312,7 +288,7 @@ impl World {
         let head = self.table.line(&self.name).find(|place| !place.is_lapsed(self.now));
         let is_alive = head.is_some_and(|head| {
             (0..self.clients.len()).any(|index| {
-                head.token == token(index, false) && self.clients[index].phase == Phase::Waiting
+                head.token == token(index, 0) && self.clients[index].phase == Phase::Waiting
             })
         });
         let idle = is_alive && self.head_fits();
@@ -332,15 +308,4 @@ impl Hash for World {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.view().hash(state);
     }
-}
-
-fn listener(index: usize) -> ListenerId {
-    ListenerId::from_u64(u64::try_from(index).unwrap_or(u64::MAX))
-}
-
-/// Returns a client's token or, if `is_new`, the token of an unrecognised duplicate.
-fn token(index: usize, is_new: bool) -> Token {
-    let mut bytes = [0; Token::BYTES];
-    (bytes[0], bytes[1]) = (u8::try_from(index + 1).unwrap_or(u8::MAX), u8::from(is_new));
-    Token::from_bytes(bytes)
 }

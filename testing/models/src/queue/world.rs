@@ -1,20 +1,17 @@
 //! The global state: clients, network and store.
 
-use std::{
-    hash::{Hash, Hasher},
-    time::Duration,
-};
+use std::hash::{Hash, Hasher};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ForceReleaseRequest, HandOff, ListenerId, LockName, LockTable,
-    Moment, PlaceRequest, Record, RecordState, ReleaseRequest, Released, RenewRequest, Renewed,
-    Rules, StoreNow, StoreTime, Token, Wakeup,
+    AcquireRequest, Acquired, ForceReleaseRequest, HandOff, LockName, LockTable, Moment,
+    PlaceRequest, ReleaseRequest, Released, RenewRequest, Renewed, Rules, StoreTime, Wakeup,
 };
 
 use super::{
     Event, Fault, Queue,
     client::{Client, Phase, Reply, Request, Verb, claim, ttl},
 };
+use crate::common::{self, encode_record, encode_token, listener, micros, name, store_now, token};
 
 /// A wakeup in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,17 +20,7 @@ pub struct Told {
     pub hand_off: HandOff,
 }
 
-/// The messages in flight between a client and the store.
-#[derive(Clone, Debug, Default)]
-struct Wire {
-    request: Option<Request>,
-    /// An earlier request from this client, whose reply is no longer awaited.
-    late: Option<Request>,
-    reply: Option<Reply>,
-    /// Whether a tick passed since the request was sent.
-    is_old: bool,
-    message: Option<Told>,
-}
+type Wire = common::Connection<Request, Reply, Told>;
 
 /// The global state. States that differ only in absolute time are equal.
 #[derive(Clone, Debug)]
@@ -44,6 +31,8 @@ pub struct World {
     /// The clients.
     pub clients: Vec<Client>,
     wires: Vec<Wire>,
+    /// Whether a tick has passed since each client sent its request.
+    is_old: Vec<bool>,
     losses: u8,
     crashes: u8,
     /// The fencing token of the latest holder.
@@ -67,9 +56,10 @@ impl World {
         Self {
             now: StoreTime::from_micros(1_000_000_000),
             table: LockTable::new(Rules::default()),
-            name: LockName::new("k").expect("a name within the limits"),
+            name: name(),
             clients: vec![Client::new(); count],
-            wires: vec![Wire::default(); count],
+            wires: vec![Wire::IDLE; count],
+            is_old: vec![false; count],
             losses: queue.losses,
             crashes: queue.crashes,
             last_started: 0,
@@ -138,8 +128,7 @@ impl World {
             if self.crashes > 0 && client.phase != Phase::Idle {
                 events.extend([Event::Die(index), Event::Vanish(index)]);
             }
-            let on_its_way = wire.request.is_some() || wire.reply.is_some();
-            let is_due = on_its_way && wire.is_old;
+            let is_due = wire.is_busy() && self.is_old[index];
             may_tick &= !(client.is_urgent() || is_due);
         }
         if may_tick {
@@ -176,7 +165,7 @@ impl World {
             }
             Event::TimeOut(index) => {
                 self.clients[index].handle_time_out(queue.attempts);
-                self.forget_request(index);
+                self.wires[index].abandon_request();
             }
             Event::Hear(index) => {
                 let told = self.wires[index].message.take().expect("there is a message");
@@ -202,33 +191,20 @@ impl World {
     }
 
     fn send(&mut self, index: usize, verb: Verb) {
-        self.forget_request(index);
-        let request = self.clients[index].send(verb);
-        let wire = &mut self.wires[index];
-        (wire.request, wire.reply, wire.is_old) = (Some(request), None, false);
-    }
-
-    /// Abandons the request in flight, which may still execute at any time. The model keeps only
-    /// one such request per client.
-    fn forget_request(&mut self, index: usize) {
-        let wire = &mut self.wires[index];
-        if let Some(request) = wire.request.take() {
-            wire.late = Some(request);
-        }
-        wire.reply = None;
+        self.wires[index].send(self.clients[index].send(verb));
+        self.is_old[index] = false;
     }
 
     fn die(&mut self, index: usize) {
         self.crashes -= 1;
-        self.forget_request(index);
+        self.wires[index].abandon_request();
         self.wires[index].message = None;
         self.clients[index].phase = Phase::Dead;
         self.clients[index].pending = None;
     }
 
     fn execute(&mut self, queue: &Queue, index: usize, request: Request) -> Reply {
-        // The wall clock is frozen, so fencing tokens are a counter, independent of time.
-        let now = StoreNow { lease: self.now, wall: StoreTime::from_micros(1) };
+        let now = store_now(self.now);
         let (name, token) = (self.name.clone(), token(index, request.attempt));
         let reply = match request.verb {
             Verb::Ask => {
@@ -272,15 +248,13 @@ impl World {
         for (client, quarters) in self.clients.iter_mut().zip(&queue.rates) {
             client.clock = client.clock.saturating_add(Client::TICK / 4 * u32::from(*quarters));
         }
-        for wire in &mut self.wires {
-            wire.is_old = wire.request.is_some() || wire.reply.is_some();
-        }
+        self.is_old = self.wires.iter().map(Wire::is_busy).collect();
         self.idle_ticks = if self.is_idle() { self.idle_ticks.saturating_add(1) } else { 0 };
     }
 
     /// Returns whether the lock is free although a live waiter is queued.
     fn is_idle(&self) -> bool {
-        let now = StoreNow { lease: self.now, wall: StoreTime::from_micros(1) };
+        let now = store_now(self.now);
         let is_free = !self.table.record(&self.name).is_some_and(|record| record.is_live(now));
         is_free
             && self.table.line(&self.name).any(|place| {
@@ -299,16 +273,17 @@ impl World {
         view.extend([self.losses, self.crashes, self.idle_ticks].map(u64::from));
         view.push(self.last_started);
         if let Some(record) = self.table.record(&self.name) {
-            view_record(&mut view, record, self.now);
+            view.extend(encode_record(record, self.now));
+            view.push(u64::MAX);
         }
         for place in self.table.line(&self.name) {
             let age = self.now.saturating_since(place.seen);
-            view.extend([number(place.token), micros(age.min(place.live + Client::TICK))]);
+            view.extend([encode_token(place.token), micros(age.min(place.live + Client::TICK))]);
         }
-        for (client, wire) in self.clients.iter().zip(&self.wires) {
+        for ((client, wire), is_old) in self.clients.iter().zip(&self.wires).zip(&self.is_old) {
             view.push(u64::MAX);
             view_client(&mut view, client, self.now);
-            view_wire(&mut view, wire, self.now);
+            view_wire(&mut view, wire, *is_old, self.now);
         }
         view
     }
@@ -326,23 +301,6 @@ impl Hash for World {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.view().hash(state);
     }
-}
-
-fn view_record(view: &mut Vec<u64>, record: &Record, now: StoreTime) {
-    let state = match record.state {
-        RecordState::Held => 0,
-        RecordState::Reserved => 1,
-        RecordState::Free => 2,
-        // This model has no shared holders.
-        RecordState::Shared => 3,
-    };
-    let fence = record.fencing_token.map_or(0, |token| token.as_u64());
-    let left = if record.state == RecordState::Free {
-        Duration::ZERO
-    } else {
-        record.end.saturating_since(now)
-    };
-    view.extend([state, record.token.map_or(0, number), fence, micros(left), u64::MAX]);
 }
 
 fn view_client(view: &mut Vec<u64>, client: &Client, now: StoreTime) {
@@ -375,21 +333,21 @@ fn view_client(view: &mut Vec<u64>, client: &Client, now: StoreTime) {
     }
 }
 
-fn view_wire(view: &mut Vec<u64>, wire: &Wire, now: StoreTime) {
+fn view_wire(view: &mut Vec<u64>, wire: &Wire, is_old: bool, now: StoreTime) {
     if let Some(request) = wire.request {
-        view.extend([11, code(request), u64::from(wire.is_old)]);
+        view.extend([11, code(request), u64::from(is_old)]);
     }
     if let Some(request) = wire.late {
         view.extend([12, code(request)]);
     }
     if let Some(reply) = &wire.reply {
-        view.extend([13, u64::from(wire.is_old)]);
+        view.extend([13, u64::from(is_old)]);
         view_reply(view, reply, now);
     }
     if let Some(Told { hand_off }) = &wire.message {
         let fence = hand_off.fencing_token.map_or(0, |token| token.as_u64());
         let ages = [hand_off.seen, hand_off.at].map(|at| micros(now.saturating_since(at)));
-        view.extend([14, number(hand_off.token), fence, ages[0], ages[1]]);
+        view.extend([14, encode_token(hand_off.token), fence, ages[0], ages[1]]);
     }
 }
 
@@ -412,10 +370,6 @@ fn view_reply(view: &mut Vec<u64>, reply: &Reply, now: StoreTime) {
     }
 }
 
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
-}
-
 fn code(request: Request) -> u64 {
     let verb = match request.verb {
         Verb::Ask => 0,
@@ -423,19 +377,4 @@ fn code(request: Request) -> u64 {
         Verb::GiveBack => 2,
     };
     verb + 4 * u64::from(request.attempt)
-}
-
-fn listener(index: usize) -> ListenerId {
-    ListenerId::from_u64(u64::try_from(index).unwrap_or(u64::MAX))
-}
-
-fn token(index: usize, attempt: u8) -> Token {
-    let mut bytes = [0; Token::BYTES];
-    (bytes[0], bytes[1]) = (u8::try_from(index + 1).unwrap_or(u8::MAX), attempt);
-    Token::from_bytes(bytes)
-}
-
-fn number(token: Token) -> u64 {
-    let bytes = token.as_bytes();
-    u64::from(bytes[0]) * 256 + u64::from(bytes[1])
 }

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
-use fencelock_core::{Acquired, Downgraded, RecordState, StoreTime, Token, Wakeup};
+use fencelock_core::{Acquired, Downgraded, StoreTime, Wakeup};
 
 use super::{Wire, World};
-use crate::crowd::client::{Client, Phase, Reply};
+use crate::{
+    common::{encode_record, encode_token, micros},
+    crowd::client::{Client, Phase, Reply},
+};
 
 impl World {
     /// Encodes the relevant state. Times are relative to the present, and clamped once they are too
@@ -17,6 +20,7 @@ impl World {
         view.extend(flags.map(u64::from));
         view.extend([self.losses, self.crashes, self.idle_ticks].map(u64::from));
         view.extend([self.last_writer, self.last_started]);
+        view.extend(self.released.iter().copied().map(u64::from));
         self.view_table(&mut view);
         for (client, wire) in self.clients.iter().zip(&self.wires) {
             view.push(u64::MAX);
@@ -29,28 +33,20 @@ impl World {
     fn view_table(&self, view: &mut Vec<u64>) {
         let left = |end: StoreTime| micros(end.saturating_since(self.now));
         if let Some(record) = self.table.record(&self.name) {
-            let state = match record.state {
-                RecordState::Held => 0,
-                RecordState::Reserved => 1,
-                RecordState::Free => 2,
-                RecordState::Shared => 3,
-            };
-            let end = if record.state == RecordState::Free { 0 } else { left(record.end) };
-            let fence = record.fencing_token.map_or(0, |token| token.as_u64());
-            view.extend([state, record.token.map_or(0, number), fence, end]);
+            view.extend(encode_record(record, self.now));
             if let Some(crowd) = &record.crowd {
                 for share in &crowd.shares {
                     let fence = share.fencing_token.map_or(0, |token| token.as_u64());
-                    view.extend([number(share.token), fence, left(share.end)]);
+                    view.extend([encode_token(share.token), fence, left(share.end)]);
                 }
                 view.push(u64::MAX - 1);
-                view.extend(crowd.spent.iter().copied().map(number));
+                view.extend(crowd.spent.iter().copied().map(encode_token));
             }
         }
         view.push(u64::MAX - 2);
         for place in self.table.line(&self.name) {
             let age = self.now.saturating_since(place.seen);
-            view.extend([number(place.token), micros(age.min(place.live + Client::TICK))]);
+            view.extend([encode_token(place.token), micros(age.min(place.live + Client::TICK))]);
         }
     }
 
@@ -83,7 +79,6 @@ impl World {
 
     fn view_wire(&self, view: &mut Vec<u64>, wire: &Wire) {
         let since = |start: StoreTime| micros(self.now.saturating_since(start).min(LONG_AGO));
-        view.push(u64::from(wire.gave_back));
         if let Some(verb) = wire.request {
             view.extend([11, verb as u64]);
         }
@@ -125,12 +120,3 @@ fn view_reply(view: &mut Vec<u64>, reply: &Reply, since: impl Fn(StoreTime) -> u
 
 /// Ages are clamped to this, because all older leases and queue entries have expired.
 const LONG_AGO: Duration = Duration::from_secs(10);
-
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
-}
-
-fn number(token: Token) -> u64 {
-    let bytes = token.as_bytes();
-    u64::from(bytes[0]) * 256 + u64::from(bytes[1])
-}
