@@ -20,7 +20,7 @@ use fencelock_core::{
 };
 use stateright::{Model, Property};
 
-use crate::{common::name, nobody::Nobody};
+use crate::{common::name, empty_queue::Nobody};
 
 /// How many nodes there are, and how many make a majority.
 const NODES: usize = 3;

@@ -7,8 +7,11 @@
 //! bugs that the checker must find, to show that it can detect violations.
 
 mod common;
-pub mod crowd;
+mod empty_queue;
 pub mod fence;
-mod nobody;
 pub mod queue;
 pub mod quorum;
+pub mod rwlock;
+
+#[doc(hidden)]
+pub use rwlock as crowd;

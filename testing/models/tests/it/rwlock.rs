@@ -1,6 +1,6 @@
 //! Checks the read-write lock model exhaustively, and that its deliberate bugs are found.
 
-use fencelock_models::crowd::{Crowd, Fault, Wish};
+use fencelock_models::rwlock::{Crowd, Fault, Wish};
 use stateright::{HasDiscoveries, Model as _};
 
 use crate::checker::{assert_violates, explore};

@@ -8,7 +8,7 @@ use fencelock_core::{Acquired, Downgraded, StoreTime, Wakeup};
 use super::{Wire, World};
 use crate::{
     common::{encode_record, encode_token, micros},
-    crowd::client::{Client, Phase, Reply},
+    rwlock::client::{Client, Phase, Reply},
 };
 
 impl World {
