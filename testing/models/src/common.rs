@@ -13,11 +13,11 @@ pub(crate) struct Connection<Request, Reply, Wakeup> {
     /// The latest duplicated or abandoned request, which may execute at any time.
     pub(crate) late: Option<Request>,
     pub(crate) reply: Option<Reply>,
-    pub(crate) message: Option<Wakeup>,
+    pub(crate) wakeup: Option<Wakeup>,
 }
 
 impl<Request, Reply, Wakeup> Connection<Request, Reply, Wakeup> {
-    pub(crate) const IDLE: Self = Self { request: None, late: None, reply: None, message: None };
+    pub(crate) const IDLE: Self = Self { request: None, late: None, reply: None, wakeup: None };
 
     pub(crate) fn is_busy(&self) -> bool {
         self.request.is_some() || self.reply.is_some()

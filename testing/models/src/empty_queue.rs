@@ -4,9 +4,9 @@ use fencelock_core::{Lines, ListenerId, Place, Token, Told, Wakeup};
 
 /// A wait queue that is always empty.
 #[derive(Debug)]
-pub(crate) struct Nobody;
+pub(crate) struct EmptyQueue;
 
-impl Lines for Nobody {
+impl Lines for EmptyQueue {
     fn len(&mut self, _: usize) -> u32 {
         0
     }

@@ -20,7 +20,7 @@ use fencelock_core::{
 };
 use stateright::{Model, Property};
 
-use crate::{common::name, empty_queue::Nobody};
+use crate::{common::name, empty_queue::EmptyQueue};
 
 /// How many nodes there are, and how many make a majority.
 const NODES: usize = 3;
@@ -78,14 +78,14 @@ enum Request {
 enum Phase {
     Idle,
     /// The proposal and, for each node that granted, its fencing token and whether it accepted.
-    Asking(u64, [Option<(u64, bool)>; NODES]),
+    Acquiring(u64, [Option<(u64, bool)>; NODES]),
     Raising(u64, [bool; NODES]),
 }
 
 /// An attempt's requests in flight, which may outlive the attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
-    wires: [Vec<Request>; NODES],
+    connections: [Vec<Request>; NODES],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -141,26 +141,26 @@ impl World {
         let client = &mut self.clients[index];
         let proposed = client.seen + 1;
         client.floor = floor;
-        client.phase = Phase::Asking(proposed, [None; NODES]);
+        client.phase = Phase::Acquiring(proposed, [None; NODES]);
         client
             .attempts
-            .push(Attempt { wires: [(); NODES].map(|()| vec![Request::Acquire(proposed)]) });
+            .push(Attempt { connections: [(); NODES].map(|()| vec![Request::Acquire(proposed)]) });
     }
 
-    fn execute(&mut self, fences: &Fences, index: usize, node: usize, heard: bool) {
+    fn execute(&mut self, fences: &Fences, index: usize, node: usize, delivered: bool) {
         let (client, attempt) = parts(index);
         let is_last = attempt + 1 == self.clients[client].attempts.len();
-        let request = self.clients[client].attempts[attempt].wires[node].remove(0);
+        let request = self.clients[client].attempts[attempt].connections[node].remove(0);
         let (rules, records) = (Rules::default(), &mut self.nodes[node]);
         let token = token(client, attempt);
-        let hears = heard && is_last;
+        let is_awaited = delivered && is_last;
         match request {
             Request::Acquire(proposed) => {
-                let mut asked = AcquireRequest::new(name(), token, ttl());
+                let mut request = AcquireRequest::new(name(), token, ttl());
                 if fences.fault != Some(Fault::HighestOfReplies) {
-                    asked.proposed = FencingToken::new(proposed).ok();
+                    request.proposed = FencingToken::new(proposed).ok();
                 }
-                let granted = match rules.acquire(records, &mut Nobody, &asked, now()) {
+                let granted = match rules.acquire(records, &mut EmptyQueue, &request, now()) {
                     Acquired::Granted(grant) => match grant.fence {
                         Fence::Token(token) => Some((token.as_u64(), true)),
                         Fence::Behind(token) => Some((token.as_u64(), false)),
@@ -168,31 +168,31 @@ impl World {
                     },
                     _ => None,
                 };
-                if hears {
-                    self.hear_grant(fences, client, node, granted);
+                if is_awaited {
+                    self.handle_grant(fences, client, node, granted);
                 }
             }
             Request::Raise(number) => {
                 let raise = FencingToken::new(number).expect("in range");
-                let answer = rules.raise_fence(
+                let reply = rules.raise_fence(
                     records,
                     &RaiseFenceRequest::new(name(), token, raise),
                     now(),
                 );
                 let plain = fences.fault == Some(Fault::PlainWriteBack);
-                let done = match answer {
+                let done = match reply {
                     Raised::Raised => true,
                     Raised::Behind(highest) => plain && highest == raise,
                     _ => false,
                 };
-                if hears && done {
-                    self.hear_raised(client, node);
+                if is_awaited && done {
+                    self.handle_raised(client, node);
                 }
             }
         }
     }
 
-    fn hear_grant(
+    fn handle_grant(
         &mut self,
         fences: &Fences,
         client: usize,
@@ -200,7 +200,8 @@ impl World {
         granted: Option<(u64, bool)>,
     ) {
         let it = &mut self.clients[client];
-        let (Phase::Asking(proposed, grants), Some((number, accepted))) = (&mut it.phase, granted)
+        let (Phase::Acquiring(proposed, grants), Some((number, accepted))) =
+            (&mut it.phase, granted)
         else {
             return;
         };
@@ -220,7 +221,7 @@ impl World {
         }
     }
 
-    fn hear_raised(&mut self, client: usize, node: usize) {
+    fn handle_raised(&mut self, client: usize, node: usize) {
         let Phase::Raising(number, acks) = &mut self.clients[client].phase else { return };
         acks[node] = true;
         let number = *number;
@@ -241,7 +242,7 @@ impl World {
     }
 
     fn may_raise(&self, client: usize) -> Option<u64> {
-        let Phase::Asking(proposed, grants) = &self.clients[client].phase else { return None };
+        let Phase::Acquiring(proposed, grants) = &self.clients[client].phase else { return None };
         let granted = grants.iter().flatten();
         let highest = granted.clone().map(|(number, _)| *number).max()?;
         (granted.count() >= NEEDED).then_some(highest.max(*proposed) + 1)
@@ -252,8 +253,8 @@ impl World {
         let client = &mut self.clients[client];
         client.phase = Phase::Raising(number, [false; NODES]);
         if let Some(attempt) = client.attempts.last_mut() {
-            for wire in &mut attempt.wires {
-                wire.push(Request::Raise(number));
+            for connection in &mut attempt.connections {
+                connection.push(Request::Raise(number));
             }
         }
     }
@@ -308,7 +309,12 @@ impl Model for Fences {
             }
             for (attempt, it) in client.attempts.iter().enumerate() {
                 let is_last = attempt + 1 == client.attempts.len() && client.phase != Phase::Idle;
-                for (node, _) in it.wires.iter().enumerate().filter(|(_, wire)| !wire.is_empty()) {
+                for (node, _) in it
+                    .connections
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, connection)| !connection.is_empty())
+                {
                     let at = whole(index, attempt);
                     events.push(Event::ExecuteUnheard(at, node));
                     if is_last {
@@ -338,7 +344,7 @@ impl Model for Fences {
             Event::Expire(node) => {
                 let force = ForceReleaseRequest::new(name());
                 let records = &mut next.nodes[node];
-                let _ = Rules::default().force_release(records, &mut Nobody, &force, now());
+                let _ = Rules::default().force_release(records, &mut EmptyQueue, &force, now());
             }
             Event::Forget(node) => {
                 next.nodes[node] = [None];
@@ -374,9 +380,9 @@ fn left(number: u64) -> [Option<Record>; 1] {
         let mut earlier = AcquireRequest::new(name(), Token::from_bytes([u8::MAX; 16]), ttl());
         earlier.proposed = Some(number);
         let rules = Rules::default();
-        let _ = rules.acquire(&mut records, &mut Nobody, &earlier, now());
+        let _ = rules.acquire(&mut records, &mut EmptyQueue, &earlier, now());
         let force = ForceReleaseRequest::new(name());
-        let _ = rules.force_release(&mut records, &mut Nobody, &force, now());
+        let _ = rules.force_release(&mut records, &mut EmptyQueue, &force, now());
     }
     records
 }

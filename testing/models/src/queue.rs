@@ -20,8 +20,11 @@ use stateright::{Model, Property};
 
 pub use self::{
     client::{Client, Phase},
-    world::{Told, World},
+    world::{GrantWakeup, World},
 };
+
+#[doc(hidden)]
+pub use GrantWakeup as Told;
 
 /// A deliberate bug that the checker must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,10 +116,11 @@ impl Model for Queue {
             Property::always("fencing tokens grow in the order of starts", |_, world: &World| {
                 !world.went_back
             }),
-            Property::always("nobody waits long for a free name", |queue: &Self, world: &World| {
-                world.idle_ticks <= World::most_idle_ticks(queue)
-            }),
-            Property::eventually("everybody comes to an end", |_, world: &World| {
+            Property::always(
+                "waiting for a free lock is bounded",
+                |queue: &Self, world: &World| world.idle_ticks <= World::most_idle_ticks(queue),
+            ),
+            Property::eventually("every client terminates", |_, world: &World| {
                 world.clients.iter().all(Client::is_over)
             }),
         ];

@@ -19,7 +19,7 @@ use fencelock_core::{
 };
 use stateright::{Model, Property};
 
-use crate::{common::name, empty_queue::Nobody};
+use crate::{common::name, empty_queue::EmptyQueue};
 
 /// How many nodes there are, and how many make a majority.
 const NODES: usize = 3;
@@ -85,7 +85,7 @@ enum Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Idle,
-    Asking { sent: u8, yes: u8 },
+    Acquiring { sent: u8, yes: u8 },
     Holding { until: u8 },
     Renewing { until: u8, sent: u8, yes: u8, no: u8 },
     Done,
@@ -95,7 +95,7 @@ enum Phase {
 struct Client {
     phase: Phase,
     renewals: u8,
-    wires: [Vec<Request>; NODES],
+    connections: [Vec<Request>; NODES],
 }
 
 /// The global state.
@@ -112,8 +112,8 @@ pub struct World {
 
 impl World {
     fn new(quorum: &Quorum) -> Self {
-        let wires = [(); NODES].map(|()| Vec::new());
-        let client = Client { phase: Phase::Idle, renewals: quorum.renewals, wires };
+        let connections = [(); NODES].map(|()| Vec::new());
+        let client = Client { phase: Phase::Idle, renewals: quorum.renewals, connections };
         Self {
             now: 0,
             nodes: [const { [None] }; NODES],
@@ -139,8 +139,8 @@ impl World {
     }
 
     fn send(&mut self, client: usize, request: Request) {
-        for wire in &mut self.clients[client].wires {
-            wire.push(request);
+        for connection in &mut self.clients[client].connections {
+            connection.push(request);
         }
     }
 
@@ -149,8 +149,8 @@ impl World {
         out && quorum.fault != Some(Fault::NoQuarantine)
     }
 
-    fn execute(&mut self, quorum: &Quorum, client: usize, node: usize, heard: bool) {
-        let request = self.clients[client].wires[node].remove(0);
+    fn execute(&mut self, quorum: &Quorum, client: usize, node: usize, delivered: bool) {
+        let request = self.clients[client].connections[node].remove(0);
         let (rules, now) = (Rules::default(), self.store_now());
         let quarantined = self.is_quarantined(quorum, node);
         let records = &mut self.nodes[node];
@@ -158,33 +158,33 @@ impl World {
         match request {
             Request::Acquire if quarantined => {}
             Request::Acquire => {
-                let asked = AcquireRequest::new(name(), token, ttl());
-                let answer = rules.acquire(records, &mut Nobody, &asked, now);
-                if heard && matches!(answer, Acquired::Granted(_)) {
-                    self.hear_grant(quorum, client, node);
+                let request = AcquireRequest::new(name(), token, ttl());
+                let reply = rules.acquire(records, &mut EmptyQueue, &request, now);
+                if delivered && matches!(reply, Acquired::Granted(_)) {
+                    self.handle_grant(quorum, client, node);
                 }
             }
             Request::Renew => {
-                let asked = RenewRequest::new(name(), token, ttl());
-                let answer = rules.renew(records, &mut Nobody, &asked, now);
-                if heard {
-                    self.hear_renewal(client, node, &answer);
+                let request = RenewRequest::new(name(), token, ttl());
+                let reply = rules.renew(records, &mut EmptyQueue, &request, now);
+                if delivered {
+                    self.handle_renewal(client, node, &reply);
                 }
             }
             Request::Heal => {
-                let asked = HealRequest::new(name(), token, ttl());
-                self.healed |= rules.heal(records, &asked, now) == Healed::Healed;
+                let request = HealRequest::new(name(), token, ttl());
+                self.healed |= rules.heal(records, &request, now) == Healed::Healed;
             }
             Request::Release => {
-                let asked = ReleaseRequest::new(name(), token);
-                let _ = rules.release(records, &mut Nobody, &asked, now);
+                let request = ReleaseRequest::new(name(), token);
+                let _ = rules.release(records, &mut EmptyQueue, &request, now);
             }
         }
     }
 
-    fn hear_grant(&mut self, quorum: &Quorum, client: usize, node: usize) {
+    fn handle_grant(&mut self, quorum: &Quorum, client: usize, node: usize) {
         let now = self.now;
-        let Phase::Asking { sent, yes } = &mut self.clients[client].phase else { return };
+        let Phase::Acquiring { sent, yes } = &mut self.clients[client].phase else { return };
         *yes |= 1 << node;
         let needed = if quorum.fault == Some(Fault::HalfIsEnough) { 1 } else { NEEDED };
         if count(*yes) < needed {
@@ -193,15 +193,15 @@ impl World {
         let from = if quorum.fault == Some(Fault::ValidityFromReply) { now } else { *sent };
         self.clients[client].phase = Phase::Holding { until: from + TTL };
         if now >= from + TTL {
-            self.give_back(client);
+            self.release(client);
         }
     }
 
-    fn hear_renewal(&mut self, client: usize, node: usize, answer: &Renewed) {
+    fn handle_renewal(&mut self, client: usize, node: usize, reply: &Renewed) {
         let now = self.now;
         match &mut self.clients[client].phase {
             Phase::Renewing { until, sent, yes, no } => {
-                match answer {
+                match reply {
                     Renewed::Extended { .. } => *yes |= 1 << node,
                     _ => *no |= 1 << node,
                 }
@@ -211,24 +211,24 @@ impl World {
                     self.clients[client].phase = Phase::Holding { until };
                     self.heal(client, no & !yes);
                 } else if count(yes) >= NEEDED || count(no) >= NEEDED {
-                    self.give_back(client);
+                    self.release(client);
                 }
             }
             // This reply arrived after the other nodes decided the renewal.
-            Phase::Holding { .. } if is_missing(answer) => self.heal(client, 1 << node),
+            Phase::Holding { .. } if is_missing(reply) => self.heal(client, 1 << node),
             _ => {}
         }
     }
 
     fn heal(&mut self, client: usize, missing: u8) {
-        for (node, wire) in self.clients[client].wires.iter_mut().enumerate() {
-            if missing & (1 << node) != 0 && !wire.contains(&Request::Heal) {
-                wire.push(Request::Heal);
+        for (node, connection) in self.clients[client].connections.iter_mut().enumerate() {
+            if missing & (1 << node) != 0 && !connection.contains(&Request::Heal) {
+                connection.push(Request::Heal);
             }
         }
     }
 
-    fn give_back(&mut self, client: usize) {
+    fn release(&mut self, client: usize) {
         self.clients[client].phase = Phase::Done;
         self.send(client, Request::Release);
     }
@@ -247,8 +247,8 @@ impl World {
     }
 }
 
-fn is_missing(answer: &Renewed) -> bool {
-    matches!(answer, Renewed::NotHeld(NotHeld::Absent | NotHeld::Expired | NotHeld::Taken))
+fn is_missing(reply: &Renewed) -> bool {
+    matches!(reply, Renewed::NotHeld(NotHeld::Absent | NotHeld::Expired | NotHeld::Taken))
 }
 
 fn count(nodes: u8) -> usize {
@@ -296,8 +296,8 @@ impl Model for Quorum {
             if !matches!(client.phase, Phase::Idle | Phase::Done) {
                 events.push(Event::GiveBack(index));
             }
-            for (node, wire) in client.wires.iter().enumerate() {
-                if !wire.is_empty() {
+            for (node, connection) in client.connections.iter().enumerate() {
+                if !connection.is_empty() {
                     events.push(Event::ExecuteUnheard(index, node));
                     if client.phase != Phase::Done {
                         events.push(Event::Execute(index, node));
@@ -317,7 +317,7 @@ impl Model for Quorum {
         let mut next = world.clone();
         match event {
             Event::Ask(client) => {
-                next.clients[client].phase = Phase::Asking { sent: next.now, yes: 0 };
+                next.clients[client].phase = Phase::Acquiring { sent: next.now, yes: 0 };
                 next.send(client, Request::Acquire);
             }
             Event::Execute(client, node) => next.execute(self, client, node, true),
@@ -329,7 +329,7 @@ impl Model for Quorum {
                 next.clients[client].renewals -= 1;
                 next.send(client, Request::Renew);
             }
-            Event::GiveBack(client) => next.give_back(client),
+            Event::GiveBack(client) => next.release(client),
             Event::Restart(node) => {
                 next.nodes[node] = [None];
                 next.restarted[node] = Some(next.now);
@@ -347,7 +347,7 @@ impl Model for Quorum {
         )];
         if self.fault.is_none() {
             // Check that the model does not pass vacuously.
-            properties.push(Property::sometimes("somebody holds it", |_, world: &World| {
+            properties.push(Property::sometimes("the lock is held", |_, world: &World| {
                 world.holders() == 1
             }));
             if self.renewals > 0 {

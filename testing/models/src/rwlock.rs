@@ -35,7 +35,7 @@ pub enum Fault {
 
 /// The access that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Access {
     /// A shared lock.
     Read,
     /// An exclusive lock.
@@ -46,9 +46,9 @@ pub enum Wish {
 
 /// The model's clients and failure budgets.
 #[derive(Clone, Debug)]
-pub struct Crowd {
+pub struct RwLock {
     /// The access that each client requests.
-    pub wishes: Vec<Wish>,
+    pub wishes: Vec<Access>,
     /// The maximum number of duplicated, lost or delayed requests and replies.
     pub losses: u8,
     /// The maximum number of client crashes.
@@ -58,6 +58,9 @@ pub struct Crowd {
     /// The bug to inject, if any.
     pub fault: Option<Fault>,
 }
+
+#[doc(hidden)]
+pub use self::{Access as Wish, RwLock as Crowd};
 
 /// A state transition. The field is the client's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +93,7 @@ pub enum Event {
     Tick,
 }
 
-impl Model for Crowd {
+impl Model for RwLock {
     type State = World;
     type Action = Event;
 
@@ -110,44 +113,44 @@ impl Model for Crowd {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("no writer is beside anybody", |_, world: &World| {
+            Property::always("a writer excludes all other holders", |_, world: &World| {
                 world.writers() == 0 || world.writers() + world.readers() == 1
             }),
-            Property::always("a late copy brings no share back", |_, world: &World| {
+            Property::always("a duplicate never restores a released share", |_, world: &World| {
                 !world.came_back
             }),
-            Property::always("a step leaves nobody waiting who fits", |_, world: &World| {
+            Property::always("an eligible first waiter is granted", |_, world: &World| {
                 !world.left_out
             }),
-            Property::always("nobody waits long for what fits", |crowd: &Self, world: &World| {
-                world.idle_ticks <= World::most_idle_ticks(crowd)
+            Property::always("an eligible waiter is not delayed", |model: &Self, world: &World| {
+                world.idle_ticks <= World::most_idle_ticks(model)
             }),
-            Property::always("numbers grow with each writer", |_, world: &World| !world.went_back),
-            Property::eventually("everybody comes to an end", |_, world: &World| {
+            Property::always("fencing tokens increase", |_, world: &World| !world.went_back),
+            Property::eventually("every client terminates", |_, world: &World| {
                 world.clients.iter().all(Client::is_over)
             }),
         ];
         if self.fault.is_none() {
-            properties.extend(self.happens());
+            properties.extend(self.reachability_properties());
         }
         properties
     }
 }
 
-impl Crowd {
+impl RwLock {
     /// Returns reachability properties, which show that the model does not pass vacuously.
-    fn happens(&self) -> Vec<Property<Self>> {
+    fn reachability_properties(&self) -> Vec<Property<Self>> {
         let mut properties =
             vec![Property::sometimes("a message starts a holder", |_, world: &World| {
                 world.clients.iter().any(|client| client.started_by_message)
             })];
-        let readers = self.wishes.iter().filter(|wish| **wish != Wish::Write).count();
+        let readers = self.wishes.iter().filter(|wish| **wish != Access::Write).count();
         if readers > 1 {
             properties.push(Property::sometimes("two read together", |_, world: &World| {
                 world.readers() >= 2
             }));
         }
-        if self.losses > 0 && self.wishes.contains(&Wish::Read) {
+        if self.losses > 0 && self.wishes.contains(&Access::Read) {
             properties.push(Property::sometimes("a late copy is refused", |_, world: &World| {
                 world.refused_late
             }));

@@ -32,20 +32,20 @@ pub enum Phase {
 
 /// A store operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub enum Operation {
     /// Acquires the lock or enqueues.
-    Ask,
+    Acquire,
     /// Renews the lease.
-    Claim,
+    Renew,
     /// Releases the lease or queue entry.
-    GiveBack,
+    Release,
 }
 
 /// A request, with the attempt that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The operation.
-    pub verb: Verb,
+    pub verb: Operation,
     /// The attempt's index.
     pub attempt: u8,
 }
@@ -83,9 +83,9 @@ impl Client {
     /// The duration of one store tick.
     pub const TICK: Duration = Duration::from_secs(1);
     /// The request timeout, on the client's clock. A round trip takes at most one tick.
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
     /// The maximum interval between a waiter's polls.
-    const HEART_BEAT: Duration = Duration::from_secs(2);
+    const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
     pub(super) fn new() -> Self {
         Self {
@@ -116,7 +116,7 @@ impl Client {
         matches!(self.phase, Phase::Holding { deadline, .. } if self.clock < deadline)
     }
 
-    pub(super) fn may_ask(&self) -> bool {
+    pub(super) fn may_acquire(&self) -> bool {
         match self.phase {
             Phase::Idle => true,
             Phase::Waiting => {
@@ -133,25 +133,26 @@ impl Client {
     }
 
     pub(super) fn has_timed_out(&self) -> bool {
-        self.pending.is_some_and(|(_, sent)| sent.saturating_add(Self::PATIENCE) <= self.clock)
+        self.pending
+            .is_some_and(|(_, sent)| sent.saturating_add(Self::REQUEST_TIMEOUT) <= self.clock)
     }
 
     /// Returns whether the client must act before time advances.
     pub(super) fn is_urgent(&self) -> bool {
         let over = matches!(self.phase, Phase::Holding { .. }) && !self.is_valid();
-        let asks = self.phase == Phase::Waiting && self.may_ask();
+        let asks = self.phase == Phase::Waiting && self.may_acquire();
         over || asks || self.has_timed_out() || self.may_claim()
     }
 
     /// Marks a request as pending and returns it.
-    pub(super) fn send(&mut self, verb: Verb) -> Request {
-        let request = Request { verb, attempt: self.attempt };
-        if verb == Verb::Ask {
+    pub(super) fn send(&mut self, operation: Operation) -> Request {
+        let request = Request { verb: operation, attempt: self.attempt };
+        if operation == Operation::Acquire {
             self.phase = Phase::Waiting;
             self.last_asked = self.clock;
             self.timer = None;
         }
-        if verb == Verb::GiveBack {
+        if operation == Operation::Release {
             // Stop holding before sending the release.
             self.phase = Phase::Leaving;
             (self.timer, self.place, self.started_by_message) = (None, None, false);
@@ -164,8 +165,8 @@ impl Client {
     pub(super) fn handle_time_out(&mut self, attempts: u8) {
         let Some((request, _)) = self.pending.take() else { return };
         match (request.verb, self.phase) {
-            (Verb::Ask, Phase::Waiting) => self.timer = Some(self.clock),
-            (Verb::GiveBack, _) => self.begin_again(attempts),
+            (Operation::Acquire, Phase::Waiting) => self.timer = Some(self.clock),
+            (Operation::Release, _) => self.begin_again(attempts),
             _ => {}
         }
     }
@@ -204,9 +205,9 @@ impl Client {
             }
             (Reply::Acquired(Acquired::Queued(queued), at), Phase::Waiting) => {
                 self.place = Some((at, sent));
-                let left = queued.busy.holder.remaining.unwrap_or(Self::HEART_BEAT);
+                let left = queued.busy.holder.remaining.unwrap_or(Self::POLL_INTERVAL);
                 if fault != Some(Fault::NoTimer) {
-                    let pause = left.min(Self::HEART_BEAT);
+                    let pause = left.min(Self::POLL_INTERVAL);
                     self.timer = Some(self.clock.saturating_add(pause));
                 }
                 None
@@ -238,7 +239,7 @@ impl Client {
     /// Handles a hand-off wakeup. If it matches the last completed poll, validity counts from that
     /// poll's send time. Otherwise it only triggers a poll. Returns the fencing token if the client
     /// starts holding.
-    pub(super) fn handle_message(
+    pub(super) fn handle_wakeup(
         &mut self,
         hand_off: &HandOff,
         fault: Option<Fault>,
@@ -246,16 +247,16 @@ impl Client {
         if self.phase != Phase::Waiting {
             return None;
         }
-        let span = |seen: StoreTime| hand_off.at.saturating_since(seen) + hand_off.claim;
+        let validity = |seen: StoreTime| hand_off.at.saturating_since(seen) + hand_off.claim;
         let deadline = match (fault, self.place) {
             (Some(Fault::ValidityFromMessage), _) => {
                 Some(Self::drift().deadline(hand_off.claim, self.clock))
             }
             (Some(Fault::AnyQuestion), _) => {
-                Some(Self::drift().deadline(span(hand_off.seen), self.last_asked))
+                Some(Self::drift().deadline(validity(hand_off.seen), self.last_asked))
             }
             (_, Some((seen, sent))) if seen == hand_off.seen => {
-                Some(Self::drift().deadline(span(seen), sent))
+                Some(Self::drift().deadline(validity(seen), sent))
             }
             _ => None,
         };

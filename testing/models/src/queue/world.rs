@@ -9,18 +9,18 @@ use fencelock_core::{
 
 use super::{
     Event, Fault, Queue,
-    client::{Client, Phase, Reply, Request, Verb, claim, ttl},
+    client::{Client, Operation, Phase, Reply, Request, claim, ttl},
 };
 use crate::common::{self, encode_record, encode_token, listener, micros, name, store_now, token};
 
 /// A wakeup in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct GrantWakeup {
     /// The hand-off that the wakeup reports.
     pub hand_off: HandOff,
 }
 
-type Wire = common::Connection<Request, Reply, Told>;
+type Connection = common::Connection<Request, Reply, GrantWakeup>;
 
 /// The global state. States that differ only in absolute time are equal.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct World {
     name: LockName,
     /// The clients.
     pub clients: Vec<Client>,
-    wires: Vec<Wire>,
+    connections: Vec<Connection>,
     /// Whether a tick has passed since each client sent its request.
     is_old: Vec<bool>,
     losses: u8,
@@ -58,7 +58,7 @@ impl World {
             table: LockTable::new(Rules::default()),
             name: name(),
             clients: vec![Client::new(); count],
-            wires: vec![Wire::IDLE; count],
+            connections: vec![Connection::IDLE; count],
             is_old: vec![false; count],
             losses: queue.losses,
             crashes: queue.crashes,
@@ -84,29 +84,30 @@ impl World {
     #[must_use]
     pub fn is_refused(&self) -> bool {
         let refused = |reply: &Reply| matches!(reply, Reply::Acquired(Acquired::Refused(_), _));
-        self.wires.iter().any(|wire| wire.reply.as_ref().is_some_and(refused))
+        self.connections.iter().any(|connection| connection.reply.as_ref().is_some_and(refused))
     }
 
     pub(super) fn list_events(&self, queue: &Queue, events: &mut Vec<Event>) {
         let is_idle = |client: &Client| client.is_over() || client.phase == Phase::Idle;
         let mut may_tick = !self.clients.iter().all(is_idle);
-        for (index, (client, wire)) in self.clients.iter().zip(&self.wires).enumerate() {
-            if wire.late.is_some() {
+        for (index, (client, connection)) in self.clients.iter().zip(&self.connections).enumerate()
+        {
+            if connection.late.is_some() {
                 events.push(Event::ExecuteLate(index));
             }
             if client.is_over() {
                 continue;
             }
-            if client.may_ask() {
+            if client.may_acquire() {
                 events.push(Event::Ask(index));
             }
-            if wire.request.is_some() {
+            if connection.request.is_some() {
                 events.push(Event::Execute(index));
                 if self.losses > 0 {
                     events.push(Event::DelayRequest(index));
                 }
             }
-            if wire.reply.is_some() {
+            if connection.reply.is_some() {
                 events.push(Event::Answer(index));
                 if self.losses > 0 {
                     events.push(Event::LoseAnswer(index));
@@ -115,7 +116,7 @@ impl World {
             if client.has_timed_out() {
                 events.push(Event::TimeOut(index));
             }
-            if wire.message.is_some() && client.phase == Phase::Waiting {
+            if connection.wakeup.is_some() && client.phase == Phase::Waiting {
                 events.push(Event::Hear(index));
             }
             if client.may_claim() {
@@ -128,7 +129,7 @@ impl World {
             if self.crashes > 0 && client.phase != Phase::Idle {
                 events.extend([Event::Die(index), Event::Vanish(index)]);
             }
-            let is_due = wire.is_busy() && self.is_old[index];
+            let is_due = connection.is_busy() && self.is_old[index];
             may_tick &= !(client.is_urgent() || is_due);
         }
         if may_tick {
@@ -138,41 +139,41 @@ impl World {
 
     pub(super) fn handle(&mut self, queue: &Queue, event: Event) {
         match event {
-            Event::Ask(index) => self.send(index, Verb::Ask),
-            Event::Claim(index) => self.send(index, Verb::Claim),
-            Event::GiveBack(index) => self.send(index, Verb::GiveBack),
+            Event::Ask(index) => self.send(index, Operation::Acquire),
+            Event::Claim(index) => self.send(index, Operation::Renew),
+            Event::GiveBack(index) => self.send(index, Operation::Release),
             Event::Execute(index) => {
-                let request = self.wires[index].request.take().expect("it was sent");
+                let request = self.connections[index].request.take().expect("it was sent");
                 let reply = self.execute(queue, index, request);
-                self.wires[index].reply = Some(reply);
+                self.connections[index].reply = Some(reply);
             }
             Event::DelayRequest(index) => {
                 self.losses -= 1;
-                self.wires[index].late = self.wires[index].request.take();
+                self.connections[index].late = self.connections[index].request.take();
             }
             Event::ExecuteLate(index) => {
-                let request = self.wires[index].late.take().expect("it was sent");
-                let _nobody_waits = self.execute(queue, index, request);
+                let request = self.connections[index].late.take().expect("it was sent");
+                let _reply = self.execute(queue, index, request);
             }
             Event::Answer(index) => {
-                let reply = self.wires[index].reply.take().expect("there is an answer");
+                let reply = self.connections[index].reply.take().expect("there is an answer");
                 let started = self.clients[index].handle_reply(reply, queue.attempts, queue.fault);
-                self.note(started);
+                self.record_start(started);
             }
             Event::LoseAnswer(index) => {
                 self.losses -= 1;
-                self.wires[index].reply = None;
+                self.connections[index].reply = None;
             }
             Event::TimeOut(index) => {
                 self.clients[index].handle_time_out(queue.attempts);
-                self.wires[index].abandon_request();
+                self.connections[index].abandon_request();
             }
             Event::Hear(index) => {
-                let told = self.wires[index].message.take().expect("there is a message");
+                let wakeup = self.connections[index].wakeup.take().expect("there is a message");
                 let client = &mut self.clients[index];
-                if told.hand_off.token == token(index, client.attempt) {
-                    let started = client.handle_message(&told.hand_off, queue.fault);
-                    self.note(started);
+                if wakeup.hand_off.token == token(index, client.attempt) {
+                    let started = client.handle_wakeup(&wakeup.hand_off, queue.fault);
+                    self.record_start(started);
                 }
             }
             Event::Die(index) => {
@@ -183,22 +184,22 @@ impl World {
             Event::Tick => self.tick(queue),
         }
         // Only waiting clients receive wakeups.
-        for (client, wire) in self.clients.iter().zip(&mut self.wires) {
+        for (client, connection) in self.clients.iter().zip(&mut self.connections) {
             if client.phase != Phase::Waiting {
-                wire.message = None;
+                connection.wakeup = None;
             }
         }
     }
 
-    fn send(&mut self, index: usize, verb: Verb) {
-        self.wires[index].send(self.clients[index].send(verb));
+    fn send(&mut self, index: usize, operation: Operation) {
+        self.connections[index].send(self.clients[index].send(operation));
         self.is_old[index] = false;
     }
 
     fn die(&mut self, index: usize) {
         self.crashes -= 1;
-        self.wires[index].abandon_request();
-        self.wires[index].message = None;
+        self.connections[index].abandon_request();
+        self.connections[index].wakeup = None;
         self.clients[index].phase = Phase::Dead;
         self.clients[index].pending = None;
     }
@@ -207,21 +208,21 @@ impl World {
         let now = store_now(self.now);
         let (name, token) = (self.name.clone(), token(index, request.attempt));
         let reply = match request.verb {
-            Verb::Ask => {
-                let mut asked = AcquireRequest::new(name, token, ttl());
-                asked.listener = Some(listener(index));
-                asked.place = Some(PlaceRequest::new(claim(), Client::TICK * 9));
-                Reply::Acquired(self.table.acquire(&asked, now), self.now)
+            Operation::Acquire => {
+                let mut request = AcquireRequest::new(name, token, ttl());
+                request.listener = Some(listener(index));
+                request.place = Some(PlaceRequest::new(claim(), Client::TICK * 9));
+                Reply::Acquired(self.table.acquire(&request, now), self.now)
             }
-            Verb::Claim => {
-                let asked = RenewRequest::new(name, token, ttl());
-                Reply::Renewed(self.table.renew(&[asked], now).remove(0))
+            Operation::Renew => {
+                let request = RenewRequest::new(name, token, ttl());
+                Reply::Renewed(self.table.renew(&[request], now).remove(0))
             }
-            Verb::GiveBack if queue.fault == Some(Fault::ReleaseOfAnything) => {
+            Operation::Release if queue.fault == Some(Fault::ReleaseOfAnything) => {
                 let _ = self.table.force_release(&ForceReleaseRequest::new(name), now);
                 Reply::Released(Released::Held)
             }
-            Verb::GiveBack => {
+            Operation::Release => {
                 Reply::Released(self.table.release(&ReleaseRequest::new(name, token), now))
             }
         };
@@ -230,13 +231,13 @@ impl World {
             let Wakeup::Granted(hand_off) = wakeup else { continue };
             let to = usize::try_from(to.as_u64()).expect("the number of a client");
             if !self.clients[to].is_over() {
-                self.wires[to].message = Some(Told { hand_off });
+                self.connections[to].wakeup = Some(GrantWakeup { hand_off });
             }
         }
         reply
     }
 
-    fn note(&mut self, started: Option<u64>) {
+    fn record_start(&mut self, started: Option<u64>) {
         if let Some(fence) = started {
             self.went_back |= fence <= self.last_started;
             self.last_started = self.last_started.max(fence);
@@ -248,7 +249,7 @@ impl World {
         for (client, quarters) in self.clients.iter_mut().zip(&queue.rates) {
             client.clock = client.clock.saturating_add(Client::TICK / 4 * u32::from(*quarters));
         }
-        self.is_old = self.wires.iter().map(Wire::is_busy).collect();
+        self.is_old = self.connections.iter().map(Connection::is_busy).collect();
         self.idle_ticks = if self.is_idle() { self.idle_ticks.saturating_add(1) } else { 0 };
     }
 
@@ -280,10 +281,12 @@ impl World {
             let age = self.now.saturating_since(place.seen);
             view.extend([encode_token(place.token), micros(age.min(place.live + Client::TICK))]);
         }
-        for ((client, wire), is_old) in self.clients.iter().zip(&self.wires).zip(&self.is_old) {
+        for ((client, connection), is_old) in
+            self.clients.iter().zip(&self.connections).zip(&self.is_old)
+        {
             view.push(u64::MAX);
             view_client(&mut view, client, self.now);
-            view_wire(&mut view, wire, *is_old, self.now);
+            view_wire(&mut view, connection, *is_old, self.now);
         }
         view
     }
@@ -333,18 +336,18 @@ fn view_client(view: &mut Vec<u64>, client: &Client, now: StoreTime) {
     }
 }
 
-fn view_wire(view: &mut Vec<u64>, wire: &Wire, is_old: bool, now: StoreTime) {
-    if let Some(request) = wire.request {
+fn view_wire(view: &mut Vec<u64>, connection: &Connection, is_old: bool, now: StoreTime) {
+    if let Some(request) = connection.request {
         view.extend([11, code(request), u64::from(is_old)]);
     }
-    if let Some(request) = wire.late {
+    if let Some(request) = connection.late {
         view.extend([12, code(request)]);
     }
-    if let Some(reply) = &wire.reply {
+    if let Some(reply) = &connection.reply {
         view.extend([13, u64::from(is_old)]);
         view_reply(view, reply, now);
     }
-    if let Some(Told { hand_off }) = &wire.message {
+    if let Some(GrantWakeup { hand_off }) = &connection.wakeup {
         let fence = hand_off.fencing_token.map_or(0, |token| token.as_u64());
         let ages = [hand_off.seen, hand_off.at].map(|at| micros(now.saturating_since(at)));
         view.extend([14, encode_token(hand_off.token), fence, ages[0], ages[1]]);
@@ -371,10 +374,10 @@ fn view_reply(view: &mut Vec<u64>, reply: &Reply, now: StoreTime) {
 }
 
 fn code(request: Request) -> u64 {
-    let verb = match request.verb {
-        Verb::Ask => 0,
-        Verb::Claim => 1,
-        Verb::GiveBack => 2,
+    let operation = match request.verb {
+        Operation::Acquire => 0,
+        Operation::Renew => 1,
+        Operation::Release => 2,
     };
-    verb + 4 * u64::from(request.attempt)
+    operation + 4 * u64::from(request.attempt)
 }

@@ -6,7 +6,7 @@ use fencelock_core::{
     Acquired, Downgraded, Fence, HandOff, Mode, Released, StoreTime, Ttl, Wakeup,
 };
 
-use super::{Fault, Wish};
+use super::{Access, Fault};
 
 /// The client's phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,13 +37,13 @@ pub enum Phase {
 
 /// A store operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Verb {
+pub enum Operation {
     /// Acquires the lock or enqueues.
-    Ask,
+    Acquire,
     /// Converts an exclusive lease into a shared one.
     Downgrade,
     /// Releases the lease or queue entry.
-    GiveBack,
+    Release,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,11 +58,11 @@ pub(super) enum Reply {
 #[derive(Clone, Debug)]
 pub struct Client {
     /// The access that a client requests.
-    pub wish: Wish,
+    pub wish: Access,
     /// The client's phase.
     pub phase: Phase,
     /// The request that awaits a reply, and its send time.
-    pub pending: Option<(Verb, StoreTime)>,
+    pub pending: Option<(Operation, StoreTime)>,
     /// The store's time of the last completed poll, and that poll's send time.
     pub place: Option<(StoreTime, StoreTime)>,
     /// The time of the next poll.
@@ -75,9 +75,9 @@ impl Client {
     /// One tick.
     pub const TICK: Duration = Duration::from_secs(1);
     /// The maximum interval between a waiter's polls.
-    pub(super) const HEART_BEAT: Duration = Duration::from_secs(2);
+    pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-    pub(super) fn new(wish: Wish) -> Self {
+    pub(super) fn new(wish: Access) -> Self {
         Self {
             wish,
             phase: Phase::Idle,
@@ -90,8 +90,8 @@ impl Client {
 
     pub(super) fn mode(&self) -> Mode {
         match self.wish {
-            Wish::Read => Mode::Shared,
-            Wish::Write | Wish::WriteThenRead => Mode::Exclusive,
+            Access::Read => Mode::Shared,
+            Access::Write | Access::WriteThenRead => Mode::Exclusive,
         }
     }
 
@@ -112,7 +112,7 @@ impl Client {
         }
     }
 
-    pub(super) fn may_ask(&self, now: StoreTime) -> bool {
+    pub(super) fn may_acquire(&self, now: StoreTime) -> bool {
         match self.phase {
             Phase::Idle => true,
             Phase::Waiting => {
@@ -125,7 +125,7 @@ impl Client {
     pub(super) fn may_downgrade(&self, now: StoreTime) -> bool {
         let writes =
             matches!(self.phase, Phase::Holding { deadline, reads: false } if now < deadline);
-        writes && self.wish == Wish::WriteThenRead && self.pending.is_none()
+        writes && self.wish == Access::WriteThenRead && self.pending.is_none()
     }
 
     /// Returns whether the lease has expired and the client has yet to release it.
@@ -136,13 +136,13 @@ impl Client {
         }
     }
 
-    pub(super) fn send(&mut self, verb: Verb, now: StoreTime) {
-        match (verb, self.phase) {
-            (Verb::Ask, _) => {
+    pub(super) fn send(&mut self, operation: Operation, now: StoreTime) {
+        match (operation, self.phase) {
+            (Operation::Acquire, _) => {
                 self.phase = Phase::Waiting;
                 self.timer = None;
             }
-            (Verb::Downgrade, Phase::Holding { deadline, .. }) => {
+            (Operation::Downgrade, Phase::Holding { deadline, .. }) => {
                 // Stop writing before sending the downgrade.
                 self.phase = Phase::Between { deadline };
             }
@@ -151,15 +151,15 @@ impl Client {
                 (self.timer, self.place, self.started_by_message) = (None, None, false);
             }
         }
-        self.pending = Some((verb, now));
+        self.pending = Some((operation, now));
     }
 
     /// Handles a timeout. An acquire is retried, and an unreleased lease is left to expire.
     pub(super) fn handle_time_out(&mut self, now: StoreTime) {
-        let Some((verb, _)) = self.pending.take() else { return };
-        match (verb, self.phase) {
-            (Verb::Ask, Phase::Waiting) => self.timer = Some(now),
-            (Verb::GiveBack, _) => self.phase = Phase::Done,
+        let Some((operation, _)) = self.pending.take() else { return };
+        match (operation, self.phase) {
+            (Operation::Acquire, Phase::Waiting) => self.timer = Some(now),
+            (Operation::Release, _) => self.phase = Phase::Done,
             _ => {}
         }
     }
@@ -181,9 +181,9 @@ impl Client {
             }
             (Reply::Acquired(Acquired::Queued(queued), at), Phase::Waiting) => {
                 self.place = Some((at, sent));
-                let left = queued.busy.holder.remaining.unwrap_or(Self::HEART_BEAT);
+                let left = queued.busy.holder.remaining.unwrap_or(Self::POLL_INTERVAL);
                 if fault != Some(Fault::NoTimer) {
-                    self.timer = Some(now.saturating_add(left.min(Self::HEART_BEAT)));
+                    self.timer = Some(now.saturating_add(left.min(Self::POLL_INTERVAL)));
                 }
                 None
             }
@@ -207,14 +207,14 @@ impl Client {
 
     /// Handles a wakeup. A hand-off that matches the last completed poll starts the hold. Any other
     /// wakeup only triggers a poll.
-    pub(super) fn handle_message(&mut self, wakeup: Wakeup, now: StoreTime) -> Option<u64> {
+    pub(super) fn handle_wakeup(&mut self, wakeup: Wakeup, now: StoreTime) -> Option<u64> {
         if self.phase != Phase::Waiting {
             return None;
         }
         if let (Wakeup::Granted(hand_off), Some((seen, sent))) = (wakeup, self.place)
             && seen == hand_off.seen
         {
-            self.start(sent.saturating_add(span(&hand_off)));
+            self.start(sent.saturating_add(validity(&hand_off)));
             if self.is_valid(now) {
                 self.started_by_message = true;
                 return hand_off.fencing_token.map(|token| token.as_u64());
@@ -232,13 +232,13 @@ impl Client {
     }
 
     fn start(&mut self, deadline: StoreTime) {
-        let reads = self.wish == Wish::Read;
+        let reads = self.wish == Access::Read;
         self.phase = Phase::Holding { deadline, reads };
         (self.timer, self.place) = (None, None);
     }
 }
 
-fn span(hand_off: &HandOff) -> Duration {
+fn validity(hand_off: &HandOff) -> Duration {
     hand_off.at.saturating_since(hand_off.seen) + hand_off.claim
 }
 

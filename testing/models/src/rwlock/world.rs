@@ -10,12 +10,12 @@ use fencelock_core::{
 };
 
 use super::{
-    Crowd, Event, Fault,
-    client::{Client, LIVE, Phase, Reply, Verb, claim, ttl},
+    Event, Fault, RwLock,
+    client::{Client, LIVE, Operation, Phase, Reply, claim, ttl},
 };
 use crate::common::{self, listener, name, store_now, token};
 
-type Wire = common::Connection<Verb, Reply, Wakeup>;
+type Connection = common::Connection<Operation, Reply, Wakeup>;
 
 /// The global state. States that differ only in absolute time are equal.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct World {
     name: LockName,
     /// The clients.
     pub clients: Vec<Client>,
-    wires: Vec<Wire>,
+    connections: Vec<Connection>,
     /// Whether each client released a share, with no exclusive grant since.
     released: Vec<bool>,
     losses: u8,
@@ -50,21 +50,21 @@ impl World {
     /// Returns the bound on `idle_ticks`: the two-tick poll interval plus one tick, and another
     /// interval for each lost request.
     #[must_use]
-    pub const fn most_idle_ticks(crowd: &Crowd) -> u8 {
-        3 + 2 * crowd.losses
+    pub const fn most_idle_ticks(model: &RwLock) -> u8 {
+        3 + 2 * model.losses
     }
 
-    pub(super) fn new(crowd: &Crowd) -> Self {
+    pub(super) fn new(model: &RwLock) -> Self {
         Self {
             now: StoreTime::from_micros(1_000_000_000),
             table: LockTable::new(Rules::default()),
             name: name(),
-            clients: crowd.wishes.iter().map(|wish| Client::new(*wish)).collect(),
-            wires: vec![Wire::IDLE; crowd.wishes.len()],
-            released: vec![false; crowd.wishes.len()],
-            losses: crowd.losses,
-            crashes: crowd.crashes,
-            fault: crowd.fault,
+            clients: model.wishes.iter().map(|wish| Client::new(*wish)).collect(),
+            connections: vec![Connection::IDLE; model.wishes.len()],
+            released: vec![false; model.wishes.len()],
+            losses: model.losses,
+            crashes: model.crashes,
+            fault: model.fault,
             last_writer: 0,
             last_started: 0,
             went_back: false,
@@ -87,42 +87,43 @@ impl World {
         self.clients.iter().filter(|client| client.writes(self.now, self.fault)).count()
     }
 
-    pub(super) fn list_events(&self, crowd: &Crowd, events: &mut Vec<Event>) {
+    pub(super) fn list_events(&self, model: &RwLock, events: &mut Vec<Event>) {
         let is_idle = |client: &Client| client.is_over() || client.phase == Phase::Idle;
         let mut may_tick = !self.clients.iter().all(is_idle);
-        for (index, (client, wire)) in self.clients.iter().zip(&self.wires).enumerate() {
-            if wire.late.is_some() {
+        for (index, (client, connection)) in self.clients.iter().zip(&self.connections).enumerate()
+        {
+            if connection.late.is_some() {
                 events.push(Event::ExecuteLate(index));
             }
             if client.is_over() {
                 continue;
             }
-            if client.may_ask(self.now) {
+            if client.may_acquire(self.now) {
                 events.push(Event::Ask(index));
             }
-            if wire.request.is_some() {
+            if connection.request.is_some() {
                 events.push(Event::Execute(index));
                 if self.losses > 0 {
                     events.extend([Event::CopyRequest(index), Event::DelayRequest(index)]);
                 }
             }
-            if wire.reply.is_some() {
+            if connection.reply.is_some() {
                 events.push(Event::Answer(index));
                 if self.losses > 0 {
                     events.push(Event::LoseAnswer(index));
                 }
             }
-            let has_timed_out = client.pending.is_some() && !wire.is_busy();
+            let has_timed_out = client.pending.is_some() && !connection.is_busy();
             if has_timed_out {
                 events.push(Event::TimeOut(index));
             }
-            if wire.message.is_some() && client.phase == Phase::Waiting {
+            if connection.wakeup.is_some() && client.phase == Phase::Waiting {
                 events.push(Event::Hear(index));
             }
             if client.may_downgrade(self.now) {
                 events.push(Event::Downgrade(index));
             }
-            let gives_up = client.phase == Phase::Waiting && crowd.give_up;
+            let gives_up = client.phase == Phase::Waiting && model.give_up;
             let holds = matches!(client.phase, Phase::Holding { .. });
             let is_late = client.is_late(self.now);
             if gives_up || holds || is_late {
@@ -131,100 +132,100 @@ impl World {
             if self.crashes > 0 && client.phase != Phase::Idle {
                 events.push(Event::Vanish(index));
             }
-            let asks = client.phase == Phase::Waiting && client.may_ask(self.now);
-            may_tick &= !(is_late || asks || has_timed_out || wire.is_busy());
+            let asks = client.phase == Phase::Waiting && client.may_acquire(self.now);
+            may_tick &= !(is_late || asks || has_timed_out || connection.is_busy());
         }
         if may_tick {
             events.push(Event::Tick);
         }
     }
 
-    pub(super) fn handle(&mut self, crowd: &Crowd, event: Event) {
+    pub(super) fn handle(&mut self, model: &RwLock, event: Event) {
         match event {
-            Event::Ask(index) => self.send(index, Verb::Ask),
-            Event::Downgrade(index) => self.send(index, Verb::Downgrade),
-            Event::GiveBack(index) => self.send(index, Verb::GiveBack),
+            Event::Ask(index) => self.send(index, Operation::Acquire),
+            Event::Downgrade(index) => self.send(index, Operation::Downgrade),
+            Event::GiveBack(index) => self.send(index, Operation::Release),
             Event::Execute(index) => {
-                let verb = self.wires[index].request.take().expect("it was sent");
-                let reply = self.execute(index, verb, false);
-                self.wires[index].reply = Some(reply);
+                let operation = self.connections[index].request.take().expect("it was sent");
+                let reply = self.execute(index, operation, false);
+                self.connections[index].reply = Some(reply);
             }
             Event::CopyRequest(index) => {
                 self.losses -= 1;
-                self.wires[index].late = self.wires[index].request;
+                self.connections[index].late = self.connections[index].request;
             }
             Event::DelayRequest(index) => {
                 self.losses -= 1;
-                self.wires[index].late = self.wires[index].request.take();
+                self.connections[index].late = self.connections[index].request.take();
             }
             Event::ExecuteLate(index) => {
-                let verb = self.wires[index].late.take().expect("it was sent");
-                let answer = self.execute(index, verb, true);
-                self.refused_late |= matches!(answer, Reply::Acquired(Acquired::Refused(_), _));
+                let operation = self.connections[index].late.take().expect("it was sent");
+                let reply = self.execute(index, operation, true);
+                self.refused_late |= matches!(reply, Reply::Acquired(Acquired::Refused(_), _));
             }
             Event::Answer(index) => {
-                let reply = self.wires[index].reply.take().expect("there is an answer");
-                let started = self.clients[index].handle_reply(reply, self.now, crowd.fault);
-                self.note(index, started);
+                let reply = self.connections[index].reply.take().expect("there is an answer");
+                let started = self.clients[index].handle_reply(reply, self.now, model.fault);
+                self.record_start(index, started);
             }
             Event::LoseAnswer(index) => {
                 self.losses -= 1;
-                self.wires[index].reply = None;
+                self.connections[index].reply = None;
             }
             Event::TimeOut(index) => self.clients[index].handle_time_out(self.now),
             Event::Hear(index) => {
-                let wakeup = self.wires[index].message.take().expect("there is a message");
-                let started = self.clients[index].handle_message(wakeup, self.now);
-                self.note(index, started);
+                let wakeup = self.connections[index].wakeup.take().expect("there is a message");
+                let started = self.clients[index].handle_wakeup(wakeup, self.now);
+                self.record_start(index, started);
             }
             Event::Vanish(index) => {
                 self.crashes -= 1;
-                self.wires[index].abandon_request();
+                self.connections[index].abandon_request();
                 self.clients[index].phase = Phase::Dead;
                 self.clients[index].pending = None;
             }
             Event::Tick => self.tick(),
         }
         // Only waiting clients receive wakeups.
-        for (client, wire) in self.clients.iter().zip(&mut self.wires) {
+        for (client, connection) in self.clients.iter().zip(&mut self.connections) {
             if client.phase != Phase::Waiting {
-                wire.message = None;
+                connection.wakeup = None;
             }
         }
     }
 
-    fn send(&mut self, index: usize, verb: Verb) {
-        self.clients[index].send(verb, self.now);
-        self.wires[index].send(verb);
+    fn send(&mut self, index: usize, operation: Operation) {
+        self.clients[index].send(operation, self.now);
+        self.connections[index].send(operation);
     }
 
-    fn execute(&mut self, index: usize, verb: Verb, is_late: bool) -> Reply {
+    fn execute(&mut self, index: usize, operation: Operation, is_late: bool) -> Reply {
         let now = store_now(self.now);
         // A duplicate that the store fails to recognise is modelled as a second token.
         let is_new = is_late && self.fault == Some(Fault::CopiesAreNew);
         let (name, token) = (self.name.clone(), token(index, u8::from(is_new)));
         let record = self.table.record(&self.name);
         let had_share = record.is_some_and(|record| record.live_share(token, now).is_some());
-        let reply = match verb {
-            Verb::Ask => {
-                let mut asked = AcquireRequest::new(name, token, ttl());
-                asked.mode = self.clients[index].mode();
-                asked.listener = Some(listener(index));
-                asked.place = Some(PlaceRequest::new(claim(), LIVE));
-                Reply::Acquired(self.table.acquire(&asked, now), self.now)
+        let reply = match operation {
+            Operation::Acquire => {
+                let mut request = AcquireRequest::new(name, token, ttl());
+                request.mode = self.clients[index].mode();
+                request.listener = Some(listener(index));
+                request.place = Some(PlaceRequest::new(claim(), LIVE));
+                Reply::Acquired(self.table.acquire(&request, now), self.now)
             }
-            Verb::Downgrade => {
+            Operation::Downgrade => {
                 Reply::Downgraded(self.table.downgrade(&DowngradeRequest::new(name, token), now))
             }
-            Verb::GiveBack if self.fault == Some(Fault::ReleaseOfAll) => {
+            Operation::Release if self.fault == Some(Fault::ReleaseOfAll) => {
                 let _ = self.table.force_release(&ForceReleaseRequest::new(name), now);
                 Reply::Released(Released::Held)
             }
-            Verb::GiveBack => {
+            Operation::Release => {
                 Reply::Released(self.table.release(&ReleaseRequest::new(name, token), now))
             }
         };
-        self.look_after(index, had_share && verb == Verb::GiveBack);
+        self.check_released_shares(index, had_share && operation == Operation::Release);
         // A refused request does not advance the queue. Waiters rely on their own polls then.
         let is_refused = matches!(
             reply,
@@ -234,14 +235,14 @@ impl World {
         for (to, wakeup) in self.table.take_mail() {
             let to = usize::try_from(to.as_u64()).expect("the number of a client");
             if !self.clients[to].is_over() {
-                self.wires[to].message = Some(wakeup);
+                self.connections[to].wakeup = Some(wakeup);
             }
         }
         reply
     }
 
     /// Checks that no released share has reappeared.
-    fn look_after(&mut self, index: usize, gave: bool) {
+    fn check_released_shares(&mut self, index: usize, just_released: bool) {
         let now = store_now(self.now);
         let record = self.table.record(&self.name);
         let is_alone = record.is_some_and(|record| record.crowd.is_none());
@@ -251,11 +252,11 @@ impl World {
                 holds || self.table.line(&self.name).any(|place| place.token == token)
             })
         };
-        let back = (0..self.wires.len()).any(|index| self.released[index] && has(index));
+        let back = (0..self.connections.len()).any(|index| self.released[index] && has(index));
         self.came_back |= back;
         for (at, released) in self.released.iter_mut().enumerate() {
             // The store remembers released tokens only until the next exclusive grant.
-            *released = !is_alone && (*released || gave && at == index);
+            *released = !is_alone && (*released || just_released && at == index);
         }
     }
 
@@ -272,7 +273,7 @@ impl World {
         }
     }
 
-    fn note(&mut self, index: usize, started: Option<u64>) {
+    fn record_start(&mut self, index: usize, started: Option<u64>) {
         let Some(number) = started else { return };
         let writes = self.clients[index].writes(self.now, None);
         let before = if writes { self.last_started } else { self.last_writer };

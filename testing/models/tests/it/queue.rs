@@ -45,7 +45,7 @@ fn assert_found(fault: Fault, property: &'static str) {
 }
 
 const EXCLUSION: &str = "at most one client thinks that it holds the lock";
-const IDLENESS: &str = "nobody waits long for a free name";
+const IDLENESS: &str = "waiting for a free lock is bounded";
 
 #[test]
 fn validity_from_the_arrival_of_a_message_is_found() {

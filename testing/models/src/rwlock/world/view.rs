@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fencelock_core::{Acquired, Downgraded, StoreTime, Wakeup};
 
-use super::{Wire, World};
+use super::{Connection, World};
 use crate::{
     common::{encode_record, encode_token, micros},
     rwlock::client::{Client, Phase, Reply},
@@ -22,10 +22,10 @@ impl World {
         view.extend([self.last_writer, self.last_started]);
         view.extend(self.released.iter().copied().map(u64::from));
         self.view_table(&mut view);
-        for (client, wire) in self.clients.iter().zip(&self.wires) {
+        for (client, connection) in self.clients.iter().zip(&self.connections) {
             view.push(u64::MAX);
             self.view_client(&mut view, client);
-            self.view_wire(&mut view, wire);
+            self.view_wire(&mut view, connection);
         }
         view
     }
@@ -34,13 +34,13 @@ impl World {
         let left = |end: StoreTime| micros(end.saturating_since(self.now));
         if let Some(record) = self.table.record(&self.name) {
             view.extend(encode_record(record, self.now));
-            if let Some(crowd) = &record.crowd {
-                for share in &crowd.shares {
+            if let Some(holders) = &record.crowd {
+                for share in &holders.shares {
                     let fence = share.fencing_token.map_or(0, |token| token.as_u64());
                     view.extend([encode_token(share.token), fence, left(share.end)]);
                 }
                 view.push(u64::MAX - 1);
-                view.extend(crowd.spent.iter().copied().map(encode_token));
+                view.extend(holders.spent.iter().copied().map(encode_token));
             }
         }
         view.push(u64::MAX - 2);
@@ -66,8 +66,8 @@ impl World {
         if client.is_over() {
             return;
         }
-        if let Some((verb, sent)) = client.pending {
-            view.extend([1, verb as u64, since(sent)]);
+        if let Some((operation, sent)) = client.pending {
+            view.extend([1, operation as u64, since(sent)]);
         }
         if let Some((seen, sent)) = client.place {
             view.extend([2, since(seen), since(sent)]);
@@ -77,19 +77,19 @@ impl World {
         }
     }
 
-    fn view_wire(&self, view: &mut Vec<u64>, wire: &Wire) {
+    fn view_wire(&self, view: &mut Vec<u64>, connection: &Connection) {
         let since = |start: StoreTime| micros(self.now.saturating_since(start).min(LONG_AGO));
-        if let Some(verb) = wire.request {
-            view.extend([11, verb as u64]);
+        if let Some(operation) = connection.request {
+            view.extend([11, operation as u64]);
         }
-        if let Some(verb) = wire.late {
-            view.extend([12, verb as u64]);
+        if let Some(operation) = connection.late {
+            view.extend([12, operation as u64]);
         }
-        if let Some(reply) = &wire.reply {
+        if let Some(reply) = &connection.reply {
             view.push(13);
             view_reply(view, reply, since);
         }
-        match wire.message {
+        match connection.wakeup {
             Some(Wakeup::Granted(hand_off)) => {
                 let fence = hand_off.fencing_token.map_or(0, |token| token.as_u64());
                 view.extend([14, fence, since(hand_off.seen), since(hand_off.at)]);
