@@ -118,9 +118,7 @@ impl Ballots {
         context.check_open()?;
         context.keeper.start()?;
         let subscriber = match context.subscriptions.live() {
-            None if self.listens => {
-                context.subscriptions.open(context, context.call_limit(wait.end)).await
-            }
+            None if self.listens => wait.subscribe().await,
             live => live,
         };
         let mut request = plan.fresh_request();

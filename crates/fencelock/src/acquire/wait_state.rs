@@ -21,6 +21,9 @@ const FAIR_TRY: Duration = Duration::from_millis(100);
 /// store that has since failed as a busy lock.
 pub(super) const LAST_CHECK: Duration = Duration::from_millis(250);
 
+const MISSED_TURNS: &str = "this waiter missed several turns because grants were late or \
+    unacknowledged, so use a longer ttl or check the store's latency";
+
 pub(crate) struct WaitState<'a> {
     pub(super) context: &'a Arc<Context>,
     pub(super) options: &'a LockOptions,
@@ -37,6 +40,8 @@ pub(crate) struct WaitState<'a> {
     pub(super) last_error: Option<Error>,
     /// The times of the first and latest rejected grant in the current incident.
     rejected: Option<(Moment, Moment)>,
+    /// The attempts that were too late or unacknowledged. Each can cost the queue position.
+    missed_turns: u32,
 }
 
 impl<'a> WaitState<'a> {
@@ -44,7 +49,6 @@ impl<'a> WaitState<'a> {
         context: &'a Arc<Context>,
         options: &'a LockOptions,
         plan: &'a Plan,
-
         trace: &'a mut AcquireTrace,
     ) -> Self {
         let start = context.clock.now();
@@ -62,6 +66,7 @@ impl<'a> WaitState<'a> {
             reported_error: false,
             last_error: None,
             rejected: None,
+            missed_turns: 0,
         }
     }
 
@@ -158,6 +163,9 @@ impl<'a> WaitState<'a> {
                 self.rejected.filter(|(_, last)| now.saturating_since(*last) < INCIDENT_GAP);
             self.rejected = Some((incident.map_or(now, |(first, _)| first), now));
         }
+        if matches!(error.kind(), ErrorKind::TooLate | ErrorKind::NotAcknowledged) {
+            self.missed_turns = self.missed_turns.saturating_add(1);
+        }
         // A missed turn is not an outage.
         self.last_error = (error.kind() != ErrorKind::TooLate).then(|| error.clone());
         if now >= self.retry_limit(&error) {
@@ -185,6 +193,12 @@ impl<'a> WaitState<'a> {
         if let Some(error) = self.last_error.take() {
             return error;
         }
+        let error = self.still_busy();
+        if self.missed_turns > 1 { error.with_hint(MISSED_TURNS) } else { error }
+    }
+
+    /// Builds a `WaitExpired` error that names the last holder seen.
+    fn still_busy(&mut self) -> Error {
         let (context, plan) = (self.context, self.plan);
         let waited = rounded(context.clock.now().saturating_since(self.start));
         let Some(BusyView { name, holder, .. }) = self.seen.take() else {

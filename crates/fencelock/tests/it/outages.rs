@@ -1,9 +1,13 @@
 //! Waiting, renewing and releasing while the store fails.
 
+use std::sync::Arc;
+
 use fencelock::{
-    ErrorKind, Guard, LossReason, Mutex, Released, Renew, Wait,
-    store::{Fault, StoreErrorKind, Verb, core::ForeignKind},
+    Client, ErrorKind, Guard, LossReason, ManualClock, MemoryStore, Mutex, Released, Renew,
+    RetryStrategy, Store, Wait,
+    store::{Fault, FaultyStore, StoreErrorKind, Verb, core::ForeignKind},
 };
+use fencelock_quorum::QuorumStore;
 use tokio::task::JoinHandle;
 
 use crate::world::{World, millis, name, secs, take, until};
@@ -34,6 +38,47 @@ async fn an_explicit_wait_outlasts_rejected_grants() {
         world.pass_by(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
         assert!(waiter.await.unwrap().unwrap().is_valid());
     }
+}
+
+#[tokio::test]
+async fn an_expired_wait_reports_repeatedly_missed_turns() {
+    for (missed, advice) in [(1, "wait longer"), (2, "use a longer ttl")] {
+        for polls in [false, true] {
+            let world = World::reached().await;
+            (0..missed).for_each(|_| world.faulty.plan(Verb::Acquire, Fault::HoldReply));
+            let mutex = world.mutex("job").ttl(secs(1)).wait(secs(5));
+            let waiter = start(if polls { mutex.retry(RetryStrategy::default()) } else { mutex });
+            for _ in 0..missed {
+                world.pass_by(millis(5), secs(1), "it is granted", || world.is_held("job")).await;
+                world.clock.advance(millis(900));
+                world.faulty.let_go();
+                until("the late grant is released", || !world.is_held("job")).await;
+            }
+            let _holder = take(world.other().mutex("job")).await;
+            world.pass_by(millis(250), secs(9), "the wait ends", || waiter.is_finished()).await;
+            let error = waiter.await.unwrap().unwrap_err();
+            assert!(error.is_wait_expired() && error.to_string().contains(advice), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_quorum_wait_ends_on_time_while_another_waiter_subscribes() {
+    let clock = ManualClock::new();
+    let nodes = [(); 3].map(|()| FaultyStore::new(MemoryStore::manual(clock.clone())));
+    let stores = nodes.clone().map(|node| Arc::new(node) as Arc<dyn Store>);
+    let client = Client::with_store(Arc::new(QuorumStore::builder(stores).build().unwrap()));
+    let _holder = take(client.mutex("job")).await;
+    for node in &nodes {
+        node.plan(Verb::Listen, Fault::LostRequest);
+    }
+    let _patient = start(client.mutex("job"));
+    until("it subscribes", || nodes[0].calls(Verb::Listen) == 1).await;
+    let hurried = start(client.mutex("job").wait(millis(20)));
+    until("both are refused", || nodes.iter().all(|node| node.calls(Verb::Acquire) == 3)).await;
+    clock.advance(millis(20));
+    until("the short wait ends", || hurried.is_finished()).await;
+    assert_eq!(hurried.await.unwrap().unwrap_err().kind(), ErrorKind::WaitExpired);
 }
 
 #[tokio::test]
