@@ -10,16 +10,20 @@ use crate::{
     time::{ms, now, wait_for},
 };
 
-/// Disables automatic failover and shortens the Sentinel's timers.
-pub(super) fn configure_sentinel(sentinel: &RedisServer) {
-    execute(
-        sentinel,
-        "SENTINEL SET fencelock down-after-milliseconds 600000 failover-timeout 10000",
-    );
-    execute(sentinel, "SENTINEL DEBUG info-period 200 publish-period 200 tilt-period 1000");
-}
-
 impl Servers {
+    /// Disables automatic failover and shortens the Sentinel's timers.
+    pub(super) fn configure_sentinel(&self, sentinel: &RedisServer) {
+        execute(
+            sentinel,
+            "SENTINEL SET fencelock down-after-milliseconds 600000 failover-timeout 10000",
+        );
+        // The first Sentinel leads every failover. The others would demote its new primary if they
+        // heard nothing for four of their own periods, so they keep the default.
+        let period = if sentinel.port() == self.sentinels()[0].port() { 200 } else { 2000 };
+        execute(sentinel, &format!("SENTINEL DEBUG publish-period {period}"));
+        execute(sentinel, "SENTINEL DEBUG info-period 200 tilt-period 1000");
+    }
+
     fn replicated(&self) -> (&RedisServer, &RedisServer) {
         self.pair().expect("the topology has a replica")
     }
@@ -27,7 +31,7 @@ impl Servers {
     pub(crate) fn restart_sentinels(&self) {
         for sentinel in self.sentinels() {
             sentinel.restart();
-            configure_sentinel(sentinel);
+            self.configure_sentinel(sentinel);
         }
     }
 
@@ -39,7 +43,7 @@ impl Servers {
         }
         action();
         self.settle();
-        self.sentinels().iter().for_each(configure_sentinel);
+        self.sentinels().iter().for_each(|sentinel| self.configure_sentinel(sentinel));
     }
 
     /// Requests a failover and returns once the replica is promoted.
@@ -89,7 +93,7 @@ impl Servers {
             let candidate = &service.sentinels()[0];
             execute(candidate, "SENTINEL SET fencelock down-after-milliseconds 1000");
             promoted();
-            configure_sentinel(candidate);
+            self.configure_sentinel(candidate);
             service.await_failover_from(primary.port());
         } else {
             execute(replica, "CONFIG SET cluster-replica-no-failover no");

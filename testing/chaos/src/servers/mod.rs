@@ -58,7 +58,7 @@ impl Servers {
                 Self::Cluster(builder.start())
             }
         };
-        servers.sentinels().iter().for_each(failover::configure_sentinel);
+        servers.sentinels().iter().for_each(|sentinel| servers.configure_sentinel(sentinel));
         servers.settle();
         servers
     }

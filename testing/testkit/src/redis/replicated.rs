@@ -35,10 +35,10 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// How much of each log is shown when a test fails.
 const LOG_LINES: usize = 40;
 
-/// The periods of quick sentinels, in milliseconds. Not that of pings: what is known of a replica
-/// counts for five of them, and is asked once a second while the primary is down, so with shorter
-/// ones the replica is often found to be no good.
-const QUICK: [&str; 6] = ["info-period", "200", "publish-period", "200", "ask-period", "100"];
+/// Shorter Sentinel timers, in milliseconds. A failover rejects a replica whose `INFO` is older than
+/// three info periods. A Sentinel demotes an unannounced primary after four publish periods, which
+/// must exceed the second that the leader can take to notice its own promotion.
+const QUICK: [&str; 6] = ["info-period", "200", "publish-period", "500", "ask-period", "100"];
 
 /// A replicated service.
 #[derive(Debug)]
