@@ -62,14 +62,14 @@ fn campaign(options: &Options) -> ExitCode {
     exit_after(duration.saturating_add(options.timeout));
     let note = if options.released.is_none() { "; no upgrade without --released" } else { "" };
     let jobs = options.jobs.map_or_else(machine::capacity, usize::from).min(scenarios.len());
-    println!("seed {}, {} scenarios, {jobs} at a time{note}", options.seed, scenarios.len());
+    println!("seed {}; scenarios: {}, {jobs} at a time{note}", options.seed, scenarios.len());
     let start = now();
     let summaries = run_all(options, &scenarios, jobs);
     let grants: usize = summaries.iter().map(|it| it.grants).sum();
     let passes: usize = summaries.iter().map(|it| it.local_passes).sum();
     let failed = summaries.iter().filter(|it| !it.passed).count();
     println!(
-        "{grants} grants ({} from the store, {passes} local passes) in {:.0?}; {failed} scenarios failed",
+        "{grants} grants ({} from the store, {passes} local passes) in {:.0?}; failed scenarios: {failed}",
         grants - passes,
         now() - start,
     );

@@ -114,7 +114,7 @@ fn single(event: &Event, windows: &Windows) -> Option<Finding> {
                     Rule::Errors,
                     during(&[Fault::ClockBack, Fault::ClockForward, Fault::ClockSkew]),
                 ),
-                Failure::Starved => (Rule::BoundedWait, false),
+                Failure::Starved => (Rule::BoundedWait, windows.is_mostly_stalled(from, to)),
                 Failure::Unexpected => (Rule::Errors, false),
             }
         }

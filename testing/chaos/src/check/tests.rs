@@ -171,7 +171,21 @@ fn waits_must_end() {
     let overdue = |at| Event::Overdue { deadline: ms(0), at };
     assert_eq!(violations_of(&[overdue(WAIT_SLACK)]), []);
     assert_eq!(violations_of(&[overdue(WAIT_SLACK + ms(1))]), [Rule::BoundedWait]);
-    assert_eq!(violations_of(&[failed(Failure::Starved, 1)]), [Rule::BoundedWait]);
+}
+
+#[test]
+fn starvation_is_admitted_only_on_a_mostly_stalled_machine() {
+    let starved = |stalled_until| {
+        let (failure, message) = (Failure::Starved, String::new());
+        violations_of(&[
+            Event::Failed { failure, from: ms(100), to: ms(200), message },
+            Event::Stalled { from: ms(0), to: ms(stalled_until) },
+            Event::Stalled { from: ms(190), to: ms(900) },
+            window(Effect::Outage),
+        ])
+    };
+    assert_eq!(starved(140), [Rule::BoundedWait]);
+    assert_eq!(starved(141), []);
 }
 
 #[test]

@@ -146,13 +146,9 @@ impl<'a> Job<'a> {
         command.args(["--", "sh", "-c", &format!("{trap} \"$@\" & echo $$; wait $!"), "sh"]);
         command.arg(this_program()).arg("witness");
         command.arg(serde_json::to_string(&settings).expect("settings serialise"));
-        Running {
-            process: Process::spawn(command),
-            from,
-            wait: self.wait,
-            label: self.flags(),
-            is_old,
-        }
+        // All scenarios share one spawning thread. Time spent waiting for it is not the command's.
+        let process = Process::spawn(command);
+        Running { process, from: now(), wait: self.wait, label: self.flags(), is_old }
     }
 }
 
