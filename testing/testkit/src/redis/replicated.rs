@@ -35,9 +35,11 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// How much of each log is shown when a test fails.
 const LOG_LINES: usize = 40;
 
-/// Shorter Sentinel timers, in milliseconds. A failover rejects a replica whose `INFO` is older than
-/// three info periods. A Sentinel demotes an unannounced primary after four publish periods, which
-/// must exceed the second that the leader can take to notice its own promotion.
+/// Shorter Sentinel timers, in milliseconds.
+///
+/// During a failover, Sentinel polls a replica once a second. That must be less than five ping
+/// periods, or it rejects the replica, and less than four publish periods, or another Sentinel
+/// undoes the promotion.
 const QUICK: [&str; 6] = ["info-period", "200", "publish-period", "500", "ask-period", "100"];
 
 /// A replicated service.
