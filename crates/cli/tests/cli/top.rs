@@ -65,7 +65,8 @@ impl Drop for Terminal<'_> {
 }
 
 #[test]
-fn locks_can_be_sorted_filtered_and_inspected() {
+#[ignore = "needs tmux"]
+fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
     let bench = Bench::new();
     bench.acquire(&["zebra", "--ttl", "1h", "--meta", "team=billing"]);
     bench.acquire(&["apple", "--ttl", "1h"]);
@@ -86,7 +87,8 @@ fn locks_can_be_sorted_filtered_and_inspected() {
 }
 
 #[test]
-fn names_and_metadata_are_printed_as_text() {
+#[ignore = "needs tmux"]
+fn names_and_metadata_are_printed_as_text_needs_tmux() {
     let bench = Bench::new();
     let store = format!("sqlite:{}", bench.path("locks.db").display());
     fencelock::store::rt::block_on(async {
@@ -100,7 +102,8 @@ fn names_and_metadata_are_printed_as_text() {
 }
 
 #[test]
-fn actions_need_confirmation_and_spare_a_newer_holder() {
+#[ignore = "needs tmux"]
+fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
     let servers = [(); 4].map(|()| RedisServer::start());
     let urls: Vec<_> = servers[1..].iter().map(RedisServer::url).collect();
     let quorum = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
@@ -127,7 +130,8 @@ fn actions_need_confirmation_and_spare_a_newer_holder() {
 }
 
 #[test]
-fn an_outage_is_marked_and_other_dialects_are_read_only() {
+#[ignore = "needs tmux"]
+fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "token"]);
     let bench = Bench::on(&server);
@@ -142,7 +146,8 @@ fn an_outage_is_marked_and_other_dialects_are_read_only() {
 }
 
 #[test]
-fn the_terminal_is_restored_on_every_exit() {
+#[ignore = "needs tmux"]
+fn the_terminal_is_restored_on_every_exit_needs_tmux() {
     for exit in [Ok("q"), Ok("C-c"), Ok("C-z"), Err(Signal::TERM), Err(Signal::HUP)] {
         let bench = Bench::new();
         let top = Terminal::start(&bench, "a=$(stty -g); sh -c 'echo $$ >pid; exec $F top'");
@@ -169,7 +174,8 @@ fn top_needs_a_terminal() {
 }
 
 #[test]
-fn ls_shows_progress_during_a_long_scan() {
+#[ignore = "needs tmux"]
+fn ls_shows_progress_during_a_long_scan_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["EVAL", "for i = 1, 100000 do redis.call('SET', 'k' .. i, 1) end", "0"]);
     let proxy = Proxy::before(&server);
