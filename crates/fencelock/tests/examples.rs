@@ -1,8 +1,8 @@
-//! Examples, run as tests: on a real Redis, in a file, in memory. Those of readers, permits, streams and
-//! threads run beside their own tests.
+//! Runs examples on Redis, SQLite and the memory store. The read-write lock, semaphore, stream and
+//! blocking examples run with the tests of those features.
 //!
-//! What is shown stands in the examples themselves. One of them installs a recorder and one a
-//! subscriber, for this whole process.
+//! The examples contain their own assertions. They install a global metrics recorder and a global
+//! tracing subscriber.
 #![cfg(all(
     target_os = "linux",
     feature = "metrics",

@@ -1,4 +1,4 @@
-//! What is said once in the life of a process.
+//! Tests the warnings that are logged once per process.
 
 use std::{
     fmt::{self, Write as _},

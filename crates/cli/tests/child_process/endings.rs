@@ -1,4 +1,4 @@
-//! How the command ends is how `run` ends.
+//! Tests that `run` propagates its command's exit status.
 
 use crate::support::{Driver, children_of, is_alive, stat, until};
 

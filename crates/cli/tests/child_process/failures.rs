@@ -1,4 +1,4 @@
-//! Wrapper or minder killed or frozen: the group dies in time.
+//! Tests that the process group dies in time when the wrapper or watchdog is killed or frozen.
 
 use std::time::{Duration, Instant};
 

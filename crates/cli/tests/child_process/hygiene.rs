@@ -1,4 +1,4 @@
-//! No descriptor, process or zombie is left anywhere.
+//! Tests that no file descriptors, processes or zombies leak.
 
 use std::fs;
 use std::io::Read;

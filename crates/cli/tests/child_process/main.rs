@@ -1,8 +1,7 @@
-//! The process machinery of `run`, on real processes.
+//! Tests the process supervision of `run` with real processes.
 //!
-//! Each test starts the example `child_driver`, which runs a command exactly as `run` does but with a
-//! lease that is only numbers, and looks at what the system then shows. Nothing sleeps to be right:
-//! every wait is a bounded poll for a condition.
+//! Each test starts the `child_driver` example, which runs a command as `run` does but with a
+//! simulated lease. Tests poll the system's state with a timeout instead of relying on sleeps.
 #![cfg(target_os = "linux")]
 // A test may unwrap: a panic is how it fails.
 #![allow(clippy::unwrap_used)]

@@ -1,4 +1,4 @@
-//! Signals are passed on, each once.
+//! Tests that each signal is forwarded exactly once.
 
 use std::fs;
 

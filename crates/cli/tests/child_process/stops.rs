@@ -1,4 +1,4 @@
-//! A stop: TERM now, KILL at an instant.
+//! Tests stopping a command: `SIGTERM` first, then `SIGKILL` at a deadline.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Starts the driver, and looks at processes through `/proc`.
+//! Starts the driver and inspects processes through `/proc`.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
-/// Longer than anything takes on a busy machine.
+/// The timeout for any wait, sized for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
-/// A driver under test, with a directory of its own that its command has as `$DIR`.
+/// A running driver. Its command gets a private directory as `$DIR`.
 pub(crate) struct Driver {
     pub(crate) process: Child,
     pub(crate) directory: TempDir,
 }
 
-/// How a driver ended.
+/// The exit code and output of a driver.
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
     pub(crate) stderr: String,
     pub(crate) directory: TempDir,
 }
 
-/// The built example.
+/// Returns the path of the `child_driver` binary.
 pub(crate) fn driver_path() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let path = test.parent().unwrap().parent().unwrap().join("examples/child_driver");
@@ -33,7 +33,7 @@ pub(crate) fn driver_path() -> PathBuf {
     path
 }
 
-/// Polls until `look` has something, and panics with `what` if it never has.
+/// Polls until `probe` returns `Some`. Panics with `what` after [`LIMIT`].
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -103,7 +103,7 @@ impl Driver {
         })
     }
 
-    /// Waits for the end.
+    /// Waits for the driver to exit.
     pub(crate) fn ended(mut self) -> Ended {
         let status = eventually("the driver's end", || self.process.try_wait().unwrap());
         let stderr = self.stderr();
@@ -123,12 +123,12 @@ impl Drop for Driver {
 }
 
 impl Ended {
-    /// The text that the command wrote into `$DIR/name`.
+    /// Returns the contents of `$DIR/name`.
     pub(crate) fn text(&self, name: &str) -> String {
         fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
     }
 
-    /// Fails unless the driver's last word holds `text`.
+    /// Asserts that the outcome printed by the driver contains `text`.
     #[track_caller]
     pub(crate) fn assert_outcome(&self, text: &str) {
         let outcome = self.stderr.lines().find(|line| line.starts_with("outcome:"));
@@ -140,13 +140,13 @@ fn exit_code(status: ExitStatus) -> Option<i32> {
     status.code()
 }
 
-/// A pid that was written completely (with its newline).
+/// Reads a pid file. Returns `None` until its final newline is written.
 pub(crate) fn read_pid(path: &Path) -> Option<Pid> {
     let text = fs::read_to_string(path).ok()?;
     text.strip_suffix('\n').and_then(|line| line.trim().parse().ok()).and_then(Pid::from_raw)
 }
 
-/// State, parent and group out of `/proc/PID/stat`.
+/// Reads the state, parent and process group from `/proc/PID/stat`.
 pub(crate) fn stat(pid: Pid) -> Option<(char, Pid, Pid)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.get(text.rfind(')')? + 1..)?.split_ascii_whitespace();
@@ -155,30 +155,30 @@ pub(crate) fn stat(pid: Pid) -> Option<(char, Pid, Pid)> {
     Some((state, pid()?, pid()?))
 }
 
-/// Whether it is there and no zombie.
+/// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: Pid) -> bool {
     stat(pid).is_some_and(|(state, ..)| state != 'Z' && state != 'X')
 }
 
-/// Whether it is stopped.
+/// Returns whether the process is stopped.
 pub(crate) fn is_stopped(pid: Pid) -> bool {
     stat(pid).is_some_and(|(state, ..)| state == 'T')
 }
 
-/// All processes of the machine.
+/// Lists all processes.
 pub(crate) fn all_processes() -> Vec<Pid> {
     let entries = fs::read_dir("/proc").unwrap();
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     names.filter_map(|name| name.parse().ok().and_then(Pid::from_raw)).collect()
 }
 
-/// Children, zombies too.
+/// Lists the children of `parent`, including zombies.
 pub(crate) fn children_of(parent: Pid) -> Vec<Pid> {
     let is_child = |pid: &Pid| stat(*pid).is_some_and(|(_, its_parent, _)| its_parent == parent);
     all_processes().into_iter().filter(is_child).collect()
 }
 
-/// Living members of a group.
+/// Lists the live members of a process group.
 pub(crate) fn members_of(group: Pid) -> Vec<Pid> {
     let is_member = |pid: &Pid| {
         stat(*pid).is_some_and(|(state, _, its_group)| its_group == group && state != 'Z')
@@ -186,7 +186,7 @@ pub(crate) fn members_of(group: Pid) -> Vec<Pid> {
     all_processes().into_iter().filter(is_member).collect()
 }
 
-/// The short name of a process.
+/// Returns the short name of a process.
 pub(crate) fn name_of(pid: Pid) -> String {
     fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim().to_owned()
 }

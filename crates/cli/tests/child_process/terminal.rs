@@ -1,7 +1,7 @@
-//! On a terminal: who is in front, `^C`, `^Z` and `fg`.
+//! Tests job control: the foreground process group, `^C`, `^Z` and `fg`.
 //!
-//! An interactive bash runs on a new pseudo terminal (`setsid --ctty` makes it the controlling one);
-//! the test types into the other end.
+//! Each test types into an interactive bash on a new pseudo-terminal, which `setsid --ctty` makes
+//! the controlling terminal.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};

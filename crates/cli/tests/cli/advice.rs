@@ -1,4 +1,4 @@
-//! The commands that messages advise: typed as they stand there, they are about the same lock.
+//! Tests that commands suggested in messages address the same lock when pasted verbatim.
 
 use std::process::Command;
 

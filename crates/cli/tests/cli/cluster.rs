@@ -1,4 +1,4 @@
-//! On a cluster of three servers: every command finds the server of its name.
+//! Tests that each command reaches the right node of a three-node Redis Cluster.
 
 use fencelock_testkit::RedisCluster;
 

@@ -1,4 +1,4 @@
-//! `elect`: what ends a term, and what comes after it.
+//! Tests how `elect` ends a term and what it does next.
 
 use fencelock_testkit::process::{Signal, cont, group_members, send};
 use fencelock_testkit::{Process, RedisServer, eventually, process_exists};
@@ -161,7 +161,7 @@ fn a_wrapper_that_was_frozen_leads_again_under_the_same_minder() {
     assert_free(&bench);
 }
 
-/// Goal: the minder, which hears on two lines that its wrapper is gone, minds whichever ends first.
+/// The watchdog learns on two channels that its wrapper is gone, and acts on the first to close.
 /// Method: often.
 #[test]
 fn a_wrapper_that_is_killed_takes_all_of_its_command_along_every_time() {

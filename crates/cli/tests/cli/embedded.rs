@@ -1,4 +1,4 @@
-//! The main job on the embedded store.
+//! Tests basic locking on the embedded store.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What the command finds in its environment.
+//! Tests the environment variables passed to the command.
 
 use crate::support::Bench;
 

@@ -1,4 +1,4 @@
-//! The table of exit codes, line by line, against what is observed.
+//! Checks each documented exit code against the program's behaviour.
 
 use std::os::unix::fs::PermissionsExt;
 

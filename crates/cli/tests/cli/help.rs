@@ -1,4 +1,4 @@
-//! The texts that people read: complete, and in agreement with the program.
+//! Tests that help, manual pages and completions are complete and match the program.
 
 use crate::support::Bench;
 

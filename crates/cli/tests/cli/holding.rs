@@ -1,4 +1,4 @@
-//! `run --min-hold` and `--max-hold`: a lock that is held at least, and at most.
+//! Tests `run --min-hold` and `run --max-hold`.
 
 use std::time::{Duration, Instant};
 

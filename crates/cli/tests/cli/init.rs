@@ -1,4 +1,4 @@
-//! `fencelock init`: which servers are told that they are new, and which are refused.
+//! Tests which servers `fencelock init` initialises and which it refuses.
 
 use fencelock_testkit::{Persistence, RedisServer};
 

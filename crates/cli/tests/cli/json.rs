@@ -1,4 +1,4 @@
-//! The fields of `--json`: exactly those of the contract.
+//! Tests that `--json` prints exactly the documented fields.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! A lock that is lost while its command runs.
+//! Tests losing a lock while its command runs.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +54,7 @@ fn a_lock_taken_away_stops_the_command_with_79() {
     assert!(ended.stderr.contains("stopping the command"), "{ended:?}");
 }
 
-/// A command that gives back its own lock, and goes on until it is let go.
+/// Returns a script that releases its own lock and runs until the test lets it exit.
 fn gives_back(code: u8) -> String {
     let program = env!("CARGO_BIN_EXE_fencelock");
     format!(

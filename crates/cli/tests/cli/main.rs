@@ -1,4 +1,4 @@
-//! The program as its users see it: real processes, real stores, each test with a home of its own.
+//! Tests the program end to end on real stores. Each test has its own home directory.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)] // A test has nothing better to do.
 

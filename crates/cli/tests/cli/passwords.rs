@@ -1,4 +1,4 @@
-//! A password never shows: not in a message, not in the command's environment, not in its `ps` line.
+//! Tests that passwords never appear in messages, the command's environment or `ps` output.
 
 use fencelock_testkit::RedisServer;
 

@@ -1,4 +1,4 @@
-//! Several stores are one: a quorum of real servers, with and without a minority of them.
+//! Tests a quorum of Redis servers, with all of them up and with a minority down.
 
 use std::time::{Duration, Instant};
 

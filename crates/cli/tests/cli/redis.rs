@@ -1,4 +1,4 @@
-//! On a Redis server: dialects, foreign values, and the counter again.
+//! Tests dialects, foreign values and a lock-protected counter on Redis.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `revoke`: asking the holder of a lock to give it back.
+//! Tests `revoke`, which asks a holder to release its lock.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! The rights that `docs/operating/acl.md` asks for: every command works with them, and where one is
-//! missing some command says which.
+//! Tests that every command works with the permissions in `docs/operating/acl.md`, and that each
+//! missing permission is named by some command.
 
 use fencelock_testkit::{Process, RedisServer, eventually};
 

@@ -1,4 +1,5 @@
-//! Flag before environment before working directory before user's folder; wrong settings exit 78.
+//! Tests settings precedence: flags, environment, working directory, then user configuration.
+//! Invalid settings exit with 78.
 
 use std::fs;
 

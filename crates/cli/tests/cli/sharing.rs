@@ -1,5 +1,5 @@
-//! `--shared`, `--permits` and `--limit` of `run` and `acquire`: who holds beside whom, what the
-//! command is told, how such a hold ends, and what is refused.
+//! Tests `--shared`, `--permits` and `--limit` for `run` and `acquire`: which holders can coexist,
+//! the command's environment, how a hold ends, and invalid use.
 
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Process, RedisServer, eventually};
@@ -25,7 +25,7 @@ fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
     run
 }
 
-/// Lets those who hold with `Bench::hold` end, and the next ones hold again.
+/// Lets the holders started by `Bench::hold` exit, and resets the fixture for new ones.
 fn let_go(bench: &Bench, holders: Vec<Process>) {
     bench.let_go();
     for mut holder in holders {

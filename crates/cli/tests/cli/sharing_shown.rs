@@ -1,4 +1,4 @@
-//! How those who hold a lock together are shown, and what each of them can do with its token.
+//! Tests how shared holders are displayed, and what each can do with its token.
 
 use fencelock_testkit::RedisServer;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! A home for one test, and `fencelock` started in it.
+//! Runs `fencelock` in an isolated home directory.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -10,7 +10,7 @@ use fencelock_testkit::{Process, RedisServer, eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Longer than anything takes on a busy machine.
+/// The timeout for any wait, sized for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// The directories and the environment of one test.
@@ -19,7 +19,7 @@ pub(crate) struct Bench {
     variables: Vec<(String, String)>,
 }
 
-/// How a call ended.
+/// The exit code and output of a process.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: i32,
@@ -28,7 +28,7 @@ pub(crate) struct Ended {
 }
 
 impl Bench {
-    /// A home with the embedded store.
+    /// Creates a fixture that uses the embedded store.
     pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         for folder in ["state", "config", "work"] {
@@ -37,18 +37,18 @@ impl Bench {
         Self { home, variables: Vec::new() }
     }
 
-    /// A home whose store is this server.
+    /// Creates a fixture that uses `server`.
     pub(crate) fn on(server: &RedisServer) -> Self {
         Self::new().set("FENCELOCK_STORE", &server.url())
     }
 
-    /// The same with one variable more for every call.
+    /// Sets an environment variable for every command.
     pub(crate) fn set(mut self, variable: &str, value: &str) -> Self {
         self.variables.push((variable.to_owned(), value.to_owned()));
         self
     }
 
-    /// A path in the working directory of the calls.
+    /// Returns a path in the working directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.home.path().join("work").join(name)
     }
@@ -60,22 +60,22 @@ impl Bench {
         path
     }
 
-    /// Reads a file in the working directory; nothing if it is not there.
+    /// Reads a file in the working directory. Returns an empty string if it is missing.
     pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Where the user's configuration is.
+    /// Returns the path of the user's configuration file.
     pub(crate) fn user_file(&self) -> PathBuf {
         self.home.path().join("config/fencelock/fencelock.toml")
     }
 
-    /// The folder of the default store.
+    /// Returns the directory of the default store.
     pub(crate) fn state(&self) -> PathBuf {
         self.home.path().join("state")
     }
 
-    /// The call, not started.
+    /// Builds a `fencelock` command without starting it.
     pub(crate) fn command<A: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = A>,
@@ -86,7 +86,7 @@ impl Bench {
         command
     }
 
-    /// Any program in this home.
+    /// Applies this fixture's environment and working directory to `command`.
     pub(crate) fn prepare(&self, command: &mut Command) {
         for (variable, _) in std::env::vars_os() {
             if variable.to_string_lossy().starts_with("FENCELOCK_") {
@@ -103,18 +103,18 @@ impl Bench {
         }
     }
 
-    /// Starts a call.
+    /// Starts `fencelock`.
     pub(crate) fn start<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Process {
         Process::spawn(self.command(arguments))
     }
 
-    /// Runs a call to its end.
+    /// Runs `fencelock` to completion.
     #[track_caller]
     pub(crate) fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Ended {
         finish(&mut self.start(arguments))
     }
 
-    /// Runs a call with one variable more.
+    /// Runs `fencelock` to completion with additional environment variables.
     #[track_caller]
     pub(crate) fn run_with(&self, variables: &[(&str, &str)], arguments: &[&str]) -> Ended {
         let mut command = self.command(arguments);
@@ -130,7 +130,7 @@ impl Bench {
         ended.stdout.trim_end().to_owned()
     }
 
-    /// Holds a lock with `run` until the answer is dropped or the file `go` appears.
+    /// Holds a lock with `run` until the returned process is dropped or the file `go` appears.
     #[track_caller]
     pub(crate) fn hold(&self, arguments: &[&str]) -> Process {
         let script = "echo inside; while [ ! -e go ]; do sleep 0.01; done";
@@ -140,13 +140,13 @@ impl Bench {
         holder
     }
 
-    /// Lets those who hold with [`Bench::hold`] go.
+    /// Lets the holders started by [`Bench::hold`] exit.
     pub(crate) fn let_go(&self) {
         self.write("go", "");
     }
 }
 
-/// Waits for the end of a call.
+/// Waits for `process` to exit.
 #[track_caller]
 pub(crate) fn finish(process: &mut Process) -> Ended {
     use std::os::unix::process::ExitStatusExt;
@@ -158,7 +158,7 @@ pub(crate) fn finish(process: &mut Process) -> Ended {
 }
 
 impl Ended {
-    /// Wrong input: this code, nothing on standard output, and one line that says all of this.
+    /// Asserts the exit code, empty standard output, and one error line containing all `parts`.
     #[track_caller]
     pub(crate) fn assert_refused(&self, code: i32, parts: &[&str]) {
         assert_eq!(self.code, code, "{self:?}");
@@ -166,7 +166,7 @@ impl Ended {
         self.assert_one_line(parts);
     }
 
-    /// One line on standard error that says all of this.
+    /// Asserts that standard error is one line containing all `parts`.
     #[track_caller]
     pub(crate) fn assert_one_line(&self, parts: &[&str]) {
         assert_eq!(self.stderr.lines().count(), 1, "{self:?}");
@@ -177,7 +177,7 @@ impl Ended {
         }
     }
 
-    /// The same, beside what the command itself wrote there.
+    /// Works like [`Self::assert_one_line`], but ignores the child command's output.
     #[track_caller]
     pub(crate) fn assert_one_own_line(&self, parts: &[&str]) {
         let own = self.stderr.lines().filter(|line| line.starts_with("fencelock: "));
@@ -185,14 +185,14 @@ impl Ended {
         Self { code: self.code, stdout: String::new(), stderr }.assert_one_line(parts);
     }
 
-    /// Standard output as JSON, an object a line.
+    /// Parses standard output as JSON Lines.
     #[track_caller]
     pub(crate) fn objects(&self) -> Vec<Value> {
         objects(&self.stdout)
     }
 }
 
-/// Text as JSON, an object a line.
+/// Parses `text` as JSON Lines.
 #[track_caller]
 pub(crate) fn objects(text: &str) -> Vec<Value> {
     text.lines()
@@ -200,7 +200,7 @@ pub(crate) fn objects(text: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Waits for a line of a running call.
+/// Waits until standard error contains `text`.
 #[track_caller]
 pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     eventually(LIMIT, &format!("{text:?} on standard error"), || {
@@ -214,7 +214,7 @@ pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     });
 }
 
-/// All files below a folder.
+/// Lists the files in `folder` recursively.
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {

@@ -1,4 +1,4 @@
-//! Over TLS, with nothing but a URL: what it needs is in it.
+//! Tests TLS connections configured by the URL alone.
 
 use fencelock_testkit::{Authority, RedisServer};
 

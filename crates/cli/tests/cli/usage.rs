@@ -1,4 +1,4 @@
-//! Wrong input on the command line: a sentence, exit 64, and nothing is sent.
+//! Tests that invalid arguments print one message and exit with 64 before any request is sent.
 
 use std::os::unix::ffi::OsStrExt;
 

@@ -1,4 +1,4 @@
-//! What a person sees while waiting.
+//! Tests the progress output shown while waiting for a lock.
 
 use std::io::Read;
 use std::os::fd::OwnedFd;

@@ -1,6 +1,5 @@
-//! A slot that moves from server to server, and a server that fails, under runs that compete for a
-//! name in it: the witness sees no overlap, no addition is lost, fencing tokens only grow, and every
-//! run goes well.
+//! Tests contending runs during slot migration and node failure. Every run must succeed, with no
+//! overlap, no lost increment and increasing fencing tokens.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +54,7 @@ impl<'a> Contest<'a> {
         });
     }
 
-    /// Waits until so many more runs have gone well.
+    /// Waits for `more` additional successful runs.
     fn go_on(&self, more: usize) {
         let well = || {
             let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,4 @@
-//! Many processes add one to a number in a file, by reading and writing it: under a lock that
-//! works not one addition is lost.
+//! Tests that no update is lost when many processes increment a counter file under a lock.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Three electors, one command: the leader is killed, frozen or stopped, and another one leads.
+//! Tests that another of three candidates takes over when the leader is killed, frozen or stopped.
 
 use std::time::{Duration, Instant};
 

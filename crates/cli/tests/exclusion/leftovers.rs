@@ -1,4 +1,4 @@
-//! A command whose first process is gone while others of its group go on.
+//! Tests commands whose first process exits while the rest of its process group keeps running.
 
 use fencelock_testkit::RedisServer;
 use fencelock_testkit::process::{Signal, group_members, send};

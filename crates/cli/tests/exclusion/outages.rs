@@ -1,4 +1,4 @@
-//! A server that is away, comes back, or comes back empty.
+//! Tests exclusion when a server goes down and returns, with or without its data.
 
 use std::time::{Duration, Instant};
 

@@ -1,9 +1,8 @@
-//! Readers beside each other and never beside a writer, and never more than the permits, as the
-//! kernel sees it.
+//! Tests that readers never overlap a writer, and that holders never exceed the permit limit.
 //!
-//! The witness of readers and writers is a non-blocking flock(2), shared or exclusive. That of permits
-//! has a file for each: who comes in locks as many as it has permits, and there are enough unless too
-//! many are inside. It looks for them under a lock of its own, so nobody takes one meanwhile.
+//! Readers and writers take a non-blocking flock(2), shared or exclusive. Semaphore holders lock
+//! one file per permit, which fails only if the limit is exceeded. A separate flock serialises
+//! their search for free files.
 
 use std::fs;
 
@@ -47,7 +46,7 @@ fi
 "$@"
 "#;
 
-/// Places with each store in which several may hold a name, and what they need to live.
+/// Returns a Redis server, and a fixture for each store that supports shared locks.
 fn places() -> (RedisServer, Vec<Place>) {
     let server = RedisServer::start();
     let places = vec![Place::embedded(), Place::on(&server)];
@@ -58,7 +57,7 @@ fn places() -> (RedisServer, Vec<Place>) {
     (server, places)
 }
 
-/// A shell that runs `fencelock run FLAGS -- WITNESS...` so often, one after the other.
+/// Starts a shell that repeats `fencelock run FLAGS -- WITNESS...` sequentially, `runs` times.
 fn again_and_again(place: &Place, runs: usize, flags: &str, witness: &str) -> Process {
     place.shell(&format!(
         "i=0; while [ $i -lt {runs} ]; do \"$FENCELOCK\" run job -q {flags} -- {witness} \

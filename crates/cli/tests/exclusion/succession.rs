@@ -1,5 +1,5 @@
-//! Who comes after a holder that was killed or frozen, and when; and that the witness would see a
-//! lock that does not exclude.
+//! Tests when a waiter takes over from a killed or frozen holder, and that the witness detects a
+//! broken lock.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A place with one store, and `fencelock run` started in it.
+//! Runs `fencelock` under a witness in an isolated directory.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -10,17 +10,17 @@ use std::time::Duration;
 use fencelock_testkit::{Process, RedisServer, Witness, eventually};
 use tempfile::TempDir;
 
-/// Longer than anything takes on a busy machine.
+/// The timeout for any wait, sized for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// A directory of its own and a store.
+/// A private directory and a store URL.
 #[derive(Debug)]
 pub(crate) struct Place {
     home: TempDir,
     store: String,
 }
 
-/// How a run ended.
+/// The exit code and output of a process.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: i32,
@@ -29,24 +29,24 @@ pub(crate) struct Ended {
 }
 
 impl Place {
-    /// The embedded store, in a file of its own.
+    /// Creates a fixture with its own embedded store.
     pub(crate) fn embedded() -> Self {
         let home = tempfile::tempdir().unwrap();
         let store = embedded_store(home.path(), "locks");
         Self { home, store }
     }
 
-    /// A Redis server.
+    /// Creates a fixture that uses `server`.
     pub(crate) fn on(server: &RedisServer) -> Self {
         Self { home: tempfile::tempdir().unwrap(), store: server.url() }
     }
 
-    /// Any store.
+    /// Creates a fixture that uses the store at `url`.
     pub(crate) fn at(url: &str) -> Self {
         Self { home: tempfile::tempdir().unwrap(), store: url.to_owned() }
     }
 
-    /// Another embedded store in the same place: locks of the one do not exclude the other.
+    /// Returns the URL of an independent embedded store in the same directory.
     pub(crate) fn other_store(&self, name: &str) -> String {
         embedded_store(self.home.path(), name)
     }
@@ -59,14 +59,14 @@ impl Place {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// A witness in a directory below.
+    /// Creates a witness in a subdirectory.
     pub(crate) fn witness(&self, name: &str) -> Witness {
         let directory = self.path(name);
         fs::create_dir(&directory).unwrap();
         Witness::in_directory(&directory)
     }
 
-    /// `fencelock WORDS...` in this place, not started.
+    /// Builds `fencelock WORDS...` without starting it.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(PROGRAM);
         self.prepare(&mut command);
@@ -74,8 +74,8 @@ impl Place {
         command
     }
 
-    /// `fencelock run NAME FLAGS... -- WITNESSED sh -c SCRIPT`, started. The script's `$PPID` is
-    /// the leader of the command's group.
+    /// Starts `fencelock run NAME FLAGS... -- WITNESSED sh -c SCRIPT`. The script's `$PPID` is the
+    /// leader of the command's process group.
     pub(crate) fn run_inside(
         &self,
         witness: &Witness,
@@ -87,7 +87,7 @@ impl Place {
         Process::spawn(command)
     }
 
-    /// A shell in this place; `$FENCELOCK` is the program.
+    /// Starts a shell script with the program's path in `$FENCELOCK`.
     pub(crate) fn shell(&self, script: &str) -> Process {
         let mut command = Command::new("sh");
         self.prepare(&mut command);
@@ -110,13 +110,13 @@ impl Place {
     }
 }
 
-/// Waits for the end of a run.
+/// Waits for `process` to exit.
 #[track_caller]
 pub(crate) fn finish(process: &mut Process) -> Ended {
     finish_within(LIMIT, process)
 }
 
-/// Waits for the end of something that takes longer.
+/// Waits up to `limit` for `process` to exit.
 #[track_caller]
 pub(crate) fn finish_within(limit: Duration, process: &mut Process) -> Ended {
     let finished = process.wait_within(limit);
@@ -124,12 +124,12 @@ pub(crate) fn finish_within(limit: Duration, process: &mut Process) -> Ended {
     Ended { code, stdout: finished.stdout, stderr: finished.stderr }
 }
 
-/// The code as a shell shows it: a death by a signal is 128 + n.
+/// Returns the exit code as a shell reports it: 128 + n for signal n.
 pub(crate) fn code(status: ExitStatus) -> i32 {
     status.code().or(status.signal().map(|signal| 128 + signal)).unwrap()
 }
 
-/// Waits for a text on standard error.
+/// Waits until standard error contains `text`.
 #[track_caller]
 pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     eventually(LIMIT, &format!("{text:?} on standard error"), || {
@@ -140,29 +140,27 @@ pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     });
 }
 
-/// The number after `inside ` on standard output: the group of a command that printed
-/// `inside $PPID`.
+/// Returns the process group of a command that printed `inside $PPID`.
 pub(crate) fn group(process: &Process) -> Option<u32> {
     let stdout = process.stdout();
     let word = stdout.lines().find_map(|line| line.strip_prefix("inside "))?;
     word.parse().ok()
 }
 
-/// Whether the long form is asked for.
+/// Returns whether the long test variants are enabled.
 pub(crate) fn is_soak() -> bool {
     std::env::var_os("FENCELOCK_SOAK").is_some()
 }
 
-/// Tests that use the whole machine for a while take turns: what they say about time would be
-/// worth less if they ran beside each other.
+/// Serialises CPU-heavy tests so that they do not distort each other's timing.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     // A test that failed has left nothing behind in it.
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Tokens, one a line, in the order of the entries of the witness. The first that is not larger
-/// than the one before is an error.
+/// Checks that fencing tokens, one per line in order of entry, strictly increase. Returns an error
+/// for the first that does not.
 pub(crate) fn check_tokens(text: &str) -> Result<usize, String> {
     let mut last = 0;
     let mut count = 0;

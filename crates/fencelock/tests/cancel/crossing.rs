@@ -1,10 +1,11 @@
-//! A waiter that goes just when the lock is handed to it.
+//! Tests cancelling a waiter while the lock is being handed to it.
 //!
 //! ```text
 //!   holder    release ------------> server --- granted ---> waiter
 //!   waiter          dropped ------> server                  (nobody reads it)
 //! ```
-//! Whichever is first at the server, the lock is free afterwards.
+//!
+//! The lock must end up free, whichever request reaches the server first.
 
 use std::{sync::Arc, time::Instant};
 

@@ -1,4 +1,4 @@
-//! Futures that are dropped after every number of polls.
+//! Tests dropping futures after each possible number of polls.
 
 use std::{
     sync::Arc,

@@ -1,4 +1,4 @@
-//! Futures that are dropped while they wait in a line with others before and behind them.
+//! Tests cancelling a waiter that has others ahead of it and behind it in the queue.
 
 use fencelock::{Client, Guard, Mutex, Released, Revoked};
 use tokio::task::JoinHandle;

@@ -1,8 +1,8 @@
-//! Kind CANCEL on real stores: a Redis server of the test's own, a file, and memory. Every future is
-//! dropped after every number of polls; runtimes end, work panics, futures are dropped outside.
+//! Tests cancel safety on Redis, SQLite and the memory store: futures dropped at each poll or
+//! outside a runtime, runtime shutdown, and panics.
 //!
-//! The bounds are generous, and far below what must not have been waited for: the ttl of a minute and
-//! the heart-beat of ten seconds.
+//! Timeouts are generous, but far below the one-minute TTL and the ten-second heartbeat, so neither
+//! can hide a missing cleanup.
 #![cfg(all(feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

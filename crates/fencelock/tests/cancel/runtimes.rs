@@ -1,4 +1,4 @@
-//! Runtimes that end, or stand still, while their tasks hold and wait; work that panics.
+//! Tests runtimes that shut down or stall while tasks hold or await locks, and work that panics.
 
 use std::{
     sync::{

@@ -1,4 +1,4 @@
-//! The stores of these tests, each with two clients, and what is said of them after a drop.
+//! Store fixtures, and assertions that a cancelled operation left nothing behind.
 
 use std::{
     pin::Pin,
@@ -13,11 +13,11 @@ use tokio::{runtime::Runtime, sync::Notify};
 
 pub(crate) const TTL: Duration = Duration::from_secs(60);
 pub(crate) const SOON: Duration = Duration::from_secs(5);
-/// When nothing has woken a future for so long, it waits for somebody else.
+/// A future that is not woken within this time is assumed to be blocked on another client.
 pub(crate) const QUIET: Duration = Duration::from_millis(25);
 pub(crate) const MOST_POLLS: usize = 14;
 
-/// Two clients of each kind of store, as two processes would have them.
+/// Two clients for each kind of store, standing in for two processes.
 pub(crate) struct Stores {
     pub(crate) server: RedisServer,
     _folder: tempfile::TempDir,
@@ -60,7 +60,7 @@ impl Stores {
     }
 }
 
-/// Says that a future was woken.
+/// A waker that signals a `Notify`.
 pub(crate) struct Woken(pub(crate) Notify);
 
 impl Wake for Woken {
@@ -71,8 +71,8 @@ impl Wake for Woken {
 
 pub(crate) type Subject<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// Polls so often, each time when it was woken or nothing happens any more, and drops it. True when
-/// it ended by itself.
+/// Polls a future a limited number of times, waiting for a wakeup or [`QUIET`] in between, then
+/// drops it. Returns `true` if it completed.
 pub(crate) async fn poll_then_drop(
     mut subject: Subject<'_>,
     polls: usize,
@@ -101,7 +101,7 @@ pub(crate) async fn take(mutex: Mutex) -> Guard {
     }
 }
 
-/// Waits until as many wait for a lock that is held.
+/// Waits until a held lock has `count` waiters.
 pub(crate) async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
     let waiting = async {
         loop {
@@ -114,7 +114,7 @@ pub(crate) async fn until_waiting(client: &Client, name: &str, count: u32, what:
     soon(&format!("{count} wait: {what}"), waiting).await;
 }
 
-/// The other client has the lock at once, and nothing is left of the first.
+/// Asserts that `other` can acquire `names` promptly and that `own` is drained.
 pub(crate) async fn is_free(own: &Client, other: &Client, names: &[&str], what: &str) {
     for name in names {
         let mutex = other.mutex(*name).ttl(TTL);
@@ -125,7 +125,7 @@ pub(crate) async fn is_free(own: &Client, other: &Client, names: &[&str], what: 
     is_drained(own, what).await;
 }
 
-/// A client holds nothing, waits for nothing, and has nothing to give back.
+/// Waits until `client` has no leases, waiters or pending releases.
 pub(crate) async fn is_drained(client: &Client, what: &str) {
     let is_done = || {
         let shown = format!("{client:?}");

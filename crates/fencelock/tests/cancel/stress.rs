@@ -1,4 +1,4 @@
-//! Tasks that are dropped at random moments, on many threads.
+//! Tests cancelling tasks at random times on many threads.
 
 use std::{
     sync::Arc,

@@ -1,4 +1,4 @@
-//! Being elected, and stopping to be.
+//! Tests winning and giving up leadership.
 
 use fencelock::{
     Election, ErrorKind, Inspection, Leadership, Leading, Observation, Released,

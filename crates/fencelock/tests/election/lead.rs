@@ -1,4 +1,4 @@
-//! The loop of a candidate.
+//! Tests the `lead` loop, which campaigns and runs work while elected.
 
 use std::{
     ops::ControlFlow::{Break, Continue},

@@ -1,4 +1,4 @@
-//! Elections: in memory on a clock that the test moves, and on real stores.
+//! Tests leader election on the memory store with a manual clock, and on real stores.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod campaign;

@@ -1,8 +1,7 @@
-//! An election against a naive model, in histories that a computer made up.
+//! Compares elections with a reference model on generated histories.
 //!
-//! Goal: who leads, in which order, by which term, and what observers see is what a list of candidates
-//! says. Method: each step is done to the library and to the model; then all that the model says is
-//! waited for. The first of the list leads; terms grow.
+//! The model is a list of candidates: the first one leads, and terms increase. After each step, the
+//! test waits until the library and its observers agree with the model.
 
 use std::collections::VecDeque;
 
@@ -26,7 +25,7 @@ enum Op {
     Lose,
 }
 
-/// Those who are left, in order: the first leads.
+/// The state of one history. The first remaining candidate is the leader.
 struct Play {
     world: World,
     candidates: VecDeque<Candidate>,

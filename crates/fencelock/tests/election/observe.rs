@@ -1,4 +1,4 @@
-//! Who leads, as anybody sees it.
+//! Tests querying and observing the current leader.
 
 use std::{future::poll_fn, pin::Pin};
 

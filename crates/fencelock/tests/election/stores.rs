@@ -1,5 +1,5 @@
-//! Elections on real stores: what observers see is what leaders had, and hand-overs need no lease to
-//! end.
+//! Tests on real stores that observers see the leaders' terms, and that a hand-off does not wait
+//! for a lease to expire.
 
 use std::{
     ops::ControlFlow::{Break, Continue},

@@ -1,6 +1,6 @@
-//! A PostgreSQL of the test's own: a cluster in a temporary folder, reached by a Unix socket in it.
+//! Runs a private PostgreSQL cluster on a Unix socket in a temporary directory.
 //!
-//! `postgres` refuses to run as root, so root starts it as `postgres` or `nobody`.
+//! PostgreSQL refuses to run as root, so root starts it as the user `postgres` or `nobody`.
 
 use std::{
     env,
@@ -16,10 +16,10 @@ use fencelock_testkit::{
 };
 use tempfile::TempDir;
 
-/// Longer than a start takes on a busy machine.
+/// The startup timeout, sized for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A running cluster; ends with the value, and with this process.
+/// A running cluster, which stops when dropped or when this process exits.
 pub(crate) struct Cluster {
     folder: TempDir,
     server: Child,
@@ -61,7 +61,7 @@ impl Cluster {
         format!("postgresql:///postgres?user=fenced&host={}", self.folder.path().display())
     }
 
-    /// One script in a session of its own: what it printed.
+    /// Runs `script` in a new session and returns its output.
     #[track_caller]
     pub(crate) fn run(&self, script: &str) -> String {
         let mut session = Session::open(self);
@@ -82,7 +82,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A session of `psql` that is told one thing after the other.
+/// An interactive `psql` session.
 pub(crate) struct Session {
     process: Process,
     input: std::io::PipeWriter,
@@ -102,13 +102,13 @@ impl Session {
         writeln!(self.input, "{script}").expect("psql listens");
     }
 
-    /// Waits until a line was printed.
+    /// Waits until the session prints `line`.
     #[track_caller]
     pub(crate) fn hears(&mut self, line: &str) {
         self.process.wait_for_stdout(LIMIT, &format!("{line}\n"));
     }
 
-    /// All that it printed, when it has carried out everything.
+    /// Waits for all statements to finish and returns the session's output.
     #[track_caller]
     pub(crate) fn end(self) -> String {
         let Self { mut process, input } = self;
@@ -119,7 +119,7 @@ impl Session {
     }
 }
 
-/// Who runs the server.
+/// The user account that runs the server.
 enum Account {
     Own,
     Other { uid: u32, gid: u32 },
@@ -156,7 +156,7 @@ impl Account {
     }
 }
 
-/// The folder of `initdb` and `postgres`: Debian keeps them off the path. `psql` is on it.
+/// Finds the directory of `initdb` and `postgres`. Debian puts only `psql` on `PATH`.
 fn programs() -> Option<PathBuf> {
     found("psql")?;
     let mut folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();

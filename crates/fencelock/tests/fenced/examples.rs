@@ -1,6 +1,4 @@
-//! The examples, run as tests: a paused holder is refused, by locks on a real Redis and in a file.
-//!
-//! What is asserted stands in the examples themselves.
+//! Runs the fencing examples on Redis and SQLite. Each asserts that a paused holder is rejected.
 #![allow(dead_code)] // Their `main`.
 #![allow(clippy::duplicate_mod)] // They share a module.
 

@@ -1,4 +1,4 @@
-//! Fenced files: the rule, what a crash leaves behind, what is refused, and writers at once.
+//! Tests fenced files: token checks, crash recovery, rejected input and concurrent writers.
 
 use std::{
     fs,

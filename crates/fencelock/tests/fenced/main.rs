@@ -1,5 +1,5 @@
-//! Resources that check fencing tokens: each recipe against the real thing, and the examples, in
-//! which a second holder takes the lock from a paused one and the paused one is refused.
+//! Tests each fencing helper against the real resource that it protects. Also runs the examples, in
+//! which a paused holder loses its lock and has its write rejected.
 #![cfg(all(target_os = "linux", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)] // A test has nothing better to do.
 

@@ -1,4 +1,4 @@
-//! The statements on a real PostgreSQL: the rule, and two transactions at once.
+//! Tests the fencing statements on PostgreSQL, including concurrent transactions.
 
 use std::time::Duration;
 

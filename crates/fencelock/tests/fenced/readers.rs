@@ -1,4 +1,4 @@
-//! Readers beside others: refused below the last writer, and noted nowhere.
+//! Tests that fenced reads reject tokens below the last writer's and never raise the stored token.
 
 use fencelock::{
     FencingToken, SharedToken,

@@ -1,4 +1,4 @@
-//! The scripts on a real server: the rule, what they refuse, and how long they keep a token.
+//! Tests the fencing scripts on Redis: token checks, rejected input and token retention.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The statements on SQLite: the same text as on PostgreSQL, and processes that write at once.
+//! Tests the PostgreSQL fencing statements unchanged on SQLite, including concurrent writers.
 
 use fencelock::fenced::sql::{self, from_number, number};
 use rusqlite::{Connection, TransactionBehavior::Immediate};

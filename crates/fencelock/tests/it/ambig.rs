@@ -1,4 +1,4 @@
-//! Kind AMBIG: nobody knows whether a request was carried out.
+//! Tests requests that the store may or may not have executed.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Kind CANCEL, completely: every public future is dropped at every one of its awaits, under every
-//! fault; then the name becomes free long before its ttl, and nothing renews it.
+//! Drops every public future at each await point, under each fault. The lock must become free long
+//! before its TTL, and renewal must stop.
 
 use std::{
     pin::{Pin, pin},

@@ -1,5 +1,4 @@
-//! Several who hold one name together, on a clock that a test moves: leases of their own, nesting,
-//! losses, faults.
+//! Tests shared locks on a manual clock: per-holder leases, nesting, loss and store faults.
 
 use fencelock::{
     Attempt, Error, ErrorKind, LossReason, Part, Permit, ReadGuard, Released, Renew, Revoked, Wait,

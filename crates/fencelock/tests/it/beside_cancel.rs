@@ -1,6 +1,7 @@
-//! Kind CANCEL for the primitives in which several hold or meet: every future is dropped at every one
-//! of its awaits, under every fault; then nothing of it is held, waits, or is looked after, long
-//! before its ttl.
+//! Tests cancel safety of shared locks, latches and barriers.
+//!
+//! Each future is dropped at each await point, under each fault. Its leases, queue entries and
+//! keeper work must be gone long before the TTL.
 
 use std::{
     pin::{Pin, pin},

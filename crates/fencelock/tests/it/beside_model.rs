@@ -1,9 +1,8 @@
-//! The primitives against naive models, in histories that a computer made up.
+//! Compares the primitives with reference models on generated histories.
 //!
-//! Goal: what is granted, to whom and in which order is what a list of holds and a list of waiters
-//! say. Method: each step is done to the library and to the model; then all that the model says is
-//! waited for, and nothing else may be the case. Nobody renews, and time passes only while nobody
-//! waits, in steps of 3 s under leases of 10 s, so that no moment is near an end.
+//! Lists of holders and waiters predict each grant and its order. After each step, the test waits
+//! until the library matches the model exactly. Leases last 10 s and are not renewed. The clock
+//! moves in 3 s steps, and only while there are no waiters, so it is never close to an expiry.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -22,7 +21,7 @@ use crate::world::{World, secs, until};
 const TTL: std::time::Duration = secs(10);
 const STEP: std::time::Duration = secs(3);
 
-/// How a name is asked for.
+/// The mode in which a lock is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ask {
     Alone,

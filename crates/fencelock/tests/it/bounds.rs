@@ -1,4 +1,4 @@
-//! What can be sent to, and shared between, threads.
+//! Checks the `Send` and `Sync` bounds of public types and futures.
 
 use fencelock::{
     Barrier, Client, ClientBuilder, Composite, CompositeGuard, CompositeHeld, Connect, Error,

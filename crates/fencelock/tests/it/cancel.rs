@@ -1,4 +1,4 @@
-//! Kind CANCEL: dropped futures, dropped guards, shutdown.
+//! Tests dropped futures, dropped guards and client shutdown.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Instant};
 

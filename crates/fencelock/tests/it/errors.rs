@@ -1,4 +1,4 @@
-//! Kind ERR: errors and answers that say what is true, and whom to ask.
+//! Tests when errors are returned, and that they name the lock, store and holder.
 
 use std::{
     error::Error as _,

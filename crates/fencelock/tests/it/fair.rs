@@ -1,4 +1,4 @@
-//! Kind FAIR: those who poll are not in each other's way.
+//! Tests that polling clients spread their attempts over time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Latches and barriers, on a clock that a test moves: what is forgotten, who is counted, faults.
+//! Tests latches and barriers on a manual clock: expiry, counting and store faults.
 
 use std::sync::Arc;
 

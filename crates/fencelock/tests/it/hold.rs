@@ -1,4 +1,4 @@
-//! Kind HOLD: a lock is held at least, at most, and only while its holder gets on.
+//! Tests minimum and maximum hold times, and renewal that depends on the holder's progress.
 
 use fencelock::{
     LeaseState, LossReason, Released, Renew,

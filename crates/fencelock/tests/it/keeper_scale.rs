@@ -1,4 +1,4 @@
-//! Very many leases, and what one of them can do to the others.
+//! Tests the keeper with many leases, and that one lease cannot disrupt the others.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

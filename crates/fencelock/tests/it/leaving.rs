@@ -1,7 +1,8 @@
-//! Kind CANCEL for those who wait: every future is dropped after every number of polls, the lock
-//! comes free at every point of it, and every answer may fail. Whoever waits behind has the lock
-//! then, and nothing of the dropped one is left: no lease, no place in the line of the store or of
-//! the process, no renewal, no route for messages.
+//! Tests cancel safety of waiters.
+//!
+//! Each future is dropped at each poll, with the lock released at each point and any reply failing.
+//! The next waiter must get the lock. The cancelled one must leave no lease, local or store queue
+//! entry, renewal or wakeup route.
 //!
 //! ```text
 //!   holder   |=== held ===|            released before the subject's poll number `event_at`

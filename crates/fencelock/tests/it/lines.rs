@@ -1,4 +1,4 @@
-//! A place in the line whose question, subscription or grant goes wrong on its way.
+//! Tests the store's wait queue when a request, subscription or grant is delayed or lost.
 
 use fencelock::{
     Attempt, ErrorKind, Released,

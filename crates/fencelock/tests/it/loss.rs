@@ -1,4 +1,4 @@
-//! Kind LOSS: the holder knows that the lock is lost before anybody else can have it.
+//! Tests that a holder learns of a lost lock before another client can acquire it.
 
 use std::sync::Arc;
 

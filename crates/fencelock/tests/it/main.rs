@@ -1,6 +1,4 @@
-//! The client against stores whose clock a test moves and whose failures a test plans.
-//!
-//! One module for each kind of `scenarios`: what went wrong for other people.
+//! Tests the client against stores with a manual clock and injected faults.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod ambig;

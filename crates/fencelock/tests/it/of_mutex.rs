@@ -1,4 +1,4 @@
-//! Other kinds of locks from the recipe of a mutex, and what is told of those who hold them.
+//! Tests building other lock types from a mutex's options, and how their holders are reported.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Kind OWN: release and renewal never touch somebody else's grant.
+//! Tests that release and renewal never affect another holder's grant.
 
 use std::{collections::HashSet, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Kind RENEW: a lease and its renewal live and end together.
+//! Tests that a lease is renewed for exactly as long as it is held.
 
 use std::{
     sync::Arc,

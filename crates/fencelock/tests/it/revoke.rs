@@ -1,4 +1,4 @@
-//! Kind REVOKE: asking a holder to give a lock back, which never ends a lease.
+//! Tests revocation, which asks the holder to release but never ends its lease.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Scoped work.
+//! Tests `run`, which holds a lock for the duration of a future.
 
 use std::sync::{
     Arc,

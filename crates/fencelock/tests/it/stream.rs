@@ -1,4 +1,4 @@
-//! Scoped streams: when the lock is taken, what ends the hold, and in which order.
+//! Tests when a scoped stream acquires and releases its lock, and the order of its cleanup.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -225,7 +225,7 @@ async fn a_panic_inside_gives_the_lock_back_and_ends_the_stream() {
 async fn dropping_it_drops_the_stream_first_and_then_gives_the_lock_back() {
     let world = World::new();
     let world = Arc::new(world);
-    /// Sees whether the lock is still held when it is dropped.
+    /// Records whether the lock is still held when this value is dropped.
     struct Look(Arc<World>, Arc<AtomicBool>);
     impl Drop for Look {
         fn drop(&mut self) {

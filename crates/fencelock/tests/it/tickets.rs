@@ -1,4 +1,4 @@
-//! Leaking, detaching, adopting.
+//! Tests leaking, detaching and adopting leases.
 
 use fencelock::{
     ErrorKind, Released, Ticket,

@@ -1,5 +1,4 @@
-//! How often the log told that a lock was lost. The tests of one process share the log: use names
-//! that no other test has.
+//! Counts logged lock losses. The log is global, so each test must use unique lock names.
 
 use std::{
     collections::HashMap,
@@ -15,7 +14,7 @@ use tracing::{
 
 static LOSSES: Mutex<Option<HashMap<String, usize>>> = Mutex::new(None);
 
-/// Begins to listen.
+/// Installs the global tracing subscriber.
 pub(crate) fn listen() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -23,7 +22,7 @@ pub(crate) fn listen() {
     });
 }
 
-/// How often a lock was told to be lost.
+/// Returns how many losses were logged for `name`.
 pub(crate) fn losses(name: &str) -> usize {
     let losses = LOSSES.lock().unwrap_or_else(PoisonError::into_inner);
     losses.as_ref().and_then(|losses| losses.get(name)).copied().unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Kind TTL: spans at and beyond their limits.
+//! Tests durations at and beyond their limits.
 
 use std::time::Duration;
 

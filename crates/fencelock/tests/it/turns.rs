@@ -1,4 +1,4 @@
-//! Whose turn it is in the line of a process, when a lease ends in another way than by a release.
+//! Tests how the local queue advances when a lease ends without a release.
 
 use fencelock::{
     Renew,

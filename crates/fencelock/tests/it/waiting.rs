@@ -1,4 +1,4 @@
-//! Waiting: the line of this process, the line at the store, hand-over, cancellation.
+//! Tests waiting: the local queue, the store's queue, hand-off and cancellation.
 
 use std::sync::{
     Arc,

@@ -1,5 +1,4 @@
-//! A store whose clock can be stepped, and on whose way requests can be late: they arrive after
-//! the caller has given up.
+//! A store wrapper that can step its clock and delay requests until after the caller times out.
 
 use std::{
     fmt,
@@ -36,11 +35,11 @@ struct State {
     late: Mutex<Option<Vec<AcquireRequest>>>,
     binding: AtomicBool,
     renewals: Mutex<Vec<Batch>>,
-    /// How many leases of the next batch get an answer.
+    /// The number of leases in the next batch that get a reply.
     answers: Mutex<Option<usize>>,
 }
 
-/// A batch of renewals, as it was asked for.
+/// A recorded batch of renewals.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     pub(crate) at: Moment,
@@ -52,34 +51,34 @@ impl Warped {
         Self { memory, state: Arc::default() }
     }
 
-    /// It says that leases end with their process, so that leaving one exchanges its token.
+    /// Advertises process-bound leases, so that leaking or detaching one exchanges its token.
     pub(crate) fn with_binding(self) -> Self {
         self.state.binding.store(true, Ordering::SeqCst);
         self
     }
 
-    /// From now on the store says that it is later than it was.
+    /// Steps the store's reported time forward.
     pub(crate) fn step_forward(&self, by: Duration) {
         let micros = u64::try_from(by.as_micros()).expect("a short step");
         self.state.ahead_micros.fetch_add(micros, Ordering::SeqCst);
     }
 
-    /// From now on acquires stay on the way, and their callers hear nothing.
+    /// Holds back subsequent acquire requests without replying.
     pub(crate) fn delay_acquires(&self) {
         *self.state.late.lock().unwrap_or_else(PoisonError::into_inner) = Some(Vec::new());
     }
 
-    /// Those that were on the way, in order; later ones are not delayed.
+    /// Stops delaying acquire requests and returns the delayed ones in order.
     pub(crate) fn arriving(&self) -> Vec<AcquireRequest> {
         self.state.late.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
     }
 
-    /// The batches of renewals since this was last asked.
+    /// Returns the renewal batches recorded since the last call.
     pub(crate) fn renewals(&self) -> Vec<Batch> {
         std::mem::take(&mut self.state.renewals.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The next batch is carried out, and so many of its leases get an answer.
+    /// Makes the next batch execute in full but reply for only `leases` of its leases.
     pub(crate) fn answer_only(&self, leases: usize) {
         *self.state.answers.lock().unwrap_or_else(PoisonError::into_inner) = Some(leases);
     }

@@ -1,4 +1,4 @@
-//! A store in memory on a clock that stands still, with faults, and clients of it.
+//! The test fixture: a memory store with a manual clock, fault injection and clients.
 
 use std::{
     pin::pin,
@@ -27,7 +27,7 @@ pub(crate) fn name(text: &str) -> LockName {
     LockName::new(text).expect("a name")
 }
 
-/// How long a condition may take that only needs other threads to run.
+/// The timeout for conditions that only need other threads to run.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) struct World {
@@ -46,14 +46,14 @@ impl World {
         Self { clock, memory, faulty, client }
     }
 
-    /// A client whose offset to the store is known and that has reached it.
+    /// Creates a fixture whose client has connected and knows the store's clock offset.
     pub(crate) async fn reached() -> Self {
         let world = Self::new();
         world.client.connect_now().await.expect("nothing fails");
         world
     }
 
-    /// Another client of the same store, without faults.
+    /// Creates another client of the same store, without fault injection.
     pub(crate) fn other(&self) -> Client {
         Client::with_store(Arc::new(self.memory.clone()) as Arc<dyn Store>)
     }
@@ -72,7 +72,7 @@ impl World {
         matches!(self.seen(name), Inspection::Held(_))
     }
 
-    /// What the store has left of a lease; zero when it is free.
+    /// Returns the lease's remaining time in the store, or zero if the lock is free.
     pub(crate) fn left(&self, name: &str) -> Duration {
         match self.seen(name) {
             Inspection::Held(holder) => holder.remaining.expect("leases end"),
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// How many wait in the store's line.
+    /// Returns the length of the store's wait queue.
     pub(crate) fn waiting(&self, text: &str) -> u32 {
         self.memory.with_table(|table| table.waiting(&name(text)))
     }
@@ -90,7 +90,7 @@ impl World {
         self.memory.with_table(|table| table.delete(&name(text)));
     }
 
-    /// Somebody else takes a name that is free at the store.
+    /// Acquires a free lock directly in the store, as another holder.
     pub(crate) fn taken_by_another(&self, text: &str) -> Token {
         let token = fencelock::store::rt::fresh_token();
         let ttl = Ttl::new(secs(3_600)).expect("a ttl");
@@ -111,39 +111,39 @@ impl World {
         }
     }
 
-    /// Whether the first who waits for a name can be told.
+    /// Returns whether the first waiter is subscribed to wakeups.
     pub(crate) fn listens(&self, text: &str) -> bool {
         let at = name(text);
         self.memory.with_table(|table| table.line(&at).any(|place| place.listener.is_some()))
     }
 
-    /// How many leases the keeper of the client looks after, and how many releases it has to do:
-    /// what its `Debug` says.
+    /// Returns the keeper's counts of leases and pending releases, from the client's `Debug`
+    /// output.
     pub(crate) fn keeper(&self) -> (u64, u64) {
         self.keeper_of(&self.client)
     }
 
-    /// The same of another client.
+    /// Returns the counts of [`Self::keeper`] for `client`.
     pub(crate) fn keeper_of(&self, client: &Client) -> (u64, u64) {
         (shown(client, "leases: "), shown(client, "pending: "))
     }
 
-    /// How many names the client holds or waits for, in the lines of this process.
+    /// Returns the number of local queues: one per lock that the client holds or awaits.
     pub(crate) fn own_lines(&self) -> u64 {
         shown(&self.client, "queues: ")
     }
 
-    /// For how many of its tokens the client expects messages.
+    /// Returns the number of tokens for which the client expects wakeups.
     pub(crate) fn routes(&self) -> u64 {
         shown(&self.client, "routes: ")
     }
 
-    /// Moves the clock in short steps until something is the case, for at most so long on it.
+    /// Advances the clock in short steps until `done` returns `true`, by at most `span`.
     pub(crate) async fn pass_until(&self, span: Duration, what: &str, done: impl Fn() -> bool) {
         self.pass_by(millis(50), span, what, done).await;
     }
 
-    /// The same in steps of another length. The threads get time to act before each of them.
+    /// Works like [`Self::pass_until`] with a custom step. Other threads run before each step.
     pub(crate) async fn pass_by(
         &self,
         step: Duration,
@@ -165,7 +165,7 @@ impl World {
     }
 }
 
-/// A number that the `Debug` of a client shows.
+/// Parses a numeric field from the client's `Debug` output.
 fn shown(client: &Client, field: &str) -> u64 {
     let shown = format!("{client:?}");
     let (_, rest) = shown.split_once(field).expect("the field is shown");
@@ -173,7 +173,7 @@ fn shown(client: &Client, field: &str) -> u64 {
     digits.parse().expect("a number")
 }
 
-/// Waits until something that other threads do is the case.
+/// Waits until `done` returns `true`. Panics after [`PATIENCE`].
 pub(crate) async fn until(what: &str, done: impl Fn() -> bool) {
     let end = std::time::Instant::now() + PATIENCE;
     while !done() {
@@ -182,7 +182,7 @@ pub(crate) async fn until(what: &str, done: impl Fn() -> bool) {
     }
 }
 
-/// Whether a future is ready at once.
+/// Polls `future` once and returns its output if it is ready.
 pub(crate) fn now<F: Future>(future: F) -> Option<F::Output> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),
@@ -190,7 +190,7 @@ pub(crate) fn now<F: Future>(future: F) -> Option<F::Output> {
     }
 }
 
-/// The guard of a lock that nobody else holds.
+/// Acquires a lock that must be free.
 pub(crate) async fn take(mutex: Mutex) -> Guard {
     mutex.try_lock().await.expect("the store works").granted().expect("nobody holds it")
 }

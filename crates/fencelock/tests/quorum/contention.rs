@@ -1,4 +1,4 @@
-//! Several clients that want the same at the same time: each has its turn, and nobody hangs.
+//! Tests that all contending clients acquire the lock and none hangs.
 
 use std::{
     sync::{

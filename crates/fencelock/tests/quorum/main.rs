@@ -1,4 +1,4 @@
-//! The client on a quorum: in memory on a clock that the test moves, and on real servers.
+//! Tests the client on quorums of memory stores with a manual clock, and of real servers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod contention;

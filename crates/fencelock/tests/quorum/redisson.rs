@@ -1,4 +1,4 @@
-//! RedLock as Redisson has it: an RLock on each of several servers. The others are raw commands here.
+//! Tests Redisson's RedLock format, one RLock per server. Raw commands stand in for Redisson.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ fn client(servers: &[RedisServer]) -> Client {
     Client::quorum_builder(urls).dialect("redisson").build().unwrap()
 }
 
-/// What `RLock.lock` of Redisson leaves.
+/// Writes the record that Redisson's `RLock.lock` creates.
 fn they_hold(server: &RedisServer) {
     server.cli(&["HSET", "n", "852f3e2f-104b-4219-9d90-e04a2b71bdeb:1", "1"]);
     server.cli(&["PEXPIRE", "n", "60000"]);

@@ -1,4 +1,4 @@
-//! Five real servers, each of its own.
+//! Tests a quorum of five independent Redis servers.
 
 use std::time::{Duration, Instant};
 
@@ -212,7 +212,7 @@ async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
     assert_eq!(within(guard.release()).await, Released::Held);
 }
 
-/// On how many servers somebody listens.
+/// Counts the servers that have a subscriber.
 fn listened_to(servers: &[RedisServer]) -> usize {
     let is_one = |server: &&RedisServer| {
         format!("{:?}", server.cli(&["CLIENT", "LIST"])).contains(" sub=1 ")
@@ -220,7 +220,7 @@ fn listened_to(servers: &[RedisServer]) -> usize {
     servers.iter().filter(is_one).count()
 }
 
-/// How many places there are on all servers.
+/// Counts the queue entries on all servers.
 async fn places(servers: &[RedisServer]) -> u32 {
     let mut places = 0;
     for server in servers {

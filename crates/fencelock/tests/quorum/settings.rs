@@ -1,4 +1,4 @@
-//! What a client of a quorum can be told, and what it refuses.
+//! Tests which quorum settings are accepted and rejected.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! From when validity counts, and what happens to grants that come too late and to futures that are
-//! dropped.
+//! Tests when validity starts, and the cleanup after late grants and dropped futures.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,4 @@
-//! Waiters of a quorum: told by its nodes, served without a look at the clock, and gone without a
-//! trace.
+//! Tests that quorum waiters are woken by notifications rather than timers, and clean up on exit.
 
 use std::{
     pin::Pin,
@@ -69,7 +68,7 @@ impl World {
         assert_eq!(reply.answer, fencelock::store::core::Released::Held);
     }
 
-    /// How many places there are at each node.
+    /// Returns the queue length on each node.
     fn lines(&self) -> Vec<u32> {
         let line = |node: &FaultyStore<MemoryStore>| {
             node.inner().with_table(|table| table.waiting(&Self::name()))

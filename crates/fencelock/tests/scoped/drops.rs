@@ -1,4 +1,4 @@
-//! Streams that are dropped at every poll, and what is left of them.
+//! Tests that a stream dropped at any poll leaves nothing behind.
 
 use std::{
     pin::Pin,
@@ -29,10 +29,10 @@ impl Wake for Woken {
     }
 }
 
-/// How far a stream came.
+/// Whether a stream finished before it was dropped.
 #[derive(Debug, PartialEq, Eq)]
 enum Came {
-    /// It was dropped in the middle.
+    /// The stream was dropped early.
     Dropped,
     Ended,
 }

@@ -1,5 +1,5 @@
-//! What holds for every kind of hold alike: the scenarios of a mutex (`scenarios.rs`), and what a kind
-//! lets in beside it.
+//! Runs the mutex scenarios of `scenarios.rs` on every lock type, and tests which holders can
+//! coexist.
 
 use std::{
     cell::{Cell, RefCell},

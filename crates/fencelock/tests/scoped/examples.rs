@@ -1,4 +1,4 @@
-//! The examples, run as tests. What is asserted stands in the examples themselves.
+//! Runs the blocking and stream examples, which contain their own assertions.
 #![allow(dead_code)] // Their `main`.
 
 use fencelock_testkit::RedisServer;

@@ -1,4 +1,4 @@
-//! What the ways have in common: somebody waits, does a step under the lock, and hears how it ended.
+//! Runs a step under a mutex through each locking API, and provides the store fixtures.
 
 use std::{
     sync::{Arc, MutexGuard, PoisonError},
@@ -13,22 +13,22 @@ use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Runtime;
 
 pub(crate) const TTL: Duration = Duration::from_secs(60);
-/// How long something may take that only needs other threads to run.
+/// The timeout for conditions that only need other threads to run.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// One way to hold a lock.
+/// An API for holding a mutex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Run,
-    /// The step is done for the second item of three.
+    /// Runs the step while producing the second of three items.
     Stream,
     TryStream,
     Guard,
     Thread,
     ThreadRun,
-    /// The step is done for the second item of three.
+    /// Runs the step while producing the second of three items.
     ThreadIter,
-    /// As a guard and a `run` of threads, inside a task of a runtime that has one thread.
+    /// Uses the blocking API inside a task of a single-threaded runtime.
     ThreadInTask,
     ThreadRunInTask,
 }
@@ -45,7 +45,7 @@ pub(crate) const FORMS: [Form; 9] = [
     Form::ThreadRunInTask,
 ];
 
-/// How it ended.
+/// The result of running a step under a lock.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     Done,
@@ -76,7 +76,7 @@ impl From<Released> for Ended {
     }
 }
 
-/// A lock to be had.
+/// The name and options of a lock to acquire.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
     pub(crate) name: &'static str,
@@ -100,12 +100,12 @@ impl Wish {
 }
 
 impl Form {
-    /// Whether the step is told at once that it asks for what is held around it.
+    /// Returns whether this API detects a nested acquire of the same lock.
     pub(crate) fn is_scoped(self) -> bool {
         !matches!(self, Self::Guard | Self::Thread | Self::ThreadInTask)
     }
 
-    /// Waits for the lock, does the step while it is held, and gives it back.
+    /// Acquires the lock, runs `step` and releases the lock.
     pub(crate) fn hold(self, client: &blocking::Client, wish: Wish, step: impl FnOnce()) -> Ended {
         let mutex = wish.mutex(client.as_async());
         let threads = wish.blocking(client);
@@ -149,7 +149,7 @@ pub(crate) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// Three numbers; the step is done to have the second.
+/// Yields three numbers, running `step` to produce the second.
 pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<Item = u32> + 'a {
     (1..=3).inspect(move |number| {
         if *number == 2 {
@@ -158,7 +158,7 @@ pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<
     })
 }
 
-/// Looks at all items. An error is the last of them.
+/// Derives the outcome from a stream's items. Only the last may be an error.
 pub(crate) fn ended(mut items: Vec<Result<u32, Error>>) -> Ended {
     let last = items.pop_if(|item| item.is_err());
     let numbers: Vec<u32> = items.into_iter().map(|item| item.expect("errors are last")).collect();
@@ -179,7 +179,7 @@ fn guarded(mutex: &blocking::Mutex, step: impl FnOnce()) -> Ended {
     }
 }
 
-/// A store, seen by two processes.
+/// Two clients of one store, standing in for two processes.
 pub(crate) struct Pair {
     pub(crate) own: blocking::Client,
     pub(crate) other: blocking::Client,
@@ -195,7 +195,7 @@ impl Pair {
         matches!(self.other.inspect(name), Ok(Inspection::Free { .. }))
     }
 
-    /// How many wait for a name.
+    /// Returns the number of waiters for `name`.
     pub(crate) fn waiting(&self, name: &str) -> u32 {
         match self.other.inspect(name) {
             Ok(Inspection::Held(holder)) => holder.waiting,
@@ -203,14 +203,14 @@ impl Pair {
         }
     }
 
-    /// Takes a lock that nobody holds, as another process.
+    /// Acquires a free lock with the other client.
     pub(crate) fn taken_by_other(&self, name: &str) -> blocking::Guard {
         let answer = elsewhere(|| self.other.mutex(name).ttl(TTL).try_lock());
         answer.expect("the store works").granted().expect("nobody holds it")
     }
 }
 
-/// All kinds of stores, with what they need to live.
+/// One store of each kind, with the server and directory behind them.
 pub(crate) struct Stores {
     _server: RedisServer,
     _folder: tempfile::TempDir,
@@ -218,12 +218,13 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    /// A machine that is busy with other things may take long to answer: no test is about that.
+    /// Creates the stores with a request timeout sized for a loaded machine.
     pub(crate) fn new() -> Self {
         Self::answering_within(PATIENCE)
     }
 
-    /// The keeper looks after a request whose answer nobody saw for as long as one may take.
+    /// Creates the stores with `request_timeout`, which also bounds how long the keeper tracks an
+    /// unanswered request.
     pub(crate) fn answering_within(request_timeout: Duration) -> Self {
         let server = RedisServer::start();
         let folder = memory_folder();
@@ -256,14 +257,14 @@ impl Stores {
     }
 }
 
-/// Keeps tests apart that have very many threads, or waits that such a machine would cut off in the
-/// middle of a question.
+/// Serialises tests that start many threads, and tests whose waits would time out in the middle of
+/// a request under that load.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until something that other threads do is the case.
+/// Waits until `done` returns `true`. Panics after [`PATIENCE`].
 pub(crate) fn until(what: &str, done: impl Fn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !done() {
@@ -272,14 +273,14 @@ pub(crate) fn until(what: &str, done: impl Fn() -> bool) {
     }
 }
 
-/// Does something in another thread, where nothing is held around it: two clients of one store are one
-/// store to whoever nests locks, though they stand for two processes here.
+/// Runs `work` on another thread, outside any lock scope. Nesting detection would otherwise treat
+/// the two clients of a store as one caller.
 pub(crate) fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(work).join().expect("it does not panic"))
 }
 
-/// A folder in memory, where there is one: a disk that stands still for seconds is no part of these tests, and
-/// then a wait that ends rightly says that the store does not answer.
+/// Creates a temporary directory, in memory if possible. A stalled disk would turn an expected wait
+/// timeout into a store error.
 fn memory_folder() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder")
 }

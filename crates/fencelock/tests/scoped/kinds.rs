@@ -1,4 +1,4 @@
-//! Every kind of hold that a step can be done under, in every form.
+//! Runs a step under each lock type through each locking API.
 
 use fencelock::{Error, Part, Released, blocking};
 use futures_util::{StreamExt as _, stream};
@@ -7,17 +7,17 @@ use crate::forms::{
     Ended, Pair, Stores, TTL, Wish, alone, elsewhere, ended, numbers, runtime, until,
 };
 
-/// What is held.
+/// The type of lock to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Reader,
     Writer,
-    /// Two permits of three.
+    /// Two of three permits.
     Permits,
     Hold,
-    /// The writer of the name, and permits of another one.
+    /// A write lock on one name and permits on another.
     Set,
-    /// The name and another one, which a cluster would take slot by slot.
+    /// Two names, which a cluster would acquire slot by slot.
     Across,
 }
 
@@ -25,7 +25,7 @@ pub(crate) const KINDS: [Kind; 6] =
     [Kind::Reader, Kind::Writer, Kind::Permits, Kind::Hold, Kind::Set, Kind::Across];
 
 impl Kind {
-    /// A name is of one kind of lock: a store may remember the limit of a semaphore.
+    /// Returns a lock name for this type, because a store may remember a semaphore's limit.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Permits => "gpu",
@@ -34,7 +34,8 @@ impl Kind {
     }
 }
 
-/// How the step is done under it; in streams and iterators for the second item of three.
+/// An API for holding any lock type. Streams and iterators run the step for the second of three
+/// items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Run,
@@ -57,7 +58,7 @@ pub(crate) const WAYS: [Way; 7] = [
 ];
 
 impl Way {
-    /// Whether the step is told at once that it asks for what is held around it.
+    /// Returns whether this API detects a nested acquire of the same lock.
     pub(crate) fn is_scoped(self) -> bool {
         !matches!(self, Self::Guard | Self::ThreadGuard)
     }
@@ -112,7 +113,7 @@ macro_rules! hold {
     }};
 }
 
-/// Waits for it, does the step while it is held, and gives it back. The name is that of the kind.
+/// Acquires the lock named by [`Self::name`], runs the step and releases the lock.
 pub(crate) fn hold(
     kind: Kind,
     way: Way,
@@ -123,7 +124,7 @@ pub(crate) fn hold(
     hold_as("me", kind, way, client, wish, step)
 }
 
-/// The same, by another owner of a re-entrant mutex.
+/// Works like [`Self::hold`], with an explicit owner for a re-entrant mutex.
 pub(crate) fn hold_as(
     owner: &str,
     kind: Kind,
@@ -208,7 +209,7 @@ pub(crate) fn hold_as(
 }
 
 impl Kind {
-    /// Takes what excludes it, as another process; and how that is given back.
+    /// Acquires a conflicting lock with the other client. Returns a closure that releases it.
     pub(crate) fn taken_by_other(self, pair: &Pair) -> Box<dyn FnOnce() -> Released + Send> {
         const FREE: &str = "nobody holds it";
         let other = &pair.other;

@@ -1,5 +1,5 @@
-//! Every way to hold a lock while something is done, by the same scenarios: `run`, `run_stream`,
-//! guards, and all of it for threads; in memory, in a file, on a Redis server of each test's own.
+//! Runs the same scenarios through `run`, `run_stream`, guards and their blocking equivalents, on
+//! the memory store, SQLite and a private Redis server.
 #![cfg(all(feature = "blocking", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

@@ -1,4 +1,4 @@
-//! Every primitive by threads, without a runtime, on every store.
+//! Tests each blocking primitive on every store, without a runtime.
 
 use fencelock::{Attempt, ErrorKind, LossReason, Part, blocking};
 

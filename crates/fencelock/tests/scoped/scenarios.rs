@@ -1,4 +1,4 @@
-//! What holds for every form alike.
+//! Tests the behaviour that all locking APIs share.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,4 +1,4 @@
-//! What is so for threads only: they wait without a runtime, and inside any.
+//! Tests behaviour specific to the blocking API, both without a runtime and inside one.
 
 use std::{
     sync::{
@@ -183,7 +183,7 @@ fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropp
     until("it is free", is_free);
 }
 
-/// Says when what has it is dropped.
+/// Sets a flag when dropped.
 struct Gone(Arc<AtomicBool>);
 
 impl Drop for Gone {

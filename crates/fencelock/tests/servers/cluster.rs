@@ -1,4 +1,4 @@
-//! Sets of names across the slots of a real cluster, and waiting in a slot that moves.
+//! Tests multi-name locks across Redis Cluster slots, and waiting during a slot migration.
 #![cfg(all(target_os = "linux", feature = "redis"))]
 
 use std::{

@@ -1,5 +1,4 @@
-//! The client on a primary with a replica: what a fail-over takes away, and what acknowledged grants
-//! keep.
+//! Tests which grants survive a failover, with and without replica acknowledgement.
 #![cfg(feature = "redis")]
 
 mod planned;

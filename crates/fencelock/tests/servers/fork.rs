@@ -1,4 +1,4 @@
-//! A fork copies guards, but not leases: the child neither counts on them nor gives them back.
+//! Tests that a forked child neither relies on nor releases the guards that it inherits.
 //!
 //! The test runs in its own process, because the child of a multi-threaded process can safely
 //! do very little.

@@ -1,5 +1,5 @@
-//! The child of a fork has no thread that drives blocking calls: none of them hangs there, and the
-//! parent's go on.
+//! Tests that blocking calls do not hang in a forked child, which has no driver thread, and that
+//! they keep working in the parent.
 //!
 //! The test runs in its own process, because the child of a multi-threaded process can safely
 //! do very little.

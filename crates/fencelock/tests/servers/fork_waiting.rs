@@ -1,5 +1,5 @@
-//! A fork copies waits and turns, but neither places nor leases: the child gives up none of them, and
-//! tells none of the parent's tasks anything.
+//! Tests that a forked child leaves the parent's queue entries and leases intact, and wakes none of
+//! the parent's tasks.
 //!
 //! The test runs in its own process, because the child of a multi-threaded process can safely
 //! do very little.

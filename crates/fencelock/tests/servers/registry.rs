@@ -1,5 +1,5 @@
-//! A registry of locks, on every store: what its source system publishes as examples, and what is of
-//! this one's own making.
+//! Tests the lock registry on every store: the published examples of the library that it is
+//! modelled on, and Fencelock's additions.
 #![cfg(all(target_os = "linux", feature = "redis", feature = "sqlite"))]
 
 use std::{sync::Arc, time::Duration};

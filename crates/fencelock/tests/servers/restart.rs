@@ -1,4 +1,4 @@
-//! The restart guard as a program meets it: one server, and a quorum, of real ones.
+//! Tests the restart guard through the client, on one Redis server and on a quorum.
 #![cfg(all(feature = "redis", feature = "quorum"))]
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! The primitives in which several hold or meet at one name, on every store: a Redis server of each
-//! test's own, a file, and memory; between two clients, as two processes would have them.
+//! Tests shared locks, latches and barriers between two clients, on Redis, SQLite and the memory
+//! store.
 //!
-//! A store that can't have them says so: `Unsupported`, before anything is sent.
+//! A store that lacks a primitive must return `Unsupported` before sending a request.
 #![cfg(all(feature = "redis", feature = "sqlite"))]
 
 use std::{sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! The client on real stores: a Redis server of each test's own, and a file.
+//! Tests the client on a private Redis server and on SQLite.
 #![cfg(all(feature = "redis", feature = "sqlite"))]
 
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The layer: requests under locks.
+//! Tests the Tower layer, which runs each request under a lock.
 #![cfg(feature = "tower")]
 
 use std::{

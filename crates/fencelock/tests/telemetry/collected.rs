@@ -1,4 +1,4 @@
-//! Everything that is traced or logged in this process, kept as text.
+//! Captures this process's spans, events and log records.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use tracing::{
 };
 use tracing_subscriber::{Layer, Registry, layer::Context, prelude::*, registry::LookupSpan};
 
-/// A span that has ended.
+/// A closed span and its fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ended {
     pub(crate) name: &'static str,
@@ -34,7 +34,7 @@ fn with_all<T>(work: impl FnOnce(&mut All) -> T) -> T {
     work(all.get_or_insert_default())
 }
 
-/// Begins to listen: to all levels of `tracing`, and of the older `log`.
+/// Starts capturing `tracing` and `log` output at all levels.
 pub(crate) fn listen() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -45,13 +45,13 @@ pub(crate) fn listen() {
     });
 }
 
-/// The spans that ended for a lock.
+/// Returns the closed spans for `lock`.
 pub(crate) fn spans_of(lock: &str) -> Vec<Ended> {
     let is_asked = |span: &&Ended| span.fields.get("lock").is_some_and(|name| name == lock);
     with_all(|all| all.spans.iter().filter(is_asked).cloned().collect())
 }
 
-/// All of it.
+/// Returns all captured text.
 pub(crate) fn text() -> String {
     with_all(|all| all.text.clone())
 }

@@ -1,4 +1,4 @@
-//! The page of the metrics says of each what the library itself says, and of no other.
+//! Checks that the metrics reference matches the library's metric descriptions exactly.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,6 @@
-//! What is measured and traced, as a recorder and a subscriber see it that collect all of it.
+//! Tests metrics and tracing.
 //!
-//! Recorder, subscriber and logger are those of the process: each test has a class and lock names
-//! of its own.
+//! The recorder, subscriber and logger are global, so each test uses its own class and lock names.
 #![cfg(all(
     target_os = "linux",
     feature = "metrics",

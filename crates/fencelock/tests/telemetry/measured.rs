@@ -1,4 +1,4 @@
-//! What is measured, on a clock that stands still unless it is moved.
+//! Tests metric values on a manual clock.
 
 use std::sync::Arc;
 

@@ -1,16 +1,16 @@
-//! What a scrape of this process would say.
+//! Reads this process's metrics in the Prometheus format.
 
 use std::sync::OnceLock;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
-/// Installs the recorder, once. To be called before anything is measured.
+/// Installs the global recorder once. Call this before recording any metric.
 pub(crate) fn listen() -> &'static PrometheusHandle {
     static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
     HANDLE.get_or_init(|| PrometheusBuilder::new().install_recorder().expect("the only recorder"))
 }
 
-/// The value of the one series with this name and these labels among its own; zero without one.
+/// Returns the value of the single series that matches `name` and `labels`, or zero if none does.
 pub(crate) fn value(name: &str, labels: &[(&str, &str)]) -> f64 {
     let text = listen().render();
     let is_asked = |line: &&str| {
@@ -23,7 +23,7 @@ pub(crate) fn value(name: &str, labels: &[(&str, &str)]) -> f64 {
     found.first().map_or(0.0, |line| number(line).expect("a number"))
 }
 
-/// All lines that say something of a class.
+/// Returns the scraped lines that mention `class`.
 pub(crate) fn lines_of(class: &str) -> Vec<String> {
     let label = format!("class=\"{class}\"");
     let text = listen().render();

@@ -1,4 +1,4 @@
-//! No secret is in what is traced or logged, at any level.
+//! Tests that traces and logs contain no secrets at any level.
 
 use fencelock::{Client, Released, Ticket, store::core::Names};
 use fencelock_testkit::RedisServer;

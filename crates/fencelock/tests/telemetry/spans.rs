@@ -1,4 +1,4 @@
-//! Spans: one for each acquire, one for each `run`, with what came of it.
+//! Tests that each acquire and each `run` has one span that records its outcome.
 
 use fencelock::store::{Fault, StoreErrorKind, Verb};
 

@@ -1,4 +1,4 @@
-//! A process of the test: started, told what to do, asked what it saw, killed and frozen.
+//! Starts a driver process, sends it commands and signals, and reads its events.
 
 use std::{
     fmt,
@@ -12,10 +12,10 @@ use fencelock_testkit::{
     process::{self, Signal},
 };
 
-/// Longer than anything takes on a busy machine.
+/// The timeout for any wait, sized for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// Longer than the pause of a waiter that is not told.
+/// Longer than the polling interval of a waiter without a subscription.
 const SILENCE: Duration = Duration::from_millis(400);
 
 /// A running driver.
@@ -42,24 +42,24 @@ impl Event {
         Some(Self { kind, id, at, rest: words.next().unwrap_or_default().to_owned() })
     }
 
-    /// How long after another one.
+    /// Returns the time from `other` to this event.
     pub(crate) fn after(&self, other: &Self) -> Duration {
         Duration::from_nanos(self.at.saturating_sub(other.at))
     }
 
-    /// The fencing token of a grant.
+    /// Returns the fencing token of a `granted` event.
     pub(crate) fn token(&self) -> u64 {
         self.rest.parse().unwrap_or_else(|_| panic!("no fencing token: {self:?}"))
     }
 }
 
 impl Child {
-    /// A driver for a store, which counts what it asks the store.
+    /// Starts a driver that counts its store requests.
     pub(crate) fn start(url: &str) -> Self {
         Self::spawn(url, "counted")
     }
 
-    /// A driver whose client is made as a user makes it.
+    /// Starts a driver with an ordinary, uninstrumented client.
     pub(crate) fn plain(url: &str) -> Self {
         Self::spawn(url, "plain")
     }
@@ -86,18 +86,18 @@ impl Child {
         writeln!(self.input, "{command}").expect("the driver listens");
     }
 
-    /// Begins to wait for a lock: `mode` is default, strict or barging.
+    /// Starts acquiring a lock. `mode` is `default`, `strict` or `barging`.
     pub(crate) fn lock(&mut self, id: &str, name: &str, mode: &str, ttl: Duration) {
         self.say(format_args!("lock {id} {name} {mode} {}", ttl.as_millis()));
     }
 
-    /// Waits for the lock, which must come.
+    /// Waits until the lock is granted.
     #[track_caller]
     pub(crate) fn granted(&self, id: &str) -> Event {
         self.wait("granted", id)
     }
 
-    /// Gives a lock back; what the release said.
+    /// Releases a lock and returns the `releasing` and `released` events.
     #[track_caller]
     pub(crate) fn release(&mut self, id: &str) -> (Event, Event) {
         self.say(format_args!("release {id}"));
@@ -105,7 +105,7 @@ impl Child {
         (self.wait("releasing", id), released)
     }
 
-    /// All that was written so far.
+    /// Returns all events so far.
     pub(crate) fn events(&self) -> Vec<Event> {
         let text = self.process.stderr();
         // The last line may be on its way.
@@ -133,7 +133,7 @@ impl Child {
         found.expect("it was found")
     }
 
-    /// Asks something that is answered by an event of a number of its own.
+    /// Sends a numbered query and waits for its reply.
     #[track_caller]
     pub(crate) fn ask(&mut self, question: &str, what: &str) -> Event {
         self.asked += 1;
@@ -142,14 +142,14 @@ impl Child {
         self.wait(question, &number.to_string())
     }
 
-    /// How often it has asked the store for a lock.
+    /// Returns the number of acquire requests that the driver has sent.
     #[track_caller]
     pub(crate) fn questions(&mut self) -> u64 {
         self.ask("questions", "").rest.parse().expect("a number")
     }
 
-    /// Waits until it is told what happens to its place: then it asks no more, but for the first in
-    /// line where leases end with processes, which looks for those that have ended.
+    /// Waits until the driver has subscribed and stopped polling. Five requests also suffice: with
+    /// process-bound leases, the first waiter keeps polling for dead holders.
     #[track_caller]
     pub(crate) fn is_told(&mut self, name: &str) {
         eventually(LIMIT, "it asks no more", || {
@@ -161,13 +161,13 @@ impl Child {
         self.waiting(name);
     }
 
-    /// How many wait for a lock at the store, as it is told there.
+    /// Returns the length of the store's wait queue.
     #[track_caller]
     pub(crate) fn waiting(&mut self, name: &str) -> u64 {
         self.ask("waiting", name).rest.parse().expect("a number")
     }
 
-    /// Whether it counts on a lock.
+    /// Returns whether the driver considers its guard valid.
     #[track_caller]
     pub(crate) fn is_valid(&mut self, id: &str) -> bool {
         self.ask("valid", id).rest == "true"

@@ -1,4 +1,4 @@
-//! Ten thousand tasks that wait in one process.
+//! Tests ten thousand waiting tasks in one process.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -105,8 +105,8 @@ fn wait_for(tasks: u64, names: u64) {
     assert!(child.events().iter().all(|event| event.kind != "failed"), "{}", child.shown());
 }
 
-/// A holder, and a process in which ten thousand tasks wait: a tenth of them at the store, each at a
-/// place of its own, the others in a line of the process. They listen once.
+/// Starts a holder and a process with ten thousand waiters on one subscription. A tenth of them
+/// have their own entries in the store's queue, and the rest queue locally.
 fn crowd_behind_a_holder(server: &RedisServer, ttl: Duration) -> (Child, Child) {
     const STRICT: u64 = TASKS / 10;
     let mut holder = Child::plain(&server.url());

@@ -1,19 +1,20 @@
-//! What the other processes of these tests do: they read commands, and write down what happens.
+//! The child process of these tests, which reads commands and reports events.
 //!
 //! ```text
 //!   lock ID NAME MODE TTL_MS   -> @granted ID NS TOKEN, and @lost ID NS REASON
 //!   release ID                 -> @releasing ID NS, @released ID NS WHAT
 //!   valid N ID                 -> @valid N NS true|false
 //!   questions N                -> @questions N NS COUNT
-//!   waiting N NAME             -> @waiting N NS COUNT           in the line at the store
+//!   waiting N NAME             -> @waiting N NS COUNT           length of the store queue
 //!   remaining N NAME           -> @remaining N NS MICROSECONDS  of the lease
-//!   many ID COUNT NAME MODE    -> @served ID NS COUNT           each of many tasks has had the lock
+//!   many ID COUNT NAME MODE    -> @served ID NS COUNT           after all tasks have held it
 //!   park ID COUNT NAMES        -> @parked ID NS FUTURE_BYTES    before they call `lock`
 //!   begin N                    -> @begin N NS                   when all of them have called it
 //!   rss N                      -> @rss N NS BYTES
 //!   bounce ID ROUNDS NAME MS   -> @bounced ID NS TOKEN:ACQUIRED:RELEASING ...
 //! ```
-//! The end of standard input is the end of the process.
+//!
+//! The process exits when standard input closes.
 
 use std::{
     collections::HashMap,
@@ -33,14 +34,14 @@ use fencelock::{
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{oneshot, watch};
 
-/// Nanoseconds of the clock that all processes share.
+/// Returns the system-wide monotonic time in nanoseconds.
 pub(crate) fn now() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     let part = |value: i64| u64::try_from(value).expect("it counts from the start");
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
 
-/// Writes an event, in one piece.
+/// Emits an event in a single write.
 pub(crate) fn tell(kind: &str, id: &str, rest: impl std::fmt::Display) {
     tell_at(now(), kind, id, rest);
 }
@@ -77,7 +78,7 @@ struct Driver {
     parked: AtomicU64,
 }
 
-/// A guard, in the hands of the task that looks whether it is lost.
+/// A handle to the task that owns a guard and watches for its loss.
 struct Held {
     release: oneshot::Sender<()>,
     is_valid: Box<dyn Fn(oneshot::Sender<bool>) + Send>,
@@ -158,7 +159,7 @@ impl Driver {
         });
     }
 
-    /// Each of many tasks takes the lock once.
+    /// Spawns `count` tasks that each acquire the lock once.
     fn many(&self, id: &str, count: u64, name: &str, mode: &str) {
         let served = Arc::new(AtomicU64::new(0));
         for _ in 0..count {
@@ -178,7 +179,7 @@ impl Driver {
         }
     }
 
-    /// Tasks that are about to wait.
+    /// Spawns `count` tasks that start acquiring on the `begin` command.
     fn park(&self, id: &str, count: u64, names: u64) {
         self.parked.store(count, Ordering::Relaxed);
         let served = Arc::new(AtomicU64::new(0));
@@ -219,7 +220,7 @@ impl Driver {
         });
     }
 
-    /// Takes the lock again and again, and holds it for a while each time.
+    /// Acquires the lock `rounds` times, keeping it for `hold` each time.
     fn bounce(&self, id: &str, rounds: u64, name: &str, hold: Duration) {
         let (mutex, id) = (self.client.mutex(name), id.to_owned());
         tokio::spawn(async move {
@@ -238,7 +239,7 @@ impl Driver {
     }
 }
 
-/// Keeps a guard in a task that says when it is lost.
+/// Moves `guard` to a task that reports its loss.
 fn keep(id: &str, at: u64, guard: Guard, guards: &Mutex<HashMap<String, Held>>) {
     let (release, mut released) = oneshot::channel();
     let (ask, mut asked) = tokio::sync::mpsc::unbounded_channel::<oneshot::Sender<bool>>();
@@ -276,7 +277,7 @@ pub(crate) fn ordered(mutex: fencelock::Mutex, mode: &str) -> fencelock::Mutex {
     }
 }
 
-/// A client that counts what it asks.
+/// Creates a client that counts its requests.
 fn counted(url: &str) -> (Client, Calls) {
     if let Some(path) = url.strip_prefix("sqlite:") {
         return count(fencelock_sqlite::SqliteStore::open(path).expect("the path is right"));
@@ -299,7 +300,7 @@ fn millis(text: &str) -> Duration {
     Duration::from_millis(number(text))
 }
 
-/// How much memory this process has now.
+/// Returns this process's resident set size in bytes.
 fn rss() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("/proc is mounted");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,4 +1,4 @@
-//! Processes that wait for a lock in a file.
+//! Tests waiting across processes on SQLite.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Holders and waiters that are killed or frozen.
+//! Tests holders and waiters that are killed or frozen.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A subscription, its confirmation or a message that is late or never comes, over a real network.
+//! Tests delayed and lost subscriptions, confirmations and notifications over a real connection.
 
 use std::{
     sync::{
@@ -26,12 +26,12 @@ fn patient_client(url: &str) -> Client {
     Client::builder(url).request_timeout(LIMIT).build().expect("the url is right")
 }
 
-/// A server and a proxy before it; who holds the lock does not go through the proxy.
+/// A server behind a proxy. The holder connects directly.
 struct Behind {
     _server: RedisServer,
     proxy: Proxy,
     direct: Client,
-    /// Reached already, by way of the proxy.
+    /// A client that has already connected through the proxy.
     own: Client,
 }
 
@@ -198,7 +198,7 @@ async fn late(direct: &Client, url: &str, lane: u64, random: &mut Random) -> Dur
     at.saturating_duration_since(start)
 }
 
-/// Changes how slow a network is, in each direction, until it is dropped.
+/// Varies the proxy's latency in each direction until dropped.
 struct Weather {
     over: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,

@@ -1,9 +1,7 @@
-//! Waiting as it is seen from outside: real servers, a real file, and real processes that are
-//! killed and frozen.
+//! Tests waiting on Redis and SQLite with real processes, which are also killed and frozen.
 //!
-//! The processes are this very test binary: see `driver`. Times are of the machine's monotonic
-//! clock, which all processes share. What a quiet machine does in milliseconds is printed (`--
-//! --nocapture`); what is asserted holds on a starved one too.
+//! Each process re-executes this binary (see `driver`) and reports system-wide monotonic times. The
+//! assertions allow for a loaded machine. Pass `--nocapture` to see the measured latencies.
 #![cfg(all(target_os = "linux", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)] // A test has nothing better to do.
 

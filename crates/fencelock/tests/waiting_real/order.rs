@@ -1,4 +1,4 @@
-//! The order of `strict_fifo()` among processes, and what a line of many processes costs.
+//! Tests `strict_fifo()` order across processes, and the cost of a long queue.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     place::{Place, subscriptions},
 };
 
-/// Waiters in processes, each at its place: `w0` is the first to come, in the first process.
+/// Queued waiters spread over several processes. `w0` arrives first, in the first process.
 struct Line {
     holder: Child,
     processes: Vec<Child>,
@@ -18,7 +18,7 @@ struct Line {
 }
 
 impl Line {
-    /// They come one after the other, each to the next process.
+    /// Enqueues the waiters one at a time, assigning them to processes round-robin.
     fn behind_a_holder(url: &str, processes: usize, waiters: usize) -> Self {
         let mut holder = Child::plain(url);
         holder.lock("a", "job", "default", LIMIT);

@@ -1,4 +1,4 @@
-//! The store forgets who listens, forgets everything, or forgets its scripts, while many wait.
+//! Tests many waiters while the server loses its subscriptions, data or scripts.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ const PROCESSES: usize = 2;
 /// Of each order in each process.
 const TASKS: usize = 50;
 
-/// Two processes in each of which 50 tasks wait at the store, and 50 in a line of their own.
+/// Two processes, each with 50 tasks in the store's queue and 50 in its local queue.
 struct Crowd {
     holder: Child,
     children: Vec<Child>,

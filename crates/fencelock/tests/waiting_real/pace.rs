@@ -1,4 +1,4 @@
-//! How long it takes until the next process has the lock, over a network that takes its time.
+//! Tests hand-off latency between processes over a slow network.
 
 use std::time::{Duration, Instant};
 

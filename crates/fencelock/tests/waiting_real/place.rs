@@ -1,16 +1,16 @@
-//! A store that several processes share.
+//! Store fixtures that several processes can share.
 
 use fencelock_testkit::RedisServer;
 use tempfile::TempDir;
 
-/// A store of a test's own.
+/// A store that is private to one test.
 pub(crate) enum Place {
     Redis(RedisServer),
     File(TempDir),
 }
 
 impl Place {
-    /// One of each.
+    /// Creates a Redis store and a SQLite store.
     pub(crate) fn both() -> [Self; 2] {
         [Self::Redis(RedisServer::start()), Self::file()]
     }
@@ -38,7 +38,7 @@ impl Place {
     }
 }
 
-/// How many subscriptions a server has.
+/// Counts the server's channels that have a subscriber.
 pub(crate) fn subscriptions(server: &RedisServer) -> usize {
     let channels: Vec<String> =
         redis::cmd("PUBSUB").arg("CHANNELS").query(&mut server.connect()).expect("a list");

@@ -1,4 +1,4 @@
-//! Users who may not listen, or whose scripts may not tell.
+//! Tests waiting when the Redis ACL forbids subscribing or publishing.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! How far tokens run ahead of the store's clock: by as much as a store that forgets a name may fall
-//! back behind tokens that were handed out already.
+//! Tests how far fencing tokens run ahead of the store's clock. That distance bounds how far they
+//! can regress if the store loses a lock's record.
 //!
-//! The server runs on this machine, so its clock is the wall clock here.
+//! The server is local, so it shares the test's wall clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Who wins, who loses, how soon that is known, and what a lost ballot leaves: nothing.
+//! Tests when a ballot is won or lost, how early that is decided, and that a lost one is undone.
 
 use std::{sync::Arc, time::Duration};
 

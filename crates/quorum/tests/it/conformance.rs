@@ -1,4 +1,4 @@
-//! A quorum keeps the Contract, whatever number of nodes it has.
+//! Runs the store conformance suite on quorums of several sizes.
 
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
@@ -10,11 +10,11 @@ use fencelock_store::{
     core::{ForeignKind, InspectRequest, Inspection, LockName, StoreNow, Ttl},
 };
 
-/// A quorum of so many stores in memory, of which so many must hold a lock.
+/// A quorum of `count` memory stores, of which `needed` must hold a lock.
 struct Several {
     count: usize,
     needed: usize,
-    /// Of the store that the case was given last.
+    /// The nodes of the most recently created store.
     nodes: RefCell<Vec<MemoryStore>>,
 }
 

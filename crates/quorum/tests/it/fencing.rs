@@ -1,5 +1,4 @@
-//! One fencing token for all nodes: unique, and larger than those of all earlier grants, whoever of
-//! the nodes was slow, away, or has another clock.
+//! Tests that fencing tokens are unique and increasing despite slow or failed nodes and clock skew.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Nodes that forget: healed while a majority has the lease, and kept out of new grants for as long
-//! as an old one may run.
+//! Tests nodes that lose data. They are healed while a majority holds the lease, and quarantined
+//! until older leases must have expired.
 
 use fencelock_store::{
     Fault, Store as _, StoreErrorKind, Verb,

@@ -1,5 +1,5 @@
-//! Futures that are dropped, at every poll, and runtimes that end: what is left is found by the
-//! release of the token, also where it comes after that.
+//! Tests futures dropped at each poll, and runtime shutdown. Releasing the token must clean up
+//! every grant, even one that arrives after the release.
 
 use fencelock_store::{Fault, Store as _, Verb, core::ReleaseRequest, rt};
 

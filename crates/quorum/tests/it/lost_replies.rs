@@ -1,5 +1,4 @@
-//! Answers that were lost, or came late: what such nodes have is given back, without anybody who
-//! waits for it.
+//! Tests that grants whose replies are lost or late are released in the background.
 
 use fencelock_store::{
     Fault, Outcome, Verb,

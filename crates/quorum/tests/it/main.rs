@@ -1,4 +1,4 @@
-//! What a quorum does when its nodes do not: away, silent, late, forgetful, of two minds.
+//! Tests the quorum store with nodes that fail, hang, reply late, lose data or disagree.
 
 mod ballots;
 mod conformance;

@@ -1,4 +1,4 @@
-//! What is left on nodes that do not answer, and how often they are asked for it.
+//! Tests that retries to an unresponsive node are rate-limited, however many releases are pending.
 
 use fencelock_store::{Fault, StoreErrorKind, Verb, rt};
 

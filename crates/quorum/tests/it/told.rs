@@ -1,4 +1,4 @@
-//! Who waits is told by the nodes, and by nothing that they tell is anything granted.
+//! Tests quorum wait queues, subscriptions and wakeups.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,7 @@ use fencelock_store::{
 
 use crate::world::{TTL, World, granted, ms, name, poll_times, request};
 
-/// Keeps what it hears.
+/// Records the wakeups that it receives.
 #[derive(Debug, Default)]
 struct Ear {
     heard: Mutex<Vec<Wakeup>>,
@@ -29,7 +29,7 @@ impl WakeupSink for Ear {
 }
 
 impl Ear {
-    /// All that came since the last look.
+    /// Returns the wakeups received since the last call.
     fn take(&self) -> Vec<Wakeup> {
         std::mem::take(&mut self.heard.lock().expect("nothing panics"))
     }
@@ -52,7 +52,7 @@ async fn ask(store: &QuorumStore, asked: &AcquireRequest, world: &World) -> Acqu
     store.acquire(asked, world.by()).await.expect("a majority answers").answer
 }
 
-/// How many wait for the name at each node.
+/// Returns the queue length on each node.
 fn lines(world: &World) -> Vec<u32> {
     let line = |node: usize| {
         world.nodes[node].inner().current().with_table(|table| table.waiting(&name()))
@@ -112,7 +112,7 @@ async fn a_lost_ballot_leaves_places_where_it_was_busy_and_no_lease_anywhere() {
     assert_eq!(lines(&world), vec![0; 5]);
 }
 
-/// Goal: a ballot that comes to nothing else than a place has none. Method: too few nodes answer.
+/// A ballot that gets too few replies must remove its queue entries.
 #[tokio::test]
 async fn a_ballot_without_a_majority_of_answers_leaves_no_place() {
     let world = World::new(5);
@@ -168,7 +168,7 @@ async fn a_majority_of_nodes_that_tell_is_enough_and_fewer_are_refused() {
     assert_eq!(error.kind(), StoreErrorKind::Denied, "{error}");
 }
 
-/// Time stands still: nobody waits for a node that is slow to listen to.
+/// The clock is frozen, so this also shows that subscribing does not wait for a slow node.
 #[tokio::test]
 async fn a_node_that_is_late_is_listened_to_when_it_answers() {
     let world = World::new(3);
@@ -196,7 +196,7 @@ async fn a_node_that_is_late_is_listened_to_when_it_answers() {
     assert_eq!(ear.take(), []);
 }
 
-/// The holder of a lock is one that listens, too.
+/// Holders subscribe too.
 #[tokio::test]
 async fn a_holder_hears_that_its_lease_is_wanted() {
     let world = World::new(3);
@@ -210,8 +210,8 @@ async fn a_holder_hears_that_its_lease_is_wanted() {
     assert!(heard.contains(&Wakeup::Revoked(asked.token)), "{heard:?}");
 }
 
-/// Goal: whatever becomes of the future of a ballot that waits, the release of its token leaves no
-/// place and no lease. Method: dropped at every poll, with nodes that are late.
+/// Drops a queueing ballot at each poll, with slow nodes. Releasing its token must remove all of
+/// its queue entries and leases.
 #[tokio::test]
 async fn a_waiting_ballot_that_is_dropped_at_any_poll_leaves_no_place_behind_its_release() {
     for late in [Verb::Acquire, Verb::Release] {
@@ -246,7 +246,7 @@ async fn a_waiting_ballot_that_is_dropped_at_any_poll_leaves_no_place_behind_its
     }
 }
 
-/// A place lapses where nothing else ends it.
+/// An abandoned queue entry expires.
 #[tokio::test]
 async fn a_waiter_that_is_gone_is_in_the_way_no_longer_than_its_place_lives() {
     let world = World::new(3);

@@ -1,5 +1,4 @@
-//! A quorum of nodes in memory on a clock that the test moves; each can be made to fail, and to
-//! forget.
+//! The test fixture: a quorum of memory stores with a manual clock and fault injection.
 
 use std::{
     fmt,
@@ -38,7 +37,7 @@ pub(crate) fn request(token: Token) -> AcquireRequest {
 
 pub(crate) type Node = FaultyStore<Forgetful>;
 
-/// Nodes, and one client of them.
+/// A set of nodes and one quorum client.
 pub(crate) struct World {
     pub(crate) clock: ManualClock,
     pub(crate) nodes: Vec<Node>,
@@ -58,12 +57,12 @@ impl World {
         self.clock.now().saturating_add(Duration::from_secs(1))
     }
 
-    /// Another client of the same nodes.
+    /// Creates another client of the same nodes.
     pub(crate) fn another(&self) -> QuorumStore {
         builder(&self.nodes).build().expect("the settings can work")
     }
 
-    /// Every call to these nodes fails so, until it is undone.
+    /// Injects `fault` into every call to `nodes` until [`Self::mend`] is called.
     pub(crate) fn break_nodes(&self, nodes: impl IntoIterator<Item = usize>, fault: &Fault) {
         for node in nodes {
             self.nodes[node].plan_for_all(Some(fault.clone()));
@@ -85,7 +84,7 @@ impl World {
         granted(self.acquire(token).await.expect("a majority answers"))
     }
 
-    /// The same, where the grant says nothing more.
+    /// Acquires the lock and discards the grant.
     pub(crate) async fn hold(&self, token: Token) {
         let _ = self.take(token).await;
     }
@@ -101,14 +100,14 @@ impl World {
         self.store.release(&request, self.by()).await.map(|reply| reply.answer)
     }
 
-    /// Gives the name on one node to somebody, whatever the others think.
+    /// Acquires the lock on one node, bypassing the quorum.
     pub(crate) async fn occupy(&self, node: usize, token: Token) {
         let inner = self.nodes[node].inner();
         let reply = inner.acquire(&request(token), self.by()).await.expect("it answers");
         let _ = granted(reply.answer);
     }
 
-    /// Who holds the name on one node.
+    /// Returns the holder's token on one node.
     pub(crate) fn holder(&self, node: usize) -> Option<Token> {
         let store = self.nodes[node].inner().current();
         let now = store.store_now();
@@ -122,13 +121,13 @@ impl World {
         }
     }
 
-    /// On which nodes a token holds the name.
+    /// Returns the nodes on which `token` holds the lock.
     pub(crate) fn held_on(&self, token: Token) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.holder(*node) == Some(token)).collect()
     }
 
-    /// Waits until something is so that other threads and tasks bring about; a test that waits in
-    /// vain fails. Time stands still, but for the pauses of who tries again.
+    /// Waits for background work to satisfy a condition, and panics if it never does. The clock
+    /// advances only enough for retries to run.
     pub(crate) async fn until(&self, what: &str, so: impl Fn() -> bool) {
         for _ in 0..MOST_LOOKS {
             if so() {
@@ -143,7 +142,7 @@ impl World {
     }
 }
 
-/// At 50 us each, less than half of a lease.
+/// At 50 us per poll, this advances the clock by less than half a lease.
 const MOST_LOOKS: u32 = 200_000;
 
 pub(crate) fn builder(nodes: &[Node]) -> QuorumStoreBuilder {
@@ -173,7 +172,7 @@ pub(crate) fn assert_no_quorum<A: fmt::Debug>(result: Result<A, StoreError>) -> 
     error
 }
 
-/// Polls a future so many times, unless it ends before.
+/// Polls `future` up to `times` times. Returns its output if it completes.
 pub(crate) async fn poll_times<F: Future + Unpin>(future: &mut F, times: u32) -> Option<F::Output> {
     for _ in 0..times {
         let once =
@@ -189,7 +188,7 @@ pub(crate) async fn poll_times<F: Future + Unpin>(future: &mut F, times: u32) ->
     None
 }
 
-/// A store in memory that can be restarted, and then has forgotten everything.
+/// A memory store that loses its data on restart.
 #[derive(Clone, Debug)]
 pub(crate) struct Forgetful {
     clock: ManualClock,
@@ -206,12 +205,12 @@ impl Forgetful {
         self.now.lock().expect("nothing panics").clone()
     }
 
-    /// A new life, without a record of the old one.
+    /// Starts a new incarnation with no records.
     pub(crate) fn restart(&self) {
         *self.now.lock().expect("nothing panics") = MemoryStore::manual(self.clock.clone());
     }
 
-    /// The same life, without its records: as after `FLUSHALL`.
+    /// Deletes all records but keeps the incarnation, as `FLUSHALL` does.
     pub(crate) fn forget(&self) {
         self.current().with_table(|table| *table = fencelock_store::core::LockTable::default());
     }
