@@ -7,9 +7,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod default_signals;
-mod endings;
+mod exit_status;
 mod failures;
-mod hygiene;
+mod leaks;
 mod signals;
 mod stops;
 mod support;

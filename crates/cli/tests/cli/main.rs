@@ -2,6 +2,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)] // A test has nothing better to do.
 
+mod acl;
 mod advice;
 mod chosen_tokens;
 mod cluster;
@@ -30,10 +31,9 @@ mod quorum;
 mod redis;
 mod released;
 mod revoke;
-mod rights;
 mod settings;
 mod sharing;
-mod sharing_shown;
+mod sharing_display;
 mod support;
 mod tls;
 mod tokens;

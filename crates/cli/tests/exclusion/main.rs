@@ -13,5 +13,5 @@ mod failover;
 mod leftovers;
 mod outages;
 mod sharing;
-mod succession;
 mod support;
+mod takeover;

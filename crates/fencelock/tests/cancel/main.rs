@@ -6,9 +6,9 @@
 #![cfg(all(feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod crossing;
 mod drops;
-mod lines;
+mod hand_off;
+mod queue;
 mod runtimes;
 mod stores;
 mod stress;

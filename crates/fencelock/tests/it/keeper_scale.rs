@@ -9,8 +9,8 @@ use fencelock::{
 use fencelock_testkit::RedisServer;
 
 use crate::{
-    told,
-    warped::Warped,
+    loss_log,
+    skewed_store::Warped,
     world::{World, millis, now, secs, take, until},
 };
 
@@ -144,7 +144,7 @@ async fn a_short_lease_does_not_wait_for_the_calls_of_long_ones() {
 /// Goal: what is released while its renewal is on its way is renewed no more, and the others are.
 #[tokio::test]
 async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
-    told::listen();
+    loss_log::listen();
     let watched = Watched::new();
     let mut guards = watched.take("going", 400, secs(9)).await;
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
@@ -170,7 +170,7 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
         renewed.iter().flat_map(|batch| &batch.names).map(ToString::to_string).collect();
     assert_eq!(names.len(), 200, "each once, and only what is held");
     for number in 0..400 {
-        assert_eq!(told::losses(&format!("going:{number}")), 0);
+        assert_eq!(loss_log::losses(&format!("going:{number}")), 0);
     }
 }
 
@@ -178,7 +178,7 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
 /// Method: all calls fail for half of the time, then until the end.
 #[tokio::test]
 async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
-    told::listen();
+    loss_log::listen();
     let watched = Watched::new();
     let clock = &watched.world.clock;
     let guards = watched.take("storm", 1_000, secs(30)).await;
@@ -204,7 +204,7 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
     for guard in &guards {
         assert_eq!(guard.state(), LeaseState::Lost(LossReason::Expired));
         let name = guard.name().to_string();
-        until("it was told", || told::losses(&name) > 0).await;
+        until("it was told", || loss_log::losses(&name) > 0).await;
     }
     watched.faulty.plan_for_all(None);
     drop(guards);
@@ -215,7 +215,7 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
         })
         .await;
     for number in 0..1_000 {
-        assert_eq!(told::losses(&format!("storm:{number}")), 1);
+        assert_eq!(loss_log::losses(&format!("storm:{number}")), 1);
     }
 }
 

@@ -8,8 +8,8 @@ use fencelock::{
 };
 
 use crate::{
-    told,
-    warped::Warped,
+    loss_log,
+    skewed_store::Warped,
     world::{World, millis, now, secs, take, until},
 };
 
@@ -130,7 +130,7 @@ async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
 /// store when that knows another token already, and the answer to the exchange comes after that.
 #[tokio::test]
 async fn a_renewal_that_finds_the_token_exchanged_is_no_loss() {
-    told::listen();
+    loss_log::listen();
     let world = World::new();
     let warped = Warped::new(world.memory.clone()).with_binding();
     let near = FaultyStore::new(warped.clone());
@@ -153,7 +153,7 @@ async fn a_renewal_that_finds_the_token_exchanged_is_no_loss() {
     far.let_go();
     assert_eq!(leak.await.unwrap().unwrap().names().to_string(), "loss:left");
     assert!(world.is_held("loss:left"));
-    assert_eq!(told::losses("loss:left"), 0);
+    assert_eq!(loss_log::losses("loss:left"), 0);
 }
 
 #[tokio::test]

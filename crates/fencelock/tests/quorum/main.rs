@@ -4,7 +4,7 @@
 mod contention;
 mod settings;
 mod timing;
-mod told;
+mod wakeups;
 
 #[cfg(feature = "redis")]
 mod redisson;

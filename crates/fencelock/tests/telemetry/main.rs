@@ -10,15 +10,15 @@
 ))]
 #![allow(clippy::unwrap_used, clippy::expect_used)] // A test has nothing better to do.
 
-mod collected;
-mod documented;
-mod measured;
+mod capture;
+mod metric_docs;
+mod metric_values;
 mod scrape;
 mod secrets;
-mod spans;
 #[allow(dead_code)] // It does more than is needed here.
-#[path = "../it/warped.rs"]
-mod warped;
+#[path = "../it/skewed_store.rs"]
+mod skewed_store;
+mod spans;
 #[allow(dead_code)]
 #[path = "../it/world.rs"]
 mod world;

@@ -4,7 +4,7 @@ use fencelock::{Client, Released, Ticket, store::core::Names};
 use fencelock_testkit::RedisServer;
 
 use crate::{
-    collected::{listen, text},
+    capture::{listen, text},
     world::{millis, secs, until},
 };
 

@@ -3,7 +3,7 @@
 use fencelock::store::{Fault, StoreErrorKind, Verb};
 
 use crate::{
-    collected::{Ended, listen, spans_of},
+    capture::{Ended, listen, spans_of},
     world::{World, now, secs, take},
 };
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     child::{Child, LIMIT},
-    place::Place,
+    stores::Place,
 };
 
 const PROCESSES: usize = 8;

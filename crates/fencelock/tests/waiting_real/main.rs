@@ -5,15 +5,15 @@
 #![cfg(all(target_os = "linux", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)] // A test has nothing better to do.
 
+mod acl;
 mod child;
-mod crowd;
+mod crashes;
+mod delays;
 mod driver;
 mod embedded;
-mod ends;
-mod late;
+mod latency;
+mod many_waiters;
 mod order;
 mod outages;
-mod pace;
-mod place;
-mod rights;
+mod stores;
 mod token_ranges;

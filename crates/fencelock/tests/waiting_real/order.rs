@@ -6,8 +6,8 @@ use fencelock_testkit::{RedisServer, eventually};
 
 use crate::{
     child::{Child, Event, LIMIT},
-    crowd::Counts,
-    place::{Place, subscriptions},
+    many_waiters::Counts,
+    stores::{Place, subscriptions},
 };
 
 /// Queued waiters spread over several processes. `w0` arrives first, in the first process.

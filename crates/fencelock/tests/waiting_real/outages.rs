@@ -6,7 +6,7 @@ use fencelock_testkit::{Persistence, RedisServer, eventually};
 
 use crate::{
     child::{Child, LIMIT},
-    place::subscriptions,
+    stores::subscriptions,
 };
 
 const PROCESSES: usize = 2;

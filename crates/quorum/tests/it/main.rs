@@ -1,13 +1,13 @@
 //! Tests the quorum store with nodes that fail, hang, reply late, lose data or disagree.
 
+mod backoff;
 mod ballots;
+mod cancel;
 mod conformance;
+mod data_loss;
 mod fencing;
-mod forgetting;
-mod futures;
 mod lost_replies;
-mod pace;
 mod reentrant;
 mod split;
-mod told;
+mod wakeups;
 mod world;

@@ -7,7 +7,7 @@ use fencelock_testkit::{RedisServer, eventually};
 use crate::{
     child::{Child, LIMIT},
     driver::now,
-    place::{Place, subscriptions},
+    stores::{Place, subscriptions},
 };
 
 const TTL: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use fencelock::{
 };
 
 use crate::{
-    warped::Warped,
+    skewed_store::Warped,
     world::{World, millis, secs, take, until},
 };
 

@@ -9,7 +9,7 @@ use fencelock_testkit::{Persistence, RedisServer, eventually};
 
 use crate::{
     child::{Child, LIMIT},
-    place::subscriptions,
+    stores::subscriptions,
 };
 
 const TASKS: u64 = 10_000;

@@ -11,7 +11,7 @@ use std::{
 use fencelock::{Client, ErrorKind, Guard, Inspection, Released};
 use fencelock_testkit::{Proxy, RedisServer, eventually};
 
-use crate::{child::LIMIT, place::subscriptions};
+use crate::{child::LIMIT, stores::subscriptions};
 
 const TTL: Duration = Duration::from_secs(60);
 /// No heart-beat comes sooner.
@@ -72,7 +72,7 @@ impl Behind {
 /// Goal: a wait ends when it should, though the server says nothing to `SUBSCRIBE`, and its place
 /// goes. Method: the command is kept from the server, or its answer and all that follow are swallowed;
 /// a second wait, with less time, has its question behind that. The bound is far below the time of
-/// the first. (What is only a hanging subscription, without the rest, is in `it/lines.rs`.)
+/// the first. (What is only a hanging subscription, without the rest, is in `it/queue_faults.rs`.)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
     for executed in [false, true] {

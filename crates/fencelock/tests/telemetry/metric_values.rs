@@ -10,7 +10,7 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 
 use crate::{
     scrape::{self, lines_of, value},
-    warped::Warped,
+    skewed_store::Warped,
     world::{World, millis, now, secs, take, until},
 };
 
