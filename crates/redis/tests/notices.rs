@@ -12,8 +12,8 @@ use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::{Authority, RedisCluster, RedisServer, Replicated};
-use support::{Ear, release, soon, store_at, take, token, waits};
-use tracing::{Event, Metadata, Subscriber, field, span, subscriber::set_default};
+use support::{Subscriber, release, soon, store_at, take, token, waits};
+use tracing::{Event, Metadata, field, span, subscriber::set_default};
 
 /// Keeps everything that is traced in this thread.
 #[derive(Clone, Default)]
@@ -34,7 +34,7 @@ impl field::Visit for Text {
     }
 }
 
-impl Subscriber for Traced {
+impl tracing::Subscriber for Traced {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
@@ -90,7 +90,7 @@ async fn messages_that_are_denied_are_warned_of_once_and_waiters_are_served_as_t
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     for _ in 0..3 {
-        let result = store.listen(Arc::new(Ear::default()), soon(&store)).await;
+        let result = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
         let error = result.map(|_| ()).expect_err("it may not");
         assert_eq!(error.kind(), StoreErrorKind::Denied, "{error}");
     }
@@ -130,7 +130,7 @@ async fn no_password_is_traced_whatever_happens_to_its_connection() {
         let Ok(store) = RedisStore::builder(url.parse().expect("a url")).build() else { continue };
         for _ in 0..2 {
             let _ = store.connect(soon(&store)).await;
-            let _ = store.listen(Arc::new(Ear::default()), soon(&store)).await;
+            let _ = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
             server.cli(&["CLIENT", "KILL", "USER", "app"]);
         }
         let _ = store.connect(soon(&store)).await;

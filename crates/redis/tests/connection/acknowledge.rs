@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Ear, acquire, every_mode, granted, inspect, key_of, name, release, renew, soon,
-    store_at, take, token, ttl, waits, whole,
+    DIALECTS, Subscriber, acquire, every_mode, granted, inspect, key_of, name, release, renew,
+    soon, store_at, take, token, ttl, waits, whole,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, Inspection, LockName, Mode, Released,
@@ -162,11 +162,12 @@ async fn what_waits_for_a_replica_stops_nobody_else() {
 async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    let (store, holder, ear) = (wants(primary, 1, "60s", Dialect::Native), token(), Ear::default());
+    let (store, holder, subscriber) =
+        (wants(primary, 1, "60s", Dialect::Native), token(), Subscriber::default());
     let hasty = wants(primary, 1, "50ms", Dialect::Native);
-    let ear = Arc::new(ear);
+    let subscriber = Arc::new(subscriber);
     let _ = take(&store, "k", holder).await;
-    let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
+    let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
     let subscription = hasty.listen(sink, soon(&hasty)).await.expect("it listens");
     let waiter = waits("k", Some(subscription.listener));
     let placed = hasty.acquire(&waiter, soon(&hasty)).await.expect("it answers").answer;
@@ -174,8 +175,10 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
     replica.stop_signal();
     // A release needs nobody.
     assert_eq!(release(&hasty, "k", holder).await.expect("it answers"), Released::Held);
-    ear.until("it is told to ask", |ear| ear.heard().contains(&Wakeup::Turn(waiter.token))).await;
-    let told = ear.heard();
+    subscriber
+        .until("it is told to ask", |sink| sink.received().contains(&Wakeup::Turn(waiter.token)))
+        .await;
+    let told = subscriber.received();
     assert!(!told.iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(_))), "{told:?}");
     assert_taken_back(&hasty.acquire(&waiter, soon(&hasty)).await.expect_err("frozen"));
     assert!(is_free(primary, "k", Dialect::Native).await);

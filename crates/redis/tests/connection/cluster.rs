@@ -11,8 +11,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Ear, acquire, granted, inspect, key_of, name, names, release, renew, soon, store_at,
-    take, token, ttl, waits,
+    DIALECTS, Subscriber, acquire, granted, inspect, key_of, name, names, release, renew, soon,
+    store_at, take, token, ttl, waits,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released,
@@ -87,8 +87,7 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
 async fn any_name_lives_and_its_channel_is_in_its_slot() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let long = "x".repeat(512);
     let texts: [&[u8]; 16] = [
         b"job:{1}",
@@ -121,10 +120,10 @@ async fn any_name_lives_and_its_channel_is_in_its_slot() {
         let gone = fencelock_core::ReleaseRequest::new(at.clone(), holder);
         let gone = store.release(&gone, soon(&store)).await.expect("an answer").answer;
         assert_eq!(gone, Released::Held, "{at}");
-        ear.until("the waiter is told", |ear| {
-            ear.heard()
+        subscriber.until("the waiter is told", |sink| {
+            sink.received()
                 .iter()
-                .any(|heard| matches!(heard, Wakeup::Granted(hand_off) if hand_off.token == waiter))
+                .any(|received| matches!(received, Wakeup::Granted(hand_off) if hand_off.token == waiter))
         })
         .await;
         let gone = fencelock_core::ReleaseRequest::new(at.clone(), waiter);
@@ -143,7 +142,7 @@ async fn any_name_lives_and_its_channel_is_in_its_slot() {
         channels += here.len();
     }
     assert!(channels > 10, "a channel for each slot: {channels}");
-    assert_eq!(ear.broken(), 0);
+    assert_eq!(subscriber.breaks(), 0);
 }
 
 #[tokio::test]
@@ -257,8 +256,7 @@ async fn a_set_that_is_on_both_sides_of_a_move_waits_for_its_end() {
 async fn a_revoke_reaches_the_holder_that_listens_in_its_slot() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let mine = token();
     let mut request = AcquireRequest::new(name("job"), mine, ttl(30_000));
     request.listener = Some(subscription.listener);
@@ -266,7 +264,9 @@ async fn a_revoke_reaches_the_holder_that_listens_in_its_slot() {
     let request = RevokeRequest::new(name("job"));
     let asked = store.revoke(&request, soon(&store)).await;
     assert!(matches!(asked.expect("an answer").answer, Revoked::Requested(_)));
-    ear.until("the holder hears it", |ear| ear.heard().contains(&Wakeup::Revoked(mine))).await;
+    subscriber
+        .until("the holder hears it", |sink| sink.received().contains(&Wakeup::Revoked(mine)))
+        .await;
 }
 
 /// A slot that moves ends the subscription (`sunsubscribe`): the listener hears that it is broken,
@@ -275,8 +275,7 @@ async fn a_revoke_reaches_the_holder_that_listens_in_its_slot() {
 async fn a_slot_that_moves_breaks_its_listener_and_no_answer_goes_astray() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "job", holder).await;
     let mut waiting = waits("job", Some(subscription.listener));
@@ -284,31 +283,31 @@ async fn a_slot_that_moves_breaks_its_listener_and_no_answer_goes_astray() {
     assert!(matches!(queued, Acquired::Queued(_)), "{queued:?}");
     let (slot, from) = place(&cluster, Dialect::Native, "job");
     cluster.move_slot(slot, (from + 1) % 3);
-    ear.until("the listener is broken", |ear| ear.broken() == 1).await;
+    subscriber.until("the listener is broken", |sink| sink.breaks() == 1).await;
     for _ in 0..20 {
         assert!(matches!(renew(&store, "job", holder).await, Ok(Renewed::Extended { .. })));
     }
     // As its client does: listen again, and ask once for the place, which was kept.
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     waiting.listener = Some(subscription.listener);
     match store.acquire(&waiting, soon(&store)).await.expect("an answer").answer {
         Acquired::Queued(queued) => assert_eq!(queued.position, 1),
         other => panic!("the place is gone: {other:?}"),
     }
     assert_eq!(release(&store, "job", holder).await.ok(), Some(Released::Held));
-    ear.until("the waiter is told at the new server", |ear| {
-        ear.heard().iter().any(|heard| matches!(heard, Wakeup::Granted(_)))
-    })
-    .await;
+    subscriber
+        .until("the waiter is told at the new server", |sink| {
+            sink.received().iter().any(|received| matches!(received, Wakeup::Granted(_)))
+        })
+        .await;
 }
 
 #[tokio::test]
 async fn a_cluster_with_a_password_wants_it_on_every_connection() {
     let cluster = RedisCluster::builder().password("s3cret").start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let _subscription = store.listen(ear, soon(&store)).await.expect("a subscription");
+    let subscriber = Arc::new(Subscriber::default());
+    let _subscription = store.listen(subscriber, soon(&store)).await.expect("a subscription");
     for at in spread() {
         let _ = take(&store, &at, token()).await;
     }
@@ -487,8 +486,7 @@ async fn the_first_waiter_of_a_moving_slot_polls_and_the_lease_stays() {
     let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
     assert!(matches!(asked, Acquired::Queued(_)), "{asked:?}");
     // A release at the new server does not take those for dead who listen at the old one.
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (_subscriber, subscription) = Subscriber::listen(&store).await;
     let mut waiting = waiting;
     waiting.listener = Some(subscription.listener);
     let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
@@ -549,8 +547,7 @@ async fn the_rights_of_the_readme_are_enough() {
     let url = cluster.url().replace("://", "://fencelock:secret@");
     let store = store_at(&url, Dialect::Native);
     let _ = store.connect(soon(&store)).await.expect("it may");
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (holder, waiting) = (token(), waits("job", Some(subscription.listener)));
     let _ = take(&store, "job", holder).await;
     let (slot, from) = place(&cluster, Dialect::Native, "job");
@@ -562,10 +559,11 @@ async fn the_rights_of_the_readme_are_enough() {
     let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
     assert!(matches!(asked, Acquired::Queued(_)), "{asked:?}");
     assert_eq!(release(&store, "job", holder).await.ok(), Some(Released::Held));
-    ear.until("the waiter is told", |ear| {
-        ear.heard().iter().any(|heard| matches!(heard, Wakeup::Granted(_)))
-    })
-    .await;
+    subscriber
+        .until("the waiter is told", |sink| {
+            sink.received().iter().any(|received| matches!(received, Wakeup::Granted(_)))
+        })
+        .await;
     let page = store.list(&ListRequest::new(""), soon(&store)).await;
     let _ = page.expect("it may list");
 }

@@ -5,14 +5,14 @@
 //! and since no server forgets each script at once. They prove what is sent, and not that such a server
 //! does it; `.ci/run` has all tests of this file run on servers that do, too (`testing/servers`).
 
-use std::{process::Command, sync::Arc, time::Duration};
+use std::{process::Command, time::Duration};
 
 use crate::support::{
-    DIALECTS, Ear, acquire, inspect, release, renew, soon, store_at, take, token, waits,
+    DIALECTS, Subscriber, acquire, inspect, release, renew, soon, store_at, take, token, waits,
 };
 use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Outcome, Store, StoreErrorKind, WakeupSink};
+use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, Process, RedisServer, Reply, eventually, port::ReservedPort};
 use redis::Value;
 
@@ -33,13 +33,11 @@ async fn lives(store: &RedisStore) {
         assert_eq!(release(store, "k", holder).await.expect("it answers"), Released::Held);
         return;
     }
-    let ear = Arc::new(Ear::default());
-    let subscription =
-        store.listen(Arc::clone(&ear) as Arc<dyn WakeupSink>, soon(store)).await.expect("it may");
+    let (subscriber, subscription) = Subscriber::listen(store).await;
     let waiter = waits("k", Some(subscription.listener));
     let _ = store.acquire(&waiter, soon(store)).await.expect("it answers");
     assert_eq!(release(store, "k", holder).await.expect("it answers"), Released::Held);
-    assert!(ear.heard().iter().any(|wakeup| wakeup.token() == waiter.token));
+    assert!(subscriber.received().iter().any(|wakeup| wakeup.token() == waiter.token));
     assert_eq!(release(store, "k", waiter.token).await.expect("it answers"), Released::Held);
 }
 

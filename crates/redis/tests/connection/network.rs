@@ -7,7 +7,7 @@ use fencelock_redis::Dialect;
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{Proxy, RedisServer};
 
-use crate::support::{DIALECTS, Ear, release, soon, store_at, take, token};
+use crate::support::{DIALECTS, Subscriber, release, soon, store_at, take, token};
 
 #[tokio::test]
 async fn a_dropped_idle_connection_is_replaced_before_the_request_is_sent() {
@@ -29,10 +29,10 @@ async fn a_black_holed_subscription_is_reported_without_a_request() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
-    let sink = Arc::new(Ear::default());
+    let sink = Arc::new(Subscriber::default());
     let _subscription = store.listen(sink.clone(), soon(&store)).await.expect("subscribed");
     proxy.blackhole();
-    sink.until("the subscription breaks", |sink| sink.broken() == 1).await;
+    sink.until("the subscription breaks", |sink| sink.breaks() == 1).await;
 }
 
 #[tokio::test]

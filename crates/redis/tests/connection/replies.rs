@@ -11,7 +11,7 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, Reply};
 use futures_util::future::join;
 
-use crate::support::{Ear, acquire, release, soon, store_at, token};
+use crate::support::{Subscriber, acquire, release, soon, store_at, token};
 
 const GRANT: &str = "1700000000000000g11700000000000000";
 
@@ -64,7 +64,9 @@ async fn unsubscribing_works_behind_a_proxy_that_rejects_a_bare_hello() {
         _ => Reply::Usual,
     });
     let store = store_at(&server.url(), Dialect::Native);
-    drop(store.listen(Arc::new(Ear::default()), soon(&store)).await.expect("a subscription"));
+    drop(
+        store.listen(Arc::new(Subscriber::default()), soon(&store)).await.expect("a subscription"),
+    );
     assert_eq!(release(&store, "k", token()).await.expect("its own reply"), Released::Held);
     assert_eq!(handshakes(&server), 1);
 }

@@ -335,7 +335,7 @@ async fn a_server_that_falls_silent_before_it_said_its_age_costs_no_more_than_th
 async fn nobody_listens_to_a_young_server() {
     let server = RedisServer::start();
     let store = guarded(&server.url());
-    let sink = std::sync::Arc::new(crate::support::Ear::default());
+    let sink = std::sync::Arc::new(crate::support::Subscriber::default());
     let error = store.listen(sink.clone(), soon(&store)).await.expect_err("it may hand over");
     assert_young(&error, &server.addr());
     let _ = initialise(&store, IfUsed::Refuse).await;

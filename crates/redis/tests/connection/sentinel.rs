@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Ear, acquire, granted, inspect, name, release, renew, soon, store_at, take, token,
-    ttl, whole, within,
+    DIALECTS, Subscriber, acquire, granted, inspect, name, release, renew, soon, store_at, take,
+    token, ttl, whole, within,
 };
 use fencelock_core::{Acquired, InspectRequest, Inspection, ListRequest, Released, Renewed};
 use fencelock_redis::Dialect;
@@ -172,9 +172,9 @@ async fn a_demoted_primary_is_left_with_its_connections_open() {
     let service = Replicated::without_sentinels(1);
     let [first, second] = service.servers() else { panic!("two servers") };
     let (listening, holder) = (store_at(&first.url(), Dialect::Native), token());
-    let ear = Arc::new(Ear::default());
+    let subscriber = Arc::new(Subscriber::default());
     let _ = take(&listening, "k", holder).await;
-    let sink = Arc::clone(&ear);
+    let sink = Arc::clone(&subscriber);
     let _subscription = listening.listen(sink, soon(&listening)).await.expect("it listens");
     first.cli(&["WAIT", "1", "10000"]);
     second.cli(&["REPLICAOF", "NO", "ONE"]);
@@ -186,7 +186,7 @@ async fn a_demoted_primary_is_left_with_its_connections_open() {
     let error = renew(&listening, "k", holder).await.expect_err("a replica now");
     let kind = (error.kind(), error.outcome());
     assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", whole(&error));
-    assert_eq!(ear.broken(), 1, "who listens there is told");
+    assert_eq!(subscriber.breaks(), 1, "who listens there is told");
     first.cli(&["REPLICAOF", "NO", "ONE"]);
     let renewed = renew(&listening, "k", holder).await.expect("a primary again");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");

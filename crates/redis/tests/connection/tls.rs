@@ -1,14 +1,14 @@
 //! TLS with a real server and certificates made here: what is believed, what is refused, and that
 //! each refusal says which it was and what to try.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{fs, path::Path};
 
 use crate::support::{
-    DIALECTS, Ear, release, renew, soon, store_at, take, token, waits, whole, within,
+    DIALECTS, Subscriber, release, renew, soon, store_at, take, token, waits, whole, within,
 };
 use fencelock_core::Released;
 use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
-use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink};
+use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{Authority, Certificate, RedisServer};
 
 /// A password that must not show.
@@ -66,15 +66,17 @@ async fn messages_are_heard_over_tls() {
     let authority = Authority::new();
     let server = server_with(&authority.issue(), None);
     let store = trusting(&server, &authority).build().expect("valid");
-    let ear = Arc::new(Ear::default());
-    let subscription =
-        store.listen(Arc::clone(&ear) as Arc<dyn WakeupSink>, soon(&store)).await.expect("it may");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let waiter = waits("k", Some(subscription.listener));
     let _ = store.acquire(&waiter, soon(&store)).await.expect("it answers");
     assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
-    assert!(ear.heard().iter().any(|wakeup| wakeup.token() == waiter.token), "{:?}", ear.heard());
+    assert!(
+        subscriber.received().iter().any(|wakeup| wakeup.token() == waiter.token),
+        "{:?}",
+        subscriber.received()
+    );
 }
 
 #[tokio::test]

@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::support::{
-    Ear, acquire, documented_rights, inspect, name, release, server_with_rights, soon, store_at,
-    take, token, ttl, waits,
+    Subscriber, acquire, documented_rights, inspect, name, release, server_with_rights, soon,
+    store_at, take, token, ttl, waits,
 };
 use fencelock_core::{
     Acquired, ExchangeRequest, FencingToken, ForceReleaseRequest, HealRequest, Inspection,
@@ -77,8 +77,8 @@ async fn everything(server: &RedisServer, store: &RedisStore) -> Result<(), Stor
 async fn waiting(server: &RedisServer, store: &RedisStore) -> Result<(), StoreError> {
     let (holder, by) = (token(), soon(store));
     let wrong = |what: &str| StoreError::unavailable(what.to_owned());
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(Arc::clone(&ear) as Arc<dyn WakeupSink>, by).await?;
+    let subscriber = Arc::new(Subscriber::default());
+    let subscription = store.listen(Arc::clone(&subscriber) as Arc<dyn WakeupSink>, by).await?;
     let _ = take(store, "w", holder).await;
     let waiters: Vec<_> = (0..3).map(|_| waits("w", Some(subscription.listener))).collect();
     for waiter in &waiters {
@@ -87,7 +87,7 @@ async fn waiting(server: &RedisServer, store: &RedisStore) -> Result<(), StoreEr
     let release = |token| ReleaseRequest::new(name("w"), token);
     let _ = store.release(&release(waiters[2].token), by).await?;
     let _ = store.release(&release(holder), by).await?;
-    if !ear.heard().iter().any(|wakeup| wakeup.token() == waiters[0].token) {
+    if !subscriber.received().iter().any(|wakeup| wakeup.token() == waiters[0].token) {
         return Err(wrong("nobody was told"));
     }
     let _ = store.revoke(&RevokeRequest::new(name("w")), by).await?;
@@ -222,8 +222,8 @@ async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
     for denied in [&["-publish"][..], &["resetchannels"], &["-publish", "-subscribe"]] {
         let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
-        let ear = Arc::new(Ear::default());
-        let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
+        let subscriber = Arc::new(Subscriber::default());
+        let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
         let listening = store_at(&server.url(), Dialect::Native);
         let subscription = listening.listen(sink, soon(&store)).await.expect("it may");
         server.cli(&[&["ACL", "SETUSER", "app"], denied].concat());
@@ -233,7 +233,7 @@ async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
         let answer = store.acquire(&waiter, soon(&store)).await.expect("the store answers").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{denied:?}: {answer:?}");
         assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-        assert!(ear.heard().is_empty(), "{denied:?}");
+        assert!(subscriber.received().is_empty(), "{denied:?}");
         let grant = crate::support::granted(store.acquire(&waiter, soon(&store)).await);
         assert_eq!(grant.novelty, fencelock_core::Novelty::Repeated, "{denied:?}");
         assert_eq!(release(&store, "k", waiter.token).await.expect("it works"), Released::Held);
@@ -251,7 +251,7 @@ async fn a_subscription_without_its_right_is_denied_with_a_sentence() {
         let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         server.cli(&["ACL", "SETUSER", "app", denied]);
-        let result = store.listen(Arc::new(Ear::default()), soon(&store)).await;
+        let result = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
         let error = result.map(|_| ()).expect_err("it may not");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
         assert!(error.to_string().contains(says), "{error}");

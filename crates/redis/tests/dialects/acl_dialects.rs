@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::{Ear, name, soon, store_at, token, ttl};
+use crate::support::{Subscriber, name, soon, store_at, token, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, ExchangeRequest, ForceReleaseRequest,
     InspectRequest, ListRequest, Mode, Owner, ReleaseRequest, RenewRequest, SetLimitRequest,
@@ -101,7 +101,8 @@ async fn waits(store: &RedisStore) -> Result<(), StoreError> {
         return Ok(());
     }
     let by = soon(store);
-    let listening = store.listen(Arc::new(Ear::default()) as Arc<dyn WakeupSink>, by).await?;
+    let listening =
+        store.listen(Arc::new(Subscriber::default()) as Arc<dyn WakeupSink>, by).await?;
     let holder = token();
     let _ = store.acquire(&AcquireRequest::new(name("n"), holder, ttl(30_000)), by).await?;
     let waiters = [(); 3].map(|()| crate::support::waits("n", Some(listening.listener)));

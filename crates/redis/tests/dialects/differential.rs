@@ -19,20 +19,17 @@
 //! keeps it until somebody looks. What is gone at the server is deleted in the table, after a check
 //! that it may be.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use crate::layout::Found;
-use crate::support::{name, names, soon, store_at};
+use crate::support::{Subscriber, name, names, soon, store_at};
 use fencelock_core::{
     LockName, LockTable, Mode, Owner, Place, Record, ReleaseRequest, Released, StoreNow, StoreTime,
     Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{
-    Store, Subscription, WakeupSink,
+    Store,
     conformance::differential::call::{Args, Asked, Call, Cast, Queue},
     rt,
 };
@@ -167,26 +164,6 @@ fn modes() -> impl Strategy<Value = [Mode; MODES]> {
     ])
 }
 
-/// Keeps what it hears.
-#[derive(Default)]
-struct Ear(Mutex<Vec<Wakeup>>);
-
-impl WakeupSink for Ear {
-    fn wake(&self, wakeup: Wakeup) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(wakeup);
-    }
-
-    fn broken(&self) {
-        panic!("the connection broke");
-    }
-}
-
-impl Ear {
-    fn take(&self) -> Vec<Wakeup> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 /// The server, its store, and the table that is compared with them.
 struct Pair<'s> {
     server: &'s RedisServer,
@@ -197,7 +174,7 @@ struct Pair<'s> {
     cast: Cast,
     modes: [Mode; MODES],
     connection: redis::Connection,
-    ear: &'s Ear,
+    subscriber: &'s Subscriber,
     /// When each key goes, as it was before the step.
     expiries: [Option<StoreTime>; 3],
     /// Requests go out with those of others, so that the script for several answers them.
@@ -288,7 +265,9 @@ impl Pair<'_> {
             .into_iter()
             .filter(|(to, _)| *to == self.cast.listeners[CONNECTED]);
         let mail: Vec<Wakeup> = mail.map(|(_, wakeup)| wakeup).collect();
-        assert_eq!(self.ear.take(), mail, "{step:?} at {at}: what was heard, what was to be told");
+        // Wakeups for this connection arrive before the reply that caused them.
+        assert_eq!(self.subscriber.take(), mail, "{step:?} at {at}: wakeups differ");
+        assert_eq!(self.subscriber.breaks(), 0, "the connection broke");
         let late =
             NAMES.map(|at_name| self.compare_record(step, &name(at_name), StoreNow::same(at)));
         if late.into_iter().any(|late| late > GRAY / 2) { Seen::Gray } else { Seen::Equal }
@@ -381,10 +360,7 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
     let runtime = runtime.expect("a runtime");
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
-    let subscription: Subscription =
-        runtime.block_on(store.listen(sink, soon(&store))).expect("it can be listened to");
+    let (subscriber, subscription) = runtime.block_on(Subscriber::listen(&store));
     let offset = std::cell::Cell::new(Duration::ZERO);
     let (compared, gray) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
     let mut runner = TestRunner::new(ProptestConfig {
@@ -399,7 +375,7 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
         let mut table = LockTable::default();
         let gone = rt::fresh_listener();
         table.set_gone(gone);
-        let _ = ear.take();
+        let _ = subscriber.take();
         let mut pair = Pair {
             server: &server,
             store: store.clone(),
@@ -412,7 +388,7 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
             },
             modes,
             connection: server.connect(),
-            ear: &ear,
+            subscriber: &subscriber,
             expiries: [None; 3],
             in_company,
         };

@@ -1,12 +1,12 @@
 //! What our waiters hear of locks that python-redis-lock gives back: by its list. The others are raw
 //! connections here, with the effects of its script: the real one is in `testing/interop`.
 
-use std::{sync::Arc, thread::JoinHandle};
+use std::thread::JoinHandle;
 
-use crate::support::{Ear, granted, release, soon, store_at, waits};
+use crate::support::{Subscriber, granted, release, soon, store_at, waits};
 use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Store as _, Subscription, WakeupSink};
+use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 use redis::Value;
 
@@ -15,13 +15,6 @@ const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::PythonRedisLock)
-}
-
-async fn listens(store: &RedisStore) -> (Arc<Ear>, Subscription) {
-    let ear = Arc::new(Ear::default());
-    let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
-    let subscription = store.listen(sink, soon(store)).await.expect("it listens");
-    (ear, subscription)
 }
 
 /// Asks with the wish to be told.
@@ -80,7 +73,7 @@ fn exists(server: &RedisServer, key: &str) -> bool {
 async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spent() {
     let server = RedisServer::start();
     let store = store(&server);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["a", "b"] {
         held_by_others(&server, name);
     }
@@ -89,15 +82,15 @@ async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spe
     let other = wish(&store, "b", subscription.listener).await;
     until_blocking(&server, "blmove", 2);
     theirs_is_released(&server, "a");
-    ear.until("a turn", |ear| ear.heard().contains(&turn(&first))).await;
+    subscriber.until("a turn", |sink| sink.received().contains(&turn(&first))).await;
     let _ = granted(store.acquire(&first, soon(&store)).await);
     // Long before it would end by itself: it is asked at once, and its ttl is not moved.
     eventually(LIMIT, "the signal is gone", || !exists(&server, "lock-signal:a"));
-    assert!(!ear.heard().contains(&turn(&other)));
+    assert!(!subscriber.received().contains(&turn(&other)));
     assert_eq!(release(&store, "a", first.token).await.expect("it answers"), Released::Held);
-    ear.until("the second's turn", |ear| ear.heard().contains(&turn(&second))).await;
+    subscriber.until("the second's turn", |sink| sink.received().contains(&turn(&second))).await;
     theirs_is_released(&server, "b");
-    ear.until("the other's turn", |ear| ear.heard().contains(&turn(&other))).await;
+    subscriber.until("the other's turn", |sink| sink.received().contains(&turn(&other))).await;
 }
 
 /// Goal: what wakes one of ours is not missing for one of theirs, who may wait without a limit. Method: both
@@ -107,7 +100,7 @@ async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
     for ours_first in [true, false] {
         let server = RedisServer::start();
         let store = store(&server);
-        let (ear, subscription) = listens(&store).await;
+        let (subscriber, subscription) = Subscriber::listen(&store).await;
         held_by_others(&server, "a");
         let (ours, theirs) = if ours_first {
             let ours = wish(&store, "a", subscription.listener).await;
@@ -122,7 +115,7 @@ async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
         until_blocking(&server, "blpop", 1);
         theirs_is_released(&server, "a");
         if ours_first {
-            ear.until("our turn", |ear| ear.heard().contains(&turn(&ours))).await;
+            subscriber.until("our turn", |sink| sink.received().contains(&turn(&ours))).await;
         }
         let _ = theirs.join().expect("it was told");
     }
@@ -132,21 +125,21 @@ async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
 async fn who_gave_up_takes_no_signal_along() {
     let server = RedisServer::start();
     let store = store(&server);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     held_by_others(&server, "a");
     let gone = wish(&store, "a", subscription.listener).await;
     until_blocking(&server, "blmove", 1);
     let _ = release(&store, "a", gone.token).await.expect("it answers");
     theirs_is_released(&server, "a");
     let _ = theirs_waits(&server, "a").join().expect("the signal is still there");
-    assert!(ear.heard().is_empty(), "{:?}", ear.heard());
+    assert!(subscriber.received().is_empty(), "{:?}", subscriber.received());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     let server = RedisServer::start();
     let store = store(&server);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     held_by_others(&server, "a");
     let waiters = [
         wish(&store, "a", subscription.listener).await,
@@ -158,16 +151,16 @@ async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     // The question goes out again on a fresh connection, or they are told to ask.
     eventually(LIMIT, "it blocks again, or all are told", || {
         blocking(&server, "blmove").iter().any(|other| *other != id)
-            || waiters.iter().all(|waiter| ear.heard().contains(&turn(waiter)))
+            || waiters.iter().all(|waiter| subscriber.received().contains(&turn(waiter)))
     });
     for waiter in &waiters {
         let answer = store.acquire(waiter, soon(&store)).await.expect("it answers").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     }
     until_blocking(&server, "blmove", 1);
-    let before = ear.heard().len();
+    let before = subscriber.received().len();
     theirs_is_released(&server, "a");
-    ear.until("a turn", |ear| ear.heard().len() > before).await;
+    subscriber.until("a turn", |sink| sink.received().len() > before).await;
 }
 
 /// Method: the server notes each refusal, so one says that nobody tried again and again.
@@ -176,10 +169,10 @@ async fn without_the_right_to_block_a_busy_name_is_busy() {
     let rules = "on >p ~* +@all -blmove";
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store_at(&server.url_as("app", "p"), Dialect::PythonRedisLock);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     held_by_others(&server, "a");
     let waiter = wish(&store, "a", subscription.listener).await;
-    ear.until("it is told to ask", |ear| ear.heard().contains(&turn(&waiter))).await;
+    subscriber.until("it is told to ask", |sink| sink.received().contains(&turn(&waiter))).await;
     for _ in 0..3 {
         let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
@@ -193,7 +186,7 @@ async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
     const MOST: usize = 16;
     let server = RedisServer::start();
     let store = store(&server);
-    let (_ear, subscription) = listens(&store).await;
+    let (_subscriber, subscription) = Subscriber::listen(&store).await;
     for number in 0..=MOST {
         let name = format!("n{number}");
         held_by_others(&server, &name);
@@ -214,13 +207,13 @@ async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
 async fn on_a_cluster_each_list_is_blocked_on_where_it_is() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::PythonRedisLock);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["{a}1", "{b}2", "{c}3"] {
         let server = &cluster.servers()[cluster.primary(cluster.slot(name.as_bytes()))];
         held_by_others(server, name);
         let waiter = wish(&store, name, subscription.listener).await;
         eventually(LIMIT, "it blocks", || !blocking(server, "blmove").is_empty());
         theirs_is_released(server, name);
-        ear.until("a turn", |ear| ear.heard().contains(&turn(&waiter))).await;
+        subscriber.until("a turn", |sink| sink.received().contains(&turn(&waiter))).await;
     }
 }

@@ -1,7 +1,7 @@
 //! The formats of the plain family on the wire: what other libraries find there, and that both
 //! sides exclude each other.
 
-use crate::support::{acquire, granted, inspect, name, release, soon, take, ttl};
+use crate::support::{acquire, granted, inspect, name, query, release, soon, take, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, ForceReleaseRequest, Inspection,
     Metadata, Novelty, Proof, Released, RenewRequest, Renewed, Token,
@@ -44,20 +44,14 @@ fn store(server: &RedisServer, dialect: Dialect, prefix: Option<&str>) -> RedisS
     builder.build().expect("the settings are valid")
 }
 
-fn ask<A: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> A {
-    let mut command = redis::cmd(words[0]);
-    command.arg(&words[1..]);
-    command.query(&mut server.connect()).expect("the server answers")
-}
-
 /// Takes it as the others do.
 fn others_take(server: &RedisServer, key: &str) -> bool {
-    let answer: Option<String> = ask(server, &["SET", key, "theirs", "NX", "PX", "30000"]);
+    let answer: Option<String> = query(server, &["SET", key, "theirs", "NX", "PX", "30000"]);
     answer.is_some()
 }
 
 fn others_release(server: &RedisServer, key: &str, value: &str) -> i64 {
-    ask(server, &["EVAL", COMPARE_AND_DELETE, "1", key, value])
+    query(server, &["EVAL", COMPARE_AND_DELETE, "1", key, value])
 }
 
 #[tokio::test]
@@ -67,13 +61,13 @@ async fn a_lease_stands_where_and_as_the_library_would_have_written_it() {
         let store = store(&server, dialect, None);
         let token = Token::from_bytes(TOKEN);
         let _ = take(&store, "n", token).await;
-        assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), [key], "{dialect}");
-        assert_eq!(ask::<String>(&server, &["GET", key]), value, "{dialect}");
-        let left: i64 = ask(&server, &["PTTL", key]);
+        assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [key], "{dialect}");
+        assert_eq!(query::<String>(&server, &["GET", key]), value, "{dialect}");
+        let left: i64 = query(&server, &["PTTL", key]);
         assert!((1..=30_000).contains(&left), "{dialect}: {left}");
         let released = release(&store, "n", token).await.expect("the store answers");
         assert_eq!(released, Released::Held, "{dialect}");
-        assert_eq!(ask::<i64>(&server, &["EXISTS", key]), 0, "{dialect}");
+        assert_eq!(query::<i64>(&server, &["EXISTS", key]), 0, "{dialect}");
         server.cli(&["FLUSHALL"]);
     }
 }
@@ -103,7 +97,7 @@ async fn both_sides_exclude_each_other_and_release_only_their_own() {
 async fn a_key_without_a_ttl_is_held_for_ever() {
     let server = RedisServer::start();
     for (dialect, key, _) in WIRE {
-        ask::<()>(&server, &["SET", key, "theirs"]);
+        query::<()>(&server, &["SET", key, "theirs"]);
         let store = store(&server, dialect, None);
         let answer = acquire(&store, "n", Token::from_bytes(TOKEN)).await;
         match answer.expect("the store answers").answer {
@@ -122,7 +116,7 @@ async fn a_prefix_replaces_that_of_the_library_and_laravel_needs_one() {
     {
         let _ =
             take(&store(&server, dialect, Some("app-cache-")), "n", Token::from_bytes(TOKEN)).await;
-        assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), ["app-cache-n"], "{dialect}");
+        assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), ["app-cache-n"], "{dialect}");
         server.cli(&["FLUSHALL"]);
     }
     let builder =
@@ -154,22 +148,22 @@ async fn a_release_signals_the_waiters_of_python_redis_lock() {
         if round == 0 {
             assert!(others_take(&server, "lock:n"));
             let _ = release(&store, "n", token).await.expect("the store answers");
-            assert_eq!(ask::<i64>(&server, &["EXISTS", signal]), 0);
+            assert_eq!(query::<i64>(&server, &["EXISTS", signal]), 0);
             let forced = ForceReleaseRequest::new(name("n"));
             let _ = store.force_release(&forced, soon(&store)).await.expect("the store answers");
         } else {
             // What is left of earlier signals is replaced: one waiter is woken by one release.
-            ask::<()>(&server, &["DEL", signal]);
-            ask::<()>(&server, &["RPUSH", signal, "old", "older"]);
+            query::<()>(&server, &["DEL", signal]);
+            query::<()>(&server, &["RPUSH", signal, "old", "older"]);
             let _ = take(&store, "n", token).await;
             let _ = release(&store, "n", token).await.expect("the store answers");
         }
         // It lives for a second: what is read in one step is there whole, or gone already.
         let script = "return {redis.call('lrange',KEYS[1],0,-1),redis.call('pttl',KEYS[1])}";
-        let (items, left): (Vec<String>, i64) = ask(&server, &["EVAL", script, "1", signal]);
+        let (items, left): (Vec<String>, i64) = query(&server, &["EVAL", script, "1", signal]);
         let is_gone = items.is_empty() && left == -2;
         assert!(is_gone || (items == ["1"] && (0..=1_000).contains(&left)), "{items:?} {left}");
-        assert_eq!(ask::<i64>(&server, &["EXISTS", "lock:n"]), 0);
+        assert_eq!(query::<i64>(&server, &["EXISTS", "lock:n"]), 0);
     }
 }
 
@@ -179,10 +173,10 @@ async fn a_release_is_published_for_every_generation_of_spring() {
     let server = RedisServer::start();
     let store = store(&server, Dialect::Spring, Some("reg"));
     let mut subscriber = server.connect();
-    let mut heard = subscriber.as_pubsub();
-    heard.psubscribe("reg-channel:*").expect("the server answers");
-    heard.subscribe("reg-channel").expect("the server answers");
-    heard.set_read_timeout(Some(std::time::Duration::from_secs(30))).expect("a timeout");
+    let mut received = subscriber.as_pubsub();
+    received.psubscribe("reg-channel:*").expect("the server answers");
+    received.subscribe("reg-channel").expect("the server answers");
+    received.set_read_timeout(Some(std::time::Duration::from_secs(30))).expect("a timeout");
     let token = Token::from_bytes(TOKEN);
     // Another's lock is not told of: what is heard first is of the release after.
     assert!(others_take(&server, "reg:n"));
@@ -190,7 +184,7 @@ async fn a_release_is_published_for_every_generation_of_spring() {
     assert_eq!(others_release(&server, "reg:n", "theirs"), 1);
     for forced in [false, true] {
         let _ = take(&store, "n", token).await;
-        assert_eq!(ask::<String>(&server, &["GET", "reg:n"]), UUID);
+        assert_eq!(query::<String>(&server, &["GET", "reg:n"]), UUID);
         if forced {
             let request = ForceReleaseRequest::new(name("n"));
             let _ = store.force_release(&request, soon(&store)).await.expect("the store answers");
@@ -198,11 +192,11 @@ async fn a_release_is_published_for_every_generation_of_spring() {
             let _ = release(&store, "n", token).await.expect("the store answers");
         }
         for channel in ["reg-channel:reg:n", "reg-channel"] {
-            let message = heard.get_message().expect("it is told");
+            let message = received.get_message().expect("it is told");
             assert_eq!(message.get_channel_name(), channel);
             assert_eq!(message.get_payload::<String>().expect("text"), "reg:n");
         }
-        assert_eq!(ask::<i64>(&server, &["EXISTS", "reg:n"]), 0);
+        assert_eq!(query::<i64>(&server, &["EXISTS", "reg:n"]), 0);
     }
 }
 
@@ -219,7 +213,7 @@ async fn whoever_may_not_unlink_or_publish_still_releases_a_lock_of_spring() {
     let _ = take(&store, "n", token).await;
     let released = release(&store, "n", token).await.expect("the store answers");
     assert_eq!(released, Released::Held);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "reg:n"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "reg:n"]), 0);
 }
 
 #[test]
@@ -243,7 +237,7 @@ async fn metadata_stands_behind_the_token_of_redislock() {
         let grant = granted(store.acquire(&request, soon(&store)).await);
         assert_eq!(grant.novelty, novelty);
     }
-    assert_eq!(ask::<String>(&server, &["GET", "n"]), "__79AGxlYXNlIG9mIG91cgjob=nightly");
+    assert_eq!(query::<String>(&server, &["GET", "n"]), "__79AGxlYXNlIG9mIG91cgjob=nightly");
     let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("it is held") };
     assert_eq!(holder.proof, Some(first.into()));
     assert_eq!(holder.metadata.as_bytes(), b"job=nightly");
@@ -252,7 +246,7 @@ async fn metadata_stands_behind_the_token_of_redislock() {
     exchange.metadata = Metadata::new("job=morning").expect("it is short");
     let answer = store.exchange_token(&exchange, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(answer, Exchanged::Granted(_)), "{answer:?}");
-    assert_eq!(ask::<String>(&server, &["GET", "n"]), "CQkJCQkJCQkJCQkJCQkJCQjob=morning");
+    assert_eq!(query::<String>(&server, &["GET", "n"]), "CQkJCQkJCQkJCQkJCQkJCQjob=morning");
     assert_eq!(release(&store, "n", first).await.expect("it answers"), Released::Taken);
     let batch = [RenewRequest::new(name("n"), second, ttl(60_000))];
     let renewed = store.renew(&batch, soon(&store)).await.expect("it answers").answer;

@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::support::{
-    Ear, acquire, granted, inspect, name, names, release, renew, soon, store_at, take, token, ttl,
-    waits,
+    Subscriber, acquire, granted, inspect, name, names, release, renew, soon, store_at, take,
+    token, ttl, waits,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld,
@@ -17,18 +17,11 @@ use fencelock_core::{
     ShortenRequest, Shortened, Token, Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Store, StoreErrorKind, Subscription, WakeupSink, rt};
+use fencelock_store::{Store, StoreErrorKind, rt};
 use fencelock_testkit::{Persistence, RedisServer, eventually};
 
 fn native(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Native)
-}
-
-async fn listen(store: &RedisStore) -> (Arc<Ear>, Subscription) {
-    let ear = Arc::new(Ear::default());
-    let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
-    let subscription = store.listen(sink, soon(store)).await.expect("it can be listened to");
-    (ear, subscription)
 }
 
 async fn queue(store: &RedisStore, request: &AcquireRequest) -> Queued {
@@ -45,8 +38,11 @@ async fn assert_held(store: &RedisStore, at: &str, token: Token) {
     }
 }
 
-fn granted_to(ear: &Ear, token: Token) -> bool {
-    ear.heard().iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(g) if g.token == token))
+fn granted_to(subscriber: &Subscriber, token: Token) -> bool {
+    subscriber
+        .received()
+        .iter()
+        .any(|wakeup| matches!(wakeup, Wakeup::Granted(g) if g.token == token))
 }
 
 /// Waits, with a limit, until the server knows of so many channels; the runtime goes on meanwhile.
@@ -96,7 +92,7 @@ async fn a_key_is_a_hash_while_somebody_waits_and_lives_as_long_as_they_may() {
 async fn a_line_outlives_a_script_flush() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let flush = || server.cli(&["SCRIPT", "FLUSH"]);
     let _ = take(&store, "k", holder).await;
@@ -115,20 +111,20 @@ async fn a_line_outlives_a_script_flush() {
     assert!(matches!(shortened, Shortened::Shortened { .. }), "{shortened:?}");
     flush();
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    assert!(granted_to(&ear, waiters[0].token), "{:?}", ear.heard());
+    assert!(granted_to(&subscriber, waiters[0].token), "{:?}", subscriber.received());
     flush();
     let force = ForceReleaseRequest::new(name("k"));
     let forced = store.force_release(&force, soon(&store)).await.expect("the store answers").answer;
     assert!(matches!(&forced, Forced::Removed(holder) if holder.waiting == 2), "{forced:?}");
     assert_held(&store, "k", waiters[1].token).await;
-    assert!(granted_to(&ear, waiters[1].token), "{:?}", ear.heard());
+    assert!(granted_to(&subscriber, waiters[1].token), "{:?}", subscriber.received());
 }
 
 #[tokio::test]
 async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (holder, lone) = (token(), token());
     let _ = take(&store, "k", holder).await;
     let _ = take(&store, "lone", lone).await;
@@ -154,7 +150,7 @@ async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     for index in [0, 1, 3] {
         let holder = waiters[index].token;
-        assert!(granted_to(&ear, holder), "{index}: {:?}", ear.heard());
+        assert!(granted_to(&subscriber, holder), "{index}: {:?}", subscriber.received());
         assert_held(&store, "k", holder).await;
         assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     }
@@ -165,8 +161,8 @@ async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
 async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
     let server = RedisServer::start();
     let (store, other) = (native(&server), native(&server));
-    let (ear, subscription) = listen(&store).await;
-    let (_, gone) = listen(&other).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let (_, gone) = Subscriber::listen(&other).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let dead: Vec<_> = (0..3).map(|_| waits("k", Some(gone.listener))).collect();
@@ -179,7 +175,7 @@ async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
     until_listened_to(&server, 1).await;
     let monitor = server.monitor();
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    assert!(granted_to(&ear, alive.token), "{:?}", ear.heard());
+    assert!(granted_to(&subscriber, alive.token), "{:?}", subscriber.received());
     assert_held(&store, "k", alive.token).await;
     let published = monitor.take().into_iter().filter(|seen| seen.name() == "PUBLISH").count();
     assert_eq!(published, 1, "nothing goes out for the dead, not even to replicas");
@@ -191,7 +187,7 @@ async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
 async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let gone = rt::fresh_listener();
     let holder = token();
     // The lease must outlast 5,000 round trips on a loaded machine.
@@ -205,7 +201,7 @@ async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     // One step passes over a thousand; whoever asks next goes on.
     let mut steps = 1;
-    while !granted_to(&ear, alive.token) {
+    while !granted_to(&subscriber, alive.token) {
         let force = ForceReleaseRequest::new(name("k"));
         let _ = store.force_release(&force, soon(&store)).await.expect("it works");
         steps += 1;
@@ -333,28 +329,30 @@ async fn who_leaves_behind_a_lapsed_place_is_not_handed_the_lease_and_the_next_i
 async fn a_killed_subscriber_is_told_once_and_listens_again() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, _subscription) = listen(&store).await;
-    let (second, _other) = listen(&store).await;
+    let (subscriber, _subscription) = Subscriber::listen(&store).await;
+    let (second, _other) = Subscriber::listen(&store).await;
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    for ear in [&ear, &second] {
-        ear.until("it was not told that the connection broke", |ear| ear.broken() > 0).await;
+    for subscriber in [&subscriber, &second] {
+        subscriber
+            .until("it was not told that the connection broke", |sink| sink.breaks() > 0)
+            .await;
     }
-    let (third, subscription) = listen(&store).await;
+    let (third, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let waiter = waits("k", Some(subscription.listener));
     let _ = queue(&store, &waiter).await;
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    assert!(granted_to(&third, waiter.token), "{:?}", third.heard());
-    assert_eq!((ear.broken(), second.broken(), third.broken()), (1, 1, 0));
-    assert!(ear.heard().is_empty() && second.heard().is_empty());
+    assert!(granted_to(&third, waiter.token), "{:?}", third.received());
+    assert_eq!((subscriber.breaks(), second.breaks(), third.breaks()), (1, 1, 0));
+    assert!(subscriber.received().is_empty() && second.received().is_empty());
 }
 
 #[tokio::test]
 async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let mut waiter = waits("k", Some(subscription.listener));
@@ -366,12 +364,12 @@ async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
     })
     .await
     .expect("it comes back");
-    ear.until("it was not told that the server went", |ear| ear.broken() > 0).await;
-    let (ear, subscription) = listen(&store).await;
+    subscriber.until("it was not told that the server went", |sink| sink.breaks() > 0).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     waiter.listener = Some(subscription.listener);
     assert_eq!(queue(&store, &waiter).await.position, 1);
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    ear.until("it was not told", |ear| granted_to(ear, waiter.token)).await;
+    subscriber.until("it was not told", |sink| granted_to(sink, waiter.token)).await;
     drop(server);
 }
 
@@ -379,7 +377,7 @@ async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
 async fn a_dropped_subscription_ends_at_the_server_and_is_not_told_of_a_break() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let channel = format!("fencelock:!wake:{}", subscription.listener);
     let channels = server.cli(&["PUBSUB", "CHANNELS"]);
     assert_eq!(channels, redis::Value::Array(vec![redis::Value::BulkString(channel.into())]));
@@ -387,7 +385,7 @@ async fn a_dropped_subscription_ends_at_the_server_and_is_not_told_of_a_break() 
     until_listened_to(&server, 0).await;
     store.close().await;
     rt::sleep(Duration::from_millis(20)).await;
-    assert_eq!(ear.broken(), 0);
+    assert_eq!(subscriber.breaks(), 0);
 }
 
 #[test]
@@ -396,24 +394,28 @@ fn what_listens_ends_with_its_runtime_and_no_other_does() {
     let store = native(&server);
     let mine = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let mine = mine.expect("a runtime");
-    let (ear, _subscription) = mine.block_on(listen(&store));
-    let (short, subscription) = rt::block_on(listen(&store));
+    let (subscriber, _subscription) = mine.block_on(Subscriber::listen(&store));
+    let (short, subscription) = rt::block_on(Subscriber::listen(&store));
     eventually(Duration::from_secs(10), "it is told that its runtime ended", || {
-        short.broken() == 1
+        short.breaks() == 1
     });
     // Outside of any runtime.
     drop(subscription);
-    assert_eq!((ear.broken(), short.broken()), (0, 1));
+    assert_eq!((subscriber.breaks(), short.breaks()), (0, 1));
     mine.block_on(async {
         let _ = take(&store, "k", token()).await;
     });
-    store_closes(&store, &mine, &ear);
+    store_closes(&store, &mine, &subscriber);
 }
 
-fn store_closes(store: &RedisStore, runtime: &tokio::runtime::Runtime, ear: &Arc<Ear>) {
+fn store_closes(
+    store: &RedisStore,
+    runtime: &tokio::runtime::Runtime,
+    subscriber: &Arc<Subscriber>,
+) {
     runtime.block_on(store.close());
-    eventually(Duration::from_secs(10), "it is told of the end", || ear.broken() == 1);
-    let result = runtime.block_on(store.listen(Arc::new(Ear::default()), soon(store)));
+    eventually(Duration::from_secs(10), "it is told of the end", || subscriber.breaks() == 1);
+    let result = runtime.block_on(store.listen(Arc::new(Subscriber::default()), soon(store)));
     assert_eq!(result.map(|_| ()).expect_err("closed").kind(), StoreErrorKind::Closed);
 }
 
@@ -421,23 +423,23 @@ fn store_closes(store: &RedisStore, runtime: &tokio::runtime::Runtime, ear: &Arc
 async fn a_connection_that_is_given_up_listens_no_more() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, _subscription) = listen(&store).await;
+    let (subscriber, _subscription) = Subscriber::listen(&store).await;
     // A replica refuses writes; the connection to it is given up at once.
     server.cli(&["REPLICAOF", "127.0.0.1", "1"]);
     let error = acquire(&store, "k", token()).await.expect_err("it is a replica");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable);
-    ear.until("it was not told", |ear| ear.broken() == 1).await;
+    subscriber.until("it was not told", |sink| sink.breaks() == 1).await;
     server.cli(&["REPLICAOF", "NO", "ONE"]);
     let _ = take(&store, "k", token()).await;
     until_listened_to(&server, 0).await;
-    assert_eq!(ear.broken(), 1);
+    assert_eq!(subscriber.breaks(), 1);
 }
 
 #[tokio::test]
 async fn a_message_of_somebody_else_is_no_wakeup() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (ear, subscription) = listen(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let channel = format!("fencelock:!wake:{}", subscription.listener);
     let own = token();
     for odd in ["", "g", "nonsense", &format!("t{}", "x".repeat(32)), &format!("g{}", own.reveal())]
@@ -445,8 +447,8 @@ async fn a_message_of_somebody_else_is_no_wakeup() {
         server.cli(&["PUBLISH", &channel, odd]);
     }
     server.cli(&["PUBLISH", &channel, &format!("t{}", own.reveal())]);
-    ear.until("a well formed message is heard", |ear| !ear.heard().is_empty()).await;
-    assert_eq!(ear.heard(), [Wakeup::Turn(own)]);
+    subscriber.until("a well formed message is heard", |sink| !sink.received().is_empty()).await;
+    assert_eq!(subscriber.received(), [Wakeup::Turn(own)]);
 }
 
 #[tokio::test]

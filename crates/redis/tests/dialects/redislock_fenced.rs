@@ -1,7 +1,7 @@
 //! redislock with a fence key on the wire. The other side are raw commands here, with the effects of its script
 //! as its source has it after 0.10.0: no release that can be had has it.
 
-use crate::support::{acquire, granted, inspect, name, release, soon, take, token, ttl};
+use crate::support::{acquire, granted, inspect, name, query, release, soon, take, token, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, Fence, Grant, Inspection, ListRequest,
     Novelty, Released, Token,
@@ -15,17 +15,11 @@ fn store_of(url: &str) -> RedisStore {
     builder.dialect(Dialect::RedislockFenced).build().expect("it is valid")
 }
 
-fn ask<A: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> A {
-    let mut command = redis::cmd(words[0]);
-    command.arg(&words[1..]);
-    command.query(&mut server.connect()).expect("the server answers")
-}
-
 /// A fresh `Obtain` of theirs, with a fence key.
 fn obtained(server: &RedisServer, value: &str) -> u64 {
-    assert_eq!(ask::<i64>(server, &["MSETNX", "n", value]), 1);
+    assert_eq!(query::<i64>(server, &["MSETNX", "n", value]), 1);
     server.cli(&["PEXPIRE", "n", "30000"]);
-    ask(server, &["INCR", "n:fence"])
+    query(server, &["INCR", "n:fence"])
 }
 
 fn number(grant: &Grant) -> u64 {
@@ -41,12 +35,12 @@ async fn grants_of_both_sides_are_counted_at_one_key() {
     let store = store_of(&server.url());
     let first = token();
     assert_eq!(number(&take(&store, "n", first).await), 1);
-    assert_eq!(ask::<String>(&server, &["GET", "n"]), first.reveal_base64url());
-    assert_eq!(ask::<i64>(&server, &["PTTL", "n:fence"]), -1);
+    assert_eq!(query::<String>(&server, &["GET", "n"]), first.reveal_base64url());
+    assert_eq!(query::<i64>(&server, &["PTTL", "n:fence"]), -1);
     // Asked again, by us or by them with our token: the same number.
     let again = granted(acquire(&store, "n", first).await);
     assert_eq!((again.novelty, number(&again)), (Novelty::Repeated, 1));
-    assert_eq!(ask::<String>(&server, &["GET", "n:fence"]), "1");
+    assert_eq!(query::<String>(&server, &["GET", "n:fence"]), "1");
     assert_eq!(release(&store, "n", first).await.expect("it answers"), Released::Held);
 
     let theirs = "theirs-is-of-22-letters";
@@ -105,7 +99,7 @@ async fn a_counter_that_is_none_grants_nothing() {
     server.cli(&["RPUSH", "n:fence", "1"]);
     let error = acquire(&store, "n", token()).await.expect_err("it is a list");
     assert_eq!(error.kind(), StoreErrorKind::Protocol, "{error}");
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "n"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "n"]), 0);
 }
 
 #[tokio::test]
@@ -113,7 +107,7 @@ async fn the_url_says_where_the_counter_is() {
     let server = RedisServer::start();
     let store = store_of(&format!("{}?fence_key={{*}}:number", server.url()));
     let _ = take(&store, "n", token()).await;
-    assert_eq!(ask::<String>(&server, &["GET", "{n}:number"]), "1");
+    assert_eq!(query::<String>(&server, &["GET", "{n}:number"]), "1");
     for (url, dialect, says) in [
         ("redis://h?fence_key=number", Dialect::RedislockFenced, "one *"),
         ("redis://h?fence_key=*:fence", Dialect::Redislock, "redislock-fenced"),

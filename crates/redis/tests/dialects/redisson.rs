@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::support::{acquire, granted, inspect, name, release, soon, store_at, take, token, ttl};
+use crate::support::{
+    Subscriber, acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl,
+};
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Owner,
     ReleaseRequest, Released, RenewRequest, Renewed, Token,
@@ -17,12 +19,6 @@ const THREAD: &str = "852f3e2f-104b-4219-9d90-e04a2b71bdeb:7";
 
 fn redisson(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Redisson)
-}
-
-fn ask<A: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> A {
-    let mut command = redis::cmd(words[0]);
-    command.arg(&words[1..]);
-    command.query(&mut server.connect()).expect("the server answers")
 }
 
 /// What Redisson's script does to a lock that is free or its own.
@@ -47,16 +43,16 @@ async fn a_lease_is_a_hash_of_one_field_with_a_ttl_and_its_end_is_published() {
     let store = redisson(&server);
     let holder = Token::from_bytes(*b"\xff\xfe\xfd\x00lease of ours".first_chunk().expect("16"));
     let _ = take(&store, "n", holder).await;
-    let fields: Vec<(String, i64)> = ask(&server, &["HGETALL", "n"]);
+    let fields: Vec<(String, i64)> = query(&server, &["HGETALL", "n"]);
     assert_eq!(fields, [("fffefd00-6c65-6173-6520-6f66206f7572:0".to_owned(), 1)]);
-    let left: i64 = ask(&server, &["PTTL", "n"]);
+    let left: i64 = query(&server, &["PTTL", "n"]);
     assert!((1..=30_000).contains(&left), "{left}");
     let monitor = server.monitor();
     assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Held);
     let seen = monitor.take();
     let said = seen.iter().find(|seen| seen.name() == "PUBLISH").expect("it is said");
     assert_eq!(said.args[1..], [b"redisson_lock__channel:{n}".to_vec(), b"0".to_vec()]);
-    assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
+    assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
 }
 
 #[tokio::test]
@@ -72,7 +68,7 @@ async fn both_sides_exclude_each_other_and_theirs_is_shown_with_its_owner_and_ho
     let sharing = holder.sharing.expect("it is an owner's");
     assert_eq!((sharing.holders, sharing.owner), (2, Owner::new(THREAD).ok()));
     assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", THREAD]), 2, "it is untouched");
+    assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 2, "it is untouched");
     // Without a ttl it is held until somebody gives it back.
     server.cli(&["PERSIST", "n"]);
     let busy = acquire(&store, "n", token()).await.expect("it answers").answer;
@@ -94,7 +90,7 @@ async fn holds_of_an_owner_are_counted_once_each_and_the_last_frees_the_lock() {
         assert!(is_granted(&one_more(&store, "me", hold).await, Novelty::Fresh));
         assert!(is_granted(&one_more(&store, "me", hold).await, Novelty::Repeated));
     }
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", "me"]), 2);
+    assert_eq!(query::<i64>(&server, &["HGET", "n", "me"]), 2);
     assert!(matches!(one_more(&store, "another", token()).await, Acquired::Busy(_)));
     assert!(matches!(
         acquire(&store, "n", token()).await.expect("it answers").answer,
@@ -104,13 +100,13 @@ async fn holds_of_an_owner_are_counted_once_each_and_the_last_frees_the_lock() {
     assert_eq!(release(&store, "n", first).await.expect("it answers"), Released::Held);
     let again = release(&store, "n", first).await.expect("it answers");
     assert_ne!(again, Released::Held, "it had one hold");
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", "me"]), 1);
+    assert_eq!(query::<i64>(&server, &["HGET", "n", "me"]), 1);
     let batch = [RenewRequest::new(name("n"), second, ttl(60_000))];
     let renewed = store.renew(&batch, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(renewed[..], [Renewed::Extended { .. }]), "{renewed:?}");
-    assert!(ask::<i64>(&server, &["PTTL", "n"]) > 30_000);
+    assert!(query::<i64>(&server, &["PTTL", "n"]) > 30_000);
     assert_eq!(release(&store, "n", second).await.expect("it answers"), Released::Held);
-    assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0], "nothing is left");
+    assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0], "nothing is left");
 }
 
 #[tokio::test]
@@ -120,11 +116,11 @@ async fn a_thread_of_redisson_and_an_owner_of_ours_can_be_one() {
     theirs(&server, "n", 20_000);
     let hold = token();
     assert!(is_granted(&one_more(&store, THREAD, hold).await, Novelty::Fresh));
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", THREAD]), 2);
-    let end = ask::<i64>(&server, &["PEXPIRETIME", "n"]);
+    assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 2);
+    let end = query::<i64>(&server, &["PEXPIRETIME", "n"]);
     assert_eq!(release(&store, "n", hold).await.expect("it answers"), Released::Held);
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", THREAD]), 1, "theirs is left");
-    assert!(ask::<i64>(&server, &["PEXPIRETIME", "n"]) >= end, "no release shortens it");
+    assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 1, "theirs is left");
+    assert!(query::<i64>(&server, &["PEXPIRETIME", "n"]) >= end, "no release shortens it");
 }
 
 /// Goal: a hold that ended by itself takes no other along. Method: a short one beside a long one.
@@ -166,7 +162,7 @@ async fn fencing_tokens_go_on_where_redisson_was_and_a_second_hold_has_the_first
     server.cli(&["SET", "redisson_lock_token:{m}", "no number"]);
     let error = acquire(&store, "m", token()).await.expect_err("it is not a number");
     assert!(error.to_string().contains("fencing counter"), "{error}");
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "m"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "m"]), 0);
 }
 
 #[tokio::test]
@@ -237,10 +233,10 @@ async fn readers_have_leases_beside_the_hash_which_lasts_as_long_as_the_longest_
         assert!(is_granted(&reads(&store, reader).await, Novelty::Fresh));
         assert!(is_granted(&reads(&store, reader).await, Novelty::Repeated));
     }
-    assert_eq!(ask::<i64>(&server, &["HLEN", "n"]), 4);
-    let leases: Vec<String> = ask(&server, &["KEYS", "{n}:*:rwlock_timeout:1"]);
+    assert_eq!(query::<i64>(&server, &["HLEN", "n"]), 4);
+    let leases: Vec<String> = query(&server, &["KEYS", "{n}:*:rwlock_timeout:1"]);
     assert_eq!(leases.len(), 3);
-    assert!(ask::<i64>(&server, &["PTTL", "n"]) > 5_000);
+    assert!(query::<i64>(&server, &["PTTL", "n"]) > 5_000);
     let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("it is held") };
     assert_eq!(holder.sharing.map(|sharing| sharing.holders), Some(3));
     let busy = acquire(&store, "n", token()).await.expect("it answers").answer;
@@ -249,9 +245,9 @@ async fn readers_have_leases_beside_the_hash_which_lasts_as_long_as_the_longest_
         assert_eq!(release(&store, "n", reader).await.expect("it answers"), Released::Held);
     }
     // Theirs is left, with its own end; and nothing of it was touched.
-    let left: i64 = ask(&server, &["PTTL", "n"]);
+    let left: i64 = query(&server, &["PTTL", "n"]);
     assert!((1..=5_000).contains(&left), "{left}");
-    assert_eq!(ask::<i64>(&server, &["HGET", "n", THREAD]), 1);
+    assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 1);
     assert_ne!(release(&store, "n", first).await.expect("it answers"), Released::Held);
 }
 
@@ -273,7 +269,7 @@ async fn a_writer_is_alone_and_its_end_is_told_to_all_and_the_last_readers_to_on
     assert!(is_granted(&reads(&store, reader).await, Novelty::Fresh));
     assert_eq!(release(&store, "n", reader).await.expect("it answers"), Released::Held);
     assert_eq!(said(&monitor), [b"redisson_rwlock:{n}0".to_vec()]);
-    assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
+    assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
 }
 
 #[tokio::test]
@@ -333,8 +329,8 @@ async fn permits_are_taken_once_by_each_token_and_given_back_as_many() {
     let (three, one) = (Token::from_bytes([255; 16]), token());
     assert!(is_granted(&asks(&store, 3, 4, three).await, Novelty::Fresh));
     assert!(is_granted(&asks(&store, 3, 4, three).await, Novelty::Repeated));
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 1);
-    assert_eq!(ask::<i64>(&server, &["ZCARD", "{n}:timeout"]), 3);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 1);
+    assert_eq!(query::<i64>(&server, &["ZCARD", "{n}:timeout"]), 3);
     let busy = asks(&store, 2, 4, one).await;
     let Acquired::Busy(busy) = busy else { panic!("{busy:?}") };
     let sharing = busy.holder.sharing.expect("it is a semaphore's");
@@ -350,10 +346,10 @@ async fn permits_are_taken_once_by_each_token_and_given_back_as_many() {
     let said = seen.iter().find(|seen| seen.name() == "PUBLISH").expect("it is said");
     assert_eq!(said.args[1..], [b"redisson_sc:{n}".to_vec(), b"3".to_vec()]);
     assert_eq!(release(&store, "n", three).await.expect("it answers"), Released::Expired);
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 3);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 3);
     assert_eq!(release(&store, "n", one).await.expect("it answers"), Released::Held);
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 4);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "{n}:timeout"]), 0);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 4);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "{n}:timeout"]), 0);
 }
 
 /// Goal: permits of the dead come back, by their leases on the server's clock. Method: theirs and ours end
@@ -393,7 +389,7 @@ async fn the_limit_is_changed_and_everybody_can_be_forced_out() {
     let force = ForceReleaseRequest::new(name("n"));
     let forced = store.force_release(&force, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 3);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 3);
     assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Expired);
 }
 
@@ -405,23 +401,14 @@ async fn what_is_no_semaphore_is_left_alone_and_locks_are_refused() {
     assert!(matches!(asks(&store, 1, 2, token()).await, Acquired::Foreign(_)));
     assert!(matches!(inspect(&store, "n").await, Inspection::Foreign(_)));
     assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
-    assert_eq!(ask::<String>(&server, &["GET", "n"]), "a token");
+    assert_eq!(query::<String>(&server, &["GET", "n"]), "a token");
     let error = acquire(&store, "free", token()).await.expect_err("it has no locks");
     assert_eq!(error.kind(), StoreErrorKind::Unsupported);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "free"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "free"]), 0);
 }
 
 fn fair(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonFair)
-}
-
-async fn listens(
-    store: &RedisStore,
-) -> (std::sync::Arc<crate::support::Ear>, fencelock_store::Subscription) {
-    let ear = std::sync::Arc::new(crate::support::Ear::default());
-    let sink = std::sync::Arc::clone(&ear) as std::sync::Arc<dyn fencelock_store::WakeupSink>;
-    let subscription = store.listen(sink, soon(store)).await.expect("it listens");
-    (ear, subscription)
 }
 
 /// Goal: nobody is overtaken, whichever side waits, and each is called on its own channel.
@@ -429,7 +416,7 @@ async fn listens(
 async fn a_queue_is_served_in_its_order_and_who_gives_up_leaves_it() {
     let server = RedisServer::start();
     let store = fair(&server);
-    let (ear, subscription) = listens(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "n", holder).await;
     let mut waiters = Vec::new();
@@ -440,15 +427,15 @@ async fn a_queue_is_served_in_its_order_and_who_gives_up_leaves_it() {
         waiters.push(waiter);
     }
     let queue = |server: &RedisServer| -> Vec<String> {
-        ask(server, &["LRANGE", "redisson_lock_queue:{n}", "0", "-1"])
+        query(server, &["LRANGE", "redisson_lock_queue:{n}", "0", "-1"])
     };
     assert_eq!(queue(&server).len(), 3);
-    assert_eq!(ask::<i64>(&server, &["ZCARD", "redisson_lock_timeout:{n}"]), 3);
+    assert_eq!(query::<i64>(&server, &["ZCARD", "redisson_lock_timeout:{n}"]), 3);
     let _ = release(&store, "n", waiters[1].token).await.expect("it answers");
     assert_eq!(queue(&server).len(), 2);
     assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Held);
     let turn = |at: usize| fencelock_core::Wakeup::Turn(waiters[at].token);
-    ear.until("the first is called", |ear| ear.heard() == [turn(0)]).await;
+    subscriber.until("the first is called", |sink| sink.received() == [turn(0)]).await;
     // Free, and yet nobody else's.
     for newcomer in
         [acquire(&store, "n", token()).await, store.acquire(&waiters[2], soon(&store)).await]
@@ -458,17 +445,17 @@ async fn a_queue_is_served_in_its_order_and_who_gives_up_leaves_it() {
     }
     let _ = granted(store.acquire(&waiters[0], soon(&store)).await);
     assert_eq!(release(&store, "n", waiters[0].token).await.expect("it answers"), Released::Held);
-    ear.until("the last is called", |ear| ear.heard() == [turn(0), turn(2)]).await;
+    subscriber.until("the last is called", |sink| sink.received() == [turn(0), turn(2)]).await;
     let _ = granted(store.acquire(&waiters[2], soon(&store)).await);
     assert_eq!(release(&store, "n", waiters[2].token).await.expect("it answers"), Released::Held);
-    assert_eq!(ask::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0], "nothing is left");
+    assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0], "nothing is left");
 }
 
 #[tokio::test]
 async fn a_waiter_that_died_is_passed_over_when_its_time_is_over() {
     let server = RedisServer::builder().clock().start();
     let store = fair(&server);
-    let (_ear, subscription) = listens(&store).await;
+    let (_subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "n", holder).await;
     let dead = crate::support::waits("n", Some(subscription.listener));
@@ -492,7 +479,7 @@ async fn permits_without_owners_are_counted_together_and_ours_end_by_their_lease
     server.cli(&["DECRBY", "n", "1"]);
     assert!(is_granted(&asks(&store, 1, 3, alive).await, Novelty::Fresh));
     assert!(is_granted(&asks(&store, 1, 3, alive).await, Novelty::Repeated));
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 0);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 0);
     assert!(matches!(asks(&store, 1, 3, token()).await, Acquired::Busy(_)));
     server.cli(&["INCRBY", "n", "1"]);
     let monitor = server.monitor();
@@ -504,7 +491,7 @@ async fn permits_without_owners_are_counted_together_and_ours_end_by_their_lease
     let all = token();
     assert!(is_granted(&asks(&store, 3, 3, all).await, Novelty::Fresh), "the dead one's came back");
     assert_eq!(release(&store, "n", dead).await.expect("it answers"), Released::Expired);
-    assert_eq!(ask::<i64>(&server, &["GET", "n"]), 0);
+    assert_eq!(query::<i64>(&server, &["GET", "n"]), 0);
     let limit = fencelock_core::SetLimitRequest::new(name("n"), 5);
     let error = store.set_limit(&limit, soon(&store)).await.expect_err("nobody knows all");
     assert_eq!(error.kind(), StoreErrorKind::Unsupported);

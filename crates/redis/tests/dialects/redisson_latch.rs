@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::support::{Ear, acquire, inspect, name, soon, store_at, token, ttl, waits};
+use crate::support::{
+    Subscriber, acquire, inspect, name, query, soon, store_at, token, ttl, waits,
+};
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Kind, LimitSet, ListRequest,
     Mode, Novelty, SetLimitRequest, Token, Wakeup,
@@ -16,12 +18,6 @@ const CHANNEL: &str = "redisson_countdownlatch__channel__{n}";
 
 fn latches(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonLatch)
-}
-
-fn ask<A: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> A {
-    let mut command = redis::cmd(words[0]);
-    command.arg(&words[1..]);
-    command.query(&mut server.connect()).expect("the server answers")
 }
 
 async fn sets_up(store: &RedisStore, at: &str, count: u32) -> Option<u32> {
@@ -70,17 +66,17 @@ async fn a_latch_is_a_number_that_is_gone_when_it_opens_and_each_change_is_told(
     let monitor = server.monitor();
     assert_eq!(sets_up(&store, "n", 2).await, None);
     assert_eq!(sets_up(&store, "n", 7).await, Some(2), "it stays as it is");
-    assert_eq!(ask::<String>(&server, &["GET", "n"]), "2");
+    assert_eq!(query::<String>(&server, &["GET", "n"]), "2");
     assert!(!is_open(&store).await);
     assert_eq!(counts_down(&store, token()).await, Novelty::Fresh);
     assert_eq!(missing(&store).await, Some(1));
     // A step of theirs.
-    assert_eq!(ask::<i64>(&server, &["DECR", "n"]), 0);
+    assert_eq!(query::<i64>(&server, &["DECR", "n"]), 0);
     server.cli(&["DEL", "n"]);
     assert!(is_open(&store).await && missing(&store).await.is_none());
     assert_eq!(sets_up(&store, "n", 1).await, None);
     assert_eq!(counts_down(&store, token()).await, Novelty::Fresh);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
     let said = monitor.take();
     let said = said.iter().filter(|seen| seen.name() == "PUBLISH").map(|seen| &seen.args[1..]);
     let said: Vec<String> =
@@ -102,20 +98,20 @@ async fn a_step_that_is_sent_twice_counts_once_and_is_forgotten_with_its_use() {
     server.cli(&["SET", "n", "3"]);
     assert_eq!(counts_down(&store, step).await, Novelty::Fresh);
     assert_eq!(missing(&store).await, Some(2));
-    let left: i64 = ask(&server, &["PTTL", "{n}:fencelock_steps"]);
+    let left: i64 = query(&server, &["PTTL", "{n}:fencelock_steps"]);
     assert!((1..=60_000).contains(&left), "{left}");
     // On an open one nothing is counted, nor remembered.
     server.cli(&["DEL", "n"]);
     assert_eq!(counts_down(&store, step).await, Novelty::Fresh);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
 }
 
 #[tokio::test]
 async fn all_who_wait_are_told_when_it_opens() {
     let server = RedisServer::start();
     let store = latches(&server);
-    let ear = Arc::new(Ear::default());
-    let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
+    let subscriber = Arc::new(Subscriber::default());
+    let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
     let listening = store.listen(sink, soon(&store)).await.expect("it listens");
     assert_eq!(sets_up(&store, "n", 1).await, None);
     let waiters = [(); 3].map(|()| {
@@ -129,10 +125,11 @@ async fn all_who_wait_are_told_when_it_opens() {
     }
     server.cli(&["DEL", "n"]);
     server.cli(&["PUBLISH", CHANNEL, "0"]);
-    ear.until("all are told", |ear| {
-        waiters.iter().all(|waiter| ear.heard().contains(&Wakeup::Turn(waiter.token)))
-    })
-    .await;
+    subscriber
+        .until("all are told", |sink| {
+            waiters.iter().all(|waiter| sink.received().contains(&Wakeup::Turn(waiter.token)))
+        })
+        .await;
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::support::{
-    Ear, acquire, granted, inspect, name, release, renew, soon, store_at, take, token, ttl, waits,
+    Subscriber, acquire, granted, inspect, name, release, renew, soon, store_at, take, token, ttl,
+    waits,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
@@ -178,8 +179,9 @@ async fn a_name_has_as_many_holders_as_a_step_can_look_at() {
 async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_granted() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (writer, ear) = (token(), Arc::new(Ear::default()));
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (writer, subscriber) = (token(), Arc::new(Subscriber::default()));
+    let subscription =
+        store.listen(subscriber.clone(), soon(&store)).await.expect("a subscription");
     let tokens = gather(&store, &Mode::Shared, 3).await;
     let _ = join_at(&store, "s", permits(4)).await;
     let _ = take(&store, "w", writer).await;
@@ -216,8 +218,8 @@ async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_grant
     for token in tokens {
         assert_eq!(release(&store, "k", token).await.expect("it answers"), Released::Held);
     }
-    ear.until("the writer is told", |ear| is_told(ear, waiting.token)).await;
-    assert!(is_told(&ear, reader.token));
+    subscriber.until("the writer is told", |sink| is_told(sink, waiting.token)).await;
+    assert!(is_told(&subscriber, reader.token));
     assert_eq!(release(&store, "k", waiting.token).await.expect("it answers"), Released::Held);
     assert_eq!(server.cli(&["EXISTS", "fencelock:free"]), redis::Value::Int(0));
 }
@@ -229,9 +231,11 @@ async fn join_at(store: &RedisStore, at: &str, mode: Mode) -> Token {
     request.token
 }
 
-fn is_told(ear: &Ear, token: Token) -> bool {
-    let heard = ear.heard();
-    heard.iter().any(|heard| matches!(heard, Wakeup::Granted(hand_off) if hand_off.token == token))
+fn is_told(subscriber: &Subscriber, token: Token) -> bool {
+    let received = subscriber.received();
+    received
+        .iter()
+        .any(|received| matches!(received, Wakeup::Granted(hand_off) if hand_off.token == token))
 }
 
 /// Goal: what does not fit together is left as it is. Method: a crowd of three with somebody in its
@@ -333,8 +337,7 @@ async fn another_kind_is_named_by_its_word() {
 async fn readers_of_one_process_are_told_in_one_message() {
     let server = RedisServer::start();
     let store = native(&server);
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let writer = token();
     let _ = take(&store, "k", writer).await;
     let readers = wait_all(&store, 30, subscription.listener).await;
@@ -346,7 +349,9 @@ async fn readers_of_one_process_are_told_in_one_message() {
     let written = seen.iter().rposition(|words| words[0].eq_ignore_ascii_case("HSET"));
     let told = seen.iter().position(|words| words[0].eq_ignore_ascii_case("PUBLISH"));
     assert!(written < told, "{seen:?}");
-    ear.until("all are told", |ear| readers.iter().all(|token| is_told(ear, *token))).await;
+    subscriber
+        .until("all are told", |sink| readers.iter().all(|token| is_told(sink, *token)))
+        .await;
     for reader in readers {
         assert_eq!(release(&store, "k", reader).await.expect("it answers"), Released::Held);
     }

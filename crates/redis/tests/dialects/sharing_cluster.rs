@@ -1,11 +1,9 @@
 //! Several who hold one name on a cluster: what they wait for is told in its slot, and a slot moves
 //! with them.
 
-use std::sync::Arc;
-
 use crate::support::{
-    Ear, granted, inspect, key_of, name, release, renew, soon, store_at, take, token, ttl, waits,
-    within,
+    Subscriber, granted, inspect, key_of, name, release, renew, soon, store_at, take, token, ttl,
+    waits, within,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released,
@@ -25,17 +23,17 @@ async fn ask(store: &RedisStore, request: &AcquireRequest) -> Acquired {
     store.acquire(request, soon(store)).await.expect("the servers answer").answer
 }
 
-fn is_told(ear: &Ear, request: &AcquireRequest) -> bool {
-    let of = |heard: &Wakeup| matches!(heard, Wakeup::Granted(to) if to.token == request.token);
-    ear.heard().iter().any(of)
+fn is_told(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
+    let of =
+        |received: &Wakeup| matches!(received, Wakeup::Granted(to) if to.token == request.token);
+    subscriber.received().iter().any(of)
 }
 
 #[tokio::test]
 async fn readers_are_let_in_on_every_server_and_semaphores_have_their_limit() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let ear = Arc::new(Ear::default());
-    let subscription = store.listen(ear.clone(), soon(&store)).await.expect("a subscription");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     for at in ["job:{1}", "job:2", "job:3", "job:4", "job:5"] {
         let writer = token();
         let _ = take(&store, at, writer).await;
@@ -49,7 +47,9 @@ async fn readers_are_let_in_on_every_server_and_semaphores_have_their_limit() {
         let down = DowngradeRequest::new(name(at), writer);
         let down = store.downgrade(&down, soon(&store)).await.expect("an answer").answer;
         assert!(matches!(down, Downgraded::Shared { .. }), "{at}: {down:?}");
-        ear.until("both are told", |ear| readers.iter().all(|one| is_told(ear, one))).await;
+        subscriber
+            .until("both are told", |sink| readers.iter().all(|one| is_told(sink, one)))
+            .await;
         assert_eq!(release(&store, at, writer).await.ok(), Some(Released::Held), "{at}");
         for reader in readers {
             assert_eq!(release(&store, at, reader.token).await.ok(), Some(Released::Held), "{at}");

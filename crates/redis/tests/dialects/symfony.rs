@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::{acquire, granted, inspect, name, release, soon, store_at, take, token, ttl};
+use crate::support::{
+    acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl,
+};
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, Mode, Novelty, Released,
     RenewRequest, Renewed, Token,
@@ -17,12 +19,6 @@ fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Symfony)
 }
 
-fn ask<A: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> A {
-    let mut command = redis::cmd(words[0]);
-    command.arg(&words[1..]);
-    command.query(&mut server.connect()).expect("the server answers")
-}
-
 async fn reads(store: &RedisStore, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Shared;
@@ -35,21 +31,21 @@ async fn a_writer_is_two_members_that_end_with_the_key() {
     let store = store(&server);
     let holder = token();
     let _ = take(&store, "n", holder).await;
-    let members: Vec<(String, f64)> = ask(&server, &["ZRANGE", "n", "0", "-1", "WITHSCORES"]);
+    let members: Vec<(String, f64)> = query(&server, &["ZRANGE", "n", "0", "-1", "WITHSCORES"]);
     let scores: Vec<f64> = members.iter().map(|(_, score)| *score).collect();
     assert!(members.iter().any(|(member, _)| member == "__write__"));
     assert_eq!((members.len(), scores[0]), (2, scores[1]));
-    let ends: i64 = ask(&server, &["PEXPIRETIME", "n"]);
+    let ends: i64 = query(&server, &["PEXPIRETIME", "n"]);
     assert_eq!(ends as f64, scores[0]);
     assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Held);
-    assert_eq!(ask::<i64>(&server, &["EXISTS", "n"]), 0);
+    assert_eq!(query::<i64>(&server, &["EXISTS", "n"]), 0);
 }
 
 #[tokio::test]
 async fn theirs_excludes_ours_and_is_untouched() {
     let server = RedisServer::builder().clock().start();
     let store = store(&server);
-    let (seconds, micros): (i64, i64) = ask(&server, &["TIME"]);
+    let (seconds, micros): (i64, i64) = query(&server, &["TIME"]);
     let ends = (seconds * 1_000 + micros / 1_000 + 20_000).to_string();
     for member in [OTHER, "__write__"] {
         server.cli(&["ZADD", "n", &ends, member]);
@@ -63,7 +59,7 @@ async fn theirs_excludes_ours_and_is_untouched() {
         assert!(busy.holder.remaining.is_some_and(|left| left <= Duration::from_secs(20)));
     }
     assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
-    assert_eq!(ask::<i64>(&server, &["ZCARD", "n"]), 2);
+    assert_eq!(query::<i64>(&server, &["ZCARD", "n"]), 2);
     server.cli(&["ZREM", "n", "__write__"]);
     assert!(matches!(reads(&store, token()).await, Acquired::Granted(_)), "they read");
     server.clock().advance(Duration::from_secs(21));

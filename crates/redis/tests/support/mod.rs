@@ -3,19 +3,18 @@
 // Each test file uses its own part of it.
 #![allow(dead_code)]
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, Grant,
     InspectRequest, Inspection, ListenerId, LockName, Mode, Moment, Names, PlaceRequest,
     ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, SetLimitRequest,
-    ShortenRequest, Token, Ttl, Wakeup,
+    ShortenRequest, Token, Ttl,
 };
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Store, StoreError, StoreResult, WakeupSink, rt};
+#[allow(unused_imports)]
+pub(crate) use fencelock_store::conformance::Subscriber;
+use fencelock_store::{Store, StoreError, StoreResult, rt};
 use fencelock_testkit::RedisServer;
 
 /// Both dialects.
@@ -54,6 +53,11 @@ pub(crate) fn server_with_rights(dialect: Dialect, commands: &[String]) -> Redis
     };
     let rules = format!("on >p resetchannels ~{keys} -@all {}", commands.join(" "));
     RedisServer::builder().acl_user("app", &rules).start()
+}
+
+/// Sends a raw command on a new connection.
+pub(crate) fn query<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
+    redis::cmd(words[0]).arg(&words[1..]).query(&mut server.connect()).expect("the command failed")
 }
 
 pub(crate) fn name(text: impl AsRef<[u8]>) -> LockName {
@@ -188,47 +192,6 @@ pub(crate) async fn together(store: &RedisStore, before: impl Fn()) -> Result<()
     before();
     let _ = store.force_release(&ForceReleaseRequest::new(at), by).await?;
     Ok(())
-}
-
-/// Keeps what it hears. What a process tells itself comes before the answer to what it asked.
-#[derive(Default)]
-pub(crate) struct Ear {
-    heard: Mutex<Vec<Wakeup>>,
-    broken: Mutex<u32>,
-    news: rt::sync::Notify,
-}
-
-impl Ear {
-    pub(crate) fn heard(&self) -> Vec<Wakeup> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn broken(&self) -> u32 {
-        *self.broken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits until something holds, with a limit.
-    pub(crate) async fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let waiting = async {
-            while !holds(self) {
-                self.news.notified().await;
-            }
-        };
-        let result = rt::timeout(Duration::from_secs(20), waiting).await;
-        assert!(result.is_some(), "{what}; it heard {:?}", self.heard());
-    }
-}
-
-impl WakeupSink for Ear {
-    fn wake(&self, wakeup: Wakeup) {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).push(wakeup);
-        self.news.notify_one();
-    }
-
-    fn broken(&self) {
-        *self.broken.lock().unwrap_or_else(PoisonError::into_inner) += 1;
-        self.news.notify_one();
-    }
 }
 
 /// Returns a store for each dialect and each mode in which it holds renewable leases.

@@ -1,17 +1,14 @@
 //! What the integration tests share.
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Grant, HandOff, ListenerId, LockName, Moment, PlaceRequest,
-    ReleaseRequest, Released, Token, Ttl, Wakeup,
+    AcquireRequest, Acquired, Grant, ListenerId, LockName, Moment, PlaceRequest, ReleaseRequest,
+    Released, Token, Ttl,
 };
 use fencelock_sqlite::SqliteStore;
-use fencelock_store::{Clock, ManualClock, Store, StoreError, Subscription, WakeupSink, rt};
+pub(crate) use fencelock_store::conformance::Subscriber;
+use fencelock_store::{Clock, ManualClock, Store, StoreError, rt};
 
 pub(crate) fn name(text: &str) -> LockName {
     LockName::new(text).unwrap()
@@ -82,80 +79,4 @@ pub(crate) async fn queue(store: &SqliteStore, request: &AcquireRequest) -> u32 
 pub(crate) async fn give_back(store: &SqliteStore, lock: &str, token: Token) -> Released {
     let request = ReleaseRequest::new(name(lock), token);
     store.release(&request, Moment::NEVER).await.unwrap().answer
-}
-
-/// Keeps what it is told.
-#[derive(Default)]
-pub(crate) struct Ear {
-    heard: Mutex<(Vec<Wakeup>, u32)>,
-    news: rt::sync::Notify,
-}
-
-impl WakeupSink for Ear {
-    fn wake(&self, wakeup: Wakeup) {
-        self.heard.lock().unwrap().0.push(wakeup);
-        self.news.notify_one();
-    }
-
-    fn broken(&self) {
-        self.heard.lock().unwrap().1 += 1;
-        self.news.notify_one();
-    }
-}
-
-impl Ear {
-    pub(crate) async fn listening(store: &SqliteStore) -> (Arc<Self>, Subscription) {
-        let ear = Arc::new(Self::default());
-        let sink = Arc::clone(&ear) as Arc<dyn WakeupSink>;
-        let subscription = store.listen(sink, Moment::NEVER).await.unwrap();
-        (ear, subscription)
-    }
-
-    pub(crate) fn heard(&self) -> Vec<Wakeup> {
-        self.heard.lock().unwrap().0.clone()
-    }
-
-    pub(crate) fn breaks(&self) -> u32 {
-        self.heard.lock().unwrap().1
-    }
-
-    /// Waits for ever.
-    pub(crate) async fn until_ever(&self, what: impl Fn(&Self) -> bool) {
-        while !what(self) {
-            self.news.notified().await;
-        }
-    }
-
-    /// Waits until there is an answer, for as long as a healthy machine never takes.
-    pub(crate) async fn until<T>(&self, what: impl Fn(&Self) -> Option<T>) -> T {
-        let found = async {
-            loop {
-                if let Some(found) = what(self) {
-                    return found;
-                }
-                self.news.notified().await;
-            }
-        };
-        match rt::timeout(Duration::from_secs(20), found).await {
-            Some(found) => found,
-            None => panic!("it heard {:?}, and {} breaks", self.heard(), self.breaks()),
-        }
-    }
-
-    /// Waits for the lease of a token.
-    pub(crate) async fn is_granted(&self, token: Token) -> HandOff {
-        self.until(|ear| {
-            ear.heard().into_iter().find_map(|wakeup| match wakeup {
-                Wakeup::Granted(hand_off) if hand_off.token == token => Some(hand_off),
-                _ => None,
-            })
-        })
-        .await
-    }
-
-    /// Waits until it has heard all of this, and says what it heard when that is not it.
-    pub(crate) async fn hears_all(&self, told: &[Wakeup]) {
-        self.until(|ear| (ear.heard().len() >= told.len()).then_some(())).await;
-        assert_eq!(self.heard(), told);
-    }
 }

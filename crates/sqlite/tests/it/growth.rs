@@ -15,7 +15,7 @@ use fencelock_core::{
 use fencelock_sqlite::{SqliteStore, Surroundings, process::Presence};
 use fencelock_store::{ManualClock, Store, rt};
 
-use crate::common::{Ear, acquire, bare, give_back, name, queue, take, ttl, waits};
+use crate::common::{Subscriber, acquire, bare, give_back, name, queue, take, ttl, waits};
 
 /// Simulated processes, of which one can exit.
 #[derive(Default)]
@@ -91,7 +91,7 @@ async fn a_burst_of_grants_reaches_every_listener() {
     let mut listeners = Vec::new();
     // There are more listeners than sockets in an outbox.
     for readers in [2; 20] {
-        let (sink, subscription) = Ear::listening(&store).await;
+        let (sink, subscription) = Subscriber::listen(&store).await;
         for _ in 0..readers {
             let mut request = waits("x", rt::fresh_token(), Some(subscription.listener));
             request.mode = Mode::Shared;
@@ -101,6 +101,6 @@ async fn a_burst_of_grants_reaches_every_listener() {
     }
     assert_eq!(give_back(&store, "x", writer).await, Released::Held);
     for (sink, _, readers) in &listeners {
-        sink.until(|sink| (sink.heard().len() == *readers).then_some(())).await;
+        sink.until("all wakeups arrive", |sink| sink.received().len() == *readers).await;
     }
 }

@@ -6,7 +6,7 @@ use fencelock_core::{InspectRequest, Inspection, ListRequest};
 use fencelock_sqlite::SqliteStore;
 use fencelock_store::Store;
 
-use crate::common::{Ear, name, soon, take};
+use crate::common::{Subscriber, name, soon, take};
 
 #[tokio::test]
 async fn files_are_shared_only_in_a_group_folder() {
@@ -16,7 +16,7 @@ async fn files_are_shared_only_in_a_group_folder() {
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(&folder, fs::Permissions::from_mode(folder_mode)).unwrap();
         let store = SqliteStore::open(folder.path().join("db")).unwrap();
-        let (_, subscription) = Ear::listening(&store).await;
+        let (_, subscription) = Subscriber::listen(&store).await;
         let mode =
             |file: &str| folder.path().join(file).metadata().unwrap().permissions().mode() & 0o777;
         for file in ["db", "db-wal", "db-shm"] {

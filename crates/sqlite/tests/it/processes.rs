@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::common::{Ear, bare, is_free, name, soon, take, ttl};
+use crate::common::{Subscriber, bare, is_free, name, soon, take, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, Binding, InspectRequest, Inspection, ListRequest, ListenerId, Names,
     Refusal, ReleaseRequest, Released, RenewRequest, Renewed, Token,
@@ -146,24 +146,24 @@ async fn wait_in_line(store: &SqliteStore, folder: &Path, binding: Binding) {
         let _ = std::io::read_to_string(std::io::stdin());
         std::process::exit(1);
     });
-    let (ear, subscription) = Ear::listening(store).await;
+    let (subscriber, subscription) = Subscriber::listen(store).await;
     let mut request = waiting("x", Some(subscription.listener));
     request.binding = binding;
     assert!(crate::common::queue(store, &request).await > 0);
     let say = |what: &str| fs::write(folder.join(format!("{what}-{}", std::process::id())), "");
     say("waits").unwrap();
     // Nothing but what it is told wakes it.
-    ear.until_ever(|ear| !ear.heard().is_empty()).await;
-    ear.is_granted(request.token).await;
+    subscriber.until_unbounded(|sink| !sink.received().is_empty()).await;
+    subscriber.wait_for_grant(request.token).await;
     say("holds").unwrap();
     std::future::pending::<()>().await;
 }
 
 /// Waits for its turn: told, or by a look when its place or the lease before it may be over. Who
 /// comes too late for the lease that it was handed takes a new place.
-async fn turn(store: &SqliteStore, ear: &Ear, request: &mut AcquireRequest) {
+async fn turn(store: &SqliteStore, subscriber: &Subscriber, request: &mut AcquireRequest) {
     loop {
-        let heard = ear.heard().len();
+        let received = subscriber.received().len();
         let left = match store.acquire(request, soon()).await.unwrap().answer {
             Acquired::Granted(_) => {
                 let batch = [RenewRequest::new(request.names.clone(), request.token, request.ttl)];
@@ -179,17 +179,19 @@ async fn turn(store: &SqliteStore, ear: &Ear, request: &mut AcquireRequest) {
             }
             other => panic!("{other:?}"),
         };
-        let _ = rt::timeout(left, ear.until_ever(|ear| ear.heard().len() > heard)).await;
+        let _ =
+            rt::timeout(left, subscriber.until_unbounded(|sink| sink.received().len() > received))
+                .await;
     }
 }
 
 /// Adds one to a number in a file so often, each time when its turn comes.
 async fn take_turns(store: &SqliteStore, folder: &Path, rounds: usize) {
     let number = folder.join("number");
-    let (ear, subscription) = Ear::listening(store).await;
+    let (subscriber, subscription) = Subscriber::listen(store).await;
     for _ in 0..rounds {
         let mut request = waiting("turns", Some(subscription.listener));
-        turn(store, &ear, &mut request).await;
+        turn(store, &subscriber, &mut request).await;
         let before: usize = fs::read_to_string(&number).unwrap().parse().unwrap();
         rt::yield_now().await;
         fs::write(&number, (before + 1).to_string()).unwrap();
@@ -199,14 +201,14 @@ async fn take_turns(store: &SqliteStore, folder: &Path, rounds: usize) {
 
 /// Waits, holds and gives back for ever.
 async fn churn_in_line(store: &SqliteStore) {
-    let (ear, subscription) = Ear::listening(store).await;
+    let (subscriber, subscription) = Subscriber::listen(store).await;
     loop {
         for lock in ["shared", "other"] {
             let mut request = waiting(lock, Some(subscription.listener));
             // What a waiter costs that is killed at the very moment of its grant; being bound, it
             // costs nothing when somebody looks.
             request.place.as_mut().unwrap().claim = ttl(200);
-            turn(store, &ear, &mut request).await;
+            turn(store, &subscriber, &mut request).await;
             give_back(store, request.names, request.token).await.unwrap();
         }
     }
@@ -404,11 +406,11 @@ fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() 
     let path = file(folder.path());
     rt::block_on(async {
         let store = SqliteStore::open(&path).unwrap();
-        let (ear, subscription) = Ear::listening(&store).await;
+        let (subscriber, subscription) = Subscriber::listen(&store).await;
         for lock in ["shared", "other"] {
             // Whatever they left behind, all of it is bound to processes that are gone.
             let mut request = waiting(lock, Some(subscription.listener));
-            turn(&store, &ear, &mut request).await;
+            turn(&store, &subscriber, &mut request).await;
             give_back(&store, request.names, request.token).await.unwrap();
         }
     });

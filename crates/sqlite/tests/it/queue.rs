@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Ear, acquire, bare, give_back, is_free, manual, queue, take, waits};
+use crate::common::{Subscriber, acquire, bare, give_back, is_free, manual, queue, take, waits};
 use fencelock_core::{
     AcquireRequest, Acquired, Binding, InspectRequest, Inspection, ListenerId, Moment, Names,
     ProcessId, Released, Retain, RevokeRequest, Revoked, Token, Wakeup,
@@ -78,7 +78,7 @@ async fn waiting(store: &SqliteStore, lock: &str) -> u32 {
 
 /// A listener of somebody who is told, and will not be looked at.
 async fn somebody(store: &SqliteStore) -> (Subscription, ListenerId) {
-    let (_, subscription) = Ear::listening(store).await;
+    let (_, subscription) = Subscriber::listen(store).await;
     let listener = subscription.listener;
     (subscription, listener)
 }
@@ -93,7 +93,7 @@ async fn it_can_do_all_of_it() {
 async fn a_waiter_is_told_what_stands_in_the_file() {
     let place = Place::new();
     let (holder, other) = (place.store(), place.store());
-    let (ear, subscription) = Ear::listening(&other).await;
+    let (subscriber, subscription) = Subscriber::listen(&other).await;
     let (first, grant) = take(&holder, "x", 60_000).await;
     let mut request = waits("x", rt::fresh_token(), Some(subscription.listener));
     request.reserve = 3;
@@ -104,7 +104,7 @@ async fn a_waiter_is_told_what_stands_in_the_file() {
     assert_eq!(queue(&other, &request).await, 1, "the place is kept");
     place.clock.advance(Duration::from_secs(1));
     assert_eq!(give_back(&holder, "x", first).await, Released::Held);
-    let hand_off = ear.is_granted(request.token).await;
+    let hand_off = subscriber.wait_for_grant(request.token).await;
     assert_eq!((hand_off.seen, hand_off.at), (asked, other.store_now().lease));
     assert_eq!((hand_off.claim, hand_off.waiting), (Duration::from_secs(10), 1));
     let fence = hand_off.fencing_token.unwrap();
@@ -121,7 +121,7 @@ async fn a_waiter_is_told_what_stands_in_the_file() {
 async fn a_holder_hears_of_waiters_and_of_a_wish_to_have_it_back() {
     let place = Place::new();
     let store = place.store();
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let token = rt::fresh_token();
     let mut request =
         AcquireRequest::new(crate::common::name("x"), token, crate::common::ttl(60_000));
@@ -133,7 +133,7 @@ async fn a_holder_hears_of_waiters_and_of_a_wish_to_have_it_back() {
     let revoke = RevokeRequest::new(crate::common::name("x"));
     let answer = other.revoke(&revoke, Moment::NEVER).await.unwrap().answer;
     assert!(matches!(answer, Revoked::Requested(_)), "{answer:?}");
-    ear.hears_all(&[Wakeup::Waiting(token), Wakeup::Revoked(token)]).await;
+    subscriber.assert_receives(&[Wakeup::Waiting(token), Wakeup::Revoked(token)]).await;
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn waiters_of_another_boot_are_gone_and_those_of_another_time_namespace_ar
 async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told() {
     let place = Place::new();
     let store = place.store();
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (first, _) = take(&store, "x", 60_000).await;
     let request = waits("x", rt::fresh_token(), Some(subscription.listener));
     queue(&store, &request).await;
@@ -245,9 +245,9 @@ async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told()
     assert_eq!(waiting(&copied, "x").await, 1);
     assert_eq!(give_back(&copied, "x", first).await, Released::Held);
     assert!(is_free(&copied, "x").await);
-    assert_eq!(ear.heard(), []);
+    assert_eq!(subscriber.received(), []);
     assert_eq!(give_back(&store, "x", first).await, Released::Held);
-    ear.is_granted(request.token).await;
+    subscriber.wait_for_grant(request.token).await;
 }
 
 #[tokio::test]
@@ -256,23 +256,24 @@ async fn the_folder_of_wakeups_is_private_and_made_by_the_first_listener() {
     let store = place.store();
     let _ = take(&store, "x", 1_000).await;
     assert!(!wake_folder(&place.path()).exists());
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     assert_eq!(mode(&wake_folder(&place.path())), 0o700);
     let file = socket(&place.path(), subscription.listener);
     assert!(file.exists());
     drop(subscription);
     assert!(!file.exists(), "it went with the subscription");
-    assert_eq!(ear.breaks(), 0);
+    assert_eq!(subscriber.breaks(), 0);
 }
 
 #[tokio::test]
 async fn listening_before_anything_else_makes_the_file() {
     let place = Place::new();
-    let _subscription = Ear::listening(&place.store()).await;
+    let _subscription = Subscriber::listen(&place.store()).await;
     assert!(place.path().exists());
     let store = place.store();
     store.close().await;
-    let error = store.listen(std::sync::Arc::new(Ear::default()), Moment::NEVER).await.unwrap_err();
+    let error =
+        store.listen(std::sync::Arc::new(Subscriber::default()), Moment::NEVER).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Closed);
 }
 
@@ -283,7 +284,7 @@ async fn where_no_socket_can_be_made_it_says_so_and_waiters_that_ask_are_served(
     let _ = store.connect(Moment::NEVER).await.unwrap();
     let folder = wake_folder(&place.path());
     let refused = || async {
-        let sink = std::sync::Arc::new(Ear::default());
+        let sink = std::sync::Arc::new(Subscriber::default());
         let error = store.listen(sink, Moment::NEVER).await.unwrap_err();
         assert_eq!(
             (error.kind(), error.outcome()),
@@ -313,12 +314,12 @@ async fn on_linux_a_path_that_is_too_long_for_a_socket_works() {
     let path = place.folder.path().join("long".repeat(50)).join("longer".repeat(30));
     assert!(path.as_os_str().len() > 300);
     let store = manual(&path, &place.clock);
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (first, _) = take(&store, "x", 60_000).await;
     let request = waits("x", rt::fresh_token(), Some(subscription.listener));
     queue(&store, &request).await;
     let _ = give_back(&manual(&path, &place.clock), "x", first).await;
-    ear.is_granted(request.token).await;
+    subscriber.wait_for_grant(request.token).await;
     drop(subscription);
     assert_eq!(fs::read_dir(wake_folder(&path)).unwrap().count(), 0);
 }
@@ -327,7 +328,7 @@ async fn on_linux_a_path_that_is_too_long_for_a_socket_works() {
 async fn whoever_reaches_the_file_by_a_link_tells_the_same_waiters() {
     let place = Place::new();
     let store = place.store();
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (first, _) = take(&store, "x", 60_000).await;
     let request = waits("x", rt::fresh_token(), Some(subscription.listener));
     queue(&store, &request).await;
@@ -336,8 +337,8 @@ async fn whoever_reaches_the_file_by_a_link_tells_the_same_waiters() {
     std::os::unix::fs::symlink(place.path(), &link).unwrap();
     let by_link = manual(&link, &place.clock);
     let _ = give_back(&by_link, "x", first).await;
-    ear.is_granted(request.token).await;
-    let _other = Ear::listening(&by_link).await;
+    subscriber.wait_for_grant(request.token).await;
+    let _other = Subscriber::listen(&by_link).await;
     assert_eq!(fs::read_dir(links.path()).unwrap().count(), 1, "only the link");
 }
 
@@ -354,7 +355,7 @@ async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
     };
     // As a killed process leaves it: the socket's file, and nobody behind it.
     let dead = ListenerId::from_u64(7);
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let file = socket(&place.path(), dead);
     drop(UnixDatagram::bind(&file).unwrap());
     let killed = waits("x", rt::fresh_token(), Some(dead));
@@ -362,7 +363,7 @@ async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
     let next = waits("x", rt::fresh_token(), Some(subscription.listener));
     assert_eq!(queue(&store, &next).await, 3);
     let _ = give_back(&store, "x", first).await;
-    let hand_off = ear.is_granted(next.token).await;
+    let hand_off = subscriber.wait_for_grant(next.token).await;
     assert_eq!(hand_off.fencing_token, grant.fence.token().and_then(|fence| fence.next()));
     assert!(!file.exists(), "whoever finds it refused removes it");
     // They are not in the line any more.
@@ -374,7 +375,7 @@ async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
 async fn what_is_no_message_is_ignored_by_the_listener() {
     let place = Place::new();
     let store = place.store();
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let to = socket(&place.path(), subscription.listener);
     let stranger = UnixDatagram::unbound().unwrap();
     for nonsense in [&b""[..], b"\x01", b"\x02g", &[1; 18], &[b'x'; 2_000]] {
@@ -384,9 +385,9 @@ async fn what_is_no_message_is_ignored_by_the_listener() {
     let request = waits("x", rt::fresh_token(), Some(subscription.listener));
     queue(&store, &request).await;
     let _ = give_back(&store, "x", first).await;
-    let hand_off = ear.is_granted(request.token).await;
-    assert_eq!(ear.heard(), [Wakeup::Granted(hand_off)]);
-    assert_eq!(ear.breaks(), 0);
+    let hand_off = subscriber.wait_for_grant(request.token).await;
+    assert_eq!(subscriber.received(), [Wakeup::Granted(hand_off)]);
+    assert_eq!(subscriber.breaks(), 0);
 }
 
 #[tokio::test]
@@ -394,21 +395,21 @@ async fn a_listener_whose_folder_vanishes_or_moves_is_told_once() {
     for step in ["remove", "move"] {
         let place = Place::new();
         let store = place.store();
-        let (ear, subscription) = Ear::listening(&store).await;
+        let (subscriber, subscription) = Subscriber::listen(&store).await;
         let folder = wake_folder(&place.path());
         match step {
             "remove" => fs::remove_dir_all(&folder).unwrap(),
             _ => fs::rename(&folder, place.folder.path().join("elsewhere")).unwrap(),
         }
-        ear.until(|ear| (ear.breaks() == 1).then_some(())).await;
-        let (again, new) = Ear::listening(&store).await;
+        subscriber.until("the subscription breaks", |sink| sink.breaks() == 1).await;
+        let (again, new) = Subscriber::listen(&store).await;
         drop(subscription);
         let (first, _) = take(&store, "x", 60_000).await;
         let request = waits("x", rt::fresh_token(), Some(new.listener));
         queue(&store, &request).await;
         let _ = give_back(&store, "x", first).await;
-        again.is_granted(request.token).await;
-        assert_eq!((ear.breaks(), again.breaks()), (1, 0), "{step}");
+        again.wait_for_grant(request.token).await;
+        assert_eq!((subscriber.breaks(), again.breaks()), (1, 0), "{step}");
     }
 }
 
@@ -418,20 +419,20 @@ fn the_end_of_its_runtime_breaks_a_subscription_once_and_leaves_nothing_behind()
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let first = runtime();
     let store = place.store();
-    let (ear, subscription) = first.block_on(Ear::listening(&store));
+    let (subscriber, subscription) = first.block_on(Subscriber::listen(&store));
     let file = socket(&place.path(), subscription.listener);
     assert!(file.exists());
     drop(first);
-    assert_eq!(ear.breaks(), 1);
+    assert_eq!(subscriber.breaks(), 1);
     assert!(!file.exists());
     drop(subscription);
-    assert_eq!(ear.breaks(), 1);
+    assert_eq!(subscriber.breaks(), 1);
     // A subscription that was dropped first is not broken by the end.
     let second = runtime();
-    let (ear, subscription) = second.block_on(Ear::listening(&store));
+    let (subscriber, subscription) = second.block_on(Subscriber::listen(&store));
     drop(subscription);
     drop(second);
-    assert_eq!(ear.breaks(), 0);
+    assert_eq!(subscriber.breaks(), 0);
 }
 
 #[test]
@@ -440,7 +441,7 @@ fn a_runtime_without_io_can_not_listen_and_says_so() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let store = place.store();
-        let sink = std::sync::Arc::new(Ear::default());
+        let sink = std::sync::Arc::new(Subscriber::default());
         let error = store.listen(sink, Moment::NEVER).await.unwrap_err();
         assert_eq!(error.kind(), StoreErrorKind::Unsupported);
         let _ = take(&store, "x", 1_000).await;
@@ -452,7 +453,7 @@ fn a_runtime_without_io_can_not_listen_and_says_so() {
 async fn a_new_listener_clears_old_dead_sockets_away_and_nothing_else() {
     let place = Place::new();
     let store = place.store();
-    let (_ear, living) = Ear::listening(&store).await;
+    let (_subscriber, living) = Subscriber::listen(&store).await;
     let [old, new] = [8, 9].map(|id| socket(&place.path(), ListenerId::from_u64(id)));
     let other = wake_folder(&place.path()).join("somebody else's");
     fs::write(&other, "").unwrap();
@@ -465,7 +466,7 @@ async fn a_new_listener_clears_old_dead_sockets_away_and_nothing_else() {
     for file in [&old, &other, &alive] {
         rustix::fs::utimensat(rustix::fs::CWD, file, &times, rustix::fs::AtFlags::empty()).unwrap();
     }
-    let _another = Ear::listening(&store).await;
+    let _another = Subscriber::listen(&store).await;
     assert!(!old.exists());
     assert!(new.exists(), "it may be in the making");
     assert!(other.exists() && alive.exists());
@@ -580,7 +581,7 @@ async fn a_long_line_keeps_its_order_and_its_members_know_their_places() {
 async fn a_set_waits_in_one_line_and_its_turn_is_kept_for_it() {
     let place = Place::new();
     let store = place.store();
-    let (ear, subscription) = Ear::listening(&store).await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (a, _) = take(&store, "a", 60_000).await;
     let (b, _) = take(&store, "b", 60_000).await;
     let names = Names::new([crate::common::name("a"), crate::common::name("b")]).unwrap();
@@ -590,11 +591,11 @@ async fn a_set_waits_in_one_line_and_its_turn_is_kept_for_it() {
     assert_eq!(queue(&store, &request).await, 1);
     assert_eq!(place.number("SELECT count(*) FROM place"), 1);
     let _ = give_back(&store, "a", a).await;
-    ear.hears_all(&[Wakeup::Turn(request.token)]).await;
+    subscriber.assert_receives(&[Wakeup::Turn(request.token)]).await;
     assert!(!is_free(&store, "a").await, "it is kept for the set");
     assert_eq!(queue(&store, &request).await, 1, "now it waits for the other");
     assert!(is_free(&store, "a").await, "and holds nothing meanwhile");
     let _ = give_back(&store, "b", b).await;
-    ear.until(|ear| (ear.heard().len() == 2).then_some(())).await;
+    subscriber.until("all wakeups arrive", |sink| sink.received().len() == 2).await;
     assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
 }

@@ -4,7 +4,7 @@
 //! until somebody looks. What is gone in the file is removed from the table too, after a check that
 //! it might go.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{
     ListRequest, ListenerId, LockName, LockTable, Mode, Moment, Owner, StoreNow, Token,
@@ -318,8 +318,7 @@ fn run(steps: Vec<Step>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut at = 0;
-        let ear = Arc::new(crate::common::Ear::default());
-        let subscription = stores[0].listen(ear.clone(), Moment::NEVER).await.unwrap();
+        let (subscriber, subscription) = crate::common::Subscriber::listen(&stores[0]).await;
         let hears = subscription.listener;
         let cast = Cast {
             names: (0..NAMES).map(lock).collect(),
@@ -347,7 +346,7 @@ fn run(steps: Vec<Step>) {
             // of a socket is short.
             let mail = table.take_mail().into_iter();
             told.extend(mail.filter(|(to, _)| *to == hears).map(|(_, wakeup)| wakeup));
-            ear.hears_all(&told).await;
+            subscriber.assert_receives(&told).await;
         }
     });
     let intact: String = file.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap();

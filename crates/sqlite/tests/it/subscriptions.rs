@@ -2,7 +2,7 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
-use crate::common::Ear;
+use crate::common::Subscriber;
 use fencelock_sqlite::SqliteStore;
 
 /// Longer than anything takes on a busy machine.
@@ -24,7 +24,7 @@ fn a_runtime_ends_whose_subscription_was_dropped_while_it_slept() {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             let runtime = builder.enable_all().build().unwrap();
             runtime.block_on(async {
-                let (_ear, subscription) = Ear::listening(&store).await;
+                let (_subscriber, subscription) = Subscriber::listen(&store).await;
                 give.send(subscription).unwrap();
                 ended.await.unwrap();
             });

@@ -43,7 +43,7 @@ async fn assert_each_verb_fails(
         assert_error(store.revoke(&RevokeRequest::new(name("k")), by).await, kind);
     }
     if store.capabilities().wakeups {
-        let subscriber = std::sync::Arc::new(super::wakeups::Subscriber::default());
+        let subscriber = std::sync::Arc::new(super::subscriber::Subscriber::default());
         assert_error(store.listen(subscriber, by).await.map(|_| "a subscription"), kind);
     }
 }

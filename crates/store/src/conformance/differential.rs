@@ -43,8 +43,9 @@ use self::{
 };
 use super::{
     Harness,
+    subscriber::Subscriber,
     support::{self, Ask as _},
-    wakeups::{Subscriber, listening},
+    wakeups::listening,
 };
 use crate::{Capabilities, Store, Subscription, rt};
 
@@ -232,11 +233,11 @@ impl<'a, H: Harness> Pair<'a, H> {
         let _ = support::answered(
             self.store.revoke(&RevokeRequest::new(at.clone()), self.store.by()).await,
         );
-        subscriber.hears(|wakeup| (*wakeup == Wakeup::Revoked(token)).then_some(())).await;
+        subscriber.wait_for(|wakeup| (*wakeup == Wakeup::Revoked(token)).then_some(())).await;
         let _ = self.store.give_back(at, token).await;
-        let mut heard = subscriber.heard();
-        heard.retain(|wakeup| wakeup.token() != token);
-        heard
+        let mut received = subscriber.received();
+        received.retain(|wakeup| wakeup.token() != token);
+        received
     }
 
     /// Deletes ended leases from the table, to model a store that does not remember tokens.

@@ -57,13 +57,14 @@ pub mod sets;
 pub mod sets_wait;
 pub mod shorten;
 pub mod stale;
+mod subscriber;
 mod support;
 pub mod time;
 pub mod together;
 pub mod wakeups;
 
 #[doc(hidden)]
-pub use self::lacks::check as check_lacks;
+pub use self::{lacks::check as check_lacks, subscriber::Subscriber};
 
 /// Connects the suite to a store implementation.
 ///

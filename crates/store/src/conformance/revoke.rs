@@ -87,7 +87,7 @@ pub async fn the_holder_is_told_that_its_lease_is_wanted(harness: &impl Harness)
         Wakeup::Revoked(token) => Some(*token),
         _ => None,
     };
-    assert_eq!(subscriber.hears(told).await, asked.token);
+    assert_eq!(subscriber.wait_for(told).await, asked.token);
 }
 
 pub async fn the_next_grant_is_not_revoked(harness: &impl Harness) {

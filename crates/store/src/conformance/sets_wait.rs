@@ -245,7 +245,7 @@ pub async fn a_waiting_set_is_told_its_turn_and_not_that_it_holds(harness: &impl
         Wakeup::Turn(token) => Some(*token),
         _ => None,
     };
-    assert_eq!(subscriber.hears(turn).await, waiter.token);
-    assert_eq!(subscriber.heard(), [Wakeup::Turn(waiter.token)]);
+    assert_eq!(subscriber.wait_for(turn).await, waiter.token);
+    assert_eq!(subscriber.received(), [Wakeup::Turn(waiter.token)]);
     let _ = other.take_as(&waiter).await;
 }

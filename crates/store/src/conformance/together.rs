@@ -571,7 +571,7 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
     let _ = store.ask_revoke(&k()).await;
     for (subscriber, token) in subscribers.iter().zip(&tokens) {
         if let Some((subscriber, _)) = subscriber {
-            subscriber.hears(|wakeup| (*wakeup == Wakeup::Revoked(*token)).then_some(())).await;
+            subscriber.wait_for(|wakeup| (*wakeup == Wakeup::Revoked(*token)).then_some(())).await;
         }
     }
 }

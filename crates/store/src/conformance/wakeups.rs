@@ -1,9 +1,6 @@
 //! Cases for the content and recipients of wakeups.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
     AcquireRequest, Acquired, HandOff, ListenerId, LockName, PlaceRequest, ReleaseRequest,
@@ -12,67 +9,18 @@ use fencelock_core::{
 
 use super::{
     Harness,
+    subscriber::{Subscriber, TIMEOUT},
     support::{Ask as _, MINUTE, assert_unsupported, name, request, secs, token, ttl},
 };
-use crate::{Hints, Store, Subscription, WakeupSink, rt};
-
-/// Records the wakeups that it receives.
-#[derive(Default)]
-pub(super) struct Subscriber {
-    heard: Mutex<Vec<Wakeup>>,
-    broken: Mutex<bool>,
-    news: rt::sync::Notify,
-}
-
-impl WakeupSink for Subscriber {
-    fn wake(&self, wakeup: Wakeup) {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).push(wakeup);
-        self.news.notify_one();
-    }
-
-    fn broken(&self) {
-        *self.broken.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.news.notify_one();
-    }
-}
-
-impl Subscriber {
-    /// The timeout for a wakeup that is due immediately, so that a missing wakeup fails the case.
-    const WAKEUP_WITHIN: Duration = secs(20);
-
-    pub(super) fn heard(&self) -> Vec<Wakeup> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(super) fn is_broken(&self) -> bool {
-        *self.broken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits for the first wakeup for which `what` returns `Some`.
-    pub(super) async fn hears<T>(&self, what: impl Fn(&Wakeup) -> Option<T>) -> T {
-        let found = async {
-            loop {
-                if let Some(found) = self.heard().iter().find_map(&what) {
-                    return found;
-                }
-                self.news.notified().await;
-            }
-        };
-        match rt::timeout(Self::WAKEUP_WITHIN, found).await {
-            Some(found) => found,
-            None => panic!("the expected wakeup did not arrive; received {:?}", self.heard()),
-        }
-    }
-}
+use crate::{Hints, Store, Subscription, rt};
 
 /// Subscribes to wakeups. If the store has none, checks that it reports `Unsupported` and returns
 /// `None`.
 pub(super) async fn listening(store: &impl Store) -> Option<(Arc<Subscriber>, Subscription)> {
-    let subscriber = Arc::new(Subscriber::default());
-    let result = store.listen(Arc::clone(&subscriber) as Arc<dyn WakeupSink>, store.by()).await;
     if store.capabilities().wakeups {
-        return Some((subscriber, result.expect("listen failed")));
+        return Some(Subscriber::listen(store).await);
     }
+    let result = store.listen(Arc::new(Subscriber::default()), store.by()).await;
     assert_unsupported(result.map(|_| "a subscription"));
     None
 }
@@ -135,7 +83,7 @@ pub async fn a_release_hands_the_lease_to_the_next_and_tells_it(harness: &impl H
     let waits = waiting(name("k"), second, Some(subscription.listener));
     other.queue(&waits, 1).await;
     assert_eq!(store.give_back(name("k"), first).await, Released::Held);
-    let hand_off = subscriber.hears(granted).await;
+    let hand_off = subscriber.wait_for(granted).await;
     assert_eq!(hand_off.token, second);
     assert!(hand_off.fencing_token > Some(held), "{hand_off:?} after {held}");
     assert_eq!((hand_off.claim, hand_off.waiting, hand_off.last_fence), (secs(10), 0, None));
@@ -163,7 +111,7 @@ pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &
     harness.advance(&store, secs(5)).await;
     let request = ReleaseRequest::new(name("k"), holder);
     let release = store.release(&request, store.by()).await.expect("release failed");
-    let hand_off = subscriber.hears(granted).await;
+    let hand_off = subscriber.wait_for(granted).await;
     assert_eq!(Some(hand_off.seen), reply.at, "`seen` must be the time of the last poll");
     assert_eq!(Some(hand_off.at), release.at, "`at` must be the time of the release");
     assert_eq!(hand_off.waiting, 1);
@@ -184,15 +132,15 @@ pub async fn only_the_one_whose_turn_it_is_hears_of_a_release(harness: &impl Har
     store.queue(&waits, 1).await;
     other.queue(&behind, 2).await;
     assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-    assert_eq!(first_subscriber.hears(granted).await.token, waits.token);
+    assert_eq!(first_subscriber.wait_for(granted).await.token, waits.token);
     // The second waiter is now at the head, and is notified when to poll.
-    assert_eq!(second_subscriber.hears(next).await, (behind.token, secs(10)));
+    assert_eq!(second_subscriber.wait_for(next).await, (behind.token, secs(10)));
     assert_eq!(store.give_back(name("k"), waits.token).await, Released::Held);
-    let hand_off = second_subscriber.hears(granted).await;
+    let hand_off = second_subscriber.wait_for(granted).await;
     assert_eq!((hand_off.token, hand_off.waiting), (behind.token, 0));
-    let all = second_subscriber.heard();
+    let all = second_subscriber.received();
     assert_eq!(all, [Wakeup::Next(behind.token, secs(10)), Wakeup::Granted(hand_off)]);
-    assert_eq!(first_subscriber.heard().iter().filter_map(granted).count(), 1);
+    assert_eq!(first_subscriber.received().iter().filter_map(granted).count(), 1);
 }
 
 pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness) {
@@ -204,13 +152,13 @@ pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness)
     let _ = store.take_as(&asked).await;
     let waits = waiting(name("k"), token(), None);
     other.queue(&waits, 1).await;
-    assert_eq!(subscriber.hears(waiting_behind).await, asked.token);
+    assert_eq!(subscriber.wait_for(waiting_behind).await, asked.token);
     other.queue(&waits, 1).await;
     other.queue(&waiting(name("k"), token(), None), 2).await;
     // Wakeups to one listener are ordered, so none is in flight once the revocation arrives.
     let _ = other.ask_revoke(&name("k")).await;
-    assert_eq!(subscriber.hears(revoked).await, asked.token);
-    assert_eq!(subscriber.heard(), [Wakeup::Waiting(asked.token), Wakeup::Revoked(asked.token)]);
+    assert_eq!(subscriber.wait_for(revoked).await, asked.token);
+    assert_eq!(subscriber.received(), [Wakeup::Waiting(asked.token), Wakeup::Revoked(asked.token)]);
 }
 
 pub async fn a_renewal_says_where_the_holder_listens_from_then_on(harness: &impl Harness) {
@@ -224,12 +172,12 @@ pub async fn a_renewal_says_where_the_holder_listens_from_then_on(harness: &impl
     // A renewal without a listener keeps the current one.
     let _ = store.ask_renew(std::slice::from_ref(&renewal)).await;
     let _ = store.ask_revoke(&name("k")).await;
-    assert_eq!(first_subscriber.hears(revoked).await, asked.token);
+    assert_eq!(first_subscriber.wait_for(revoked).await, asked.token);
     renewal.listener = Some(second.listener);
     let _ = store.ask_renew(std::slice::from_ref(&renewal)).await;
     let _ = store.ask_revoke(&name("k")).await;
-    assert_eq!(second_subscriber.hears(revoked).await, asked.token);
-    assert_eq!(first_subscriber.heard().len(), 1);
+    assert_eq!(second_subscriber.wait_for(revoked).await, asked.token);
+    assert_eq!(first_subscriber.received().len(), 1);
 }
 
 pub async fn whoever_is_first_in_line_is_told_of_a_nearer_end(harness: &impl Harness) {
@@ -241,7 +189,7 @@ pub async fn whoever_is_first_in_line_is_told_of_a_nearer_end(harness: &impl Har
     let waits = waiting(name("k"), token(), Some(subscription.listener));
     other.queue(&waits, 1).await;
     let _ = store.shorten_to(name("k"), holder, secs(7)).await;
-    assert_eq!(subscriber.hears(next).await, (waits.token, secs(7)));
+    assert_eq!(subscriber.wait_for(next).await, (waits.token, secs(7)));
 }
 
 pub async fn a_forced_release_tells_the_next(harness: &impl Harness) {
@@ -252,7 +200,7 @@ pub async fn a_forced_release_tells_the_next(harness: &impl Harness) {
     let waits = waiting(name("k"), token(), Some(subscription.listener));
     other.queue(&waits, 1).await;
     let _ = store.force(&name("k")).await;
-    assert_eq!(subscriber.hears(granted).await.token, waits.token);
+    assert_eq!(subscriber.wait_for(granted).await.token, waits.token);
 }
 
 pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
@@ -269,7 +217,7 @@ pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
     let position = u32::from(store.capabilities().hints == Hints::None);
     other.queue(&waits, position).await;
     assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-    assert_eq!(subscriber.hears(turn).await, waits.token);
+    assert_eq!(subscriber.wait_for(turn).await, waits.token);
     store.assert_free(&name("k")).await;
     let _ = other.take_as(&waits).await;
 }
@@ -303,7 +251,7 @@ pub async fn a_place_whose_listener_is_gone_is_passed_over_by_the_same_release(
             rt::yield_now().await;
         }
     };
-    let Some(waits) = rt::timeout(Subscriber::WAKEUP_WITHIN, passed_over).await else {
+    let Some(waits) = rt::timeout(TIMEOUT, passed_over).await else {
         panic!("the store never skipped the waiter whose subscription ended");
     };
     assert_eq!(store.fetch(&waits).await.waiting, 0);
@@ -323,11 +271,19 @@ pub async fn listeners_of_one_client_hear_what_is_theirs_and_nothing_after_their
     other.listener = Some(second.listener);
     let _ = store.take_as(&other).await;
     drop(first);
-    let before = first_subscriber.heard();
+    let before = first_subscriber.received();
     let _ = store.ask_revoke(&name("a")).await;
     let _ = store.ask_revoke(&name("b")).await;
-    assert_eq!(second_subscriber.hears(revoked).await, other.token);
-    assert_eq!(second_subscriber.heard().len(), 1);
-    assert_eq!(first_subscriber.heard(), before, "a wakeup arrived after the subscription ended");
-    assert!(!first_subscriber.is_broken(), "a dropped subscription must not be reported as broken");
+    assert_eq!(second_subscriber.wait_for(revoked).await, other.token);
+    assert_eq!(second_subscriber.received().len(), 1);
+    assert_eq!(
+        first_subscriber.received(),
+        before,
+        "a wakeup arrived after the subscription ended"
+    );
+    assert_eq!(
+        first_subscriber.breaks(),
+        0,
+        "a dropped subscription must not be reported as broken"
+    );
 }
