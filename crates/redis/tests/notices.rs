@@ -12,7 +12,7 @@ use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::{Authority, RedisCluster, RedisServer, Replicated};
-use support::{Subscriber, release, soon, store_at, take, token, waits};
+use support::{Subscriber, queued_request, release, soon, store_at, take, token};
 use tracing::{Event, Metadata, field, span, subscriber::set_default};
 
 /// Keeps everything that is traced in this thread.
@@ -96,7 +96,7 @@ async fn messages_that_are_denied_are_warned_of_once_and_waiters_are_served_as_t
     }
     let said = traced.of("wakeup channels");
     assert_eq!(said.len(), 1, "{said:?}");
-    let (holder, waiter) = (token(), waits("k", None));
+    let (holder, waiter) = (token(), queued_request("k", None));
     let _ = take(&store, "k", holder).await;
     let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");

@@ -22,14 +22,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let cycles: usize = arguments.next().map_or(Ok(20_000), |text| text.parse())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sql = bare(&folder.path().join("bare.db"))?;
-    let (mut spans, mut bare, first) = runtime.block_on(async {
+    let (mut durations, mut bare, first) = runtime.block_on(async {
         let name = LockName::new("cycle")?;
         let _ = SqliteStore::open(&file)?.connect(Moment::NEVER).await?;
         let store = SqliteStore::open(&file)?;
         let start = Instant::now();
         let _ = store.connect(Moment::NEVER).await?;
         let first = start.elapsed();
-        let mut spans = Vec::with_capacity(cycles);
+        let mut durations = Vec::with_capacity(cycles);
         let mut bare = Vec::with_capacity(cycles);
         for _ in 0..cycles {
             let token = rt::fresh_token();
@@ -38,36 +38,36 @@ fn main() -> Result<(), Box<dyn Error>> {
             let start = Instant::now();
             let _ = store.acquire(&acquire, Moment::NEVER).await?;
             let _ = store.release(&release, Moment::NEVER).await?;
-            spans.push(start.elapsed());
+            durations.push(start.elapsed());
             let start = Instant::now();
             commit_twice(&sql)?;
             bare.push(start.elapsed());
         }
-        Ok::<_, Box<dyn Error>>((spans, bare, first))
+        Ok::<_, Box<dyn Error>>((durations, bare, first))
     })?;
-    spans.sort();
+    durations.sort();
     bare.sort();
     println!(
         "acquire + release: median {:?}, p99 {:?}",
-        spans[cycles / 2],
-        spans[cycles * 99 / 100]
+        durations[cycles / 2],
+        durations[cycles * 99 / 100]
     );
     println!("two bare commits:  median {:?}, p99 {:?}", bare[cycles / 2], bare[cycles * 99 / 100]);
     println!("first call:        {first:?}");
-    let mut spans = hand_overs(&file, cycles.min(5_000))?;
-    spans.sort();
+    let mut durations = time_hand_offs(&file, cycles.min(5_000))?;
+    durations.sort();
     println!(
         "release -> told:   median {:?}, p99 {:?}",
-        spans[spans.len() / 2],
-        spans[spans.len() * 99 / 100]
+        durations[durations.len() / 2],
+        durations[durations.len() * 99 / 100]
     );
     Ok(())
 }
 
-/// Says when it was told.
-struct Ear(mpsc::Sender<Instant>);
+/// Reports the time at which each grant arrives.
+struct GrantTimer(mpsc::Sender<Instant>);
 
-impl WakeupSink for Ear {
+impl WakeupSink for GrantTimer {
     fn wake(&self, wakeup: Wakeup) {
         if matches!(wakeup, Wakeup::Granted(_)) {
             let _ = self.0.send(Instant::now());
@@ -77,15 +77,15 @@ impl WakeupSink for Ear {
     fn broken(&self) {}
 }
 
-/// One waits in a thread of its own, one holds and releases.
-fn hand_overs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Error>> {
-    let (told, hears) = mpsc::channel();
+/// Measures the time from a release until a waiter on another thread is notified.
+fn time_hand_offs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Error>> {
+    let (sender, granted_at) = mpsc::channel();
     let (listener, address) = mpsc::channel();
     let listening = SqliteStore::open(file)?;
     let (stop, stopped) = rt::sync::oneshot::channel::<()>();
-    let ear = std::thread::spawn(move || {
+    let waiter_thread = std::thread::spawn(move || {
         rt::block_on(async {
-            let subscription = listening.listen(Arc::new(Ear(told)), Moment::NEVER).await;
+            let subscription = listening.listen(Arc::new(GrantTimer(sender)), Moment::NEVER).await;
             let subscription = subscription.expect("it listens");
             listener.send(subscription.listener).expect("somebody wants it");
             let _ = stopped.await;
@@ -94,12 +94,12 @@ fn hand_overs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Error>
     let listener = address.recv()?;
     let name = LockName::new("hand-over")?;
     let ttl = Ttl::from_millis(10_000)?;
-    let spans = rt::block_on(async {
+    let durations = rt::block_on(async {
         let store = SqliteStore::open(file)?;
         let mut holder = rt::fresh_token();
         let _ =
             store.acquire(&AcquireRequest::new(name.clone(), holder, ttl), Moment::NEVER).await?;
-        let mut spans = Vec::with_capacity(count);
+        let mut durations = Vec::with_capacity(count);
         for _ in 0..count {
             let mut waiter = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
             waiter.listener = Some(listener);
@@ -110,14 +110,14 @@ fn hand_overs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Error>
             let release = ReleaseRequest::new(name.clone(), holder);
             let start = Instant::now();
             let _ = store.release(&release, Moment::NEVER).await?;
-            spans.push(hears.recv()?.duration_since(start));
+            durations.push(granted_at.recv()?.duration_since(start));
             holder = waiter.token;
         }
-        Ok::<_, Box<dyn Error>>(spans)
+        Ok::<_, Box<dyn Error>>(durations)
     })?;
     let _ = stop.send(());
-    let _ = ear.join();
-    Ok(spans)
+    let _ = waiter_thread.join();
+    Ok(durations)
 }
 
 fn bare(file: &Path) -> rusqlite::Result<rusqlite::Connection> {

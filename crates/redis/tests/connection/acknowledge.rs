@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Subscriber, acquire, every_mode, granted, inspect, key_of, name, release, renew,
-    soon, store_at, take, token, ttl, waits, whole,
+    DIALECTS, Subscriber, acquire, error_chain, every_mode, granted, inspect, key_of, name,
+    queued_request, release, renew, soon, store_at, take, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, Inspection, LockName, Mode, Released,
@@ -17,15 +17,20 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink, rt};
 use fencelock_testkit::{FakeServer, Persistence, RedisServer, Replicated, Reply};
 
-/// A store that wants so many replicas, and gives them time enough on a starved machine.
-fn wants(server: &RedisServer, replicas: usize, within: &str, dialect: Dialect) -> RedisStore {
+/// Returns a store that needs `replicas` acknowledgements within the given timeout.
+fn store_with_replicas(
+    server: &RedisServer,
+    replicas: usize,
+    within: &str,
+    dialect: Dialect,
+) -> RedisStore {
     let url = format!("{}?replicas={replicas}&acknowledge_within={within}", server.url());
     store_at(&url, dialect)
 }
 
-fn assert_taken_back(error: &StoreError) {
+fn assert_rolled_back(error: &StoreError) {
     let kind = (error.kind(), error.outcome());
-    assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::NotDone), "{}", whole(error));
+    assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::NotDone), "{}", error_chain(error));
     assert!(error.to_string().contains("released"), "{error}");
 }
 
@@ -44,7 +49,7 @@ async fn the_count_of_replicas_is_compared_and_too_few_leave_nothing_behind() {
         for (wanted, dialect) in (0..3_usize).flat_map(|n| DIALECTS.map(|dialect| (n, dialect))) {
             // Long where it must succeed; where it can't, the server itself says how many there are.
             let within = if wanted <= attached { "60s" } else { "50ms" };
-            let store = wants(primary, wanted, within, dialect);
+            let store = store_with_replicas(primary, wanted, within, dialect);
             for at in [vec!["k"], vec!["k", "l"]] {
                 let set = crate::support::names(&at);
                 let request = AcquireRequest::new(set.clone(), token(), ttl(30_000));
@@ -55,7 +60,7 @@ async fn the_count_of_replicas_is_compared_and_too_few_leave_nothing_behind() {
                     let freed = store.release(&freed, soon(&store)).await.expect("it answers");
                     assert_eq!(freed.answer, Released::Held, "{wanted} of {attached}");
                 } else {
-                    assert_taken_back(&result.expect_err("too few"));
+                    assert_rolled_back(&result.expect_err("too few"));
                 }
                 for at in at {
                     assert!(is_free(primary, at, dialect).await, "{wanted} of {attached}: {at}");
@@ -70,7 +75,7 @@ async fn a_grant_is_on_the_replica_when_it_counts() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for dialect in DIALECTS {
-        let store = wants(primary, 1, "60s", dialect);
+        let store = store_with_replicas(primary, 1, "60s", dialect);
         for number in 0..50 {
             let at = format!("{}{number}", dialect.name());
             let _ = take(&store, &at, token()).await;
@@ -88,8 +93,8 @@ async fn a_grant_is_on_the_replica_when_it_counts() {
 async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    let store = wants(primary, 1, "60s", Dialect::Native);
-    let patient = wants(primary, 1, "60s", Dialect::Native);
+    let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
+    let patient = store_with_replicas(primary, 1, "60s", Dialect::Native);
     let holder = token();
     let _ = take(&patient, "held", holder).await;
     for what in ["frozen", "gone"] {
@@ -97,11 +102,15 @@ async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
             "frozen" => replica.stop_signal(),
             _ => drop(replica.cli(&["REPLICAOF", "NO", "ONE"])),
         }
-        let hasty = wants(primary, 1, "50ms", Dialect::Native);
+        let hasty = store_with_replicas(primary, 1, "50ms", Dialect::Native);
         let error = acquire(&hasty, "k", token()).await.expect_err(what);
-        assert_taken_back(&error);
+        assert_rolled_back(&error);
         // It is the replica that is missing, and not the server that says so.
-        assert!(error.to_string().contains("only 0 of 1 replied in time"), "{}", whole(&error));
+        assert!(
+            error.to_string().contains("only 0 of 1 replied in time"),
+            "{}",
+            error_chain(&error)
+        );
         assert!(is_free(primary, "k", Dialect::Native).await, "{what}");
         let error = renew(&hasty, "held", holder).await.expect_err(what);
         let kind = (error.kind(), error.outcome());
@@ -132,7 +141,7 @@ async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
 async fn what_waits_for_a_replica_stops_nobody_else() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    let store = wants(primary, 1, "60s", Dialect::Native);
+    let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
     let holder = token();
     let _ = take(&store, "other", holder).await;
     replica.stop_signal();
@@ -163,13 +172,13 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     let (store, holder, subscriber) =
-        (wants(primary, 1, "60s", Dialect::Native), token(), Subscriber::default());
-    let hasty = wants(primary, 1, "50ms", Dialect::Native);
+        (store_with_replicas(primary, 1, "60s", Dialect::Native), token(), Subscriber::default());
+    let hasty = store_with_replicas(primary, 1, "50ms", Dialect::Native);
     let subscriber = Arc::new(subscriber);
     let _ = take(&store, "k", holder).await;
     let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
     let subscription = hasty.listen(sink, soon(&hasty)).await.expect("it listens");
-    let waiter = waits("k", Some(subscription.listener));
+    let waiter = queued_request("k", Some(subscription.listener));
     let placed = hasty.acquire(&waiter, soon(&hasty)).await.expect("it answers").answer;
     assert!(matches!(placed, Acquired::Queued(_)), "{placed:?}");
     replica.stop_signal();
@@ -180,7 +189,7 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
         .await;
     let told = subscriber.received();
     assert!(!told.iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(_))), "{told:?}");
-    assert_taken_back(&hasty.acquire(&waiter, soon(&hasty)).await.expect_err("frozen"));
+    assert_rolled_back(&hasty.acquire(&waiter, soon(&hasty)).await.expect_err("frozen"));
     assert!(is_free(primary, "k", Dialect::Native).await);
     replica.cont();
     let _ = take(&store, "k", token()).await;
@@ -192,8 +201,10 @@ async fn an_exchange_that_is_not_acknowledged_is_unknown_and_its_copy_counts() {
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for dialect in DIALECTS {
         let (old, new) = (token(), token());
-        let (store, hasty) =
-            (wants(primary, 1, "60s", dialect), wants(primary, 1, "50ms", dialect));
+        let (store, hasty) = (
+            store_with_replicas(primary, 1, "60s", dialect),
+            store_with_replicas(primary, 1, "50ms", dialect),
+        );
         let _ = take(&store, "k", old).await;
         replica.stop_signal();
         let exchange = ExchangeRequest::new(name("k"), old, new, ttl(30_000));
@@ -230,7 +241,7 @@ async fn a_server_that_does_not_say_who_it_is_has_acknowledged_nothing() {
         let url = format!("{}?replicas=1&acknowledge_within=60s", primary.url_as("app", "p"));
         let error = acquire(&store_at(&url, dialect), "k", token()).await.expect_err("denied");
         let kind = (error.kind(), error.outcome());
-        assert_eq!(kind, (StoreErrorKind::Denied, Outcome::NotDone), "{}", whole(&error));
+        assert_eq!(kind, (StoreErrorKind::Denied, Outcome::NotDone), "{}", error_chain(&error));
         assert!(error.to_string().contains("+info"), "{error}");
         assert!(is_free(primary, "k", dialect).await);
     }
@@ -311,8 +322,13 @@ async fn disks_are_counted_too() {
                 assert!(matches!(reply.answer, Acquired::Granted(_)), "{reply:?}");
             }
             Err(error) => {
-                assert!(!enough, "{query} {disks:?}: {}", whole(&error));
-                assert_eq!(error.kind(), StoreErrorKind::NotAcknowledged, "{}", whole(&error));
+                assert!(!enough, "{query} {disks:?}: {}", error_chain(&error));
+                assert_eq!(
+                    error.kind(),
+                    StoreErrorKind::NotAcknowledged,
+                    "{}",
+                    error_chain(&error)
+                );
             }
         }
     }
@@ -355,7 +371,7 @@ async fn latch_steps_are_acknowledged_even_if_the_last_removes_the_key() {
     let [primary, replica] = service.servers() else { panic!("two servers") };
     primary.cli(&["SET", "k", "2"]);
     for dialect in [Dialect::Native, Dialect::RedissonLatch] {
-        let store = wants(primary, 1, "60s", dialect);
+        let store = store_with_replicas(primary, 1, "60s", dialect);
         let step = Mode::CountDown { count: 2 };
         for mode in [step.clone(), step, Mode::Opening { count: 2 }] {
             let mut request = AcquireRequest::new(name("k"), token(), ttl(30_000));
@@ -371,10 +387,10 @@ async fn latch_steps_are_acknowledged_even_if_the_last_removes_the_key() {
 async fn an_unacknowledged_barrier_party_finds_its_round_on_retry() {
     let service = Replicated::without_sentinels(1);
     let primary = &service.servers()[0];
-    let store = wants(primary, 1, "60s", Dialect::Native);
-    let failing = wants(primary, 2, "10ms", Dialect::Native);
+    let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
+    let failing = store_with_replicas(primary, 2, "10ms", Dialect::Native);
     let [first, last] = [(); 2].map(|()| {
-        let mut party = waits("k", None);
+        let mut party = queued_request("k", None);
         party.mode = Mode::Meeting { parties: 2 };
         party
     });

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    DIALECTS, acquire, granted, inspect, name, release, soon, store_at, take, token, ttl, waits,
+    DIALECTS, acquire, granted, inspect, name, queued_request, release, soon, store_at, take,
+    token, ttl,
 };
 use fencelock_core::{AcquireRequest, Acquired, Inspection, Metadata, Novelty, Released, Token};
 use fencelock_redis::{Dialect, RedisStore};
@@ -18,8 +19,8 @@ fn locks(prefix: &str) -> Vec<(String, Token)> {
     (0..MANY).map(|number| (format!("{prefix}{number}"), token())).collect()
 }
 
-/// Asks for a lock; others may overtake it.
-async fn ask(store: &RedisStore, at: &str, token: Token) -> StoreResult<Acquired> {
+/// Sends an acquire that other requests may overtake.
+async fn acquire_unordered(store: &RedisStore, at: &str, token: Token) -> StoreResult<Acquired> {
     let mut request = AcquireRequest::new(name(at), token, ttl(30_000));
     request.unordered = true;
     store.acquire(&request, soon(store)).await
@@ -27,7 +28,8 @@ async fn ask(store: &RedisStore, at: &str, token: Token) -> StoreResult<Acquired
 
 /// Acquires all at once, and gives them back so.
 async fn cycle(store: &RedisStore, locks: &[(String, Token)]) {
-    let taken = join_all(locks.iter().map(|(at, token)| ask(store, at, *token))).await;
+    let taken =
+        join_all(locks.iter().map(|(at, token)| acquire_unordered(store, at, *token))).await;
     taken.into_iter().for_each(|grant| drop(granted(grant)));
     let released = join_all(locks.iter().map(|(at, token)| release(store, at, *token))).await;
     for released in released {
@@ -90,7 +92,7 @@ async fn a_denied_name_costs_the_others_nothing() {
         cycle(&store, &locks("ours")).await;
         cycle(&store, &locks("ours")).await;
         let (ours, theirs) = (locks("ours"), token());
-        let all = join_all(ours.iter().map(|(at, token)| ask(&store, at, *token)));
+        let all = join_all(ours.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
         let (taken, denied) = join(all, acquire(&store, "theirs", theirs)).await;
         assert_eq!(denied.expect_err("not ours").kind(), StoreErrorKind::Denied, "{dialect}");
         taken.into_iter().for_each(|grant| drop(granted(grant)));
@@ -104,8 +106,8 @@ async fn who_finds_a_name_taken_hears_by_whom_or_waits_in_line() {
     cycle(&store, &locks("k")).await;
     let holder = take(&store, "k1", token()).await;
     let free = locks("free");
-    let all = join_all(free.iter().map(|(at, token)| ask(&store, at, *token)));
-    let mut waiter = waits("k1", None);
+    let all = join_all(free.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
+    let mut waiter = queued_request("k1", None);
     waiter.unordered = true;
     let ((_, busy), queued) =
         join(join(all, acquire(&store, "k1", token())), store.acquire(&waiter, soon(&store))).await;
@@ -128,9 +130,10 @@ async fn who_asks_behind_a_release_finds_the_name_free() {
         cycle(&store, &locks("k")).await;
         for _ in 0..3 {
             let (mine, next) = (locks("k"), locks("k"));
-            join_all(mine.iter().map(|(at, token)| ask(&store, at, *token))).await;
+            join_all(mine.iter().map(|(at, token)| acquire_unordered(&store, at, *token))).await;
             let released = join_all(mine.iter().map(|(at, token)| release(&store, at, *token)));
-            let taken = join_all(next.iter().map(|(at, token)| ask(&store, at, *token)));
+            let taken =
+                join_all(next.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
             let (_, taken) = join(released, taken).await;
             taken.into_iter().for_each(|grant| drop(granted(grant)));
             join_all(next.iter().map(|(at, token)| release(&store, at, *token))).await;
@@ -148,7 +151,7 @@ async fn whoever_asked_first_is_served_first() {
     for unordered in [[false; 2], [true, false], [false, true], [true; 2]] {
         let holder = token();
         let _ = take(&store, "k", holder).await;
-        let (mut first, mut last) = (waits("k", None), waits("k", None));
+        let (mut first, mut last) = (queued_request("k", None), queued_request("k", None));
         (first.unordered, last.unordered) = (unordered[0], unordered[1]);
         let by = soon(&store);
         let (_, _, released, second) = tokio::join!(
@@ -178,7 +181,7 @@ async fn a_dropped_release_is_carried_out() {
     cycle(&store, &locks("k")).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let waiter = waits("k", None);
+    let waiter = queued_request("k", None);
     let queued = other.acquire(&waiter, soon(&other)).await.expect("it answers").answer;
     assert!(matches!(queued, Acquired::Queued(_)), "{queued:?}");
     {
@@ -228,12 +231,12 @@ async fn when_memory_is_full_a_bundle_grants_nothing_and_releases_all() {
     let store = store_at(&server.url(), Dialect::Native);
     cycle(&store, &locks("k")).await;
     let held = locks("held");
-    join_all(held.iter().map(|(at, token)| ask(&store, at, *token))).await;
+    join_all(held.iter().map(|(at, token)| acquire_unordered(&store, at, *token))).await;
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
     let new = locks("new");
     let (released, taken) = join(
         join_all(held.iter().map(|(at, token)| release(&store, at, *token))),
-        join_all(new.iter().map(|(at, token)| ask(&store, at, *token))),
+        join_all(new.iter().map(|(at, token)| acquire_unordered(&store, at, *token))),
     )
     .await;
     for released in released {
@@ -254,10 +257,10 @@ async fn who_gave_up_is_not_asked_for_again() {
     cycle(&store, &locks("k")).await;
     let _ = take(&store, "k1", token()).await;
     proxy.hold_requests();
-    let (free, mut waiter) = (locks("free"), waits("k1", None));
+    let (free, mut waiter) = (locks("free"), queued_request("k1", None));
     waiter.unordered = true;
     {
-        let all = join_all(free.iter().map(|(at, token)| ask(&store, at, *token)));
+        let all = join_all(free.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
         let both = join(all, store.acquire(&waiter, soon(&store)));
         assert!(rt::timeout(Duration::from_millis(50), both).await.is_none(), "they are held");
     }
@@ -286,7 +289,8 @@ async fn a_lost_answer_to_many_is_repaired_for_each() {
         proxy.cut_after_requests(3);
         let lost = if dialect == Dialect::Native { 32 } else { 1 };
         let taken = locks("k");
-        let grants = join_all(taken.iter().map(|(at, token)| ask(&store, at, *token))).await;
+        let grants =
+            join_all(taken.iter().map(|(at, token)| acquire_unordered(&store, at, *token))).await;
         let repeated = grants.into_iter().map(|grant| granted(grant).novelty);
         let repeated = repeated.filter(|novelty| *novelty == Novelty::Repeated).count();
         assert!(repeated >= lost, "{dialect}: {repeated}");

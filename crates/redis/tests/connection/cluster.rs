@@ -11,8 +11,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Subscriber, acquire, granted, inspect, key_of, name, names, release, renew, soon,
-    store_at, take, token, ttl, waits,
+    DIALECTS, Subscriber, acquire, granted, inspect, key_of, name, names, queued_request, release,
+    renew, soon, store_at, take, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released,
@@ -25,14 +25,14 @@ use fencelock_testkit::{FakeServer, RedisCluster, RedisServer, Reply, eventually
 /// How long a fail-over may take on a starved machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// The slot of a name, and the server that has it.
-fn place(cluster: &RedisCluster, dialect: Dialect, at: &str) -> (u16, usize) {
+/// Returns the slot of a name and the index of its server.
+fn locate(cluster: &RedisCluster, dialect: Dialect, at: &str) -> (u16, usize) {
     let slot = cluster.slot(&key_of(dialect, &name(at)));
     (slot, cluster.primary(slot))
 }
 
-/// Names of every primary.
-fn spread() -> Vec<String> {
+/// Returns lock names that cover every primary.
+fn names_on_all_primaries() -> Vec<String> {
     (0..40).map(|number| format!("job:{number}")).collect()
 }
 
@@ -41,9 +41,9 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
     let cluster = RedisCluster::start();
     for dialect in DIALECTS {
         let store = store_at(&cluster.url(), dialect);
-        let all: Vec<_> = spread().into_iter().map(|at| (at, token())).collect();
+        let all: Vec<_> = names_on_all_primaries().into_iter().map(|at| (at, token())).collect();
         let servers: BTreeSet<_> =
-            all.iter().map(|(at, _)| place(&cluster, dialect, at).1).collect();
+            all.iter().map(|(at, _)| locate(&cluster, dialect, at).1).collect();
         assert_eq!(servers.len(), 3, "the names are on all servers");
         for (at, token) in &all {
             let _ = take(&store, at, *token).await;
@@ -70,7 +70,11 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
                 break;
             }
         }
-        assert_eq!(listed, spread().into_iter().collect::<BTreeSet<_>>(), "{dialect}");
+        assert_eq!(
+            listed,
+            names_on_all_primaries().into_iter().collect::<BTreeSet<_>>(),
+            "{dialect}"
+        );
         for (at, token) in &all[1..] {
             assert_eq!(release(&store, at, *token).await.ok(), Some(Released::Held), "{at}");
         }
@@ -112,7 +116,7 @@ async fn any_name_lives_and_its_channel_is_in_its_slot() {
         let (holder, waiter) = (token(), token());
         let request = AcquireRequest::new(at.clone(), holder, ttl(30_000));
         let _ = granted(store.acquire(&request, soon(&store)).await);
-        let mut request = waits("x", Some(subscription.listener));
+        let mut request = queued_request("x", Some(subscription.listener));
         request.token = waiter;
         request.names = at.clone().into();
         let asked = store.acquire(&request, soon(&store)).await.expect("an answer").answer;
@@ -172,7 +176,8 @@ async fn a_set_in_one_slot_is_taken_and_one_across_slots_is_refused_unsent() {
 async fn the_parts_of_a_set_are_its_slots_in_an_order_of_their_own() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let all: Vec<String> = spread().into_iter().chain(["{job:1}b".to_owned()]).collect();
+    let all: Vec<String> =
+        names_on_all_primaries().into_iter().chain(["{job:1}b".to_owned()]).collect();
     let parts = store.parts(&names(&all.iter().map(String::as_str).collect::<Vec<_>>()));
     let mut last = None;
     let mut count = 0;
@@ -195,7 +200,7 @@ async fn a_lock_that_is_held_moves_with_its_slot_and_every_verb_follows() {
         let store = store_at(&cluster.url(), dialect);
         let mine = token();
         let _ = take(&store, "job", mine).await;
-        let (slot, from) = place(&cluster, dialect, "job");
+        let (slot, from) = locate(&cluster, dialect, "job");
         let to = (from + 1) % 3;
         cluster.begin_move(slot, to);
         // Not moved yet: the old server answers.
@@ -233,7 +238,7 @@ async fn a_set_that_is_on_both_sides_of_a_move_waits_for_its_end() {
     let other = token();
     let _ = take(&store, "{pair}:b", other).await;
     assert_eq!(release(&store, "{pair}:b", other).await.ok(), Some(Released::Held));
-    let (slot, from) = place(&cluster, Dialect::Native, "{pair}:a");
+    let (slot, from) = locate(&cluster, Dialect::Native, "{pair}:a");
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
     cluster.migrate_keys(slot, to);
@@ -278,10 +283,10 @@ async fn a_slot_that_moves_breaks_its_listener_and_no_answer_goes_astray() {
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "job", holder).await;
-    let mut waiting = waits("job", Some(subscription.listener));
+    let mut waiting = queued_request("job", Some(subscription.listener));
     let queued = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
     assert!(matches!(queued, Acquired::Queued(_)), "{queued:?}");
-    let (slot, from) = place(&cluster, Dialect::Native, "job");
+    let (slot, from) = locate(&cluster, Dialect::Native, "job");
     cluster.move_slot(slot, (from + 1) % 3);
     subscriber.until("the listener is broken", |sink| sink.breaks() == 1).await;
     for _ in 0..20 {
@@ -308,7 +313,7 @@ async fn a_cluster_with_a_password_wants_it_on_every_connection() {
     let store = store_at(&cluster.url(), Dialect::Native);
     let subscriber = Arc::new(Subscriber::default());
     let _subscription = store.listen(subscriber, soon(&store)).await.expect("a subscription");
-    for at in spread() {
+    for at in names_on_all_primaries() {
         let _ = take(&store, &at, token()).await;
     }
     assert!(!store.to_string().contains("s3cret"), "{store}");
@@ -347,7 +352,7 @@ async fn a_server_of_a_cluster_is_not_used_as_one_that_stands_alone() {
         let whole = store_at(&cluster.url(), dialect);
         assert!(matches!(inspect(&whole, "job").await, Inspection::Free { .. }));
     }
-    let (_, at) = place(&cluster, Dialect::Native, "job");
+    let (_, at) = locate(&cluster, Dialect::Native, "job");
     for server in cluster.servers() {
         server.cli(&["ACL", "SETUSER", "app", "on", ">p", "~*", "&*", "+@all", "-info"]);
     }
@@ -402,7 +407,7 @@ async fn a_replica_that_names_the_primary_of_a_slot_is_followed() {
     for dialect in DIALECTS {
         // Of the primary that has a replica.
         let is_there = |at: &&String| cluster.slot(&key_of(dialect, &name(at))) < 5_000;
-        let all = spread();
+        let all = names_on_all_primaries();
         let at = all.iter().find(is_there).expect("a name of the first primary");
         let store = store_at(&cluster.url(), dialect);
         let mine = token();
@@ -410,7 +415,7 @@ async fn a_replica_that_names_the_primary_of_a_slot_is_followed() {
         for server in cluster.servers() {
             server.cli(&["ACL", "SETUSER", "default", "-cluster"]);
         }
-        let (_, old) = place(&cluster, dialect, at);
+        let (_, old) = locate(&cluster, dialect, at);
         let old = &cluster.servers()[old];
         fail_over(&cluster, old);
         // So that the next request is the first on a connection that knows it for a replica.
@@ -475,10 +480,10 @@ async fn the_first_waiter_of_a_moving_slot_polls_and_the_lease_stays() {
     let store = store_at(&cluster.url(), Dialect::Native);
     let holder = token();
     let _ = take(&store, "job", holder).await;
-    let (slot, from) = place(&cluster, Dialect::Native, "job");
+    let (slot, from) = locate(&cluster, Dialect::Native, "job");
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
-    let waiting = waits("job", None);
+    let waiting = queued_request("job", None);
     let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
     assert!(matches!(asked, Acquired::Busy(_)), "{asked:?}");
     assert!(matches!(renew(&store, "job", holder).await, Ok(Renewed::Extended { .. })));
@@ -507,12 +512,12 @@ async fn the_first_waiter_of_a_moving_slot_polls_and_the_lease_stays() {
 async fn a_server_that_is_away_spoils_no_renewal_on_the_others() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    let all: Vec<_> = spread().into_iter().map(|at| (at, token())).collect();
+    let all: Vec<_> = names_on_all_primaries().into_iter().map(|at| (at, token())).collect();
     for (at, token) in &all {
         let _ = take(&store, at, *token).await;
     }
     let servers: Vec<usize> =
-        all.iter().map(|(at, _)| place(&cluster, Dialect::Native, at).1).collect();
+        all.iter().map(|(at, _)| locate(&cluster, Dialect::Native, at).1).collect();
     cluster.servers()[2].kill();
     let batch: Vec<_> =
         all.iter().map(|(at, token)| RenewRequest::new(name(at), *token, ttl(60_000))).collect();
@@ -537,10 +542,11 @@ async fn a_server_that_is_away_spoils_no_renewal_on_the_others() {
 #[tokio::test]
 async fn the_rights_of_the_readme_are_enough() {
     let readme = include_str!("../../README.md");
-    let rights = include_str!("../../../../docs/operating/acl.md");
+    let permissions = include_str!("../../../../docs/operating/acl.md");
     let after = readme.split("and on a cluster also").nth(1).expect("the readme has them");
     let more = after.split('`').nth(1).expect("in code");
-    let line = rights.lines().find(|line| line.contains("~fencelock:*")).expect("the native line");
+    let line =
+        permissions.lines().find(|line| line.contains("~fencelock:*")).expect("the native line");
     let rules = line.split_once("user fencelock ").expect("a user").1;
     let cluster =
         RedisCluster::builder().config("user", &format!("fencelock {rules} {more}")).start();
@@ -548,9 +554,9 @@ async fn the_rights_of_the_readme_are_enough() {
     let store = store_at(&url, Dialect::Native);
     let _ = store.connect(soon(&store)).await.expect("it may");
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    let (holder, waiting) = (token(), waits("job", Some(subscription.listener)));
+    let (holder, waiting) = (token(), queued_request("job", Some(subscription.listener)));
     let _ = take(&store, "job", holder).await;
-    let (slot, from) = place(&cluster, Dialect::Native, "job");
+    let (slot, from) = locate(&cluster, Dialect::Native, "job");
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
     cluster.migrate_keys(slot, to);
@@ -575,7 +581,7 @@ async fn a_replica_tells_where_the_primaries_are() {
     let cluster = RedisCluster::builder().replicas(1).start();
     let replica = cluster.servers().last().expect("a replica").url();
     let store = store_at(&replica.replacen("redis://", "redis+cluster://", 1), Dialect::Native);
-    for at in spread() {
+    for at in names_on_all_primaries() {
         let _ = take(&store, &at, token()).await;
     }
 }

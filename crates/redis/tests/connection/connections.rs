@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, acquire, granted, inspect, name, release, renew, soon, store_at, take, token, ttl,
-    whole, within,
+    DIALECTS, acquire, error_chain, granted, inspect, name, release, renew, soon, store_at, take,
+    token, ttl, within,
 };
 use fencelock_core::{Acquired, Novelty, Released, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
@@ -240,7 +240,7 @@ async fn a_changed_password_is_denied_once_the_connection_is_gone() {
     let error = renew(&store, "k", holder).await.expect_err("the password is wrong");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     assert!(error.to_string().contains("rejected the username or password"), "{error}");
-    assert!(!whole(&error).contains(secret), "{}", whole(&error));
+    assert!(!error_chain(&error).contains(secret), "{}", error_chain(&error));
     server.cli(&["ACL", "SETUSER", "app", &format!(">{secret}")]);
     eventually_renewed(&store, holder).await;
 }
@@ -277,7 +277,7 @@ async fn a_password_is_in_no_message_whatever_goes_wrong() {
         assert_eq!(error.outcome(), Outcome::NotDone, "{error:?}");
         let shown = format!(
             "{} {store} {store:?} {:?}",
-            whole(&error),
+            error_chain(&error),
             url.parse::<fencelock_redis::RedisUrl>()
         );
         assert!(!shown.contains(secret), "{shown}");

@@ -11,7 +11,7 @@ use fencelock_store::Store;
 use fencelock_testkit::{Authority, Certificate, Proxy, RedisServer, eventually};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
-use crate::support::{renew, soon, take, token, whole};
+use crate::support::{error_chain, renew, soon, take, token};
 
 fn builder(url: &str) -> RedisStoreBuilder {
     RedisStore::builder(url.parse().expect("a URL"))
@@ -42,7 +42,7 @@ async fn a_lease_survives_ten_rotations_and_a_failing_provider() {
         let (server, holder) = (RedisServer::builder().password("admin").start(), token());
         let (store, rotate) = rotating(&format!("redis://{}", server.addr()), lifetime);
         let error = renew(&store, "k", holder).await.expect_err("no credentials");
-        assert!(whole(&error).contains("the vault is sealed"), "{error:?}");
+        assert!(error_chain(&error).contains("the vault is sealed"), "{error:?}");
         add_user(&server, "0");
         rotate("0");
         let _ = take(&store, "k", holder).await;

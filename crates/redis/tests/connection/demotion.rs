@@ -8,7 +8,8 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, eventually};
 
 use crate::support::{
-    DIALECTS, every_mode, granted, name, release, renew, soon, store_at, take, token, ttl, waits,
+    DIALECTS, every_mode, granted, name, queued_request, release, renew, soon, store_at, take,
+    token, ttl,
 };
 
 /// Operations that can finish without a write.
@@ -115,7 +116,9 @@ async fn acquiring_queueing_and_releasing_skip_the_role_check() {
         let _ = granted(store.acquire(&request, soon(&store)).await);
         let mut tokens = vec![request.token];
         if store.dialect() == Dialect::Native && mode == Mode::Exclusive {
-            for waiter in [waits("k", None), waits("k", None), waits("k", None)] {
+            for waiter in
+                [queued_request("k", None), queued_request("k", None), queued_request("k", None)]
+            {
                 let _ = store.acquire(&waiter, soon(&store)).await.expect("queued");
                 tokens.push(waiter.token);
             }

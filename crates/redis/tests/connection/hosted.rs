@@ -8,8 +8,8 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{Authority, FakeServer, RedisServer, Reply, eventually};
 
 use crate::support::{
-    acquire, every_mode, granted, name, names, release, renew, soon, store_at, take, token, ttl,
-    whole,
+    acquire, error_chain, every_mode, granted, name, names, release, renew, soon, store_at, take,
+    token, ttl,
 };
 
 fn assign_all_slots(server: &RedisServer) {
@@ -72,7 +72,7 @@ async fn a_node_may_present_the_seed_name_or_an_announced_name_but_no_other() {
     let port = node.tls_url().replace("rediss://localhost:", "").replace("/0", "");
     seed.cli(&["CONFIG", "SET", "cluster-announce-tls-port", &port]);
     let error = acquire(&store(), "k", token()).await.expect_err("an unknown name");
-    assert!(whole(&error).contains("certificate"), "{error}");
+    assert!(error_chain(&error).contains("certificate"), "{error}");
     seed.cli(&["CONFIG", "SET", "cluster-announce-hostname", "node.example"]);
     let _ = take(&store(), "k", token()).await;
     assert_eq!(node.cli(&["DBSIZE"]), redis::Value::Int(1));

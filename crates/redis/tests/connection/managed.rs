@@ -8,7 +8,8 @@
 use std::{process::Command, time::Duration};
 
 use crate::support::{
-    DIALECTS, Subscriber, acquire, inspect, release, renew, soon, store_at, take, token, waits,
+    DIALECTS, Subscriber, acquire, inspect, queued_request, release, renew, soon, store_at, take,
+    token,
 };
 use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
@@ -16,8 +17,8 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, Process, RedisServer, Reply, eventually, port::ReservedPort};
 use redis::Value;
 
-/// A lock is taken, kept, looked at, waited for where it can be, and given back.
-async fn lives(store: &RedisStore) {
+/// Acquires, renews, inspects and releases a lock, with a waiter if the store has queues.
+async fn run_lifecycle(store: &RedisStore) {
     let holder = token();
     let _ = take(store, "k", holder).await;
     assert!(renew(store, "k", holder).await.expect("it answers").remaining().is_some());
@@ -34,15 +35,15 @@ async fn lives(store: &RedisStore) {
         return;
     }
     let (subscriber, subscription) = Subscriber::listen(store).await;
-    let waiter = waits("k", Some(subscription.listener));
+    let waiter = queued_request("k", Some(subscription.listener));
     let _ = store.acquire(&waiter, soon(store)).await.expect("it answers");
     assert_eq!(release(store, "k", holder).await.expect("it answers"), Released::Held);
     assert!(subscriber.received().iter().any(|wakeup| wakeup.token() == waiter.token));
     assert_eq!(release(store, "k", waiter.token).await.expect("it answers"), Released::Held);
 }
 
-/// The command by which this server deletes a string only if it is a certain one.
-fn compares_and_deletes(server: &RedisServer) -> Option<&'static str> {
+/// Returns the server's compare-and-delete command, if it has one.
+fn compare_and_delete_command(server: &RedisServer) -> Option<&'static str> {
     let knows = |name| {
         let info = server.cli(&["COMMAND", "INFO", name]);
         !matches!(&info, Value::Array(found) if found.first() == Some(&Value::Nil))
@@ -50,7 +51,7 @@ fn compares_and_deletes(server: &RedisServer) -> Option<&'static str> {
     ["DELEX", "DELIFEQ"].into_iter().find(|name| knows(name))
 }
 
-/// Commands that rented servers rename or leave out.
+/// Commands that managed services rename or disable.
 const RENAMED: &[&str] = &[
     "SELECT", "CONFIG", "WAIT", "CLIENT", "SCRIPT", "FUNCTION", "FCALL", "MULTI", "DEBUG", "KEYS",
     "MONITOR", "SLOWLOG", "ACL", "SAVE", "SHUTDOWN", "ROLE", "OBJECT",
@@ -66,9 +67,9 @@ async fn what_rented_servers_leave_out_is_not_needed() {
     assert!(server.try_cli(&["CONFIG", "GET", "save"]).is_err(), "it is not renamed");
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
-        lives(&store_at(&server.url_as("app", "p"), dialect)).await;
+        run_lifecycle(&store_at(&server.url_as("app", "p"), dialect)).await;
         server.cli(&["FLUSHALL"]);
-        lives(&store_at(&server.unix_url(), dialect)).await;
+        run_lifecycle(&store_at(&server.unix_url(), dialect)).await;
     }
     // Only another database than the first has to be asked for.
     let store = store_at(&server.url_with_db(1), Dialect::Native);
@@ -82,14 +83,14 @@ async fn nothing_that_may_be_missing_is_sent() {
     for dialect in DIALECTS {
         let server = RedisServer::start();
         let monitor = server.monitor();
-        lives(&store_at(&server.url(), dialect)).await;
+        run_lifecycle(&store_at(&server.url(), dialect)).await;
         let names: Vec<_> = monitor.take().iter().map(fencelock_testkit::Seen::name).collect();
         assert!(names.iter().any(|name| name == "EVAL"), "{names:?}");
         for renamed in RENAMED.iter().filter(|name| **name != "CLIENT") {
             assert!(!names.iter().any(|name| name == renamed), "{dialect}: {renamed}");
         }
         // Nobody asks a server that does not say that it has it.
-        let has = compares_and_deletes(&server);
+        let has = compare_and_delete_command(&server);
         let sent = names.iter().find(|name| name.starts_with("DEL") && *name != "DEL");
         let expected = has.filter(|_| dialect == Dialect::Plain);
         assert_eq!(sent.map(String::as_str), expected, "{names:?}");
@@ -106,7 +107,7 @@ async fn a_server_that_does_not_know_the_greeting_is_refused_with_a_sentence() {
         let error = acquire(&store, "k", token()).await.expect_err("it has no RESP3");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
         assert!(error.to_string().contains("rather than through a proxy"), "{error}");
-        assert!(!crate::support::whole(&error).contains("hunter2"), "{error:?}");
+        assert!(!crate::support::error_chain(&error).contains("hunter2"), "{error:?}");
     }
 }
 
@@ -173,8 +174,8 @@ async fn what_was_found_out_of_a_server_is_found_out_anew_after_a_reconnect() {
     let _ = inspect(&store, "k").await;
 }
 
-/// A stand-in that says it is this server, and answers scripts of releases as if they were held.
-fn pretending(
+/// Starts a stand-in that identifies as the given server and reports every release as held.
+fn fake_server(
     info: &'static str,
     other: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static,
 ) -> FakeServer {
@@ -197,7 +198,7 @@ fn sent(server: &FakeServer) -> Vec<String> {
 
 #[tokio::test]
 async fn a_server_that_forgets_each_script_is_given_the_text_each_time() {
-    let server = pretending("redis_version:7.2.0\r\n", |args| match args[0].as_slice() {
+    let server = fake_server("redis_version:7.2.0\r\n", |args| match args[0].as_slice() {
         b"EVALSHA" => Reply::error("NOSCRIPT No matching script. Please use EVAL."),
         _ => Reply::Usual,
     });
@@ -216,7 +217,7 @@ async fn a_server_that_compares_and_deletes_by_itself_is_asked_to() {
     ] {
         let held = token();
         let secret = String::from_utf8(held.to_hex().to_vec()).expect("digits");
-        let server = pretending(info, move |args| {
+        let server = fake_server(info, move |args| {
             let words: Vec<_> = args.iter().map(|word| String::from_utf8_lossy(word)).collect();
             match (&*words[0], &words[1..]) {
                 ("DELEX", [_, condition, value]) if condition == "IFEQ" => {
@@ -246,7 +247,7 @@ async fn a_server_that_refuses_the_command_it_should_have_is_not_asked_again() {
         "ERR unknown command 'DELEX', with args beginning with: 'k' 'IFEQ' ",
         "NOPERM User app has no permissions to run the 'delex' command",
     ] {
-        let server = pretending("redis_version:8.4.0\r\n", move |args| match args[0].as_slice() {
+        let server = fake_server("redis_version:8.4.0\r\n", move |args| match args[0].as_slice() {
             b"DELEX" => Reply::error(refusal),
             _ => Reply::Usual,
         });
@@ -260,7 +261,7 @@ async fn a_server_that_refuses_the_command_it_should_have_is_not_asked_again() {
         }
     }
     // Another type at the key: only the script can say which.
-    let server = pretending("redis_version:8.4.0\r\n", |args| match args[0].as_slice() {
+    let server = fake_server("redis_version:8.4.0\r\n", |args| match args[0].as_slice() {
         b"DELEX" => {
             Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value")
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    acquire, granted, inspect, name, release, renew, soon, store_at, take, token, ttl, waits,
-    within,
+    acquire, granted, inspect, name, queued_request, release, renew, soon, store_at, take, token,
+    ttl, within,
 };
 use fencelock_core::{
     Acquired, Drift, ExchangeRequest, ForceReleaseRequest, Forced, HealRequest, Healed, Inspection,
@@ -38,8 +38,8 @@ async fn initialise(store: &RedisStore, if_used: IfUsed) -> Initialised {
     reply.expect("the store answers").answer
 }
 
-/// The refusal that names the way out.
-fn assert_young(error: &StoreError, at: &str) {
+/// Checks that the error is the restart guard's refusal and names the remedy.
+fn assert_quarantined(error: &StoreError, at: &str) {
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
     let text = error.to_string();
     let hint = format!("if it was never used before, run `fencelock init --store redis://{at}/0`");
@@ -47,8 +47,8 @@ fn assert_young(error: &StoreError, at: &str) {
     assert!(text.contains("and can grant locks in 6"), "{text}");
 }
 
-/// Moves the server's clock, and waits until it has noticed: it looks ten times a second.
-async fn pass(server: &RedisServer, span: Duration) {
+/// Advances the server's clock and waits for its cached time, which updates ten times a second.
+async fn advance_clock(server: &RedisServer, span: Duration) {
     let uptime = || {
         let info = server.cli(&["INFO", "server"]);
         let text: String = redis::from_redis_value(info).expect("it is text");
@@ -69,7 +69,7 @@ async fn a_young_server_gives_nothing_new_and_all_else_goes_on() {
     let holder = token();
     let _ = take(&open, "k", holder).await;
     let other = token();
-    assert_young(&acquire(&store, "free", other).await.expect_err("refused"), &server.addr());
+    assert_quarantined(&acquire(&store, "free", other).await.expect_err("refused"), &server.addr());
     assert_eq!(inspect(&open, "free").await, Inspection::Free { fencing_token: None });
 
     let renewed = renew(&store, "k", holder).await.expect("the store answers");
@@ -89,10 +89,10 @@ async fn a_young_server_gives_nothing_new_and_all_else_goes_on() {
 #[tokio::test]
 async fn a_server_counts_when_the_longest_lease_is_over() {
     let server = RedisServer::builder().clock().start();
-    pass(&server, MAX_TTL - Duration::from_secs(5)).await;
+    advance_clock(&server, MAX_TTL - Duration::from_secs(5)).await;
     let error = acquire(&guarded(&server.url()), "k", token()).await.expect_err("too young");
     assert!(error.to_string().contains("s ago and can grant locks in "), "{error}");
-    pass(&server, Duration::from_secs(6)).await;
+    advance_clock(&server, Duration::from_secs(6)).await;
     let _ = take(&guarded(&server.url()), "k", token()).await;
 }
 
@@ -137,11 +137,11 @@ async fn a_restart_without_persistence_gives_nothing_until_the_old_leases_are_ov
     server.restart();
     // The marker went with the lease.
     let error = acquire(&guarded(&server.url()), "k", token()).await.expect_err("young");
-    assert_young(&error, &server.addr());
+    assert_quarantined(&error, &server.addr());
     assert!(acquire(&store, "k", token()).await.is_err(), "whoever knew it before sees it, too");
     let renewed = renew(&store, "k", holder).await.expect("the store answers");
     assert!(matches!(renewed, Renewed::NotHeld(NotHeld::Absent)), "{renewed:?}");
-    pass(&server, MAX_TTL + Duration::from_secs(1)).await;
+    advance_clock(&server, MAX_TTL + Duration::from_secs(1)).await;
     let _ = take(&guarded(&server.url()), "k", token()).await;
 }
 
@@ -171,7 +171,7 @@ async fn a_marker_counts_for_the_life_that_it_names_and_is_seen_at_once() {
     server.restart();
     // The log kept marker and lease, and says so of another life.
     let store = guarded(&server.url());
-    assert_young(&acquire(&store, "free", token()).await.expect_err("young"), &server.addr());
+    assert_quarantined(&acquire(&store, "free", token()).await.expect_err("young"), &server.addr());
     let renewed = renew(&store, "k", holder).await.expect("the store answers");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     let refused = initialise(&store, IfUsed::Refuse).await;
@@ -182,7 +182,7 @@ async fn a_marker_counts_for_the_life_that_it_names_and_is_seen_at_once() {
     let _ = take(&store, "free", token()).await;
 
     server.restart();
-    pass(&server, MAX_TTL + Duration::from_secs(1)).await;
+    advance_clock(&server, MAX_TTL + Duration::from_secs(1)).await;
     let counts = Initialised::Restarted { counts_in: Duration::ZERO };
     assert_eq!(initialise(&store, IfUsed::Refuse).await, counts);
 }
@@ -191,9 +191,9 @@ async fn a_marker_counts_for_the_life_that_it_names_and_is_seen_at_once() {
 async fn a_marker_that_counts_only_later_does_not_count_for_the_other_form_either() {
     let server = RedisServer::start();
     let error = acquire(&strict(&server.url()), "k", token()).await.expect_err("no marker");
-    assert_young(&error, &server.addr());
+    assert_quarantined(&error, &server.addr());
     let store = guarded(&server.url());
-    assert_young(&acquire(&store, "k", token()).await.expect_err("rests"), &server.addr());
+    assert_quarantined(&acquire(&store, "k", token()).await.expect_err("rests"), &server.addr());
     assert_eq!(initialise(&store, IfUsed::Refuse).await, Initialised::Written { max_ttl: MAX_TTL });
     let _ = take(&store, "k", token()).await;
     let _ = take(&strict(&server.url()), "l", token()).await;
@@ -337,7 +337,7 @@ async fn nobody_listens_to_a_young_server() {
     let store = guarded(&server.url());
     let sink = std::sync::Arc::new(crate::support::Subscriber::default());
     let error = store.listen(sink.clone(), soon(&store)).await.expect_err("it may hand over");
-    assert_young(&error, &server.addr());
+    assert_quarantined(&error, &server.addr());
     let _ = initialise(&store, IfUsed::Refuse).await;
     let _ = store.listen(sink, soon(&store)).await.expect("it counts");
 }
@@ -356,7 +356,7 @@ async fn strict_scripts_rest_after_a_restart_a_flush_and_a_change_of_servers() {
             }
             _ => {}
         }
-        assert_young(&acquire(&store, "k", token()).await.expect_err(loss), &server.addr());
+        assert_quarantined(&acquire(&store, "k", token()).await.expect_err(loss), &server.addr());
         server.clock().advance(counts_again - Duration::from_secs(2));
         let error = acquire(&store, "k", token()).await.expect_err(loss);
         assert!(error.to_string().contains("can grant locks in "), "{error}");
@@ -365,7 +365,7 @@ async fn strict_scripts_rest_after_a_restart_a_flush_and_a_change_of_servers() {
     }
     // A server with the marker of another: a dump that was loaded, or a name that leads elsewhere.
     server.cli(&["SET", "fencelock:!boot", "other|0000000000000001|00060000|i"]);
-    assert_young(&acquire(&store, "l", token()).await.expect_err("other"), &server.addr());
+    assert_quarantined(&acquire(&store, "l", token()).await.expect_err("other"), &server.addr());
     // It was in use before: not one to be initialised without a word.
     assert!(matches!(initialise(&store, IfUsed::Refuse).await, Initialised::Restarted { .. }));
 }
@@ -374,7 +374,7 @@ async fn strict_scripts_rest_after_a_restart_a_flush_and_a_change_of_servers() {
 async fn strict_scripts_hand_nothing_over_while_they_rest() {
     let server = RedisServer::builder().clock().start();
     let (open, store) = (store_at(&server.url(), Dialect::Native), strict(&server.url()));
-    let (holder, waiter) = (token(), waits("k", None));
+    let (holder, waiter) = (token(), queued_request("k", None));
     for forced in [false, true] {
         server.cli(&["FLUSHALL"]);
         let _ = take(&open, "k", holder).await;

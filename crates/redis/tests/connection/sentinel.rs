@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::support::{
-    DIALECTS, Subscriber, acquire, granted, inspect, name, release, renew, soon, store_at, take,
-    token, ttl, whole, within,
+    DIALECTS, Subscriber, acquire, error_chain, granted, inspect, name, release, renew, soon,
+    store_at, take, token, ttl, within,
 };
 use fencelock_core::{Acquired, InspectRequest, Inspection, ListRequest, Released, Renewed};
 use fencelock_redis::Dialect;
@@ -21,8 +21,8 @@ use fencelock_testkit::{FakeServer, RedisServer, Replicated, Reply, eventually};
 /// How long a whole fail-over may take on a starved machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs a blocking step of the bench without blocking the store's connections.
-async fn aside<T: Send>(step: impl FnOnce() -> T + Send) -> T {
+/// Runs a blocking testkit call without stalling the store's connections.
+async fn run_blocking<T: Send>(step: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let step = scope.spawn(step);
         step.join().expect("the step does not panic")
@@ -70,7 +70,7 @@ async fn without_any_sentinel_the_error_says_what_each_of_them_said() {
     let error = acquire(&store, "k", token()).await.expect_err("nobody answers");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
     for sentinel in service.sentinels() {
-        assert!(whole(&error).contains(&sentinel.addr()), "{}", whole(&error));
+        assert!(error_chain(&error).contains(&sentinel.addr()), "{}", error_chain(&error));
     }
 }
 
@@ -97,13 +97,13 @@ async fn credentials_of_sentinels_and_of_the_primary_are_two() {
     let _ = take(&store, "k", token()).await;
     let error =
         acquire(&store_at(&hosts, Dialect::Native), "k", token()).await.expect_err("refused");
-    assert_eq!(error.kind(), StoreErrorKind::Denied, "{}", whole(&error));
+    assert_eq!(error.kind(), StoreErrorKind::Denied, "{}", error_chain(&error));
     assert!(error.to_string().contains("sentinel_pass"), "{error}");
     let wrong = format!("{hosts}?sentinel_user=finder&sentinel_pass=hunter2");
     let error =
         acquire(&store_at(&wrong, Dialect::Native), "k", token()).await.expect_err("refused");
-    assert_eq!(error.kind(), StoreErrorKind::Denied, "{}", whole(&error));
-    assert!(!whole(&error).contains("hunter2"), "{}", whole(&error));
+    assert_eq!(error.kind(), StoreErrorKind::Denied, "{}", error_chain(&error));
+    assert!(!error_chain(&error).contains("hunter2"), "{}", error_chain(&error));
 }
 
 /// Goal: an answer of a replica is no answer, for no verb, behind any URL. Method: a store whose URL
@@ -139,7 +139,12 @@ async fn a_replica_is_never_believed() {
         ];
         for error in errors {
             let kind = (error.kind(), error.outcome());
-            assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", whole(&error));
+            assert_eq!(
+                kind,
+                (StoreErrorKind::Unavailable, Outcome::NotDone),
+                "{}",
+                error_chain(&error)
+            );
             assert!(error.to_string().contains("replica"), "{error}");
         }
     }
@@ -185,7 +190,7 @@ async fn a_demoted_primary_is_left_with_its_connections_open() {
     });
     let error = renew(&listening, "k", holder).await.expect_err("a replica now");
     let kind = (error.kind(), error.outcome());
-    assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", whole(&error));
+    assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", error_chain(&error));
     assert_eq!(subscriber.breaks(), 1, "who listens there is told");
     first.cli(&["REPLICAOF", "NO", "ONE"]);
     let renewed = renew(&listening, "k", holder).await.expect("a primary again");
@@ -310,12 +315,12 @@ async fn sentinels_close_the_connections_to_a_server_that_they_demote() {
     let service = Replicated::start(1);
     let old = service.primary();
     old.stop_signal();
-    aside(|| service.await_failover_from(old.port())).await;
+    run_blocking(|| service.await_failover_from(old.port())).await;
     old.cont();
     // Made after it thawed, as by a program that knows only its address.
     let mut connection = old.connect();
     let closed = || redis::cmd("PING").query::<String>(&mut connection).is_err();
-    aside(|| eventually(FAILOVER_WITHIN, "the connection is closed", closed)).await;
+    run_blocking(|| eventually(FAILOVER_WITHIN, "the connection is closed", closed)).await;
     let role = || format!("{:?}", old.try_cli(&["ROLE"])).contains("slave");
-    aside(|| eventually(FAILOVER_WITHIN, "it is a replica", role)).await;
+    run_blocking(|| eventually(FAILOVER_WITHIN, "it is a replica", role)).await;
 }

@@ -4,7 +4,8 @@
 use std::{fs, path::Path};
 
 use crate::support::{
-    DIALECTS, Subscriber, release, renew, soon, store_at, take, token, waits, whole, within,
+    DIALECTS, Subscriber, error_chain, queued_request, release, renew, soon, store_at, take, token,
+    within,
 };
 use fencelock_core::Released;
 use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
@@ -21,9 +22,9 @@ fn trusting(server: &RedisServer, authority: &Authority) -> RedisStoreBuilder {
     RedisStore::builder(url).certificate_authority(authority.file())
 }
 
-fn server_with(shows: &Certificate, clients_of: Option<&Authority>) -> RedisServer {
+fn server_with(certificate: &Certificate, clients_of: Option<&Authority>) -> RedisServer {
     let user = format!("on >{SECRET} ~* &* +@all");
-    RedisServer::builder().acl_user("app", &user).tls(shows, clients_of).start()
+    RedisServer::builder().acl_user("app", &user).tls(certificate, clients_of).start()
 }
 
 /// What connecting comes to: an error that was certainly not done, without the password.
@@ -31,11 +32,11 @@ async fn refusal(store: RedisStoreBuilder) -> (StoreErrorKind, String) {
     let store = store.build().expect("the settings are valid");
     let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("it must not connect");
     assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
-    assert!(!whole(&error).contains(SECRET), "{error:?}");
-    (error.kind(), whole(&error))
+    assert!(!error_chain(&error).contains(SECRET), "{error:?}");
+    (error.kind(), error_chain(&error))
 }
 
-fn not_built(store: RedisStoreBuilder) -> StoreError {
+fn build_error(store: RedisStoreBuilder) -> StoreError {
     let error = store.build().map(|store| store.to_string()).expect_err("it must not be built");
     assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
     error
@@ -69,7 +70,7 @@ async fn messages_are_heard_over_tls() {
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let waiter = waits("k", Some(subscription.listener));
+    let waiter = queued_request("k", Some(subscription.listener));
     let _ = store.acquire(&waiter, soon(&store)).await.expect("it answers");
     assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
     assert!(
@@ -84,10 +85,10 @@ async fn both_sides_show_a_certificate_where_the_server_asks() {
     let (authority, other) = (Authority::new(), Authority::new());
     let server = server_with(&authority.issue(), Some(&authority));
     let (ours, theirs) = (authority.issue(), other.issue());
-    let shows = |certificate: &Certificate| {
+    let with_certificate = |certificate: &Certificate| {
         trusting(&server, &authority).client_certificate(&certificate.certificate, &certificate.key)
     };
-    let store = shows(&ours).build().expect("valid");
+    let store = with_certificate(&ours).build().expect("valid");
     let _ = take(&store, "k", token()).await;
     // The same said in the URL alone.
     let url = format!(
@@ -103,7 +104,7 @@ async fn both_sides_show_a_certificate_where_the_server_asks() {
     let (kind, says) = refusal(trusting(&server, &authority)).await;
     assert_eq!(kind, StoreErrorKind::Denied, "{says}");
     assert!(says.contains("set with ?cert=/path&key=/path"), "{says}");
-    let (kind, says) = refusal(shows(&theirs)).await;
+    let (kind, says) = refusal(with_certificate(&theirs)).await;
     assert_eq!(kind, StoreErrorKind::Denied, "{says}");
     assert!(says.contains("rejected the client certificate given in ?cert=/path"), "{says}");
 }
@@ -187,22 +188,22 @@ fn a_file_that_can_not_be_used_is_named_before_anything_is_sent() {
     let server = server_with(&authority.issue(), None);
     let (ours, expired) = (authority.issue(), authority.issue_expired());
     let nothing = Path::new("/nowhere/at-all.pem");
-    let shows = |certificate: &Path, key: &Path| {
+    let with_certificate = |certificate: &Path, key: &Path| {
         trusting(&server, &authority).client_certificate(certificate, key)
     };
     let table = [
         (trusting(&server, &authority).certificate_authority(nothing), "cannot read"),
         (trusting(&server, &authority).certificate_authority(&ours.key), "no certificate"),
-        (shows(nothing, &ours.key), "cannot read"),
-        (shows(&ours.certificate, &ours.certificate), "no private key"),
-        (shows(&ours.certificate, &expired.key), "does not match"),
+        (with_certificate(nothing, &ours.key), "cannot read"),
+        (with_certificate(&ours.certificate, &ours.certificate), "no private key"),
+        (with_certificate(&ours.certificate, &expired.key), "does not match"),
     ];
     for (store, part) in table {
-        let error = not_built(store);
+        let error = build_error(store);
         assert!(error.to_string().contains(part), "{error}");
-        assert!(!whole(&error).contains(SECRET), "{error:?}");
+        assert!(!error_chain(&error).contains(SECRET), "{error:?}");
     }
     let plain = RedisStore::builder(server.url().parse().expect("a url"));
-    let error = not_built(plain.certificate_authority(authority.file()));
+    let error = build_error(plain.certificate_authority(authority.file()));
     assert!(error.to_string().contains("rediss://"), "{error}");
 }

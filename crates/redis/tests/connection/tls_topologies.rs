@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{release, renew, soon, store_at, take, token, whole};
+use crate::support::{error_chain, release, renew, soon, store_at, take, token};
 use fencelock_core::Released;
 use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
@@ -12,9 +12,9 @@ use fencelock_testkit::{Authority, Certificate, RedisServer, eventually};
 /// A starved machine needs seconds.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What stands behind the question mark.
-fn files(authority: &Authority, shows: &Certificate) -> String {
-    let (ca, cert, key) = (authority.file(), &shows.certificate, &shows.key);
+/// Returns the URL query that names the certificate files.
+fn tls_query(authority: &Authority, certificate: &Certificate) -> String {
+    let (ca, cert, key) = (authority.file(), &certificate.certificate, &certificate.key);
     format!("ca={}&cert={}&key={}", ca.display(), cert.display(), key.display())
 }
 
@@ -23,12 +23,11 @@ fn tls_port(server: &RedisServer) -> String {
     url.trim_start_matches("rediss://localhost:").trim_end_matches("/0").to_owned()
 }
 
-/// A whole life of a lock on a server, all of it over TLS; and with the certificate of another
-/// authority nobody is let in.
-async fn a_lock_lives(at: &str, authority: &Authority, server: &RedisServer) {
+/// Runs a lock's lifecycle over TLS, and checks that another authority's certificate is rejected.
+async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer) {
     let (ours, other) = (authority.issue(), Authority::new());
     for dialect in [Dialect::Native, Dialect::Plain] {
-        let store = store_at(&format!("{at}?{}", files(authority, &ours)), dialect);
+        let store = store_at(&format!("{at}?{}", tls_query(authority, &ours)), dialect);
         let holder = token();
         let _ = take(&store, "k", holder).await;
         assert!(renew(&store, "k", holder).await.expect("it answers").remaining().is_some());
@@ -39,19 +38,20 @@ async fn a_lock_lives(at: &str, authority: &Authority, server: &RedisServer) {
         let port = format!("laddr=127.0.0.1:{} ", tls_port(server));
         assert!(!ours.is_empty() && ours.iter().all(|line| line.contains(&port)), "{ours:?}");
     }
-    let stranger = store_at(&format!("{at}?{}", files(authority, &other.issue())), Dialect::Native);
+    let stranger =
+        store_at(&format!("{at}?{}", tls_query(authority, &other.issue())), Dialect::Native);
     let error = stranger.connect(soon(&stranger)).await.map(|_| ()).expect_err("it is a stranger");
     let kinds = [StoreErrorKind::Denied, StoreErrorKind::Unavailable];
-    assert!(kinds.contains(&error.kind()), "{}", whole(&error));
+    assert!(kinds.contains(&error.kind()), "{}", error_chain(&error));
 }
 
 #[tokio::test]
 async fn sentinels_and_the_primary_behind_them_are_reached_over_tls() {
     let authority = Authority::new();
-    let shows = authority.issue();
+    let certificate = authority.issue();
     let tls = || {
         RedisServer::builder()
-            .tls(&shows, Some(&authority))
+            .tls(&certificate, Some(&authority))
             .acl_user("app", "on >secret ~* &* +@all")
             .config("tls-replication", "yes")
     };
@@ -63,15 +63,15 @@ async fn sentinels_and_the_primary_behind_them_are_reached_over_tls() {
         says.contains("run") && says.contains("role-reported") && !says.contains("s_down")
     });
     let at = format!("rediss+sentinel://app:secret@localhost:{}/mymaster", tls_port(&sentinel));
-    a_lock_lives(&at, &authority, &primary).await;
+    assert_mutual_tls(&at, &authority, &primary).await;
 }
 
 #[tokio::test]
 async fn the_servers_of_a_cluster_are_reached_over_tls() {
     let authority = Authority::new();
-    let shows = authority.issue();
+    let certificate = authority.issue();
     let server = RedisServer::builder()
-        .tls(&shows, Some(&authority))
+        .tls(&certificate, Some(&authority))
         .acl_user("app", "on >secret ~* &* +@all")
         .config("cluster-enabled", "yes")
         .config("tls-cluster", "yes")
@@ -81,7 +81,7 @@ async fn the_servers_of_a_cluster_are_reached_over_tls() {
         format!("{:?}", server.cli(&["CLUSTER", "INFO"])).contains("cluster_state:ok")
     });
     let at = format!("rediss+cluster://app:secret@localhost:{}/", tls_port(&server));
-    a_lock_lives(&at, &authority, &server).await;
+    assert_mutual_tls(&at, &authority, &server).await;
 }
 
 fn list_of_clients(server: &RedisServer) -> Vec<u8> {

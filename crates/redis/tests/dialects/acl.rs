@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::support::{
-    Subscriber, acquire, documented_rights, inspect, name, release, server_with_rights, soon,
-    store_at, take, token, ttl, waits,
+    Subscriber, acquire, documented_permissions, inspect, name, queued_request, release,
+    server_with_permissions, soon, store_at, take, token, ttl,
 };
 use fencelock_core::{
     Acquired, ExchangeRequest, FencingToken, ForceReleaseRequest, HealRequest, Inspection,
@@ -18,8 +18,8 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink, rt};
 use fencelock_testkit::RedisServer;
 
-/// Every verb, on one and on several names, on free, held, ended and foreign ones.
-async fn everything(server: &RedisServer, store: &RedisStore) -> Result<(), StoreError> {
+/// Runs every operation on single names and sets that are free, held, expired or foreign.
+async fn run_all_operations(server: &RedisServer, store: &RedisStore) -> Result<(), StoreError> {
     server.cli(&["FLUSHALL"]);
     let (first, second, by) = (token(), token(), soon(store));
     let at = |text: &str| name(format!("app:{text}"));
@@ -63,8 +63,8 @@ async fn everything(server: &RedisServer, store: &RedisStore) -> Result<(), Stor
         let _ = store.list(&ListRequest::new("app:"), by).await?;
     }
     if store.capabilities().queue {
-        waiting(server, store).await?;
-        crate::support::together(store, || {}).await?;
+        run_queue_operations(server, store).await?;
+        crate::support::run_shared_operations(store, || {}).await?;
     }
     let foreign = fencelock_core::AcquireRequest::new(at("hash"), first, ttl(30_000));
     match store.acquire(&foreign, by).await?.answer {
@@ -73,14 +73,15 @@ async fn everything(server: &RedisServer, store: &RedisStore) -> Result<(), Stor
     }
 }
 
-/// A line of three, a hand-over that is heard, a revocation, and the end of the subscription.
-async fn waiting(server: &RedisServer, store: &RedisStore) -> Result<(), StoreError> {
+/// Queues three waiters, receives a hand-off, revokes the lease and unsubscribes.
+async fn run_queue_operations(server: &RedisServer, store: &RedisStore) -> Result<(), StoreError> {
     let (holder, by) = (token(), soon(store));
     let wrong = |what: &str| StoreError::unavailable(what.to_owned());
     let subscriber = Arc::new(Subscriber::default());
     let subscription = store.listen(Arc::clone(&subscriber) as Arc<dyn WakeupSink>, by).await?;
     let _ = take(store, "w", holder).await;
-    let waiters: Vec<_> = (0..3).map(|_| waits("w", Some(subscription.listener))).collect();
+    let waiters: Vec<_> =
+        (0..3).map(|_| queued_request("w", Some(subscription.listener))).collect();
     for waiter in &waiters {
         let _ = store.acquire(waiter, by).await?;
     }
@@ -103,7 +104,7 @@ async fn waiting(server: &RedisServer, store: &RedisStore) -> Result<(), StoreEr
     }
     let holder = token();
     let _ = take(store, "w", holder).await;
-    let (gone, living) = (waits("w", waiters[0].listener), waits("w", None));
+    let (gone, living) = (queued_request("w", waiters[0].listener), queued_request("w", None));
     let _ = store.acquire(&gone, by).await?;
     let _ = store.acquire(&living, by).await?;
     let _ = store.release(&release(holder), by).await?;
@@ -116,11 +117,11 @@ async fn waiting(server: &RedisServer, store: &RedisStore) -> Result<(), StoreEr
 #[tokio::test]
 async fn the_documented_rights_are_enough_and_each_is_needed() {
     for dialect in crate::support::DIALECTS {
-        let commands = documented_rights(dialect);
+        let commands = documented_permissions(dialect);
         assert!(commands.len() > 5, "{commands:?}");
-        let server = server_with_rights(dialect, &commands);
+        let server = server_with_permissions(dialect, &commands);
         let store = store_at(&server.url_as("app", "p"), dialect);
-        everything(&server, &store).await.expect("the documented rights are enough");
+        run_all_operations(&server, &store).await.expect("the documented rights are enough");
         for left_out in &commands {
             // One of EVAL and EVALSHA is enough once the server knows the scripts, which it does
             // not here; without the other two renewals only cost more.
@@ -128,9 +129,9 @@ async fn the_documented_rights_are_enough_and_each_is_needed() {
                 continue;
             }
             let fewer: Vec<_> = commands.iter().filter(|word| *word != left_out).cloned().collect();
-            let server = server_with_rights(dialect, &fewer);
+            let server = server_with_permissions(dialect, &fewer);
             let store = store_at(&server.url_as("app", "p"), dialect);
-            let result = everything(&server, &store).await;
+            let result = run_all_operations(&server, &store).await;
             let error = result.expect_err(&format!("{dialect}: {left_out} is not needed"));
             // Without these it works, and worse, which is what was seen.
             if ["+info", "+type", "+pubsub|numsub", "+unsubscribe"].contains(&&left_out[..]) {
@@ -151,7 +152,8 @@ async fn the_documented_rights_are_enough_and_each_is_needed() {
 #[tokio::test]
 async fn without_the_rights_that_make_them_cheap_renewals_work() {
     for denied in [&["-mget"][..], &["-setrange"], &["-mget", "-setrange"]] {
-        let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
+        let server =
+            server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         let tokens: Vec<_> = (0..3).map(|_| token()).collect();
         let mut batch = Vec::new();
@@ -172,7 +174,7 @@ async fn without_the_rights_that_make_them_cheap_renewals_work() {
 
 #[tokio::test]
 async fn a_key_outside_of_the_granted_pattern_is_denied_with_a_sentence() {
-    let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
+    let server = server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
     server.cli(&["ACL", "SETUSER", "app", "resetkeys", "~fencelock:t1:*"]);
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     let _ = take(&store, "t1:k", token()).await;
@@ -184,8 +186,8 @@ async fn a_key_outside_of_the_granted_pattern_is_denied_with_a_sentence() {
 #[tokio::test]
 async fn a_right_that_a_script_lacks_is_denied_and_nothing_was_done() {
     let commands: Vec<_> =
-        documented_rights(Dialect::Native).into_iter().filter(|word| word != "+set").collect();
-    let server = server_with_rights(Dialect::Native, &commands);
+        documented_permissions(Dialect::Native).into_iter().filter(|word| word != "+set").collect();
+    let server = server_with_permissions(Dialect::Native, &commands);
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     let error = acquire(&store, "k", token()).await.expect_err("it may not write");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
@@ -195,7 +197,7 @@ async fn a_right_that_a_script_lacks_is_denied_and_nothing_was_done() {
 #[tokio::test]
 async fn a_verb_that_is_denied_half_its_rights_has_written_nothing() {
     for dialect in crate::support::DIALECTS {
-        let server = server_with_rights(dialect, &documented_rights(dialect));
+        let server = server_with_permissions(dialect, &documented_permissions(dialect));
         let store = store_at(&server.url_as("app", "p"), dialect);
         let holder = token();
         let grant = take(&store, "app:k", holder).await;
@@ -220,7 +222,8 @@ async fn a_verb_that_is_denied_half_its_rights_has_written_nothing() {
 #[tokio::test]
 async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
     for denied in [&["-publish"][..], &["resetchannels"], &["-publish", "-subscribe"]] {
-        let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
+        let server =
+            server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         let subscriber = Arc::new(Subscriber::default());
         let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
@@ -229,7 +232,7 @@ async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
         server.cli(&[&["ACL", "SETUSER", "app"], denied].concat());
         let holder = token();
         let _ = take(&store, "k", holder).await;
-        let waiter = waits("k", Some(subscription.listener));
+        let waiter = queued_request("k", Some(subscription.listener));
         let answer = store.acquire(&waiter, soon(&store)).await.expect("the store answers").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{denied:?}: {answer:?}");
         assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
@@ -248,7 +251,8 @@ async fn a_subscription_without_its_right_is_denied_with_a_sentence() {
         ("-publish", "grant +publish"),
         ("resetchannels", "channel pattern"),
     ] {
-        let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
+        let server =
+            server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         server.cli(&["ACL", "SETUSER", "app", denied]);
         let result = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
@@ -263,12 +267,14 @@ async fn a_subscription_without_its_right_is_denied_with_a_sentence() {
 #[tokio::test]
 async fn a_place_that_can_not_be_written_leaves_the_lock_as_it_was() {
     for denied in ["-hset", "-pexpire", "-pexpiretime", "-del"] {
-        let server = server_with_rights(Dialect::Native, &documented_rights(Dialect::Native));
+        let server =
+            server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         let _ = take(&store, "k", token()).await;
         server.cli(&["ACL", "SETUSER", "app", denied]);
         let before = server.cli(&["DUMP", "fencelock:k"]);
-        let error = store.acquire(&waits("k", None), soon(&store)).await.expect_err(denied);
+        let error =
+            store.acquire(&queued_request("k", None), soon(&store)).await.expect_err(denied);
         assert_eq!(error.kind(), StoreErrorKind::Denied, "{denied}: {error}");
         assert_eq!(server.cli(&["DUMP", "fencelock:k"]), before, "{denied}");
         assert!(matches!(inspect(&store, "k").await, Inspection::Held(_)), "{denied}");

@@ -28,8 +28,8 @@ enum Operation {
     Force,
 }
 
-/// The life of a lock. The numbers select tokens.
-const LIFE: &[Operation] = &[
+/// The lifecycle of a lock. The numbers select tokens.
+const LIFECYCLE: &[Operation] = &[
     Operation::SetLimit,
     Operation::Acquire(0),
     Operation::Acquire(1),
@@ -138,7 +138,7 @@ fn snapshot(connection: &mut redis::Connection, dialect: Dialect) -> BTreeMap<St
 async fn commands(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTreeSet<String> {
     server.cli(&["FLUSHALL"]);
     server.cli(&["CONFIG", "RESETSTAT"]);
-    for &operation in LIFE {
+    for &operation in LIFECYCLE {
         if let Err(error) = lock.run(admin, operation).await {
             assert_eq!(error.kind(), StoreErrorKind::Unsupported, "{operation:?}: {error}");
         }
@@ -185,7 +185,7 @@ async fn a_denial_changes_nothing_and_a_granted_lock_can_be_released() {
                     failures.push(format!("{case}: granted but not released: {error}"));
                 }
                 query::<()>(connection, &["FLUSHALL"]);
-                for &operation in LIFE {
+                for &operation in LIFECYCLE {
                     let before = snapshot(connection, dialect);
                     let Err(error) = lock.run(&user, operation).await else { continue };
                     if error.kind() == StoreErrorKind::Unsupported {

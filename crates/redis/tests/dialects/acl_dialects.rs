@@ -35,8 +35,8 @@ fn modes(store: &RedisStore) -> Vec<Mode> {
     all.into_iter().filter(|mode| can.has(mode)).collect()
 }
 
-/// Every verb that the dialect has, on a free, a held and an ended name.
-async fn everything(store: &RedisStore) -> Result<(), StoreError> {
+/// Runs every supported operation on a free, a held and an expired name.
+async fn run_all_operations(store: &RedisStore) -> Result<(), StoreError> {
     let (at, by) = (name("n"), soon(store));
     let _ = store.connect(by).await?;
     if store.capabilities().modes.latch_set_up {
@@ -95,8 +95,8 @@ async fn latch(store: &RedisStore) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Who waits in the queue of a fair lock, and who gives up.
-async fn waits(store: &RedisStore) -> Result<(), StoreError> {
+/// Adds waiters to a fair lock's queue and withdraws from it.
+async fn run_queue_operations(store: &RedisStore) -> Result<(), StoreError> {
     if !store.capabilities().wakeups || !store.capabilities().modes.exclusive {
         return Ok(());
     }
@@ -105,7 +105,7 @@ async fn waits(store: &RedisStore) -> Result<(), StoreError> {
         store.listen(Arc::new(Subscriber::default()) as Arc<dyn WakeupSink>, by).await?;
     let holder = token();
     let _ = store.acquire(&AcquireRequest::new(name("n"), holder, ttl(30_000)), by).await?;
-    let waiters = [(); 3].map(|()| crate::support::waits("n", Some(listening.listener)));
+    let waiters = [(); 3].map(|()| crate::support::queued_request("n", Some(listening.listener)));
     for waiter in &waiters {
         let answer = store.acquire(waiter, by).await?.answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
@@ -145,26 +145,26 @@ async fn the_documented_rights_are_enough() {
         );
         let server = RedisServer::builder().acl_user("app", &rules).start();
         let store = store_at(&server.url_as("app", "p"), dialect);
-        everything(&store).await.unwrap_or_else(|error| panic!("{dialect}: {error}"));
-        waits(&store).await.unwrap_or_else(|error| panic!("{dialect}: {error}"));
+        run_all_operations(&store).await.unwrap_or_else(|error| panic!("{dialect}: {error}"));
+        run_queue_operations(&store).await.unwrap_or_else(|error| panic!("{dialect}: {error}"));
     }
 }
 
 /// Method: each command taken away in turn; some verb then fails, and says that a right is missing.
 #[tokio::test]
 async fn none_of_the_documented_commands_is_too_much() {
-    let mut spared: Vec<String> = Vec::new();
+    let mut unneeded: Vec<String> = Vec::new();
     for dialect in FORMATS {
         for denied in row(dialect).0 {
             let rules = format!("on >p ~* &* +@all -{denied}");
             let server = RedisServer::builder().acl_user("app", &rules).start();
             let store = store_at(&server.url_as("app", "p"), dialect);
-            let error = match everything(&store).await {
-                Ok(()) => waits(&store).await.err(),
+            let error = match run_all_operations(&store).await {
+                Ok(()) => run_queue_operations(&store).await.err(),
                 Err(error) => Some(error),
             };
             let Some(error) = error else {
-                spared.push(format!("{dialect} does without {denied}"));
+                unneeded.push(format!("{dialect} does without {denied}"));
                 continue;
             };
             let kind = error.kind();
@@ -175,5 +175,5 @@ async fn none_of_the_documented_commands_is_too_much() {
             );
         }
     }
-    assert!(spared.is_empty(), "{spared:#?}");
+    assert!(unneeded.is_empty(), "{unneeded:#?}");
 }

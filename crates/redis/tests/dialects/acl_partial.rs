@@ -16,51 +16,51 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, rt};
 use fencelock_testkit::RedisServer;
 
-/// What the names are like before a verb.
+/// The state of the two names before an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Free,
     Released,
     Held,
-    /// Two wait: one that says it listens, and does not, and one that does not listen.
-    Waited,
-    /// The same, and its lease has run out: the next step of anybody hands it over.
-    Over,
-    /// Whoever wants two names is in the line of the first.
-    WaitedBySet,
-    /// Two hold the first together, and the second is held alone.
+    /// Two waiters: one whose listener is gone, and one without a listener.
+    Queued,
+    /// Like `Queued`, but the lease has expired, so the next operation hands it off.
+    Expired,
+    /// A waiter for both names is queued on the first.
+    SetQueued,
+    /// The first name has two readers, and the second has a writer.
     Shared,
-    /// The same, and somebody waits who wants it alone.
-    SharedWaited,
-    /// The same as `Over`, and those who wait want to share it.
-    OverForShares,
+    /// Like `Shared`, with waiting writers.
+    WriterQueued,
+    /// Like `Expired`, but the waiters are readers.
+    ExpiredWithReaders,
 }
 
 const NATIVE: &[State] = &[
     State::Free,
     State::Released,
     State::Held,
-    State::Waited,
-    State::Over,
-    State::WaitedBySet,
+    State::Queued,
+    State::Expired,
+    State::SetQueued,
     State::Shared,
-    State::SharedWaited,
-    State::OverForShares,
+    State::WriterQueued,
+    State::ExpiredWithReaders,
 ];
 const PLAIN: &[State] = &[State::Free, State::Held];
 
 #[derive(Clone, Copy, Debug)]
-enum Verb {
+enum Operation {
     Acquire,
-    AcquirePlace,
+    Enqueue,
     AcquireAgain,
     AcquireSet,
-    AcquireSetPlace,
+    EnqueueSet,
     Renew,
     RenewSet,
     Shorten,
     Release,
-    ReleaseForGood,
+    ReleaseWithoutRetain,
     ReleaseSet,
     Withdraw,
     Exchange,
@@ -70,51 +70,51 @@ enum Verb {
     Inspect,
     List,
     ForceRelease,
-    ForceReleaseForGood,
+    ForceReleaseWithoutRetain,
     Revoke,
-    Join,
-    JoinPlace,
-    Meet,
+    AcquireShared,
+    EnqueueShared,
+    EnterBarrier,
     Downgrade,
     SetLimit,
 }
 
-const VERBS: &[Verb] = &[
-    Verb::Acquire,
-    Verb::AcquirePlace,
-    Verb::AcquireAgain,
-    Verb::AcquireSet,
-    Verb::AcquireSetPlace,
-    Verb::Renew,
-    Verb::RenewSet,
-    Verb::Shorten,
-    Verb::Release,
-    Verb::ReleaseForGood,
-    Verb::ReleaseSet,
-    Verb::Withdraw,
-    Verb::Exchange,
-    Verb::RaiseFence,
-    Verb::HealHolder,
-    Verb::HealOther,
-    Verb::Inspect,
-    Verb::List,
-    Verb::ForceRelease,
-    Verb::ForceReleaseForGood,
-    Verb::Revoke,
-    Verb::Join,
-    Verb::JoinPlace,
-    Verb::Meet,
-    Verb::Downgrade,
-    Verb::SetLimit,
+const OPERATIONS: &[Operation] = &[
+    Operation::Acquire,
+    Operation::Enqueue,
+    Operation::AcquireAgain,
+    Operation::AcquireSet,
+    Operation::EnqueueSet,
+    Operation::Renew,
+    Operation::RenewSet,
+    Operation::Shorten,
+    Operation::Release,
+    Operation::ReleaseWithoutRetain,
+    Operation::ReleaseSet,
+    Operation::Withdraw,
+    Operation::Exchange,
+    Operation::RaiseFence,
+    Operation::HealHolder,
+    Operation::HealOther,
+    Operation::Inspect,
+    Operation::List,
+    Operation::ForceRelease,
+    Operation::ForceReleaseWithoutRetain,
+    Operation::Revoke,
+    Operation::AcquireShared,
+    Operation::EnqueueShared,
+    Operation::EnterBarrier,
+    Operation::Downgrade,
+    Operation::SetLimit,
 ];
 
-impl Verb {
-    /// Whether it is asked of both names.
-    fn is_about_both(self) -> bool {
+impl Operation {
+    /// Returns `true` if the operation applies to both names.
+    fn uses_both_names(self) -> bool {
         matches!(
             self,
             Self::AcquireSet
-                | Self::AcquireSetPlace
+                | Self::EnqueueSet
                 | Self::RenewSet
                 | Self::Shorten
                 | Self::ReleaseSet
@@ -127,16 +127,17 @@ impl Verb {
     }
 }
 
-/// Rights that no step of a script needs.
-const OUTSIDE: &[&str] = &["+eval", "+evalsha", "+subscribe", "+unsubscribe", "+scan", "+info"];
+/// Permissions that no script needs while it runs.
+const UNUSED_BY_SCRIPTS: &[&str] =
+    &["+eval", "+evalsha", "+subscribe", "+unsubscribe", "+scan", "+info"];
 
-/// Who is there before the verb.
-struct Cast {
+/// The holder and waiter that exist before the operation.
+struct Clients {
     holder: Token,
     waiter: AcquireRequest,
 }
 
-fn place(names: Names, listener: Option<ListenerId>) -> AcquireRequest {
+fn queued_request(names: Names, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = AcquireRequest::new(names, token(), ttl(30_000));
     request.listener = listener;
     request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
@@ -150,45 +151,45 @@ fn reader(token: Token) -> AcquireRequest {
     request
 }
 
-/// Brings `app:k` and `app:l` into a state, with all rights.
-async fn prepare(store: &RedisStore, state: State) -> Cast {
+/// Puts `app:k` and `app:l` into a state, with full permissions.
+async fn prepare(store: &RedisStore, state: State) -> Clients {
     let both = names(&["app:k", "app:l"]);
-    let mut cast = Cast {
+    let mut clients = Clients {
         holder: token(),
         waiter: match state {
-            State::WaitedBySet => place(both.clone(), None),
-            _ => place(names(&["app:k"]), Some(rt::fresh_listener())),
+            State::SetQueued => queued_request(both.clone(), None),
+            _ => queued_request(names(&["app:k"]), Some(rt::fresh_listener())),
         },
     };
-    if matches!(state, State::Shared | State::SharedWaited) {
-        for token in [cast.holder, token()] {
+    if matches!(state, State::Shared | State::WriterQueued) {
+        for token in [clients.holder, token()] {
             let _ = granted(store.acquire(&reader(token), soon(store)).await);
         }
-        let _ = granted(acquire(store, "app:l", cast.holder).await);
+        let _ = granted(acquire(store, "app:l", clients.holder).await);
     } else if state != State::Free {
-        let request = AcquireRequest::new(both.clone(), cast.holder, ttl(30_000));
+        let request = AcquireRequest::new(both.clone(), clients.holder, ttl(30_000));
         let _ = granted(store.acquire(&request, soon(store)).await);
     }
-    if matches!(state, State::OverForShares) {
-        cast.waiter.mode = Mode::Shared;
+    if matches!(state, State::ExpiredWithReaders) {
+        clients.waiter.mode = Mode::Shared;
     }
-    let waited = [State::Waited, State::Over, State::WaitedBySet, State::SharedWaited];
-    if waited.contains(&state) || state == State::OverForShares {
-        let mut other = place(names(&["app:k"]), None);
-        other.mode = cast.waiter.mode.clone();
-        for waiter in [&cast.waiter, &other] {
+    let waited = [State::Queued, State::Expired, State::SetQueued, State::WriterQueued];
+    if waited.contains(&state) || state == State::ExpiredWithReaders {
+        let mut other = queued_request(names(&["app:k"]), None);
+        other.mode = clients.waiter.mode.clone();
+        for waiter in [&clients.waiter, &other] {
             let _ = store.acquire(waiter, soon(store)).await.expect("it answers");
         }
     }
     match state {
         State::Released => {
             for at in ["app:k", "app:l"] {
-                let _ = release(store, at, cast.holder).await.expect("it answers");
+                let _ = release(store, at, clients.holder).await.expect("it answers");
             }
         }
-        State::Over | State::OverForShares => {
+        State::Expired | State::ExpiredWithReaders => {
             // Only now: else the lease might be over before anybody waits for it.
-            let shorten = ShortenRequest::new(both, cast.holder, ttl(10));
+            let shorten = ShortenRequest::new(both, clients.holder, ttl(10));
             let _ = store.shorten(&shorten, soon(store)).await.expect("it answers");
             while matches!(inspect(store, "app:k").await, Inspection::Held(_)) {
                 rt::sleep(Duration::from_millis(2)).await;
@@ -196,83 +197,89 @@ async fn prepare(store: &RedisStore, state: State) -> Cast {
         }
         _ => {}
     }
-    cast
+    clients
 }
 
-async fn ask(store: &RedisStore, verb: Verb, cast: &Cast) -> Result<(), StoreError> {
+async fn run(
+    store: &RedisStore,
+    operation: Operation,
+    clients: &Clients,
+) -> Result<(), StoreError> {
     let (by, at) = (soon(store), name("app:k"));
     let (one, both) = (names(&["app:k"]), names(&["app:k", "app:l"]));
     let forget = |mut request: ReleaseRequest| {
         request.retain = Retain::NOTHING;
         request
     };
-    match verb {
-        Verb::Acquire => acquire(store, "app:k", token()).await.map(drop),
-        Verb::AcquirePlace => store.acquire(&place(one, None), by).await.map(drop),
-        Verb::AcquireAgain => store.acquire(&cast.waiter, by).await.map(drop),
-        Verb::AcquireSet => {
+    match operation {
+        Operation::Acquire => acquire(store, "app:k", token()).await.map(drop),
+        Operation::Enqueue => store.acquire(&queued_request(one, None), by).await.map(drop),
+        Operation::AcquireAgain => store.acquire(&clients.waiter, by).await.map(drop),
+        Operation::AcquireSet => {
             let request = AcquireRequest::new(both, token(), ttl(30_000));
             store.acquire(&request, by).await.map(drop)
         }
-        Verb::AcquireSetPlace => store.acquire(&place(both, None), by).await.map(drop),
-        Verb::Renew | Verb::RenewSet => {
-            let names = if matches!(verb, Verb::Renew) { one } else { both };
-            let request = RenewRequest::new(names, cast.holder, ttl(60_000));
+        Operation::EnqueueSet => store.acquire(&queued_request(both, None), by).await.map(drop),
+        Operation::Renew | Operation::RenewSet => {
+            let names = if matches!(operation, Operation::Renew) { one } else { both };
+            let request = RenewRequest::new(names, clients.holder, ttl(60_000));
             store.renew(&[request], by).await.map(drop)
         }
-        Verb::Shorten => {
-            let request = ShortenRequest::new(both, cast.holder, ttl(5_000));
+        Operation::Shorten => {
+            let request = ShortenRequest::new(both, clients.holder, ttl(5_000));
             store.shorten(&request, by).await.map(drop)
         }
-        Verb::Release => store.release(&ReleaseRequest::new(one, cast.holder), by).await.map(drop),
-        Verb::ReleaseForGood => {
-            store.release(&forget(ReleaseRequest::new(one, cast.holder)), by).await.map(drop)
+        Operation::Release => {
+            store.release(&ReleaseRequest::new(one, clients.holder), by).await.map(drop)
         }
-        Verb::ReleaseSet => {
-            store.release(&ReleaseRequest::new(both, cast.holder), by).await.map(drop)
+        Operation::ReleaseWithoutRetain => {
+            store.release(&forget(ReleaseRequest::new(one, clients.holder)), by).await.map(drop)
         }
-        Verb::Withdraw => {
-            let names = cast.waiter.names.clone();
-            store.release(&ReleaseRequest::new(names, cast.waiter.token), by).await.map(drop)
+        Operation::ReleaseSet => {
+            store.release(&ReleaseRequest::new(both, clients.holder), by).await.map(drop)
         }
-        Verb::Exchange => {
-            let request = ExchangeRequest::new(both, cast.holder, token(), ttl(60_000));
+        Operation::Withdraw => {
+            let names = clients.waiter.names.clone();
+            store.release(&ReleaseRequest::new(names, clients.waiter.token), by).await.map(drop)
+        }
+        Operation::Exchange => {
+            let request = ExchangeRequest::new(both, clients.holder, token(), ttl(60_000));
             store.exchange_token(&request, by).await.map(drop)
         }
-        Verb::RaiseFence => {
-            let request = RaiseFenceRequest::new(both, cast.holder, higher(store).await?);
+        Operation::RaiseFence => {
+            let request = RaiseFenceRequest::new(both, clients.holder, higher(store).await?);
             store.raise_fence(&request, by).await.map(drop)
         }
-        Verb::HealHolder => {
-            store.heal(&HealRequest::new(both, cast.holder, ttl(60_000)), by).await.map(drop)
+        Operation::HealHolder => {
+            store.heal(&HealRequest::new(both, clients.holder, ttl(60_000)), by).await.map(drop)
         }
-        Verb::HealOther => {
+        Operation::HealOther => {
             store.heal(&HealRequest::new(both, token(), ttl(60_000)), by).await.map(drop)
         }
-        Verb::Inspect => store.inspect(&InspectRequest::new(at), by).await.map(drop),
-        Verb::List => store.list(&ListRequest::new("app:"), by).await.map(drop),
-        Verb::ForceRelease => {
+        Operation::Inspect => store.inspect(&InspectRequest::new(at), by).await.map(drop),
+        Operation::List => store.list(&ListRequest::new("app:"), by).await.map(drop),
+        Operation::ForceRelease => {
             store.force_release(&ForceReleaseRequest::new(at), by).await.map(drop)
         }
-        Verb::ForceReleaseForGood => {
+        Operation::ForceReleaseWithoutRetain => {
             let mut request = ForceReleaseRequest::new(at);
             request.retain = Retain::NOTHING;
             store.force_release(&request, by).await.map(drop)
         }
-        Verb::Revoke => store.revoke(&RevokeRequest::new(at), by).await.map(drop),
-        Verb::Join => store.acquire(&reader(token()), by).await.map(drop),
-        Verb::JoinPlace | Verb::Meet => {
-            let mut request = place(one, None);
-            request.mode = match verb {
-                Verb::Meet => Mode::Meeting { parties: 2 },
+        Operation::Revoke => store.revoke(&RevokeRequest::new(at), by).await.map(drop),
+        Operation::AcquireShared => store.acquire(&reader(token()), by).await.map(drop),
+        Operation::EnqueueShared | Operation::EnterBarrier => {
+            let mut request = queued_request(one, None);
+            request.mode = match operation {
+                Operation::EnterBarrier => Mode::Meeting { parties: 2 },
                 _ => Mode::Shared,
             };
             store.acquire(&request, by).await.map(drop)
         }
-        Verb::Downgrade => {
-            store.downgrade(&DowngradeRequest::new(at, cast.holder), by).await.map(drop)
+        Operation::Downgrade => {
+            store.downgrade(&DowngradeRequest::new(at, clients.holder), by).await.map(drop)
         }
-        Verb::SetLimit => store.set_limit(&SetLimitRequest::new(at, 3), by).await.map(drop),
+        Operation::SetLimit => store.set_limit(&SetLimitRequest::new(at, 3), by).await.map(drop),
     }
 }
 
@@ -283,30 +290,30 @@ async fn higher(store: &RedisStore) -> Result<FencingToken, StoreError> {
     Ok(FencingToken::new(at + 1_000_000).expect("in range"))
 }
 
-/// What the server keeps of a name. How long a key of the native format lives is not a part of it: its
-/// lease is in the record, and a key that lives longer than it must does no harm.
+/// The stored data of a name. It omits a native key's expiry: the lease is in the record, so a key
+/// that outlives it is harmless.
 #[derive(Debug, PartialEq, Eq)]
-struct Kept {
+struct Snapshot {
     record: Option<Vec<u8>>,
     /// Of those who hold it together.
     shares: BTreeMap<Vec<u8>, Vec<u8>>,
-    places: BTreeMap<Vec<u8>, Vec<u8>>,
+    queue: BTreeMap<Vec<u8>, Vec<u8>>,
     ends: i64,
 }
 
-impl Kept {
+impl Snapshot {
     /// Whether it is a string.
     fn is_plain(&self) -> bool {
-        self.places.is_empty() && self.shares.is_empty()
+        self.queue.is_empty() && self.shares.is_empty()
     }
 
-    /// Whether nobody gained or lost a lease.
-    fn is_held_as(&self, other: &Self) -> bool {
+    /// Returns `true` if no client gained or lost a lease.
+    fn has_same_leases(&self, other: &Self) -> bool {
         (&self.record, &self.shares, self.ends) == (&other.record, &other.shares, other.ends)
     }
 }
 
-/// An administrator: looks at the two names and changes a right, in one step each time.
+/// A connection with full permissions.
 struct Admin {
     connection: redis::Connection,
     dialect: Dialect,
@@ -314,8 +321,8 @@ struct Admin {
 }
 
 impl Admin {
-    /// Everything at two keys: of each its record, when it ends, and its places.
-    const LOOK: &str = "local all = {} \
+    /// Returns the record, expiry and hash fields of each key.
+    const SNAPSHOT: &str = "local all = {} \
         for i, key in ipairs(KEYS) do \
           local fields, record = {}, nil \
           if redis.call('TYPE', key).ok == 'hash' then \
@@ -332,22 +339,22 @@ impl Admin {
         Self { connection: server.connect(), dialect, keys }
     }
 
-    /// What is there, and then another right.
-    fn look_and_set(&mut self, right: &str) -> [Kept; 2] {
+    /// Reads both keys, then applies an ACL rule to the user `app`.
+    fn snapshot_and_set_acl(&mut self, permission: &str) -> [Snapshot; 2] {
         type Found = (Option<Vec<u8>>, i64, BTreeMap<Vec<u8>, Vec<u8>>);
         let mut pipe = redis::pipe();
-        pipe.cmd("EVAL").arg(Self::LOOK).arg(2).arg(&self.keys[..]);
-        pipe.cmd("ACL").arg("SETUSER").arg("app").arg(right).ignore();
+        pipe.cmd("EVAL").arg(Self::SNAPSHOT).arg(2).arg(&self.keys[..]);
+        pipe.cmd("ACL").arg("SETUSER").arg("app").arg(permission).ignore();
         let (found,): ([Found; 2],) = pipe.query(&mut self.connection).expect("it may");
-        found.map(|(record, ends, mut places)| {
-            places.remove(&b"r"[..]);
-            let of_crowd = |field: &Vec<u8>| field == b"m" || field.starts_with(b"s");
-            let shares = places.iter().filter(|(field, _)| of_crowd(field));
+        found.map(|(record, ends, mut queue)| {
+            queue.remove(&b"r"[..]);
+            let is_share = |field: &Vec<u8>| field == b"m" || field.starts_with(b"s");
+            let shares = queue.iter().filter(|(field, _)| is_share(field));
             let shares: BTreeMap<_, _> =
                 shares.map(|(field, share)| (field.clone(), share.clone())).collect();
-            places.retain(|field, _| !shares.contains_key(field));
+            queue.retain(|field, _| !shares.contains_key(field));
             let ends = if self.dialect == Dialect::Plain { ends } else { 0 };
-            Kept { record, shares, places, ends }
+            Snapshot { record, shares, queue, ends }
         })
     }
 
@@ -356,16 +363,21 @@ impl Admin {
     }
 }
 
-/// What a step that was denied half way may leave: see `docs/operating/acl.md`. A lease that was over
-/// is handed to the first in line, a place in a line is lost or there, of two names one is written.
-fn is_harmless(state: State, verb: Verb, before: &[Kept; 2], after: &[Kept; 2]) -> bool {
-    let written = before.iter().zip(after).filter(|(before, after)| !before.is_held_as(after));
+/// Returns `true` for the partial effects that `docs/operating/acl.md` allows: an expired lease is
+/// handed off, a queue entry is added or lost, or one of two names is written.
+fn is_harmless(
+    state: State,
+    operation: Operation,
+    before: &[Snapshot; 2],
+    after: &[Snapshot; 2],
+) -> bool {
+    let written = before.iter().zip(after).filter(|(before, after)| !before.has_same_leases(after));
     let written = written.count();
-    let is_over = matches!(state, State::Over | State::OverForShares);
+    let is_expired = matches!(state, State::Expired | State::ExpiredWithReaders);
     // Where one name has a line or several holders, and the other has not, they are written by
     // different commands.
     let differ = before[0].is_plain() != before[1].is_plain();
-    written == 0 || is_over || written == 1 && differ && verb.is_about_both()
+    written == 0 || is_expired || written == 1 && differ && operation.uses_both_names()
 }
 
 #[tokio::test]
@@ -373,29 +385,29 @@ async fn what_is_denied_has_changed_nothing() {
     let mut half_done = Vec::new();
     let mut denied = 0;
     for (dialect, states) in [(Dialect::Native, NATIVE), (Dialect::Plain, PLAIN)] {
-        let rights = crate::support::documented_rights(dialect);
-        let server = crate::support::server_with_rights(dialect, &rights);
+        let permissions = crate::support::documented_permissions(dialect);
+        let server = crate::support::server_with_permissions(dialect, &permissions);
         let (all, limited) =
             (store_at(&server.url(), dialect), store_at(&server.url_as("app", "p"), dialect));
         let mut admin = Admin::new(&server, dialect);
         // The others are needed before a script is run, or for none.
-        let inside = |right: &&String| !OUTSIDE.contains(&right.as_str());
-        for right in rights.iter().filter(inside) {
-            let without = right.replacen('+', "-", 1);
+        let inside = |permission: &&String| !UNUSED_BY_SCRIPTS.contains(&permission.as_str());
+        for permission in permissions.iter().filter(inside) {
+            let without = permission.replacen('+', "-", 1);
             for &state in states {
-                for &verb in VERBS {
+                for &operation in OPERATIONS {
                     admin.clear();
-                    let cast = prepare(&all, state).await;
-                    let before = admin.look_and_set(&without);
-                    let result = ask(&limited, verb, &cast).await;
-                    let after = admin.look_and_set(right);
+                    let clients = prepare(&all, state).await;
+                    let before = admin.snapshot_and_set_acl(&without);
+                    let result = run(&limited, operation, &clients).await;
+                    let after = admin.snapshot_and_set_acl(permission);
                     let Err(error) = result else { continue };
                     if error.kind() == StoreErrorKind::Unsupported {
                         continue;
                     }
                     denied += 1;
-                    let what = format!("{dialect} {state:?} {verb:?} {without}");
-                    if before != after && !is_harmless(state, verb, &before, &after) {
+                    let what = format!("{dialect} {state:?} {operation:?} {without}");
+                    if before != after && !is_harmless(state, operation, &before, &after) {
                         half_done.push(format!("{what}: changed: {error}"));
                     }
                     if (error.kind(), error.outcome()) != (StoreErrorKind::Denied, Outcome::NotDone)

@@ -8,7 +8,7 @@
 //!
 //! One thing is excluded, and exactly that: the server forgets a record with its key, whose expiry
 //! is kept in whole milliseconds (from an instant shortly before `at`) and up to 3 ms late on
-//! purpose, while the table forgets to the microsecond. So no request is sent within `GRAY` of the
+//! purpose, while the table forgets to the microsecond. So no request is sent within `EXPIRY_MARGIN` of the
 //! instant at which a record is forgotten, and a sequence in which one was executed there all the
 //! same (the machine was busy) ends before its answer is compared, as does one in which the server
 //! was held up for longer between its look at the clock and its write. After each step the records
@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use crate::layout::Found;
+use crate::layout::Stored;
 use crate::support::{Subscriber, name, names, soon, store_at};
 use fencelock_core::{
     LockName, LockTable, Mode, Owner, Place, Record, ReleaseRequest, Released, StoreNow, StoreTime,
@@ -30,14 +30,14 @@ use fencelock_core::{
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{
     Store,
-    conformance::differential::call::{Args, Asked, Call, Cast, Queue},
+    conformance::differential::call::{Args, Call, Fixture, Queue, Request},
     rt,
 };
 use fencelock_testkit::RedisServer;
 use proptest::{prelude::*, test_runner::TestRunner};
 
-/// How near to the end of a record no request is sent.
-const GRAY: Duration = Duration::from_millis(20);
+/// No request is sent this close to a record's expiry.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(20);
 const TOKENS: u8 = 6;
 /// How many modes a sequence has, some more than once.
 const MODES: usize = 6;
@@ -54,7 +54,7 @@ enum Step {
 const CONNECTED: usize = 0;
 const GONE: usize = 1;
 
-fn who() -> impl Strategy<Value = Args> {
+fn args() -> impl Strategy<Value = Args> {
     let names = prop_oneof![3 => prop::sample::select(vec![1u8, 2, 4]), 1 => 1u8..8];
     let ttl = prop::sample::select(vec![10u64, 500, 2_000, 5_000, 60_000]);
     let retain = prop::sample::select(vec![0u64, 1, 3_000, 600_000]);
@@ -77,19 +77,19 @@ fn deadline() -> impl Strategy<Value = Option<i64>> {
     prop::option::weighted(0.2, prop::sample::select(vec![-1_000_000, 5_000_000]))
 }
 
-fn listens() -> impl Strategy<Value = Option<usize>> {
+fn listener() -> impl Strategy<Value = Option<usize>> {
     prop::sample::select(vec![None, Some(CONNECTED), Some(CONNECTED), Some(GONE)])
 }
 
-fn wish() -> impl Strategy<Value = Queue> {
+fn queue() -> impl Strategy<Value = Queue> {
     let claim = prop::sample::select(vec![10u64, 500, 5_000]);
     let live = prop::sample::select(vec![0u64, 1_000, 30_000, 30_000]);
     let reserve = prop::sample::select(vec![0u32, 0, 0, 64, 4_096, 5_000]);
     let place = prop::option::weighted(0.6, (claim, live));
     let rarely = || prop::bool::weighted(0.15);
-    (place, listens(), rarely(), reserve, rarely()).prop_map(
+    (place, listener(), rarely(), reserve, rarely()).prop_map(
         |(place, listener, barging, reserve, unattended)| Queue {
-            place_ms: place,
+            entry_ms: place,
             listener,
             barging,
             reserve,
@@ -101,7 +101,7 @@ fn wish() -> impl Strategy<Value = Queue> {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => prop::sample::select(vec![1u64, 9, 300, 2_000, 4_000, 60_000, 700_000]).prop_map(Step::Advance),
-        9 => (who(), any::<prop::sample::Index>(), fences(), deadline(), wish()).prop_map(
+        9 => (args(), any::<prop::sample::Index>(), fences(), deadline(), queue()).prop_map(
             |(args, mode, (floor, fence), deadline, queue)| {
                 Step::Acquire(Args { floor, fence, deadline, queue, ..args }, mode.index(MODES))
             }
@@ -111,19 +111,19 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0u8..3, 0u32..5, prop::sample::select(vec![0u64, 3_000])).prop_map(
             |(at, limit, retain)| Step::Call(Call::Limit(Args::new([at], 0, 0, retain), limit))
         ),
-        2 => prop::collection::vec((who(), wish()).prop_map(|(args, queue)| Args { queue, ..args }), 1..4)
+        2 => prop::collection::vec((args(), queue()).prop_map(|(args, queue)| Args { queue, ..args }), 1..4)
             .prop_map(|batch| Step::Call(Call::Renew(batch))),
-        1 => who().prop_map(|args| Step::Call(Call::Shorten(args))),
-        6 => who().prop_map(|args| Step::Call(Call::Release(args))),
-        2 => (who(), 0..TOKENS, fences(), deadline(), listens()).prop_map(
+        1 => args().prop_map(|args| Step::Call(Call::Shorten(args))),
+        6 => args().prop_map(|args| Step::Call(Call::Release(args))),
+        2 => (args(), 0..TOKENS, fences(), deadline(), listener()).prop_map(
             |(mut args, to, (floor, _), deadline, listener)| {
                 args.queue.listener = listener;
                 Step::Call(Call::Exchange(Args { floor, deadline, ..args }, to.into()))
             }
         ),
-        2 => (who(), offset())
+        2 => (args(), offset())
             .prop_map(|(args, fence)| Step::Call(Call::Raise(Args { fence: Some(fence), ..args }))),
-        2 => (who(), prop::option::of(offset()), deadline())
+        2 => (args(), prop::option::of(offset()), deadline())
             .prop_map(|(args, fence, deadline)| Step::Call(Call::Heal(Args { fence, deadline, ..args }))),
         1 => (0u8..3).prop_map(|at| Step::Call(Call::Inspect(Args::name(at)))),
         1 => (0u8..3, prop::sample::select(vec![0u64, 3_000]))
@@ -137,12 +137,12 @@ fn modes() -> impl Strategy<Value = [Mode; MODES]> {
     let owned = |by: &str| Mode::Owned(Owner::new(by).expect("a short owner"));
     let permits = |permits| Mode::Permits { permits, limit: 4 };
     let (step, open) = (Mode::CountDown { count: 2 }, Mode::Opening { count: 2 });
-    let meet = |parties| Mode::Meeting { parties };
-    let (alone, read) = (Mode::Exclusive, Mode::Shared);
+    let barrier = |parties| Mode::Meeting { parties };
+    let (write, read) = (Mode::Exclusive, Mode::Shared);
     prop::sample::select(vec![
-        std::array::from_fn(|_| alone.clone()),
-        [read.clone(), read.clone(), read.clone(), read.clone(), alone.clone(), alone.clone()],
-        [owned("a"), owned("a"), owned("\0 -"), read.clone(), alone.clone(), owned("a")],
+        std::array::from_fn(|_| write.clone()),
+        [read.clone(), read.clone(), read.clone(), read.clone(), write.clone(), write.clone()],
+        [owned("a"), owned("a"), owned("\0 -"), read.clone(), write.clone(), owned("a")],
         [
             permits(1),
             permits(2),
@@ -159,8 +159,8 @@ fn modes() -> impl Strategy<Value = [Mode; MODES]> {
             step.clone(),
             Mode::CountDown { count: 3 },
         ],
-        [meet(2), meet(2), meet(3), meet(2), meet(2), meet(0)],
-        [alone, read, owned("b"), permits(2), step, meet(2)],
+        [barrier(2), barrier(2), barrier(3), barrier(2), barrier(2), barrier(0)],
+        [write, read, owned("b"), permits(2), step, barrier(2)],
     ])
 }
 
@@ -171,22 +171,22 @@ struct Pair<'s> {
     table: LockTable,
     /// The offset of the server's clock from ours.
     offset: Duration,
-    cast: Cast,
+    fixture: Fixture,
     modes: [Mode; MODES],
     connection: redis::Connection,
     subscriber: &'s Subscriber,
     /// When each key goes, as it was before the step.
     expiries: [Option<StoreTime>; 3],
-    /// Requests go out with those of others, so that the script for several answers them.
-    in_company: bool,
+    /// Sends requests together with others, so that the bundle script handles them.
+    batched: bool,
 }
 
-/// What became of a step.
+/// The result of a step.
 #[derive(Debug, PartialEq)]
-enum Seen {
+enum Comparison {
     Equal,
-    /// It was executed where the two may rightly differ.
-    Gray,
+    /// The step ran so close to an expiry that the server and table may differ.
+    Inconclusive,
 }
 
 impl Pair<'_> {
@@ -199,10 +199,11 @@ impl Pair<'_> {
         self.offset += by;
     }
 
-    /// Whether a record is forgotten, or a key went, about then, as things were before the step.
-    fn is_gray(&self, at: StoreTime) -> bool {
-        let near =
-            |end: StoreTime| at.saturating_since(end) < GRAY && end.saturating_since(at) < GRAY;
+    /// Returns `true` if a record or key, as it was before the step, expires near `at`.
+    fn is_near_expiry(&self, at: StoreTime) -> bool {
+        let near = |end: StoreTime| {
+            at.saturating_since(end) < EXPIRY_MARGIN && end.saturating_since(at) < EXPIRY_MARGIN
+        };
         let forgotten = NAMES.iter().filter_map(|at| self.table.record(&name(at)));
         if forgotten.map(|record| record.forget_at).any(near) {
             return true;
@@ -210,7 +211,7 @@ impl Pair<'_> {
         self.expiries.iter().flatten().copied().any(near)
     }
 
-    /// When a key goes.
+    /// Returns when a key expires, or `None` if it is absent.
     fn expiry(&mut self, key: &str) -> Option<StoreTime> {
         let expiry: i64 = redis::cmd("PEXPIRETIME")
             .arg(key)
@@ -220,7 +221,7 @@ impl Pair<'_> {
         u64::try_from(expiry).ok().map(|expiry| StoreTime::from_micros((expiry + 1) * 1_000))
     }
 
-    /// Deletes in the table what is gone at the server.
+    /// Deletes from the table the queues whose keys have expired.
     fn forget(&mut self) {
         let now = StoreNow::same(self.now());
         for (index, key) in KEYS.iter().enumerate() {
@@ -236,45 +237,51 @@ impl Pair<'_> {
         }
     }
 
-    fn leave_the_gray(&mut self) {
+    fn skip_past_expiries(&mut self) {
         self.expiries = KEYS.map(|key| self.expiry(key));
-        while self.is_gray(self.now()) {
-            self.advance(2 * GRAY);
+        while self.is_near_expiry(self.now()) {
+            self.advance(2 * EXPIRY_MARGIN);
         }
     }
 
-    async fn compare(&mut self, step: &Step, call: &Call) -> Seen {
-        let mut request = self.cast.request(call, StoreNow::same(self.now()));
-        if let Asked::Acquire(request) = &mut request {
-            request.unordered = self.in_company;
+    async fn compare(&mut self, step: &Step, call: &Call) -> Comparison {
+        let mut request = self.fixture.request(call, StoreNow::same(self.now()));
+        if let Request::Acquire(request) = &mut request {
+            request.unordered = self.batched;
         }
         let reply = match request {
-            Asked::Acquire(_) | Asked::Release(_) => self.ask(request.of_store(&self.store)).await,
-            _ => request.of_store(&self.store).await,
+            Request::Acquire(_) | Request::Release(_) => {
+                self.send_batched(request.send_to(&self.store)).await
+            }
+            _ => request.send_to(&self.store).await,
         };
         let reply = reply.unwrap_or_else(|error| panic!("{step:?}: {error:?}"));
         let at = reply.at.expect("native replies tell the time");
-        if self.is_gray(at) {
-            return Seen::Gray;
+        if self.is_near_expiry(at) {
+            return Comparison::Inconclusive;
         }
-        let expected = request.of_table(&mut self.table, StoreNow::same(at));
+        let expected = request.apply_to(&mut self.table, StoreNow::same(at));
         assert_eq!(reply.answer, expected, "{step:?} at {at}: the server, then the table");
-        let mail = self
+        let wakeups = self
             .table
             .take_mail()
             .into_iter()
-            .filter(|(to, _)| *to == self.cast.listeners[CONNECTED]);
-        let mail: Vec<Wakeup> = mail.map(|(_, wakeup)| wakeup).collect();
+            .filter(|(to, _)| *to == self.fixture.listeners[CONNECTED]);
+        let wakeups: Vec<Wakeup> = wakeups.map(|(_, wakeup)| wakeup).collect();
         // Wakeups for this connection arrive before the reply that caused them.
-        assert_eq!(self.subscriber.take(), mail, "{step:?} at {at}: wakeups differ");
+        assert_eq!(self.subscriber.take(), wakeups, "{step:?} at {at}: wakeups differ");
         assert_eq!(self.subscriber.breaks(), 0, "the connection broke");
         let late =
             NAMES.map(|at_name| self.compare_record(step, &name(at_name), StoreNow::same(at)));
-        if late.into_iter().any(|late| late > GRAY / 2) { Seen::Gray } else { Seen::Equal }
+        if late.into_iter().any(|late| late > EXPIRY_MARGIN / 2) {
+            Comparison::Inconclusive
+        } else {
+            Comparison::Equal
+        }
     }
 
-    /// What is at the key says what the table remembers. Returns how late the key goes: by more
-    /// than some ms if the server was held up between its look at the clock and its write.
+    /// Compares a key with the table, and returns how late it expires. More than a few milliseconds
+    /// means that the server stalled between reading its clock and writing.
     fn compare_record(&mut self, step: &Step, at: &LockName, now: StoreNow) -> Duration {
         let key = KEYS[NAMES.iter().position(|known| name(known) == *at).expect("one of ours")];
         // What the table forgets in the next microsecond, the server may delete in this one.
@@ -304,25 +311,25 @@ impl Pair<'_> {
         )
     }
 
-    fn read(&mut self, key: &str) -> Option<Found> {
+    fn read(&mut self, key: &str) -> Option<Stored> {
         let raw: Result<Option<Vec<u8>>, _> =
             redis::cmd("GET").arg(key).query(&mut self.connection);
         match raw {
-            Ok(raw) => raw.map(Found::Text),
+            Ok(raw) => raw.map(Stored::Text),
             Err(_) => {
                 let fields = redis::cmd("HGETALL").arg(key).query(&mut self.connection);
-                Some(Found::Fields(fields.expect("it is a hash")))
+                Some(Stored::Fields(fields.expect("it is a hash")))
             }
         }
     }
 
-    /// The answer to a request: the first of the others finds the connection idle and goes out alone,
-    /// the rest waits behind it and goes as one.
-    async fn ask<F: Future>(&self, request: F) -> F::Output {
-        if !self.in_company {
+    /// Sends a request, between two others if `batched` is set. The first finds the connection idle
+    /// and goes alone, and the other two form a bundle.
+    async fn send_batched<F: Future>(&self, request: F) -> F::Output {
+        if !self.batched {
             return request.await;
         }
-        let other = ReleaseRequest::new(names(&["of others"]), self.cast.tokens[0]);
+        let other = ReleaseRequest::new(names(&["of others"]), self.fixture.tokens[0]);
         let by = soon(&self.store);
         let other = || self.store.release(&other, by);
         let (first, answer, last) = tokio::join!(other(), request, other());
@@ -332,13 +339,13 @@ impl Pair<'_> {
         answer
     }
 
-    async fn run(&mut self, step: &Step) -> Seen {
-        self.leave_the_gray();
+    async fn run(&mut self, step: &Step) -> Comparison {
+        self.skip_past_expiries();
         self.forget();
         match step {
             Step::Advance(millis) => {
                 self.advance(Duration::from_millis(*millis));
-                Seen::Equal
+                Comparison::Equal
             }
             Step::Acquire(args, mode) => {
                 let args = Args { mode: self.modes[*mode].clone(), ..args.clone() };
@@ -362,14 +369,14 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
     let store = store_at(&server.url(), Dialect::Native);
     let (subscriber, subscription) = runtime.block_on(Subscriber::listen(&store));
     let offset = std::cell::Cell::new(Duration::ZERO);
-    let (compared, gray) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
+    let (compared, cut_short) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
     let mut runner = TestRunner::new(ProptestConfig {
         cases,
         source_file: Some(file!()),
         ..ProptestConfig::default()
     });
     let sequence = (modes(), prop::collection::vec(step(), 1..40), any::<bool>());
-    let outcome = runner.run(&sequence, |(modes, steps, in_company)| {
+    let outcome = runner.run(&sequence, |(modes, steps, batched)| {
         server.cli(&["FLUSHALL"]);
         let tokens = (0..TOKENS).map(|_| rt::fresh_token()).collect();
         let mut table = LockTable::default();
@@ -381,7 +388,7 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
             store: store.clone(),
             table,
             offset: offset.get(),
-            cast: Cast {
+            fixture: Fixture {
                 names: NAMES.map(name).to_vec(),
                 tokens,
                 listeners: vec![subscription.listener, gone],
@@ -390,13 +397,13 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
             connection: server.connect(),
             subscriber: &subscriber,
             expiries: [None; 3],
-            in_company,
+            batched,
         };
         for step in &steps {
-            let seen = runtime.block_on(pair.run(step));
+            let comparison = runtime.block_on(pair.run(step));
             offset.set(pair.offset);
-            if seen == Seen::Gray {
-                gray.set(gray.get() + 1);
+            if comparison == Comparison::Inconclusive {
+                cut_short.set(cut_short.get() + 1);
                 break;
             }
             compared.set(compared.get() + 1);
@@ -406,6 +413,10 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
     if let Err(error) = outcome {
         panic!("{error}");
     }
-    println!("{} answers compared, {} sequences cut short", compared.get(), gray.get());
-    assert!(gray.get() <= cases / 10, "{} of {cases} sequences were cut short", gray.get());
+    println!("{} answers compared, {} sequences cut short", compared.get(), cut_short.get());
+    assert!(
+        cut_short.get() <= cases / 10,
+        "{} of {cases} sequences were cut short",
+        cut_short.get()
+    );
 }

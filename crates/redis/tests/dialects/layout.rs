@@ -10,48 +10,48 @@ use fencelock_core::{
     StoreNow, StoreTime,
 };
 
-/// What is at a key.
-pub(crate) enum Found {
+/// The value at a key.
+pub(crate) enum Stored {
     Text(Vec<u8>),
     Fields(HashMap<String, Vec<u8>>),
 }
 
-/// Compares a key with the record and the line of its name. `gone` is when the key goes. Returns how
-/// late the record is forgotten.
+/// Compares a key that expires at `gone` with its record and queue. Returns how late the record is
+/// forgotten.
 pub(crate) fn compare(
     at: &str,
-    found: &Found,
+    found: &Stored,
     record: Option<&Record>,
     line: &[Place],
     gone: StoreTime,
     now: StoreNow,
 ) -> Duration {
     let fields = match found {
-        Found::Text(raw) => {
+        Stored::Text(raw) => {
             assert!(line.is_empty(), "{at}: nobody waits there, but {line:?} do");
             let Some(record) = record else { return Duration::ZERO };
-            assert_eq!(read(raw, now), written(record, now), "{at}");
+            assert_eq!(read(raw, now), encode_record(record, now), "{at}");
             assert!(gone > record.forget_at, "{at} expires too early, at {gone}, {record:?}");
             return gone.saturating_since(record.forget_at);
         }
-        Found::Fields(fields) => fields,
+        Stored::Fields(fields) => fields,
     };
     let shares = compare_shares(at, fields, record, now);
     let bounds = if line.is_empty() { 1 } else { 2 };
     assert_eq!(fields.len(), 2 * line.len() + bounds + shares, "{at}: {fields:?}");
     let kept = match line {
         [] => gone,
-        line => compare_line(at, fields, line, gone),
+        line => compare_queue(at, fields, line, gone),
     };
     let Some(record) = record else { return Duration::ZERO };
-    assert_eq!(read(&fields["r"], now), written(record, now), "{at}");
+    assert_eq!(read(&fields["r"], now), encode_record(record, now), "{at}");
     assert!(kept > record.forget_at, "{at} is kept until {kept}, {record:?}");
     assert!(gone >= kept, "{at} expires too early, at {gone}, {record:?}");
     kept.saturating_since(record.forget_at)
 }
 
-/// Compares the places; says until when the record is kept.
-fn compare_line(
+/// Compares the queue entries, and returns until when the record is retained.
+fn compare_queue(
     at: &str,
     fields: &HashMap<String, Vec<u8>>,
     line: &[Place],
@@ -68,7 +68,7 @@ fn compare_line(
         let token = String::from_utf8(raw[..32].to_vec()).expect("a token");
         assert_eq!(fields[&format!("i{token}")], index.to_string().into_bytes());
     }
-    let expected: Vec<String> = line.iter().map(written_place).collect();
+    let expected: Vec<String> = line.iter().map(encode_queue_entry).collect();
     assert_eq!(places, expected, "{at}");
     for place in line {
         let lapses = place.seen.saturating_add(place.live);
@@ -100,15 +100,15 @@ fn compare_shares(
     // They stand in no order.
     let found: BTreeSet<String> = tokens.iter().filter_map(text).collect();
     let live = record.iter().flat_map(|record| record.live_shares(now));
-    let expected: BTreeSet<String> = live.map(written_share).collect();
+    let expected: BTreeSet<String> = live.map(encode_share).collect();
     assert_eq!(found, expected, "{at}");
     let head = String::from_utf8_lossy(&fields["r"][..72]).into_owned();
     assert_eq!(head[54..62].parse::<usize>().expect("a number"), tokens.len(), "{at}");
     tokens.len() + 1
 }
 
-/// A share as it stands in the store, behind its token.
-fn written_share(share: &Share) -> String {
+/// Returns the stored form of a share, without its token.
+fn encode_share(share: &Share) -> String {
     format!(
         "{}{:016}{:016}{:010}{:016x}{}{}",
         share.token.reveal(),
@@ -121,10 +121,10 @@ fn written_share(share: &Share) -> String {
     )
 }
 
-/// A record as it stands in the store, escaped.
-fn written(record: &Record, now: StoreNow) -> String {
+/// Returns the stored form of a record, escaped.
+fn encode_record(record: &Record, now: StoreNow) -> String {
     if let Some(crowd) = &record.crowd {
-        return written_crowd(record, crowd, now);
+        return encode_shared_record(record, crowd, now);
     }
     let state = match record.state {
         RecordState::Held => 'h',
@@ -148,9 +148,9 @@ fn written(record: &Record, now: StoreNow) -> String {
     format!("{head}{first:016}[{end}]{listener:016x}{marks}{metadata}")
 }
 
-/// The same of a crowd, without how many shares it has, since some may be over. Where all are, nothing
-/// is said of their end and owner.
-fn written_crowd(record: &Record, crowd: &Crowd, now: StoreNow) -> String {
+/// Encodes a shared record without its share count, since some shares may have expired. If all
+/// have, the expiry and owner are omitted too.
+fn encode_shared_record(record: &Record, crowd: &Crowd, now: StoreNow) -> String {
     let live = record.live_shares(now).map(|share| share.end).max();
     let spent: String = crowd.spent.iter().map(|token| token.reveal().to_string()).collect();
     let owner = crowd.owner.as_ref().filter(|_| live.is_some()).map(|owner| owner.as_bytes());
@@ -192,9 +192,9 @@ fn read(raw: &[u8], now: StoreNow) -> String {
     )
 }
 
-/// A place as it stands in the store, escaped.
-fn written_place(place: &Place) -> String {
-    let mode = written_mode(&place.mode);
+/// Returns the stored form of a queue entry, escaped.
+fn encode_queue_entry(place: &Place) -> String {
+    let mode = encode_mode(&place.mode);
     let bits = u8::from(place.is_set) + 2 * u8::from(place.barging);
     format!(
         "{}{:016}{:08}{:08}{:010}{}{:016}{:04}{:016x}{}{}",
@@ -212,7 +212,7 @@ fn written_place(place: &Place) -> String {
     )
 }
 
-fn written_mode(mode: &Mode) -> String {
+fn encode_mode(mode: &Mode) -> String {
     let (letter, owner) = match mode {
         Mode::Exclusive => return String::new(),
         Mode::Shared => ('s', &[][..]),

@@ -3,7 +3,7 @@
 
 use std::thread::JoinHandle;
 
-use crate::support::{Subscriber, granted, release, soon, store_at, waits};
+use crate::support::{Subscriber, granted, queued_request, release, soon, store_at};
 use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
@@ -17,9 +17,9 @@ fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::PythonRedisLock)
 }
 
-/// Asks with the wish to be told.
-async fn wish(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
-    let request = waits(at, Some(listener));
+/// Requests a busy lock and registers for its release notification.
+async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
+    let request = queued_request(at, Some(listener));
     let answer = store.acquire(&request, soon(store)).await.expect("it answers").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     request
@@ -29,12 +29,12 @@ fn turn(request: &AcquireRequest) -> Wakeup {
     Wakeup::Turn(request.token)
 }
 
-fn held_by_others(server: &RedisServer, name: &str) {
+fn peer_acquire(server: &RedisServer, name: &str) {
     server.cli(&["SET", &format!("lock:{name}"), "theirs", "PX", "60000"]);
 }
 
-/// A release of theirs, in one step.
-fn theirs_is_released(server: &RedisServer, name: &str) {
+/// Releases a lock atomically, as python-redis-lock does.
+fn peer_release(server: &RedisServer, name: &str) {
     let steps = "redis.call('LPUSH', KEYS[2], '1') redis.call('PEXPIRE', KEYS[2], 1000) \
                  redis.call('DEL', KEYS[1])";
     let (key, list) = (format!("lock:{name}"), format!("lock-signal:{name}"));
@@ -56,8 +56,8 @@ fn until_blocking(server: &RedisServer, command: &str, count: usize) {
     eventually(LIMIT, command, || blocking(server, command).len() == count);
 }
 
-/// A waiter of theirs without a limit.
-fn theirs_waits(server: &RedisServer, name: &str) -> JoinHandle<Value> {
+/// Waits without a timeout, as python-redis-lock does.
+fn peer_wait(server: &RedisServer, name: &str) -> JoinHandle<Value> {
     let mut connection = server.connect();
     let list = format!("lock-signal:{name}");
     std::thread::spawn(move || {
@@ -75,13 +75,13 @@ async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spe
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["a", "b"] {
-        held_by_others(&server, name);
+        peer_acquire(&server, name);
     }
-    let first = wish(&store, "a", subscription.listener).await;
-    let second = wish(&store, "a", subscription.listener).await;
-    let other = wish(&store, "b", subscription.listener).await;
+    let first = register_waiter(&store, "a", subscription.listener).await;
+    let second = register_waiter(&store, "a", subscription.listener).await;
+    let other = register_waiter(&store, "b", subscription.listener).await;
     until_blocking(&server, "blmove", 2);
-    theirs_is_released(&server, "a");
+    peer_release(&server, "a");
     subscriber.until("a turn", |sink| sink.received().contains(&turn(&first))).await;
     let _ = granted(store.acquire(&first, soon(&store)).await);
     // Long before it would end by itself: it is asked at once, and its ttl is not moved.
@@ -89,7 +89,7 @@ async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spe
     assert!(!subscriber.received().contains(&turn(&other)));
     assert_eq!(release(&store, "a", first.token).await.expect("it answers"), Released::Held);
     subscriber.until("the second's turn", |sink| sink.received().contains(&turn(&second))).await;
-    theirs_is_released(&server, "b");
+    peer_release(&server, "b");
     subscriber.until("the other's turn", |sink| sink.received().contains(&turn(&other))).await;
 }
 
@@ -101,19 +101,19 @@ async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
         let server = RedisServer::start();
         let store = store(&server);
         let (subscriber, subscription) = Subscriber::listen(&store).await;
-        held_by_others(&server, "a");
+        peer_acquire(&server, "a");
         let (ours, theirs) = if ours_first {
-            let ours = wish(&store, "a", subscription.listener).await;
+            let ours = register_waiter(&store, "a", subscription.listener).await;
             until_blocking(&server, "blmove", 1);
-            (ours, theirs_waits(&server, "a"))
+            (ours, peer_wait(&server, "a"))
         } else {
-            let theirs = theirs_waits(&server, "a");
+            let theirs = peer_wait(&server, "a");
             until_blocking(&server, "blpop", 1);
-            (wish(&store, "a", subscription.listener).await, theirs)
+            (register_waiter(&store, "a", subscription.listener).await, theirs)
         };
         until_blocking(&server, "blmove", 1);
         until_blocking(&server, "blpop", 1);
-        theirs_is_released(&server, "a");
+        peer_release(&server, "a");
         if ours_first {
             subscriber.until("our turn", |sink| sink.received().contains(&turn(&ours))).await;
         }
@@ -126,12 +126,12 @@ async fn who_gave_up_takes_no_signal_along() {
     let server = RedisServer::start();
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    held_by_others(&server, "a");
-    let gone = wish(&store, "a", subscription.listener).await;
+    peer_acquire(&server, "a");
+    let gone = register_waiter(&store, "a", subscription.listener).await;
     until_blocking(&server, "blmove", 1);
     let _ = release(&store, "a", gone.token).await.expect("it answers");
-    theirs_is_released(&server, "a");
-    let _ = theirs_waits(&server, "a").join().expect("the signal is still there");
+    peer_release(&server, "a");
+    let _ = peer_wait(&server, "a").join().expect("the signal is still there");
     assert!(subscriber.received().is_empty(), "{:?}", subscriber.received());
 }
 
@@ -140,10 +140,10 @@ async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     let server = RedisServer::start();
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    held_by_others(&server, "a");
+    peer_acquire(&server, "a");
     let waiters = [
-        wish(&store, "a", subscription.listener).await,
-        wish(&store, "a", subscription.listener).await,
+        register_waiter(&store, "a", subscription.listener).await,
+        register_waiter(&store, "a", subscription.listener).await,
     ];
     until_blocking(&server, "blmove", 1);
     let id = blocking(&server, "blmove").pop().expect("one");
@@ -159,7 +159,7 @@ async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     }
     until_blocking(&server, "blmove", 1);
     let before = subscriber.received().len();
-    theirs_is_released(&server, "a");
+    peer_release(&server, "a");
     subscriber.until("a turn", |sink| sink.received().len() > before).await;
 }
 
@@ -170,8 +170,8 @@ async fn without_the_right_to_block_a_busy_name_is_busy() {
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store_at(&server.url_as("app", "p"), Dialect::PythonRedisLock);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    held_by_others(&server, "a");
-    let waiter = wish(&store, "a", subscription.listener).await;
+    peer_acquire(&server, "a");
+    let waiter = register_waiter(&store, "a", subscription.listener).await;
     subscriber.until("it is told to ask", |sink| sink.received().contains(&turn(&waiter))).await;
     for _ in 0..3 {
         let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
@@ -183,22 +183,22 @@ async fn without_the_right_to_block_a_busy_name_is_busy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
-    const MOST: usize = 16;
+    const MAX_LISTS: usize = 16;
     let server = RedisServer::start();
     let store = store(&server);
     let (_subscriber, subscription) = Subscriber::listen(&store).await;
-    for number in 0..=MOST {
+    for number in 0..=MAX_LISTS {
         let name = format!("n{number}");
-        held_by_others(&server, &name);
-        let request = waits(&name, Some(subscription.listener));
+        peer_acquire(&server, &name);
+        let request = queued_request(&name, Some(subscription.listener));
         let answer = store.acquire(&request, soon(&store)).await.expect("it answers").answer;
         match answer {
-            Acquired::Queued(_) => assert!(number < MOST),
-            Acquired::Busy(_) => assert_eq!(number, MOST),
+            Acquired::Queued(_) => assert!(number < MAX_LISTS),
+            Acquired::Busy(_) => assert_eq!(number, MAX_LISTS),
             other => panic!("{other:?}"),
         }
     }
-    until_blocking(&server, "blmove", MOST);
+    until_blocking(&server, "blmove", MAX_LISTS);
     store.close().await;
     until_blocking(&server, "blmove", 0);
 }
@@ -210,10 +210,10 @@ async fn on_a_cluster_each_list_is_blocked_on_where_it_is() {
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["{a}1", "{b}2", "{c}3"] {
         let server = &cluster.servers()[cluster.primary(cluster.slot(name.as_bytes()))];
-        held_by_others(server, name);
-        let waiter = wish(&store, name, subscription.listener).await;
+        peer_acquire(server, name);
+        let waiter = register_waiter(&store, name, subscription.listener).await;
         eventually(LIMIT, "it blocks", || !blocking(server, "blmove").is_empty());
-        theirs_is_released(server, name);
+        peer_release(server, name);
         subscriber.until("a turn", |sink| sink.received().contains(&turn(&waiter))).await;
     }
 }

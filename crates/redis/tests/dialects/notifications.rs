@@ -1,7 +1,7 @@
 //! What our waiters hear of locks that other libraries give back, in the dialect of Spring. The others
 //! are raw connections here: the real ones are in `testing/interop`.
 
-use crate::support::{Subscriber, acquire, granted, release, soon, token, waits};
+use crate::support::{Subscriber, acquire, granted, queued_request, release, soon, token};
 use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
@@ -13,20 +13,20 @@ fn store(url: &str) -> RedisStore {
     builder.prefix("reg").build().expect("the settings are valid")
 }
 
-/// Asks with the wish to be told.
-async fn wish(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
-    let request = waits(at, Some(listener));
+/// Requests a busy lock and registers for its release notification.
+async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
+    let request = queued_request(at, Some(listener));
     let answer = store.acquire(&request, soon(store)).await.expect("it answers").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     request
 }
 
-fn held_by_others(server: &RedisServer, name: &str) {
+fn peer_acquire(server: &RedisServer, name: &str) {
     server.cli(&["SET", &format!("reg:{name}"), "theirs", "PX", "60000"]);
 }
 
-/// Says that a name is free, on a channel; how many heard it.
-fn say(server: &RedisServer, channel: &str, name: &str) -> i64 {
+/// Publishes a release notification, and returns the number of subscribers.
+fn publish_release(server: &RedisServer, channel: &str, name: &str) -> i64 {
     match server.cli(&["PUBLISH", channel, &format!("reg:{name}")]) {
         Value::Int(received) => received,
         other => panic!("{other:?}"),
@@ -39,16 +39,16 @@ async fn the_first_who_waits_is_told_by_both_generations_and_what_is_about_other
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["a", "b"] {
-        held_by_others(&server, name);
+        peer_acquire(&server, name);
     }
-    let first = wish(&store, "a", subscription.listener).await;
-    let second = wish(&store, "a", subscription.listener).await;
-    let other = wish(&store, "b", subscription.listener).await;
-    assert_eq!(say(&server, "reg-channel", "c"), 1);
-    assert_eq!(say(&server, "reg-channel:reg:c", "c"), 0);
-    assert_eq!(say(&server, "reg-channel:reg:a", "a"), 1);
-    assert_eq!(say(&server, "reg-channel", "a"), 1);
-    assert_eq!(say(&server, "reg-channel", "b"), 1);
+    let first = register_waiter(&store, "a", subscription.listener).await;
+    let second = register_waiter(&store, "a", subscription.listener).await;
+    let other = register_waiter(&store, "b", subscription.listener).await;
+    assert_eq!(publish_release(&server, "reg-channel", "c"), 1);
+    assert_eq!(publish_release(&server, "reg-channel:reg:c", "c"), 0);
+    assert_eq!(publish_release(&server, "reg-channel:reg:a", "a"), 1);
+    assert_eq!(publish_release(&server, "reg-channel", "a"), 1);
+    assert_eq!(publish_release(&server, "reg-channel", "b"), 1);
     subscriber.until("three turns", |sink| sink.received().len() == 3).await;
     let turn = |request: &AcquireRequest| Wakeup::Turn(request.token);
     assert_eq!(subscriber.received(), [turn(&first), turn(&first), turn(&other)]);
@@ -64,23 +64,28 @@ async fn who_gave_up_is_not_told_and_neither_is_who_has_no_listener() {
     let server = RedisServer::start();
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    held_by_others(&server, "a");
-    let gone = wish(&store, "a", subscription.listener).await;
-    let stays = wish(&store, "a", subscription.listener).await;
+    peer_acquire(&server, "a");
+    let gone = register_waiter(&store, "a", subscription.listener).await;
+    let stays = register_waiter(&store, "a", subscription.listener).await;
     let _ = release(&store, "a", gone.token).await.expect("it answers");
-    let unheard = store.acquire(&waits("a", None), soon(&store)).await.expect("it answers");
+    let unheard =
+        store.acquire(&queued_request("a", None), soon(&store)).await.expect("it answers");
     assert!(matches!(unheard.answer, Acquired::Busy(_)), "{unheard:?}");
     assert!(matches!(
         acquire(&store, "a", token()).await.expect("it answers").answer,
         Acquired::Busy(_)
     ));
     let (late, another) = Subscriber::listen(&store).await;
-    let behind = wish(&store, "a", another.listener).await;
-    assert_ne!(say(&server, "reg-channel:reg:a", "a"), 0);
+    let behind = register_waiter(&store, "a", another.listener).await;
+    assert_ne!(publish_release(&server, "reg-channel:reg:a", "a"), 0);
     subscriber.until("a turn", |sink| !sink.received().is_empty()).await;
     assert_eq!(subscriber.received(), [Wakeup::Turn(stays.token)]);
     drop(subscription);
-    assert_eq!(say(&server, "reg-channel:reg:a", "a"), 1, "the other listener uses the channel");
+    assert_eq!(
+        publish_release(&server, "reg-channel:reg:a", "a"),
+        1,
+        "the other listener uses the channel"
+    );
     late.until("its turn", |sink| !sink.received().is_empty()).await;
     assert_eq!(late.received(), [Wakeup::Turn(behind.token)]);
 }
@@ -91,14 +96,14 @@ async fn a_connection_that_breaks_is_told_once_and_a_new_listener_hears_again() 
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     for name in ["a", "b"] {
-        held_by_others(&server, name);
-        let _ = wish(&store, name, subscription.listener).await;
+        peer_acquire(&server, name);
+        let _ = register_waiter(&store, name, subscription.listener).await;
     }
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     subscriber.until("it broke", |sink| sink.breaks() == 1).await;
     let (again, subscription) = Subscriber::listen(&store).await;
-    let waiter = wish(&store, "a", subscription.listener).await;
-    assert_eq!(say(&server, "reg-channel:reg:a", "a"), 1);
+    let waiter = register_waiter(&store, "a", subscription.listener).await;
+    assert_eq!(publish_release(&server, "reg-channel:reg:a", "a"), 1);
     again.until("its turn", |sink| !sink.received().is_empty()).await;
     assert_eq!(again.received(), [Wakeup::Turn(waiter.token)]);
     assert_eq!((subscriber.breaks(), again.breaks()), (1, 0));
@@ -111,8 +116,8 @@ async fn channels_that_nobody_has_use_for_are_given_up_when_there_are_many() {
     let (_subscriber, subscription) = Subscriber::listen(&store).await;
     for number in 0..200 {
         let name = format!("n{number}");
-        held_by_others(&server, &name);
-        let waiter = wish(&store, &name, subscription.listener).await;
+        peer_acquire(&server, &name);
+        let waiter = register_waiter(&store, &name, subscription.listener).await;
         let _ = release(&store, &name, waiter.token).await.expect("it answers");
     }
     let Value::Array(channels) = server.cli(&["PUBSUB", "CHANNELS", "reg-channel*"]) else {
@@ -128,10 +133,10 @@ async fn without_the_right_to_the_channels_a_busy_name_is_busy() {
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store(&server.url_as("app", "p"));
     let (subscriber, subscription) = Subscriber::listen(&store).await;
-    held_by_others(&server, "a");
+    peer_acquire(&server, "a");
     server.cli(&["ACL", "LOG", "RESET"]);
     for _ in 0..3 {
-        let request = waits("a", Some(subscription.listener));
+        let request = queued_request("a", Some(subscription.listener));
         let answer = store.acquire(&request, soon(&store)).await.expect("it answers").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     }
@@ -154,7 +159,7 @@ async fn on_a_cluster_a_message_reaches_whoever_waits_whichever_server_said_it()
     for name in names {
         let holder = token();
         let _ = granted(acquire(&store, name, holder).await);
-        waiting.push((name, holder, wish(&store, name, subscription.listener).await));
+        waiting.push((name, holder, register_waiter(&store, name, subscription.listener).await));
     }
     for (name, holder, waiter) in waiting {
         assert_eq!(release(&store, name, holder).await.expect("it answers"), Released::Held);

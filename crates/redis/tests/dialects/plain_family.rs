@@ -13,8 +13,8 @@ use fencelock_testkit::RedisServer;
 /// A token without zeros at its end, so that all characters count.
 const TOKEN: [u8; 16] = *b"\xff\xfe\xfd\x00lease of our";
 
-/// What the libraries find for the name `n`: the format, its key and the value of [`TOKEN`].
-const WIRE: [(Dialect, &str, &str); 11] = [
+/// Each dialect with its key for the name `n` and its encoding of [`TOKEN`].
+const FORMATS: [(Dialect, &str, &str); 11] = [
     (Dialect::Plain, "n", HEX),
     (Dialect::Redislock, "n", "__79AGxlYXNlIG9mIG91cg"),
     (Dialect::Redsync, "n", BASE64),
@@ -44,20 +44,20 @@ fn store(server: &RedisServer, dialect: Dialect, prefix: Option<&str>) -> RedisS
     builder.build().expect("the settings are valid")
 }
 
-/// Takes it as the others do.
-fn others_take(server: &RedisServer, key: &str) -> bool {
+/// Acquires a lock as the other libraries do.
+fn peer_acquire(server: &RedisServer, key: &str) -> bool {
     let answer: Option<String> = query(server, &["SET", key, "theirs", "NX", "PX", "30000"]);
     answer.is_some()
 }
 
-fn others_release(server: &RedisServer, key: &str, value: &str) -> i64 {
+fn peer_release(server: &RedisServer, key: &str, value: &str) -> i64 {
     query(server, &["EVAL", COMPARE_AND_DELETE, "1", key, value])
 }
 
 #[tokio::test]
 async fn a_lease_stands_where_and_as_the_library_would_have_written_it() {
     let server = RedisServer::start();
-    for (dialect, key, value) in WIRE {
+    for (dialect, key, value) in FORMATS {
         let store = store(&server, dialect, None);
         let token = Token::from_bytes(TOKEN);
         let _ = take(&store, "n", token).await;
@@ -75,20 +75,20 @@ async fn a_lease_stands_where_and_as_the_library_would_have_written_it() {
 #[tokio::test]
 async fn both_sides_exclude_each_other_and_release_only_their_own() {
     let server = RedisServer::start();
-    for (dialect, key, value) in WIRE {
+    for (dialect, key, value) in FORMATS {
         let store = store(&server, dialect, None);
         let token = Token::from_bytes(TOKEN);
-        assert!(others_take(&server, key), "{dialect}");
+        assert!(peer_acquire(&server, key), "{dialect}");
         let answer = acquire(&store, "n", token).await.expect("the store answers").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{dialect}: {answer:?}");
         let released = release(&store, "n", token).await.expect("the store answers");
         assert_eq!(released, Released::Taken, "{dialect}");
-        assert_eq!(others_release(&server, key, "theirs"), 1, "{dialect}");
+        assert_eq!(peer_release(&server, key, "theirs"), 1, "{dialect}");
 
         let _ = take(&store, "n", token).await;
-        assert!(!others_take(&server, key), "{dialect}");
-        assert_eq!(others_release(&server, key, "theirs"), 0, "{dialect}");
-        assert_eq!(others_release(&server, key, value), 1, "{dialect}: a hand-over");
+        assert!(!peer_acquire(&server, key), "{dialect}");
+        assert_eq!(peer_release(&server, key, "theirs"), 0, "{dialect}");
+        assert_eq!(peer_release(&server, key, value), 1, "{dialect}: a hand-over");
         server.cli(&["FLUSHALL"]);
     }
 }
@@ -96,7 +96,7 @@ async fn both_sides_exclude_each_other_and_release_only_their_own() {
 #[tokio::test]
 async fn a_key_without_a_ttl_is_held_for_ever() {
     let server = RedisServer::start();
-    for (dialect, key, _) in WIRE {
+    for (dialect, key, _) in FORMATS {
         query::<()>(&server, &["SET", key, "theirs"]);
         let store = store(&server, dialect, None);
         let answer = acquire(&store, "n", Token::from_bytes(TOKEN)).await;
@@ -146,7 +146,7 @@ async fn a_release_signals_the_waiters_of_python_redis_lock() {
     // Another's lock is not signalled; nor is a list made longer by a release.
     for round in 0..3 {
         if round == 0 {
-            assert!(others_take(&server, "lock:n"));
+            assert!(peer_acquire(&server, "lock:n"));
             let _ = release(&store, "n", token).await.expect("the store answers");
             assert_eq!(query::<i64>(&server, &["EXISTS", signal]), 0);
             let forced = ForceReleaseRequest::new(name("n"));
@@ -179,9 +179,9 @@ async fn a_release_is_published_for_every_generation_of_spring() {
     received.set_read_timeout(Some(std::time::Duration::from_secs(30))).expect("a timeout");
     let token = Token::from_bytes(TOKEN);
     // Another's lock is not told of: what is heard first is of the release after.
-    assert!(others_take(&server, "reg:n"));
+    assert!(peer_acquire(&server, "reg:n"));
     let _ = release(&store, "n", token).await.expect("the store answers");
-    assert_eq!(others_release(&server, "reg:n", "theirs"), 1);
+    assert_eq!(peer_release(&server, "reg:n", "theirs"), 1);
     for forced in [false, true] {
         let _ = take(&store, "n", token).await;
         assert_eq!(query::<String>(&server, &["GET", "reg:n"]), UUID);

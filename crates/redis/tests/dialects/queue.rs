@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::support::{
-    Subscriber, acquire, granted, inspect, name, names, release, renew, soon, store_at, take,
-    token, ttl, waits,
+    Subscriber, acquire, granted, inspect, name, names, queued_request, release, renew, soon,
+    store_at, take, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld,
@@ -45,8 +45,8 @@ fn granted_to(subscriber: &Subscriber, token: Token) -> bool {
         .any(|wakeup| matches!(wakeup, Wakeup::Granted(g) if g.token == token))
 }
 
-/// Waits, with a limit, until the server knows of so many channels; the runtime goes on meanwhile.
-async fn until_listened_to(server: &RedisServer, count: usize) {
+/// Waits until the server has `count` channels, without blocking the runtime.
+async fn wait_for_channels(server: &RedisServer, count: usize) {
     let end = Instant::now() + Duration::from_secs(10);
     loop {
         match server.cli(&["PUBSUB", "CHANNELS"]) {
@@ -74,7 +74,7 @@ fn kind(server: &RedisServer, key: &str) -> String {
 async fn a_key_is_a_hash_while_somebody_waits_and_lives_as_long_as_they_may() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (holder, waiter) = (token(), waits("k", None));
+    let (holder, waiter) = (token(), queued_request("k", None));
     let mut asked = AcquireRequest::new(name("k"), holder, ttl(1_000));
     asked.retain = fencelock_core::Retain::NOTHING;
     let _ = granted(store.acquire(&asked, soon(&store)).await);
@@ -96,7 +96,8 @@ async fn a_line_outlives_a_script_flush() {
     let holder = token();
     let flush = || server.cli(&["SCRIPT", "FLUSH"]);
     let _ = take(&store, "k", holder).await;
-    let waiters: Vec<_> = (0..3).map(|_| waits("k", Some(subscription.listener))).collect();
+    let waiters: Vec<_> =
+        (0..3).map(|_| queued_request("k", Some(subscription.listener))).collect();
     for waiter in &waiters {
         flush();
         let _ = queue(&store, waiter).await;
@@ -128,13 +129,14 @@ async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
     let (holder, lone) = (token(), token());
     let _ = take(&store, "k", holder).await;
     let _ = take(&store, "lone", lone).await;
-    let waiters: Vec<_> = (0..4).map(|_| waits("k", Some(subscription.listener))).collect();
+    let waiters: Vec<_> =
+        (0..4).map(|_| queued_request("k", Some(subscription.listener))).collect();
     for waiter in &waiters {
         let _ = queue(&store, waiter).await;
     }
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
     for at in ["k", "lone"] {
-        let answer = store.acquire(&waits(at, None), soon(&store)).await;
+        let answer = store.acquire(&queued_request(at, None), soon(&store)).await;
         let answer = answer.expect("the store answers").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{at}: {answer:?}");
     }
@@ -165,14 +167,14 @@ async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
     let (_, gone) = Subscriber::listen(&other).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let dead: Vec<_> = (0..3).map(|_| waits("k", Some(gone.listener))).collect();
+    let dead: Vec<_> = (0..3).map(|_| queued_request("k", Some(gone.listener))).collect();
     for waiter in &dead {
         let _ = queue(&other, waiter).await;
     }
-    let alive = waits("k", Some(subscription.listener));
+    let alive = queued_request("k", Some(subscription.listener));
     assert_eq!(queue(&store, &alive).await.position, 4);
     other.close().await;
-    until_listened_to(&server, 1).await;
+    wait_for_channels(&server, 1).await;
     let monitor = server.monitor();
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     assert!(granted_to(&subscriber, alive.token), "{:?}", subscriber.received());
@@ -194,9 +196,10 @@ async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
     let lease = AcquireRequest::new(name("k"), holder, ttl(3_600_000));
     let _ = granted(store.acquire(&lease, soon(&store)).await);
     for _ in 0..5_000 {
-        let _ = store.acquire(&waits("k", Some(gone)), soon(&store)).await.expect("it works");
+        let _ =
+            store.acquire(&queued_request("k", Some(gone)), soon(&store)).await.expect("it works");
     }
-    let alive = waits("k", Some(subscription.listener));
+    let alive = queued_request("k", Some(subscription.listener));
     assert_eq!(queue(&store, &alive).await.position, 5_001);
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     // One step passes over a thousand; whoever asks next goes on.
@@ -234,7 +237,7 @@ async fn garbage_in_a_line_is_left_alone_and_nothing_is_told() {
     let mut connection = server.connect();
     for (what, fields) in poisons {
         server.cli(&["FLUSHALL"]);
-        let (holder, waiter) = (token(), waits("k", None));
+        let (holder, waiter) = (token(), queued_request("k", None));
         let _ = take(&store, "k", holder).await;
         let _ = queue(&store, &waiter).await;
         let fields: Vec<String> = fields
@@ -279,7 +282,7 @@ async fn places_given_up_in_the_middle_leave_the_others_their_turns() {
     let store = native(&server);
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let waiters: Vec<_> = (0..300).map(|_| waits("k", None)).collect();
+    let waiters: Vec<_> = (0..300).map(|_| queued_request("k", None)).collect();
     for waiter in &waiters {
         let _ = queue(&store, waiter).await;
     }
@@ -311,7 +314,7 @@ async fn who_leaves_behind_a_lapsed_place_is_not_handed_the_lease_and_the_next_i
     let server = RedisServer::builder().clock().start();
     let store = native(&server);
     let _ = take(&store, "k", token()).await;
-    let waiters: Vec<_> = (0..3).map(|_| waits("k", None)).collect();
+    let waiters: Vec<_> = (0..3).map(|_| queued_request("k", None)).collect();
     for (index, waiter) in waiters.iter().enumerate() {
         let mut waiter = waiter.clone();
         let place = waiter.place.as_mut().expect("it wants one");
@@ -340,7 +343,7 @@ async fn a_killed_subscriber_is_told_once_and_listens_again() {
     let (third, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let waiter = waits("k", Some(subscription.listener));
+    let waiter = queued_request("k", Some(subscription.listener));
     let _ = queue(&store, &waiter).await;
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
     assert!(granted_to(&third, waiter.token), "{:?}", third.received());
@@ -355,7 +358,7 @@ async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    let mut waiter = waits("k", Some(subscription.listener));
+    let mut waiter = queued_request("k", Some(subscription.listener));
     let _ = queue(&store, &waiter).await;
     let server = rt::blocking(move || {
         server.kill();
@@ -382,7 +385,7 @@ async fn a_dropped_subscription_ends_at_the_server_and_is_not_told_of_a_break() 
     let channels = server.cli(&["PUBSUB", "CHANNELS"]);
     assert_eq!(channels, redis::Value::Array(vec![redis::Value::BulkString(channel.into())]));
     drop(subscription);
-    until_listened_to(&server, 0).await;
+    wait_for_channels(&server, 0).await;
     store.close().await;
     rt::sleep(Duration::from_millis(20)).await;
     assert_eq!(subscriber.breaks(), 0);
@@ -431,7 +434,7 @@ async fn a_connection_that_is_given_up_listens_no_more() {
     subscriber.until("it was not told", |sink| sink.breaks() == 1).await;
     server.cli(&["REPLICAOF", "NO", "ONE"]);
     let _ = take(&store, "k", token()).await;
-    until_listened_to(&server, 0).await;
+    wait_for_channels(&server, 0).await;
     assert_eq!(subscriber.breaks(), 1);
 }
 
@@ -455,7 +458,7 @@ async fn a_message_of_somebody_else_is_no_wakeup() {
 async fn the_memory_of_a_released_token_outlives_the_line() {
     let server = RedisServer::start();
     let store = native(&server);
-    let (holder, waiter) = (token(), waits("k", None));
+    let (holder, waiter) = (token(), queued_request("k", None));
     let _ = take(&store, "k", holder).await;
     let _ = queue(&store, &waiter).await;
     assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
@@ -469,11 +472,11 @@ async fn the_memory_of_a_released_token_outlives_the_line() {
 /// Goal: the line of a name has an end, at a real server, too, and room when somebody goes.
 #[tokio::test]
 async fn nobody_waits_behind_the_ten_thousandth_until_one_goes() {
-    const MOST: usize = 10_000;
+    const MAX_WAITERS: usize = 10_000;
     let server = RedisServer::start();
     let store = native(&server);
     let _ = take(&store, "n", token()).await;
-    let waiters: Vec<_> = (0..MOST).map(|_| waits("n", None)).collect();
+    let waiters: Vec<_> = (0..MAX_WAITERS).map(|_| queued_request("n", None)).collect();
     // Some at a time: no answer may be late because of all the others before it.
     for some in waiters.chunks(500) {
         let asked = some.iter().map(|waiter| store.acquire(waiter, soon(&store)));
@@ -482,9 +485,9 @@ async fn nobody_waits_behind_the_ten_thousandth_until_one_goes() {
             assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
         }
     }
-    let one_more = waits("n", None);
+    let one_more = queued_request("n", None);
     let answer = store.acquire(&one_more, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(answer, Acquired::Refused(Refusal::QueueFull)), "{answer:?}");
     let _ = release(&store, "n", waiters[4_321].token).await.expect("it answers");
-    assert_eq!(queue(&store, &one_more).await.position as usize, MOST);
+    assert_eq!(queue(&store, &one_more).await.position as usize, MAX_WAITERS);
 }

@@ -15,14 +15,14 @@ fn store_of(url: &str) -> RedisStore {
     builder.dialect(Dialect::RedislockFenced).build().expect("it is valid")
 }
 
-/// A fresh `Obtain` of theirs, with a fence key.
-fn obtained(server: &RedisServer, value: &str) -> u64 {
+/// Applies the effects of redislock's `Obtain` with a fence key.
+fn peer_obtain(server: &RedisServer, value: &str) -> u64 {
     assert_eq!(query::<i64>(server, &["MSETNX", "n", value]), 1);
     server.cli(&["PEXPIRE", "n", "30000"]);
     query(server, &["INCR", "n:fence"])
 }
 
-fn number(grant: &Grant) -> u64 {
+fn fencing_token_of(grant: &Grant) -> u64 {
     match grant.fence {
         Fence::Token(token) => token.as_u64(),
         _ => panic!("{grant:?}"),
@@ -34,17 +34,17 @@ async fn grants_of_both_sides_are_counted_at_one_key() {
     let server = RedisServer::start();
     let store = store_of(&server.url());
     let first = token();
-    assert_eq!(number(&take(&store, "n", first).await), 1);
+    assert_eq!(fencing_token_of(&take(&store, "n", first).await), 1);
     assert_eq!(query::<String>(&server, &["GET", "n"]), first.reveal_base64url());
     assert_eq!(query::<i64>(&server, &["PTTL", "n:fence"]), -1);
     // Asked again, by us or by them with our token: the same number.
     let again = granted(acquire(&store, "n", first).await);
-    assert_eq!((again.novelty, number(&again)), (Novelty::Repeated, 1));
+    assert_eq!((again.novelty, fencing_token_of(&again)), (Novelty::Repeated, 1));
     assert_eq!(query::<String>(&server, &["GET", "n:fence"]), "1");
     assert_eq!(release(&store, "n", first).await.expect("it answers"), Released::Held);
 
     let theirs = "theirs-is-of-22-letters";
-    assert_eq!(obtained(&server, theirs), 2);
+    assert_eq!(peer_obtain(&server, theirs), 2);
     let Acquired::Busy(busy) = acquire(&store, "n", token()).await.expect("it answers").answer
     else {
         panic!("they hold it")
@@ -55,9 +55,9 @@ async fn grants_of_both_sides_are_counted_at_one_key() {
     server.cli(&["DEL", "n"]);
     let Inspection::Free { fencing_token } = inspect(&store, "n").await else { panic!("free") };
     assert_eq!(fencing_token.map(|token| token.as_u64()), Some(2));
-    assert_eq!(number(&take(&store, "n", token()).await), 3);
+    assert_eq!(fencing_token_of(&take(&store, "n", token()).await), 3);
     server.cli(&["DEL", "n"]);
-    assert_eq!(obtained(&server, theirs), 4);
+    assert_eq!(peer_obtain(&server, theirs), 4);
 }
 
 #[tokio::test]
@@ -65,12 +65,12 @@ async fn who_takes_a_lease_over_has_the_next_number() {
     let server = RedisServer::start();
     let store = store_of(&server.url());
     let (from, to) = (Token::from_base64url("AAAAAAAAAAAAAAAAAAAAAA").expect("a token"), token());
-    assert_eq!(obtained(&server, &format!("{}host=a", from.reveal_base64url())), 1);
+    assert_eq!(peer_obtain(&server, &format!("{}host=a", from.reveal_base64url())), 1);
     let request = ExchangeRequest::new(name("n"), from, to, ttl(30_000));
     for novelty in [Novelty::Fresh, Novelty::Repeated] {
         let answer = store.exchange_token(&request, soon(&store)).await.expect("it answers").answer;
         let Exchanged::Granted(grant) = answer else { panic!("{answer:?}") };
-        assert_eq!((grant.novelty, number(&grant)), (novelty, 2));
+        assert_eq!((grant.novelty, fencing_token_of(&grant)), (novelty, 2));
     }
 }
 
@@ -136,11 +136,11 @@ async fn sets_of_names_are_refused() {
 async fn on_a_cluster_a_lock_has_its_counter_in_its_slot_or_is_refused() {
     let cluster = RedisCluster::start();
     let store = store_of(&cluster.url());
-    assert_eq!(number(&take(&store, "{n}", token()).await), 1);
+    assert_eq!(fencing_token_of(&take(&store, "{n}", token()).await), 1);
     let error = acquire(&store, "n", token()).await.expect_err("they are apart");
     assert_eq!(error.kind(), StoreErrorKind::Unsupported, "{error}");
     let tagged = store_of(&format!("{}?fence_key={{*}}:fence", cluster.url()));
     for lock in ["a", "b", "c", "d"] {
-        assert_eq!(number(&take(&tagged, lock, token()).await), 1);
+        assert_eq!(fencing_token_of(&take(&tagged, lock, token()).await), 1);
     }
 }

@@ -21,13 +21,13 @@ fn redisson(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Redisson)
 }
 
-/// What Redisson's script does to a lock that is free or its own.
-fn theirs(server: &RedisServer, key: &str, ms: u32) {
+/// Acquires or re-enters a lock as Redisson's script does.
+fn peer_acquire(server: &RedisServer, key: &str, ms: u32) {
     server.cli(&["HINCRBY", key, THREAD, "1"]);
     server.cli(&["PEXPIRE", key, &ms.to_string()]);
 }
 
-async fn one_more(store: &RedisStore, owner: &str, token: Token) -> Acquired {
+async fn acquire_owned(store: &RedisStore, owner: &str, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Owned(Owner::new(owner).expect("a short owner"));
     store.acquire(&request, soon(store)).await.expect("it answers").answer
@@ -59,8 +59,8 @@ async fn a_lease_is_a_hash_of_one_field_with_a_ttl_and_its_end_is_published() {
 async fn both_sides_exclude_each_other_and_theirs_is_shown_with_its_owner_and_holds() {
     let server = RedisServer::start();
     let store = redisson(&server);
-    theirs(&server, "n", 20_000);
-    theirs(&server, "n", 20_000);
+    peer_acquire(&server, "n", 20_000);
+    peer_acquire(&server, "n", 20_000);
     let busy = acquire(&store, "n", token()).await.expect("it answers").answer;
     let Acquired::Busy(busy) = busy else { panic!("{busy:?}") };
     assert!(busy.holder.remaining.is_some_and(|left| left <= Duration::from_secs(20)));
@@ -87,11 +87,11 @@ async fn holds_of_an_owner_are_counted_once_each_and_the_last_frees_the_lock() {
     let store = redisson(&server);
     let (first, second) = (token(), token());
     for hold in [first, second] {
-        assert!(is_granted(&one_more(&store, "me", hold).await, Novelty::Fresh));
-        assert!(is_granted(&one_more(&store, "me", hold).await, Novelty::Repeated));
+        assert!(is_granted(&acquire_owned(&store, "me", hold).await, Novelty::Fresh));
+        assert!(is_granted(&acquire_owned(&store, "me", hold).await, Novelty::Repeated));
     }
     assert_eq!(query::<i64>(&server, &["HGET", "n", "me"]), 2);
-    assert!(matches!(one_more(&store, "another", token()).await, Acquired::Busy(_)));
+    assert!(matches!(acquire_owned(&store, "another", token()).await, Acquired::Busy(_)));
     assert!(matches!(
         acquire(&store, "n", token()).await.expect("it answers").answer,
         Acquired::Busy(_)
@@ -113,9 +113,9 @@ async fn holds_of_an_owner_are_counted_once_each_and_the_last_frees_the_lock() {
 async fn a_thread_of_redisson_and_an_owner_of_ours_can_be_one() {
     let server = RedisServer::start();
     let store = redisson(&server);
-    theirs(&server, "n", 20_000);
+    peer_acquire(&server, "n", 20_000);
     let hold = token();
-    assert!(is_granted(&one_more(&store, THREAD, hold).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_owned(&store, THREAD, hold).await, Novelty::Fresh));
     assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 2);
     let end = query::<i64>(&server, &["PEXPIRETIME", "n"]);
     assert_eq!(release(&store, "n", hold).await.expect("it answers"), Released::Held);
@@ -129,7 +129,7 @@ async fn a_hold_that_ended_is_lost_and_the_owners_others_go_on() {
     let server = RedisServer::builder().clock().start();
     let store = redisson(&server);
     let (short, long) = (token(), token());
-    assert!(is_granted(&one_more(&store, "me", long).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_owned(&store, "me", long).await, Novelty::Fresh));
     let mut request = AcquireRequest::new(name("n"), short, ttl(1_000));
     request.mode = Mode::Owned(Owner::new("me").expect("a short owner"));
     let _ = granted(store.acquire(&request, soon(&store)).await);
@@ -153,12 +153,12 @@ async fn fencing_tokens_go_on_where_redisson_was_and_a_second_hold_has_the_first
     // As theirs does, before it takes the lock.
     server.cli(&["INCR", "redisson_lock_token:{n}"]);
     let (hold, another) = (token(), token());
-    assert_eq!(fence(one_more(&store, "me", hold).await), Some(3));
-    assert_eq!(fence(one_more(&store, "me", another).await), Some(3), "the same on re-entry");
+    assert_eq!(fence(acquire_owned(&store, "me", hold).await), Some(3));
+    assert_eq!(fence(acquire_owned(&store, "me", another).await), Some(3), "the same on re-entry");
     for hold in [hold, another] {
         let _ = release(&store, "n", hold).await;
     }
-    assert_eq!(fence(one_more(&store, "me", token()).await), Some(4));
+    assert_eq!(fence(acquire_owned(&store, "me", token()).await), Some(4));
     server.cli(&["SET", "redisson_lock_token:{m}", "no number"]);
     let error = acquire(&store, "m", token()).await.expect_err("it is not a number");
     assert!(error.to_string().contains("fencing counter"), "{error}");
@@ -209,14 +209,14 @@ fn rw(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonRw)
 }
 
-async fn reads(store: &RedisStore, token: Token) -> Acquired {
+async fn acquire_shared(store: &RedisStore, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Shared;
     store.acquire(&request, soon(store)).await.expect("it answers").answer
 }
 
-/// What Redisson's script does for a reader.
-fn they_read(server: &RedisServer, ms: u32) {
+/// Acquires a read lock as Redisson's script does.
+fn peer_acquire_shared(server: &RedisServer, ms: u32) {
     server.cli(&["HSET", "n", "mode", "read", THREAD, "1"]);
     let lease = format!("{{n}}:{THREAD}:rwlock_timeout:1");
     server.cli(&["SET", &lease, "1", "PX", &ms.to_string()]);
@@ -227,11 +227,11 @@ fn they_read(server: &RedisServer, ms: u32) {
 async fn readers_have_leases_beside_the_hash_which_lasts_as_long_as_the_longest_of_those_left() {
     let server = RedisServer::start();
     let store = rw(&server);
-    they_read(&server, 5_000);
+    peer_acquire_shared(&server, 5_000);
     let (first, second) = (token(), token());
     for reader in [first, second] {
-        assert!(is_granted(&reads(&store, reader).await, Novelty::Fresh));
-        assert!(is_granted(&reads(&store, reader).await, Novelty::Repeated));
+        assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Fresh));
+        assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Repeated));
     }
     assert_eq!(query::<i64>(&server, &["HLEN", "n"]), 4);
     let leases: Vec<String> = query(&server, &["KEYS", "{n}:*:rwlock_timeout:1"]);
@@ -262,11 +262,11 @@ async fn a_writer_is_alone_and_its_end_is_told_to_all_and_the_last_readers_to_on
     };
     let (writer, reader) = (token(), token());
     let _ = take(&store, "n", writer).await;
-    assert!(matches!(reads(&store, reader).await, Acquired::Busy(_)));
+    assert!(matches!(acquire_shared(&store, reader).await, Acquired::Busy(_)));
     let monitor = server.monitor();
     assert_eq!(release(&store, "n", writer).await.expect("it answers"), Released::Held);
     assert_eq!(said(&monitor), [b"redisson_rwlock:{n}1".to_vec()]);
-    assert!(is_granted(&reads(&store, reader).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Fresh));
     assert_eq!(release(&store, "n", reader).await.expect("it answers"), Released::Held);
     assert_eq!(said(&monitor), [b"redisson_rwlock:{n}0".to_vec()]);
     assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
@@ -284,7 +284,7 @@ async fn a_writer_becomes_a_reader_and_lets_others_in() {
         let fencelock_core::Downgraded::Shared { remaining } = answer else { panic!("{answer:?}") };
         assert!(remaining <= Duration::from_secs(30) && remaining > Duration::from_secs(10));
     }
-    assert!(is_granted(&reads(&store, token()).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, token()).await, Novelty::Fresh));
     let busy = acquire(&store, "n", token()).await.expect("it answers").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
     let batch = [RenewRequest::new(name("n"), holder, ttl(60_000))];
@@ -302,7 +302,7 @@ async fn a_reader_whose_lease_is_over_holds_nothing() {
     let mut request = AcquireRequest::new(name("n"), dead, ttl(1_000));
     request.mode = Mode::Shared;
     let _ = granted(store.acquire(&request, soon(&store)).await);
-    assert!(is_granted(&reads(&store, alive).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, alive).await, Novelty::Fresh));
     server.clock().advance(Duration::from_secs(2));
     let batch = [RenewRequest::new(name("n"), dead, ttl(60_000))];
     let renewed = store.renew(&batch, soon(&store)).await.expect("it answers").answer;
@@ -315,7 +315,7 @@ fn permits(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonPermits)
 }
 
-async fn asks(store: &RedisStore, permits: u32, limit: u32, token: Token) -> Acquired {
+async fn acquire_permits(store: &RedisStore, permits: u32, limit: u32, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Permits { permits, limit };
     store.acquire(&request, soon(store)).await.expect("it answers").answer
@@ -327,19 +327,19 @@ async fn permits_are_taken_once_by_each_token_and_given_back_as_many() {
     let store = permits(&server);
     // A token whose last bytes count over.
     let (three, one) = (Token::from_bytes([255; 16]), token());
-    assert!(is_granted(&asks(&store, 3, 4, three).await, Novelty::Fresh));
-    assert!(is_granted(&asks(&store, 3, 4, three).await, Novelty::Repeated));
+    assert!(is_granted(&acquire_permits(&store, 3, 4, three).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 3, 4, three).await, Novelty::Repeated));
     assert_eq!(query::<i64>(&server, &["GET", "n"]), 1);
     assert_eq!(query::<i64>(&server, &["ZCARD", "{n}:timeout"]), 3);
-    let busy = asks(&store, 2, 4, one).await;
+    let busy = acquire_permits(&store, 2, 4, one).await;
     let Acquired::Busy(busy) = busy else { panic!("{busy:?}") };
     let sharing = busy.holder.sharing.expect("it is a semaphore's");
     assert_eq!((sharing.used, sharing.limit), (3, Some(4)));
     assert!(busy.holder.remaining.is_some());
-    let other = asks(&store, 1, 5, one).await;
+    let other = acquire_permits(&store, 1, 5, one).await;
     let differs = fencelock_core::Refusal::LimitDiffers { limit: 4 };
     assert_eq!(other, Acquired::Refused(differs));
-    assert!(is_granted(&asks(&store, 1, 4, one).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 4, one).await, Novelty::Fresh));
     let monitor = server.monitor();
     assert_eq!(release(&store, "n", three).await.expect("it answers"), Released::Held);
     let seen = monitor.take();
@@ -359,8 +359,8 @@ async fn permits_whose_lease_is_over_are_free_again() {
     let server = RedisServer::builder().clock().start();
     let store = permits(&server);
     let (dead, alive) = (token(), token());
-    assert!(is_granted(&asks(&store, 1, 2, dead).await, Novelty::Fresh));
-    assert!(is_granted(&asks(&store, 1, 2, alive).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 2, dead).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 2, alive).await, Novelty::Fresh));
     server.clock().advance(Duration::from_secs(20));
     let batch = [RenewRequest::new(name("n"), alive, ttl(60_000))];
     let renewed = store.renew(&batch, soon(&store)).await.expect("it answers").answer;
@@ -371,8 +371,8 @@ async fn permits_whose_lease_is_over_are_free_again() {
     assert!(matches!(renewed[..], [Renewed::NotHeld(_), Renewed::Extended { .. }]), "{renewed:?}");
     let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("one is held") };
     assert_eq!(holder.sharing.map(|sharing| (sharing.used, sharing.limit)), Some((1, Some(2))));
-    assert!(is_granted(&asks(&store, 1, 2, token()).await, Novelty::Fresh));
-    assert!(matches!(asks(&store, 1, 2, token()).await, Acquired::Busy(_)));
+    assert!(is_granted(&acquire_permits(&store, 1, 2, token()).await, Novelty::Fresh));
+    assert!(matches!(acquire_permits(&store, 1, 2, token()).await, Acquired::Busy(_)));
     assert_eq!(release(&store, "n", dead).await.expect("it answers"), Released::Expired);
 }
 
@@ -381,11 +381,11 @@ async fn the_limit_is_changed_and_everybody_can_be_forced_out() {
     let server = RedisServer::start();
     let store = permits(&server);
     let holder = token();
-    assert!(is_granted(&asks(&store, 2, 2, holder).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 2, 2, holder).await, Novelty::Fresh));
     let larger = fencelock_core::SetLimitRequest::new(name("n"), 3);
     let answer = store.set_limit(&larger, soon(&store)).await.expect("it answers").answer;
     assert_eq!(answer, fencelock_core::LimitSet::Set { before: Some(2), used: 2 });
-    assert!(is_granted(&asks(&store, 1, 3, token()).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 3, token()).await, Novelty::Fresh));
     let force = ForceReleaseRequest::new(name("n"));
     let forced = store.force_release(&force, soon(&store)).await.expect("it answers").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
@@ -398,7 +398,7 @@ async fn what_is_no_semaphore_is_left_alone_and_locks_are_refused() {
     let server = RedisServer::start();
     let store = permits(&server);
     server.cli(&["SET", "n", "a token"]);
-    assert!(matches!(asks(&store, 1, 2, token()).await, Acquired::Foreign(_)));
+    assert!(matches!(acquire_permits(&store, 1, 2, token()).await, Acquired::Foreign(_)));
     assert!(matches!(inspect(&store, "n").await, Inspection::Foreign(_)));
     assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
     assert_eq!(query::<String>(&server, &["GET", "n"]), "a token");
@@ -421,7 +421,7 @@ async fn a_queue_is_served_in_its_order_and_who_gives_up_leaves_it() {
     let _ = take(&store, "n", holder).await;
     let mut waiters = Vec::new();
     for _ in 0..3 {
-        let waiter = crate::support::waits("n", Some(subscription.listener));
+        let waiter = crate::support::queued_request("n", Some(subscription.listener));
         let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
         waiters.push(waiter);
@@ -458,7 +458,7 @@ async fn a_waiter_that_died_is_passed_over_when_its_time_is_over() {
     let (_subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "n", holder).await;
-    let dead = crate::support::waits("n", Some(subscription.listener));
+    let dead = crate::support::queued_request("n", Some(subscription.listener));
     let _ = store.acquire(&dead, soon(&store)).await.expect("it answers");
     assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Held);
     let next = acquire(&store, "n", token()).await.expect("it answers").answer;
@@ -475,12 +475,12 @@ async fn permits_without_owners_are_counted_together_and_ours_end_by_their_lease
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::RedissonSemaphore);
     let (dead, alive) = (token(), token());
-    assert!(is_granted(&asks(&store, 1, 3, dead).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 3, dead).await, Novelty::Fresh));
     server.cli(&["DECRBY", "n", "1"]);
-    assert!(is_granted(&asks(&store, 1, 3, alive).await, Novelty::Fresh));
-    assert!(is_granted(&asks(&store, 1, 3, alive).await, Novelty::Repeated));
+    assert!(is_granted(&acquire_permits(&store, 1, 3, alive).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_permits(&store, 1, 3, alive).await, Novelty::Repeated));
     assert_eq!(query::<i64>(&server, &["GET", "n"]), 0);
-    assert!(matches!(asks(&store, 1, 3, token()).await, Acquired::Busy(_)));
+    assert!(matches!(acquire_permits(&store, 1, 3, token()).await, Acquired::Busy(_)));
     server.cli(&["INCRBY", "n", "1"]);
     let monitor = server.monitor();
     assert_eq!(release(&store, "n", alive).await.expect("it answers"), Released::Held);
@@ -489,7 +489,10 @@ async fn permits_without_owners_are_counted_together_and_ours_end_by_their_lease
     assert_eq!(said.args[1..], [b"redisson_sc:{n}".to_vec(), b"2".to_vec()]);
     server.clock().advance(Duration::from_secs(40));
     let all = token();
-    assert!(is_granted(&asks(&store, 3, 3, all).await, Novelty::Fresh), "the dead one's came back");
+    assert!(
+        is_granted(&acquire_permits(&store, 3, 3, all).await, Novelty::Fresh),
+        "the dead one's came back"
+    );
     assert_eq!(release(&store, "n", dead).await.expect("it answers"), Released::Expired);
     assert_eq!(query::<i64>(&server, &["GET", "n"]), 0);
     let limit = fencelock_core::SetLimitRequest::new(name("n"), 5);

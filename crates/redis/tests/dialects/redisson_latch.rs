@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::support::{
-    Subscriber, acquire, inspect, name, query, soon, store_at, token, ttl, waits,
+    Subscriber, acquire, inspect, name, query, queued_request, soon, store_at, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Kind, LimitSet, ListRequest,
@@ -20,7 +20,7 @@ fn latches(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonLatch)
 }
 
-async fn sets_up(store: &RedisStore, at: &str, count: u32) -> Option<u32> {
+async fn set_count(store: &RedisStore, at: &str, count: u32) -> Option<u32> {
     let request = SetLimitRequest::new(name(at), count);
     match store.set_limit(&request, soon(store)).await.expect("it answers").answer {
         LimitSet::Set { before, .. } => before,
@@ -28,7 +28,7 @@ async fn sets_up(store: &RedisStore, at: &str, count: u32) -> Option<u32> {
     }
 }
 
-async fn counts_down(store: &RedisStore, token: Token) -> Novelty {
+async fn count_down(store: &RedisStore, token: Token) -> Novelty {
     let mut request = AcquireRequest::new(name("n"), token, ttl(60_000));
     request.mode = Mode::CountDown { count: 2 };
     match store.acquire(&request, soon(store)).await.expect("it answers").answer {
@@ -50,7 +50,7 @@ async fn is_open(store: &RedisStore) -> bool {
     }
 }
 
-async fn missing(store: &RedisStore) -> Option<u32> {
+async fn remaining_count(store: &RedisStore) -> Option<u32> {
     match inspect(store, "n").await {
         Inspection::Held(holder) => holder.sharing.and_then(|sharing| sharing.limit),
         Inspection::Free { .. } => None,
@@ -64,18 +64,18 @@ async fn a_latch_is_a_number_that_is_gone_when_it_opens_and_each_change_is_told(
     let store = latches(&server);
     assert!(is_open(&store).await, "nobody set it up");
     let monitor = server.monitor();
-    assert_eq!(sets_up(&store, "n", 2).await, None);
-    assert_eq!(sets_up(&store, "n", 7).await, Some(2), "it stays as it is");
+    assert_eq!(set_count(&store, "n", 2).await, None);
+    assert_eq!(set_count(&store, "n", 7).await, Some(2), "it stays as it is");
     assert_eq!(query::<String>(&server, &["GET", "n"]), "2");
     assert!(!is_open(&store).await);
-    assert_eq!(counts_down(&store, token()).await, Novelty::Fresh);
-    assert_eq!(missing(&store).await, Some(1));
+    assert_eq!(count_down(&store, token()).await, Novelty::Fresh);
+    assert_eq!(remaining_count(&store).await, Some(1));
     // A step of theirs.
     assert_eq!(query::<i64>(&server, &["DECR", "n"]), 0);
     server.cli(&["DEL", "n"]);
-    assert!(is_open(&store).await && missing(&store).await.is_none());
-    assert_eq!(sets_up(&store, "n", 1).await, None);
-    assert_eq!(counts_down(&store, token()).await, Novelty::Fresh);
+    assert!(is_open(&store).await && remaining_count(&store).await.is_none());
+    assert_eq!(set_count(&store, "n", 1).await, None);
+    assert_eq!(count_down(&store, token()).await, Novelty::Fresh);
     assert_eq!(query::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
     let said = monitor.take();
     let said = said.iter().filter(|seen| seen.name() == "PUBLISH").map(|seen| &seen.args[1..]);
@@ -89,20 +89,20 @@ async fn a_step_that_is_sent_twice_counts_once_and_is_forgotten_with_its_use() {
     let server = RedisServer::builder().clock().start();
     let store = latches(&server);
     let step = token();
-    assert_eq!(sets_up(&store, "n", 3).await, None);
-    assert_eq!(counts_down(&store, step).await, Novelty::Fresh);
-    assert_eq!(counts_down(&store, step).await, Novelty::Repeated);
-    assert_eq!(missing(&store).await, Some(2));
+    assert_eq!(set_count(&store, "n", 3).await, None);
+    assert_eq!(count_down(&store, step).await, Novelty::Fresh);
+    assert_eq!(count_down(&store, step).await, Novelty::Repeated);
+    assert_eq!(remaining_count(&store).await, Some(2));
     // They open it, and set it up anew: it is another use.
     server.cli(&["DEL", "n"]);
     server.cli(&["SET", "n", "3"]);
-    assert_eq!(counts_down(&store, step).await, Novelty::Fresh);
-    assert_eq!(missing(&store).await, Some(2));
+    assert_eq!(count_down(&store, step).await, Novelty::Fresh);
+    assert_eq!(remaining_count(&store).await, Some(2));
     let left: i64 = query(&server, &["PTTL", "{n}:fencelock_steps"]);
     assert!((1..=60_000).contains(&left), "{left}");
     // On an open one nothing is counted, nor remembered.
     server.cli(&["DEL", "n"]);
-    assert_eq!(counts_down(&store, step).await, Novelty::Fresh);
+    assert_eq!(count_down(&store, step).await, Novelty::Fresh);
     assert_eq!(query::<i64>(&server, &["EXISTS", "n", "{n}:fencelock_steps"]), 0);
 }
 
@@ -113,9 +113,9 @@ async fn all_who_wait_are_told_when_it_opens() {
     let subscriber = Arc::new(Subscriber::default());
     let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
     let listening = store.listen(sink, soon(&store)).await.expect("it listens");
-    assert_eq!(sets_up(&store, "n", 1).await, None);
+    assert_eq!(set_count(&store, "n", 1).await, None);
     let waiters = [(); 3].map(|()| {
-        let mut waiter = waits("n", Some(listening.listener));
+        let mut waiter = queued_request("n", Some(listening.listener));
         waiter.mode = Mode::Opening { count: 1 };
         waiter
     });
@@ -164,9 +164,9 @@ async fn latches_that_are_shut_are_listed_and_opened_by_force() {
     let server = RedisServer::start();
     let store = latches(&server);
     for at in ["n", "o"] {
-        assert_eq!(sets_up(&store, at, 2).await, None);
+        assert_eq!(set_count(&store, at, 2).await, None);
     }
-    let _ = counts_down(&store, token()).await;
+    let _ = count_down(&store, token()).await;
     let page = store.list(&ListRequest::new(""), soon(&store)).await.expect("it answers").answer;
     let mut names: Vec<_> = page.locks.iter().map(|(name, _)| name.to_string()).collect();
     names.sort();
@@ -184,11 +184,11 @@ async fn on_a_cluster_a_latch_and_our_steps_are_in_one_slot() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::RedissonLatch);
     for at in ["a", "b", "c", "{d}e"] {
-        assert_eq!(sets_up(&store, at, 2).await, None);
+        assert_eq!(set_count(&store, at, 2).await, None);
         let mut request = AcquireRequest::new(name(at), token(), ttl(60_000));
         request.mode = Mode::CountDown { count: 2 };
         let answer = store.acquire(&request, soon(&store)).await.expect("it answers").answer;
         assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
-        assert_eq!(sets_up(&store, at, 2).await, Some(1));
+        assert_eq!(set_count(&store, at, 2).await, Some(1));
     }
 }

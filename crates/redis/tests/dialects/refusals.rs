@@ -9,7 +9,7 @@ use fencelock_store::Store as _;
 use fencelock_testkit::RedisServer;
 
 use crate::support::{
-    acquire, every_mode, granted, name, release, soon, store_at, token, ttl, whole,
+    acquire, error_chain, every_mode, granted, name, release, soon, store_at, token, ttl,
 };
 
 fn request(mode: &Mode) -> AcquireRequest {
@@ -63,7 +63,10 @@ async fn a_server_that_refuses_writes_is_not_reported_as_busy() {
         let _ = granted(store.acquire(&request(&mode), soon(&store)).await);
         server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
         let result = store.acquire(&request(&mode), soon(&store)).await;
-        assert!(result.is_err_and(|error| whole(&error).contains("too few replicas")), "{store}");
+        assert!(
+            result.is_err_and(|error| error_chain(&error).contains("too few replicas")),
+            "{store}"
+        );
         server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
         server.cli(&["FLUSHALL"]);
     }

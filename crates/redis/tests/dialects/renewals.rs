@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::support::{granted, inspect, name, names, soon, store_at, take, token, ttl, waits};
+use crate::support::{
+    granted, inspect, name, names, queued_request, soon, store_at, take, token, ttl,
+};
 use fencelock_core::{
     AcquireRequest, ExchangeRequest, Inspection, LockName, NotHeld, ReleaseRequest, RenewRequest,
     Renewed, Retain, RevokeRequest, Token,
@@ -91,8 +93,8 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
 
     // Asked back, waited for, and both.
     let _ = store.revoke(&RevokeRequest::new(name(at(3))), by).await.expect("it is revoked");
-    let _ = store.acquire(&waits(&at(5), None), by).await.expect("it waits");
-    let _ = store.acquire(&waits(&at(7), None), by).await.expect("it waits");
+    let _ = store.acquire(&queued_request(&at(5), None), by).await.expect("it waits");
+    let _ = store.acquire(&queued_request(&at(7), None), by).await.expect("it waits");
     let _ = store.revoke(&RevokeRequest::new(name(at(7))), by).await.expect("it is revoked");
     for (number, told) in [(3, (0, true)), (5, (1, false)), (7, (1, true))] {
         let remaining = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    DIALECTS, acquire, granted, inspect, name, names, release, renew, soon, store_at, take, token,
-    ttl, waits, within,
+    DIALECTS, acquire, granted, inspect, name, names, queued_request, release, renew, soon,
+    store_at, take, token, ttl, within,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, FencingToken, ForceReleaseRequest, Forced,
@@ -16,8 +16,8 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, RedisServer, Reply};
 
-/// Every verb once, on a lock of ours; `before` is called before each.
-async fn whole_life(store: &RedisStore, before: impl Fn()) {
+/// Runs each operation on one lock, calling `before` ahead of each.
+async fn run_lifecycle(store: &RedisStore, before: impl Fn()) {
     let (first, second) = (token(), token());
     let by = || soon(store);
     before();
@@ -65,7 +65,7 @@ async fn whole_life(store: &RedisStore, before: impl Fn()) {
     let forced = store.force_release(&force, by()).await.expect("the store answers").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
     if store.capabilities().modes.are_shared() {
-        crate::support::together(store, before).await.expect("the store answers");
+        crate::support::run_shared_operations(store, before).await.expect("the store answers");
     }
 }
 
@@ -75,9 +75,9 @@ async fn every_verb_works_right_after_a_script_flush() {
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
         let store = store_at(&server.url(), dialect);
-        whole_life(&store, || {}).await;
+        run_lifecycle(&store, || {}).await;
         server.cli(&["FLUSHALL"]);
-        whole_life(&store, || {
+        run_lifecycle(&store, || {
             server.cli(&["SCRIPT", "FLUSH"]);
         })
         .await;
@@ -95,7 +95,7 @@ async fn a_server_without_evalsha_or_without_eval_in_its_cache_is_served_and_wit
             server.cli(&["FLUSHALL"]);
             let store = store_at(&server.url_as("app", "p"), dialect);
             if works {
-                whole_life(&store, || {}).await;
+                run_lifecycle(&store, || {}).await;
                 continue;
             }
             let error = store.connect(soon(&store)).await.expect_err("eval is denied");
@@ -118,9 +118,9 @@ async fn without_eval_a_script_that_the_server_knows_still_runs() {
         let error = app.connect(soon(&app)).await.expect_err("nothing is loaded");
         assert!(error.to_string().contains("does not allow EVAL"), "{error}");
         // Another client loads them.
-        whole_life(&store_at(&server.url_as("loader", "p"), dialect), || {}).await;
+        run_lifecycle(&store_at(&server.url_as("loader", "p"), dialect), || {}).await;
         server.cli(&["FLUSHALL"]);
-        whole_life(&app, || {}).await;
+        run_lifecycle(&app, || {}).await;
         server.cli(&["SCRIPT", "FLUSH"]);
         let error = release(&app, "k", token()).await.expect_err("it is lost");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
@@ -176,7 +176,7 @@ async fn a_foreign_value_is_left_alone_by_every_verb_and_named() {
         let before =
             (server.cli(&["DUMP", "fencelock:k"]), server.cli(&["PEXPIRETIME", "fencelock:k"]));
         let store = store_at(&server.url(), Dialect::Native);
-        assert_each_verb_finds(&store, &kind).await;
+        assert_each_operation_finds(&store, &kind).await;
         let after =
             (server.cli(&["DUMP", "fencelock:k"]), server.cli(&["PEXPIRETIME", "fencelock:k"]));
         assert_eq!(before, after, "{plant:?}");
@@ -188,12 +188,12 @@ async fn a_foreign_value_is_left_alone_by_every_verb_and_named() {
         let before = server.cli(&["DUMP", "k"]);
         let word = if plant[0] == "HSET" { "hash" } else { "zset" };
         let store = store_at(&server.url(), Dialect::Plain);
-        assert_each_verb_finds(&store, &ForeignKind::Type(word.into())).await;
+        assert_each_operation_finds(&store, &ForeignKind::Type(word.into())).await;
         assert_eq!(before, server.cli(&["DUMP", "k"]), "{plant:?}");
     }
 }
 
-async fn assert_each_verb_finds(store: &RedisStore, kind: &ForeignKind) {
+async fn assert_each_operation_finds(store: &RedisStore, kind: &ForeignKind) {
     let (ours, by) = (token(), soon(store));
     match acquire(store, "k", ours).await.expect("the store answers").answer {
         Acquired::Foreign(foreign) => {
@@ -231,7 +231,8 @@ async fn assert_each_verb_finds(store: &RedisStore, kind: &ForeignKind) {
     let answer = store.force_release(&force, by).await.expect("the store answers").answer;
     assert_eq!(answer, Forced::Foreign(kind.clone()));
     if store.capabilities().queue {
-        let answer = store.acquire(&waits("k", None), by).await.expect("the store answers").answer;
+        let answer =
+            store.acquire(&queued_request("k", None), by).await.expect("the store answers").answer;
         assert!(matches!(&answer, Acquired::Foreign(f) if f.kind == *kind), "{answer:?}");
         let revoke = RevokeRequest::new(name("k"));
         let answer = store.revoke(&revoke, by).await.expect("the store answers").answer;
@@ -275,7 +276,7 @@ async fn a_lock_key_never_exists_without_a_ttl() {
     let server = RedisServer::start();
     let monitor = server.monitor();
     for dialect in DIALECTS {
-        whole_life(&store_at(&server.url(), dialect), || {
+        run_lifecycle(&store_at(&server.url(), dialect), || {
             for key in ["fencelock:k", "k", "fencelock:t"] {
                 assert_ne!(server.cli(&["PTTL", key]), redis::Value::Int(-1), "{key}");
             }

@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::support::{
-    Subscriber, acquire, granted, inspect, name, release, renew, soon, store_at, take, token, ttl,
-    waits,
+    Subscriber, acquire, granted, inspect, name, queued_request, release, renew, soon, store_at,
+    take, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
@@ -34,7 +34,7 @@ fn shared(mode: Mode, token: Token) -> AcquireRequest {
     request
 }
 
-async fn ask(store: &RedisStore, request: &AcquireRequest) -> Acquired {
+async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
     store.acquire(request, soon(store)).await.expect("the store answers").answer
 }
 
@@ -42,8 +42,8 @@ async fn join(store: &RedisStore, mode: Mode, token: Token) -> Grant {
     granted(store.acquire(&shared(mode, token), soon(store)).await)
 }
 
-/// Takes one for each, and waits for all of them.
-async fn gather(store: &RedisStore, mode: &Mode, count: usize) -> Vec<Token> {
+/// Acquires `count` shares and returns their tokens.
+async fn join_many(store: &RedisStore, mode: &Mode, count: usize) -> Vec<Token> {
     let mut tokens = Vec::with_capacity(count);
     for _ in 0..count {
         let own = token();
@@ -65,7 +65,7 @@ fn commands(seen: &[Seen]) -> Vec<Vec<String>> {
 async fn one_of_many_is_renewed_and_given_back_without_a_look_at_the_others() {
     let server = RedisServer::start();
     let store = native(&server);
-    let tokens = gather(&store, &Mode::Shared, 40).await;
+    let tokens = join_many(&store, &Mode::Shared, 40).await;
     let mine = tokens[3].reveal().to_string();
     let others: Vec<String> = tokens.iter().map(|token| token.reveal().to_string()).collect();
     let monitor = server.monitor();
@@ -93,20 +93,20 @@ async fn one_of_many_is_renewed_and_given_back_without_a_look_at_the_others() {
 async fn readers_join_and_drain_before_a_writer_without_reading_other_shares() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut readers = gather(&store, &Mode::Shared, 5).await;
+    let mut readers = join_many(&store, &Mode::Shared, 5).await;
     let bystander = format!("s{}", readers[2].reveal());
     let monitor = server.monitor();
     let read_bystander = || commands(&monitor.take()).concat().contains(&bystander);
-    readers.extend(gather(&store, &Mode::Shared, 1).await);
+    readers.extend(join_many(&store, &Mode::Shared, 1).await);
     assert!(!read_bystander());
 
-    let writer = waits("k", None);
-    assert!(matches!(ask(&store, &writer).await, Acquired::Queued(_)));
+    let writer = queued_request("k", None);
+    assert!(matches!(send_acquire(&store, &writer).await, Acquired::Queued(_)));
     assert!(read_bystander());
     assert_eq!(release(&store, "k", readers[0]).await.expect("a reply"), Released::Held);
     assert!(!read_bystander());
     for reader in &readers[1..] {
-        assert!(matches!(ask(&store, &writer).await, Acquired::Queued(_)));
+        assert!(matches!(send_acquire(&store, &writer).await, Acquired::Queued(_)));
         assert_eq!(release(&store, "k", *reader).await.expect("a reply"), Released::Held);
     }
     assert_eq!(release(&store, "k", writer.token).await.expect("a reply"), Released::Held);
@@ -117,10 +117,10 @@ async fn weights_are_summed_over_more_holders_than_one_command_reads() {
     let server = RedisServer::start();
     let store = native(&server);
     let weighing = |permits| Mode::Permits { permits, limit: 1_005 };
-    let _ = gather(&store, &weighing(2), 502).await;
-    assert!(matches!(ask(&store, &shared(weighing(2), token())).await, Acquired::Busy(_)));
+    let _ = join_many(&store, &weighing(2), 502).await;
+    assert!(matches!(send_acquire(&store, &shared(weighing(2), token())).await, Acquired::Busy(_)));
     let _ = join(&store, weighing(1), token()).await;
-    assert!(matches!(ask(&store, &shared(weighing(1), token())).await, Acquired::Busy(_)));
+    assert!(matches!(send_acquire(&store, &shared(weighing(1), token())).await, Acquired::Busy(_)));
 }
 
 #[tokio::test]
@@ -146,12 +146,12 @@ async fn a_mutex_pays_nothing_for_it() {
 async fn a_name_has_as_many_holders_as_a_step_can_look_at() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut tokens = gather(&store, &Mode::Shared, Crowd::MAX_SHARES).await;
+    let mut tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SHARES).await;
     let more = shared(Mode::Shared, token());
-    assert_eq!(ask(&store, &more).await, Acquired::Refused(Refusal::CrowdFull));
-    let mut waiting = waits("k", None);
+    assert_eq!(send_acquire(&store, &more).await, Acquired::Refused(Refusal::CrowdFull));
+    let mut waiting = queued_request("k", None);
     waiting.mode = Mode::Shared;
-    let queued = ask(&store, &waiting).await;
+    let queued = send_acquire(&store, &waiting).await;
     let Acquired::Queued(queued) = queued else { panic!("{queued:?}") };
     let sharing = queued.busy.holder.sharing.expect("it is shared");
     assert_eq!(sharing.holders as usize, Crowd::MAX_SHARES);
@@ -182,23 +182,23 @@ async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_grant
     let (writer, subscriber) = (token(), Arc::new(Subscriber::default()));
     let subscription =
         store.listen(subscriber.clone(), soon(&store)).await.expect("a subscription");
-    let tokens = gather(&store, &Mode::Shared, 3).await;
+    let tokens = join_many(&store, &Mode::Shared, 3).await;
     let _ = join_at(&store, "s", permits(4)).await;
     let _ = take(&store, "w", writer).await;
-    let mut waiting = waits("k", Some(subscription.listener));
-    assert!(matches!(ask(&store, &waiting).await, Acquired::Queued(_)));
-    let mut reader = waits("w", Some(subscription.listener));
+    let mut waiting = queued_request("k", Some(subscription.listener));
+    assert!(matches!(send_acquire(&store, &waiting).await, Acquired::Queued(_)));
+    let mut reader = queued_request("w", Some(subscription.listener));
     reader.mode = Mode::Shared;
-    assert!(matches!(ask(&store, &reader).await, Acquired::Queued(_)));
+    assert!(matches!(send_acquire(&store, &reader).await, Acquired::Queued(_)));
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
     let mut other = shared(Mode::Shared, token());
     other.barging = true;
     let before = fields(&server);
-    assert!(matches!(ask(&store, &other).await, Acquired::Busy(_)));
-    assert!(matches!(ask(&store, &waits("k", None)).await, Acquired::Busy(_)));
-    let mut first = waits("s", None);
+    assert!(matches!(send_acquire(&store, &other).await, Acquired::Busy(_)));
+    assert!(matches!(send_acquire(&store, &queued_request("k", None)).await, Acquired::Busy(_)));
+    let mut first = queued_request("s", None);
     first.mode = permits(1);
-    assert!(matches!(ask(&store, &first).await, Acquired::Busy(_)));
+    assert!(matches!(send_acquire(&store, &first).await, Acquired::Busy(_)));
     assert_eq!(fields(&server), before, "a refusal changes nothing");
     let mut free = shared(Mode::Shared, token());
     free.names = name("free").into();
@@ -206,7 +206,7 @@ async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_grant
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
     // A place is refreshed, a lease renewed, made shared and handed over, and given back.
     waiting.listener = Some(subscription.listener);
-    assert!(matches!(ask(&store, &waiting).await, Acquired::Queued(_)));
+    assert!(matches!(send_acquire(&store, &waiting).await, Acquired::Queued(_)));
     let renewed = renew(&store, "k", tokens[0]).await.expect("it answers");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     let down = DowngradeRequest::new(name("w"), writer);
@@ -218,8 +218,8 @@ async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_grant
     for token in tokens {
         assert_eq!(release(&store, "k", token).await.expect("it answers"), Released::Held);
     }
-    subscriber.until("the writer is told", |sink| is_told(sink, waiting.token)).await;
-    assert!(is_told(&subscriber, reader.token));
+    subscriber.until("the writer is told", |sink| is_notified(sink, waiting.token)).await;
+    assert!(is_notified(&subscriber, reader.token));
     assert_eq!(release(&store, "k", waiting.token).await.expect("it answers"), Released::Held);
     assert_eq!(server.cli(&["EXISTS", "fencelock:free"]), redis::Value::Int(0));
 }
@@ -231,7 +231,7 @@ async fn join_at(store: &RedisStore, at: &str, mode: Mode) -> Token {
     request.token
 }
 
-fn is_told(subscriber: &Subscriber, token: Token) -> bool {
+fn is_notified(subscriber: &Subscriber, token: Token) -> bool {
     let received = subscriber.received();
     received
         .iter()
@@ -247,11 +247,11 @@ async fn a_crowd_whose_parts_do_not_fit_is_foreign_and_never_touched() {
     for has_line in [false, true] {
         for number in 0..9 {
             server.cli(&["FLUSHALL"]);
-            let tokens = gather(&store, &permits(1), 3).await;
+            let tokens = join_many(&store, &permits(1), 3).await;
             if has_line {
-                let mut waiting = waits("k", None);
+                let mut waiting = queued_request("k", None);
                 waiting.mode = permits(2);
-                assert!(matches!(ask(&store, &waiting).await, Acquired::Queued(_)));
+                assert!(matches!(send_acquire(&store, &waiting).await, Acquired::Queued(_)));
             }
             let share = format!("s{}", tokens[1].reveal());
             let record = field(&server, "r");
@@ -269,7 +269,7 @@ async fn a_crowd_whose_parts_do_not_fit_is_foreign_and_never_touched() {
             };
             server.cli(&broken);
             let seen = (fields(&server), server.cli(&["PEXPIRETIME", KEY]));
-            assert_all_leave_it(&store, tokens[1], number).await;
+            assert_left_untouched(&store, tokens[1], number).await;
             let after = (fields(&server), server.cli(&["PEXPIRETIME", KEY]));
             assert_eq!(seen, after, "{broken:?}");
         }
@@ -285,10 +285,10 @@ fn field(server: &RedisServer, at: &str) -> String {
     String::from_utf8(fields(server)[at].clone()).expect("it is text")
 }
 
-async fn assert_all_leave_it(store: &RedisStore, own: Token, number: usize) {
+async fn assert_left_untouched(store: &RedisStore, own: Token, number: usize) {
     let by = soon(store);
     for mode in [permits(1), Mode::Exclusive] {
-        let answer = ask(store, &shared(mode, token())).await;
+        let answer = send_acquire(store, &shared(mode, token())).await;
         assert!(matches!(answer, Acquired::Foreign(_)), "{number}: {answer:?}");
     }
     assert!(matches!(inspect(store, "k").await, Inspection::Foreign(_)), "{number}");
@@ -321,7 +321,8 @@ async fn another_kind_is_named_by_its_word() {
     let server = RedisServer::start();
     let store = native(&server);
     let _ = join(&store, permits(1), token()).await;
-    let Acquired::Foreign(foreign) = ask(&store, &shared(Mode::Shared, token())).await else {
+    let Acquired::Foreign(foreign) = send_acquire(&store, &shared(Mode::Shared, token())).await
+    else {
         panic!("it is a semaphore");
     };
     assert_eq!(foreign.kind, ForeignKind::Kind("semaphore".into()));
@@ -350,7 +351,7 @@ async fn readers_of_one_process_are_told_in_one_message() {
     let told = seen.iter().position(|words| words[0].eq_ignore_ascii_case("PUBLISH"));
     assert!(written < told, "{seen:?}");
     subscriber
-        .until("all are told", |sink| readers.iter().all(|token| is_told(sink, *token)))
+        .until("all are told", |sink| readers.iter().all(|token| is_notified(sink, *token)))
         .await;
     for reader in readers {
         assert_eq!(release(&store, "k", reader).await.expect("it answers"), Released::Held);
@@ -361,9 +362,9 @@ async fn readers_of_one_process_are_told_in_one_message() {
 async fn wait_all(store: &RedisStore, count: usize, listener: ListenerId) -> Vec<Token> {
     let mut tokens = Vec::new();
     for _ in 0..count {
-        let mut reader = waits("k", Some(listener));
+        let mut reader = queued_request("k", Some(listener));
         reader.mode = Mode::Shared;
-        assert!(matches!(ask(store, &reader).await, Acquired::Queued(_)));
+        assert!(matches!(send_acquire(store, &reader).await, Acquired::Queued(_)));
         tokens.push(reader.token);
     }
     tokens
@@ -410,9 +411,9 @@ async fn a_server_that_rests_grants_no_share() {
     let _ = store.initialise(max_ttl, IfUsed::Refuse, by).await.expect("the store answers");
     let writer = token();
     let _ = take(&store, "k", writer).await;
-    let mut reader = waits("k", None);
+    let mut reader = queued_request("k", None);
     reader.mode = Mode::Shared;
-    assert!(matches!(ask(&store, &reader).await, Acquired::Queued(_)));
+    assert!(matches!(send_acquire(&store, &reader).await, Acquired::Queued(_)));
     server.cli(&["DEL", "fencelock:!boot"]);
     for (at, mode) in [("k", Mode::Shared), ("l", permits(1))] {
         let mut request = shared(mode, token());
@@ -464,7 +465,7 @@ async fn a_share_is_acknowledged_like_any_grant() {
 /// A token that was released, sent again in every way.
 async fn assert_retired(store: &RedisStore, own: Token) {
     let retired = Acquired::Refused(Refusal::TokenRetired);
-    assert_eq!(ask(store, &shared(Mode::Shared, own)).await, retired);
+    assert_eq!(send_acquire(store, &shared(Mode::Shared, own)).await, retired);
     let heal = HealRequest::new(name("k"), own, ttl(1_000));
     let healed = store.heal(&heal, soon(store)).await.expect("it answers").answer;
     assert_eq!(healed, Healed::Refused(Refusal::TokenRetired));
@@ -476,7 +477,7 @@ async fn assert_retired(store: &RedisStore, own: Token) {
 async fn the_last_released_tokens_are_known_and_no_more() {
     let server = RedisServer::start();
     let store = native(&server);
-    let tokens = gather(&store, &Mode::Shared, Crowd::MAX_SPENT + 3).await;
+    let tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SPENT + 3).await;
     let (last, others) = tokens.split_last().expect("some");
     for token in others {
         assert_eq!(release(&store, "k", *token).await.expect("it answers"), Released::Held);
@@ -497,7 +498,7 @@ async fn the_last_released_tokens_are_known_and_no_more() {
 async fn a_step_prolongs_the_whole_latch_also_when_memory_is_full() {
     let server = RedisServer::start();
     let store = native(&server);
-    let steps = gather(&store, &Mode::CountDown { count: 3 }, 3).await;
+    let steps = join_many(&store, &Mode::CountDown { count: 3 }, 3).await;
     let ends = |token: &Token| field(&server, &format!("s{}", token.reveal()))[..16].to_owned();
     let before = ends(&steps[0]);
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
@@ -518,16 +519,16 @@ async fn who_is_granted_it_by_a_question_for_another_kind_keeps_it() {
     for question in 0..3 {
         let _ = server.cli(&["FLUSHALL"]);
         let _ = take(&store, "k", token()).await;
-        let mut short = waits("k", None);
+        let mut short = queued_request("k", None);
         short.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(1)));
-        let second = waits("k", None);
-        assert!(matches!(ask(&store, &short).await, Acquired::Queued(_)));
-        assert!(matches!(ask(&store, &second).await, Acquired::Queued(_)));
+        let second = queued_request("k", None);
+        assert!(matches!(send_acquire(&store, &short).await, Acquired::Queued(_)));
+        assert!(matches!(send_acquire(&store, &second).await, Acquired::Queued(_)));
         // The lease is over, and so is the place of the first, but not that of the second.
         server.clock().advance(Duration::from_secs(35));
         let mode = [Mode::Meeting { parties: 2 }, Mode::Opening { count: 1 }];
         if let Some(mode) = mode.get(question) {
-            let answer = ask(&store, &shared(mode.clone(), token())).await;
+            let answer = send_acquire(&store, &shared(mode.clone(), token())).await;
             assert!(matches!(answer, Acquired::Foreign(_)), "{answer:?}");
         } else {
             let request = SetLimitRequest::new(name("k"), 3);

@@ -2,8 +2,8 @@
 //! with them.
 
 use crate::support::{
-    Subscriber, granted, inspect, key_of, name, release, renew, soon, store_at, take, token, ttl,
-    waits, within,
+    Subscriber, granted, inspect, key_of, name, queued_request, release, renew, soon, store_at,
+    take, token, ttl, within,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released,
@@ -19,11 +19,11 @@ fn shared(at: &str) -> AcquireRequest {
     request
 }
 
-async fn ask(store: &RedisStore, request: &AcquireRequest) -> Acquired {
+async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
     store.acquire(request, soon(store)).await.expect("the servers answer").answer
 }
 
-fn is_told(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
+fn is_notified(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
     let of =
         |received: &Wakeup| matches!(received, Wakeup::Granted(to) if to.token == request.token);
     subscriber.received().iter().any(of)
@@ -39,16 +39,16 @@ async fn readers_are_let_in_on_every_server_and_semaphores_have_their_limit() {
         let _ = take(&store, at, writer).await;
         let mut readers = Vec::new();
         for _ in 0..2 {
-            let mut reader = waits(at, Some(subscription.listener));
+            let mut reader = queued_request(at, Some(subscription.listener));
             reader.mode = Mode::Shared;
-            assert!(matches!(ask(&store, &reader).await, Acquired::Queued(_)), "{at}");
+            assert!(matches!(send_acquire(&store, &reader).await, Acquired::Queued(_)), "{at}");
             readers.push(reader);
         }
         let down = DowngradeRequest::new(name(at), writer);
         let down = store.downgrade(&down, soon(&store)).await.expect("an answer").answer;
         assert!(matches!(down, Downgraded::Shared { .. }), "{at}: {down:?}");
         subscriber
-            .until("both are told", |sink| readers.iter().all(|one| is_told(sink, one)))
+            .until("both are told", |sink| readers.iter().all(|one| is_notified(sink, one)))
             .await;
         assert_eq!(release(&store, at, writer).await.ok(), Some(Released::Held), "{at}");
         for reader in readers {

@@ -17,14 +17,14 @@ fn owned(owner: &str) -> Mode {
     Mode::Owned(Owner::new(owner.as_bytes()).expect("an owner"))
 }
 
-async fn ask(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Acquired {
+async fn send_acquire(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Acquired {
     let mut request = AcquireRequest::new(name(at), token, ttl(300_000));
     request.mode = mode.clone();
     store.acquire(&request, within(store, FAILOVER_MS)).await.expect("a primary answers").answer
 }
 
 async fn take(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Grant {
-    match ask(store, at, token, mode).await {
+    match send_acquire(store, at, token, mode).await {
         Acquired::Granted(grant) => grant,
         other => panic!("{at} by {mode:?}: {other:?}"),
     }
@@ -74,7 +74,7 @@ async fn every_hold_of_several_outlives_a_fail_over() {
     for (at, _, beside, against) in &names {
         let Inspection::Held(holder) = inspect(&store, at).await else { panic!("{at} is held") };
         assert_eq!(holder.sharing.expect("by several").holders, 2, "{at}");
-        let refused = ask(&store, at, token(), against).await;
+        let refused = send_acquire(&store, at, token(), against).await;
         assert!(matches!(refused, Acquired::Busy(_)), "{at}: {refused:?}");
         let third = token();
         let number = take(&store, at, third, beside).await.fence.token().expect("it has one");

@@ -19,7 +19,7 @@ fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Symfony)
 }
 
-async fn reads(store: &RedisStore, token: Token) -> Acquired {
+async fn acquire_shared(store: &RedisStore, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Shared;
     store.acquire(&request, soon(store)).await.expect("it answers").answer
@@ -53,7 +53,7 @@ async fn theirs_excludes_ours_and_is_untouched() {
     server.cli(&["PEXPIREAT", "n", &ends]);
     for answer in [
         acquire(&store, "n", token()).await.expect("it answers").answer,
-        reads(&store, token()).await,
+        acquire_shared(&store, token()).await,
     ] {
         let Acquired::Busy(busy) = answer else { panic!("{answer:?}") };
         assert!(busy.holder.remaining.is_some_and(|left| left <= Duration::from_secs(20)));
@@ -61,7 +61,7 @@ async fn theirs_excludes_ours_and_is_untouched() {
     assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
     assert_eq!(query::<i64>(&server, &["ZCARD", "n"]), 2);
     server.cli(&["ZREM", "n", "__write__"]);
-    assert!(matches!(reads(&store, token()).await, Acquired::Granted(_)), "they read");
+    assert!(matches!(acquire_shared(&store, token()).await, Acquired::Granted(_)), "they read");
     server.clock().advance(Duration::from_secs(21));
     // Theirs is over; ours reads on.
     let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("we read") };
@@ -80,7 +80,7 @@ async fn readers_end_by_themselves_and_a_writer_becomes_one() {
         assert!(matches!(answer, Downgraded::Shared { .. }), "{answer:?}");
     }
     for novelty in [Novelty::Fresh, Novelty::Repeated] {
-        let answer = reads(&store, other).await;
+        let answer = acquire_shared(&store, other).await;
         assert!(
             matches!(&answer, Acquired::Granted(grant) if grant.novelty == novelty),
             "{answer:?}"

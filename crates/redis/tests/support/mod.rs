@@ -17,7 +17,7 @@ pub(crate) use fencelock_store::conformance::Subscriber;
 use fencelock_store::{Store, StoreError, StoreResult, rt};
 use fencelock_testkit::RedisServer;
 
-/// Both dialects.
+/// The native and plain dialects.
 pub(crate) const DIALECTS: [Dialect; 2] = [Dialect::Native, Dialect::Plain];
 
 /// A store for a URL.
@@ -26,7 +26,7 @@ pub(crate) fn store_at(url: &str, dialect: Dialect) -> RedisStore {
     RedisStore::builder(url).dialect(dialect).build().expect("the settings are valid")
 }
 
-/// Where the lock of a name is, for names with nothing to encode.
+/// Returns the key of a name that needs no escaping.
 pub(crate) fn key_of(dialect: Dialect, name: &LockName) -> Vec<u8> {
     let mut key = match dialect {
         Dialect::Native => b"fencelock:".to_vec(),
@@ -36,8 +36,8 @@ pub(crate) fn key_of(dialect: Dialect, name: &LockName) -> Vec<u8> {
     key
 }
 
-/// The commands of the line in the page for a dialect.
-pub(crate) fn documented_rights(dialect: Dialect) -> Vec<String> {
+/// Returns the commands that the ACL page grants for a dialect.
+pub(crate) fn documented_permissions(dialect: Dialect) -> Vec<String> {
     let page = include_str!("../../../../docs/operating/acl.md");
     let keys = if dialect == Dialect::Native { "~fencelock:* " } else { "~app:* " };
     let line = page.lines().find(|line| line.starts_with("user ") && line.contains(keys));
@@ -45,8 +45,8 @@ pub(crate) fn documented_rights(dialect: Dialect) -> Vec<String> {
     line.split(' ').filter(|word| word.starts_with('+')).map(str::to_owned).collect()
 }
 
-/// A server with a user `app` of those rights, whose names begin with `app:` in the plain dialect.
-pub(crate) fn server_with_rights(dialect: Dialect, commands: &[String]) -> RedisServer {
+/// Starts a server whose user `app` may run `commands`. Plain lock names must start with `app:`.
+pub(crate) fn server_with_permissions(dialect: Dialect, commands: &[String]) -> RedisServer {
     let keys = match dialect {
         Dialect::Native => "fencelock:* &fencelock:!wake:*",
         _ => "app:*",
@@ -76,12 +76,12 @@ pub(crate) fn token() -> Token {
     rt::fresh_token()
 }
 
-/// So much time from now.
+/// Returns a deadline `millis` from now.
 pub(crate) fn within(store: &impl Store, millis: u64) -> Moment {
     store.clock().now().saturating_add(Duration::from_millis(millis))
 }
 
-/// Time enough for any answer on a starved machine.
+/// Returns a deadline that is generous even on an overloaded machine.
 pub(crate) fn soon(store: &impl Store) -> Moment {
     within(store, 10_000)
 }
@@ -125,8 +125,8 @@ pub(crate) async fn inspect(store: &RedisStore, at: &str) -> Inspection {
     store.inspect(&request, soon(store)).await.expect("the store answers").answer
 }
 
-/// An error with all of its causes, as a user may see it.
-pub(crate) fn whole(error: &StoreError) -> String {
+/// Formats an error and all of its sources.
+pub(crate) fn error_chain(error: &StoreError) -> String {
     let mut text = format!("{error} {error:?}");
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
@@ -136,16 +136,19 @@ pub(crate) fn whole(error: &StoreError) -> String {
     text
 }
 
-/// A request of a fresh token that waits.
-pub(crate) fn waits(at: &str, listener: Option<ListenerId>) -> AcquireRequest {
+/// Returns a request with a new token that enqueues if the lock is busy.
+pub(crate) fn queued_request(at: &str, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(at), token(), ttl(30_000));
     request.listener = listener;
     request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
     request
 }
 
-/// Every verb once on names that several hold; `before` is called before each.
-pub(crate) async fn together(store: &RedisStore, before: impl Fn()) -> Result<(), StoreError> {
+/// Runs each operation on a shared lock, calling `before` ahead of each.
+pub(crate) async fn run_shared_operations(
+    store: &RedisStore,
+    before: impl Fn(),
+) -> Result<(), StoreError> {
     let (at, by) = (name("t"), soon(store));
     let ask = |mode: Mode| {
         let mut request = AcquireRequest::new(at.clone(), token(), ttl(30_000));
@@ -163,7 +166,7 @@ pub(crate) async fn together(store: &RedisStore, before: impl Fn()) -> Result<()
         before();
         let _ = store.acquire(&second, by).await?;
     }
-    let mut writer = waits("t", None);
+    let mut writer = queued_request("t", None);
     before();
     let _ = store.acquire(&writer, by).await?;
     writer.mode = Mode::Permits { permits: 1, limit: 2 };

@@ -18,7 +18,7 @@ pub(crate) fn ttl(millis: u64) -> Ttl {
     Ttl::from_millis(millis).unwrap()
 }
 
-/// A moment of the real clock that a healthy call never reaches.
+/// Returns a generous deadline on the real clock.
 pub(crate) fn soon() -> Moment {
     Clock::Monotonic.now().saturating_add(Duration::from_secs(20))
 }
@@ -56,19 +56,23 @@ pub(crate) async fn is_free(store: &SqliteStore, lock: &str) -> bool {
     }
 }
 
-pub(crate) fn bare(path: &Path) -> rusqlite::Connection {
+pub(crate) fn open_raw(path: &Path) -> rusqlite::Connection {
     rusqlite::Connection::open(path).unwrap()
 }
 
-/// A request that waits, for ten seconds at most if it is handed the lease.
-pub(crate) fn waits(lock: &str, token: Token, listener: Option<ListenerId>) -> AcquireRequest {
+/// Returns a request that enqueues, with ten seconds to claim a hand-off.
+pub(crate) fn queued_request(
+    lock: &str,
+    token: Token,
+    listener: Option<ListenerId>,
+) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(lock), token, ttl(60_000));
     request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
     request.listener = listener;
     request
 }
 
-/// Takes a place in the line of a busy lock, and says which.
+/// Joins the queue of a busy lock, and returns the position.
 pub(crate) async fn queue(store: &SqliteStore, request: &AcquireRequest) -> u32 {
     match acquire(store, request).await.unwrap() {
         Acquired::Queued(queued) => queued.position,
@@ -76,7 +80,7 @@ pub(crate) async fn queue(store: &SqliteStore, request: &AcquireRequest) -> u32 
     }
 }
 
-pub(crate) async fn give_back(store: &SqliteStore, lock: &str, token: Token) -> Released {
+pub(crate) async fn release(store: &SqliteStore, lock: &str, token: Token) -> Released {
     let request = ReleaseRequest::new(name(lock), token);
     store.release(&request, Moment::NEVER).await.unwrap().answer
 }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{acquire, bare, is_free, manual, name, soon, take, ttl};
+use crate::common::{acquire, is_free, manual, name, open_raw, soon, take, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, Binding, ExchangeRequest, Exchanged, FencingToken,
     ForceReleaseRequest, Forced, ForeignKind, InspectRequest, Inspection, ListRequest, Moment,
@@ -103,7 +103,7 @@ async fn what_is_no_lock_file_is_left_alone_and_named() {
     assert_eq!(fs::read(&text).unwrap(), before);
 
     let other = folder.path().join("other.db");
-    bare(&other).execute_batch("CREATE TABLE users (id)").unwrap();
+    open_raw(&other).execute_batch("CREATE TABLE users (id)").unwrap();
     let before = fs::read(&other).unwrap();
     let (kind, message) = refusal(&other).await;
     assert_eq!(kind, StoreErrorKind::Config);
@@ -129,11 +129,12 @@ async fn a_newer_layout_is_refused_with_both_versions() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let _ = SqliteStore::open(&path).unwrap().connect(soon()).await.unwrap();
-    bare(&path).execute_batch("PRAGMA user_version = 7").unwrap();
+    open_raw(&path).execute_batch("PRAGMA user_version = 7").unwrap();
     let (kind, message) = refusal(&path).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("layout version 7, but this program supports version 3"), "{message}");
-    let layout: i64 = bare(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap();
+    let layout: i64 =
+        open_raw(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap();
     assert_eq!(layout, 7, "it was left alone");
 }
 
@@ -177,21 +178,21 @@ const TO_LAYOUT_2: &str = "
 async fn a_file_of_the_second_layout_keeps_its_locks_and_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (path, clock) = layout_1(folder.path());
-    bare(&path).execute_batch(TO_LAYOUT_2).unwrap();
+    open_raw(&path).execute_batch(TO_LAYOUT_2).unwrap();
     let store = within(&path, &clock, here());
     let look = InspectRequest::new(name("held"));
     let seen = store.inspect(&look, Moment::NEVER).await.unwrap().answer;
     assert!(matches!(&seen, Inspection::Held(holder) if holder.waiting == 1), "{seen:?}");
     let token = |number| Token::from_bytes([number; 16]);
-    assert_eq!(crate::common::give_back(&store, "held", token(1)).await, Released::Held);
-    assert_eq!(crate::common::give_back(&store, "held", token(0)).await, Released::Held);
+    assert_eq!(crate::common::release(&store, "held", token(1)).await, Released::Held);
+    assert_eq!(crate::common::release(&store, "held", token(0)).await, Released::Held);
     let fresh = folder.path().join("fresh.db");
     let _ = take(&manual(&fresh, &clock), "x", 1_000).await;
     assert_eq!(columns(&path), columns(&fresh));
 }
 
 fn columns(path: &Path) -> Vec<String> {
-    let sql = bare(path);
+    let sql = open_raw(path);
     let mut select = sql
         .prepare(
             "SELECT concat_ws(' ', m.name, i.cid, i.name, i.type, i.\"notnull\", i.dflt_value, i.pk)
@@ -223,11 +224,11 @@ async fn a_file_of_the_layout_before_is_brought_to_this_one_with_all_that_is_in_
     }
     assert!(is_free(&store, "bound").await, "its process is gone");
     let token = |number| Token::from_bytes([number; 16]);
-    assert_eq!(crate::common::give_back(&store, "free", token(3)).await, Released::Held);
+    assert_eq!(crate::common::release(&store, "free", token(3)).await, Released::Held);
     // What is new works on it.
-    let request = crate::common::waits("held", rt::fresh_token(), None);
+    let request = crate::common::queued_request("held", rt::fresh_token(), None);
     assert_eq!(crate::common::queue(&store, &request).await, 1);
-    assert_eq!(crate::common::give_back(&store, "held", token(1)).await, Released::Held);
+    assert_eq!(crate::common::release(&store, "held", token(1)).await, Released::Held);
     assert!(!is_free(&store, "held").await);
     let fresh = folder.path().join("fresh.db");
     let _ = take(&manual(&fresh, &clock), "x", 1_000).await;
@@ -259,14 +260,15 @@ fn a_file_of_the_layout_before_may_be_opened_by_many_at_once() {
 async fn a_file_of_the_layout_before_that_can_not_be_changed_stays_as_it_is() {
     let folder = tempfile::tempdir().unwrap();
     let (path, clock) = layout_1(folder.path());
-    bare(&path).execute_batch("CREATE TABLE place (mine)").unwrap();
+    open_raw(&path).execute_batch("CREATE TABLE place (mine)").unwrap();
     let before = columns(&path);
     let error = within(&path, &clock, here()).connect(Moment::NEVER).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::NotDone);
-    let layout =
-        || -> i64 { bare(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap() };
+    let layout = || -> i64 {
+        open_raw(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap()
+    };
     assert_eq!((layout(), columns(&path)), (1, before));
-    bare(&path).execute_batch("DROP TABLE place").unwrap();
+    open_raw(&path).execute_batch("DROP TABLE place").unwrap();
     assert!(!is_free(&within(&path, &clock, here()), "held").await);
     assert_eq!(layout(), 3);
 }
@@ -278,7 +280,8 @@ async fn an_empty_file_becomes_a_lock_file() {
     fs::write(&path, "").unwrap();
     let store = SqliteStore::open(&path).unwrap();
     let _ = take(&store, "x", 1_000).await;
-    let mode: String = bare(&path).query_row("PRAGMA journal_mode", [], |row| row.get(0)).unwrap();
+    let mode: String =
+        open_raw(&path).query_row("PRAGMA journal_mode", [], |row| row.get(0)).unwrap();
     assert_eq!(mode, "wal");
 }
 
@@ -322,7 +325,7 @@ async fn a_busy_file_ends_with_by_and_is_used_as_soon_as_it_is_free() {
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
     let _ = store.connect(soon()).await.unwrap();
-    let blocker = bare(&path);
+    let blocker = open_raw(&path);
     blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
     let request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
     let start = Clock::Monotonic.now();
@@ -347,7 +350,7 @@ async fn requests_of_one_runtime_keep_their_order_while_the_file_is_busy() {
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
     let _ = store.connect(soon()).await.unwrap();
-    let blocker = bare(&path);
+    let blocker = open_raw(&path);
     blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
     let first = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
     let release = ReleaseRequest::new(name("x"), first.token);
@@ -375,7 +378,7 @@ fn a_task_that_its_runtime_leaves_waiting_does_not_hold_up_another_runtime() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (stuck, other) = (runtime(), runtime());
     let _ = other.block_on(store.connect(soon())).unwrap();
-    let blocker = bare(&path);
+    let blocker = open_raw(&path);
     blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
     let request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
     let mut waiting = store.acquire(&request, soon());
@@ -486,7 +489,7 @@ async fn forgotten_rows_are_swept_while_new_ones_are_made() {
         clock.advance(Duration::from_millis(100));
     }
     let rows: i64 =
-        bare(&path).query_row("SELECT count(*) FROM lock", [], |row| row.get(0)).unwrap();
+        open_raw(&path).query_row("SELECT count(*) FROM lock", [], |row| row.get(0)).unwrap();
     assert!(rows < 100, "{rows} rows are left");
     let renew = [RenewRequest::new(name("kept"), kept, ttl(1_000))];
     let answer = store.renew(&renew, Moment::NEVER).await.unwrap().answer;
@@ -536,7 +539,7 @@ async fn a_held_lock_of_another_kind_is_foreign_to_every_verb_until_it_ends() {
     let clock = ManualClock::new();
     let store = manual(&path, &clock);
     let (token, _) = take(&store, "s", 10_000).await;
-    bare(&path).execute("UPDATE lock SET kind = 'turnstile'", []).unwrap();
+    open_raw(&path).execute("UPDATE lock SET kind = 'turnstile'", []).unwrap();
     let kind = ForeignKind::Kind("turnstile".into());
     let by = Moment::NEVER;
     let names = || Names::new([name("a"), name("s")]).unwrap();
@@ -576,7 +579,7 @@ async fn an_unreadable_row_is_foreign_and_stays() {
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
     let _ = take(&store, "u", 10).await;
-    bare(&path).execute("UPDATE lock SET token = x'01'", []).unwrap();
+    open_raw(&path).execute("UPDATE lock SET token = x'01'", []).unwrap();
     let request = AcquireRequest::new(name("u"), rt::fresh_token(), ttl(1_000));
     match acquire(&store, &request).await.unwrap() {
         Acquired::Foreign(foreign) => assert_eq!(foreign.kind, ForeignKind::Unreadable),
@@ -602,7 +605,7 @@ async fn a_lease_of_another_boot_or_time_namespace_counts_until_its_end_on_the_w
         let (token, _) = take(&before, "x", 10_000).await;
         // A lease clock that shows something else altogether.
         let shift = "UPDATE lock SET end_us = CASE WHEN end_us = 0 THEN 1 ELSE 0 END";
-        bare(&path).execute(shift, []).unwrap();
+        open_raw(&path).execute(shift, []).unwrap();
         let after = within(&path, &clock, elsewhere);
         clock.advance(Duration::from_micros(9_999_999));
         let look = InspectRequest::new(name("x"));
@@ -707,7 +710,7 @@ async fn a_lease_that_was_handed_on_is_not_bound_to_its_old_processes() {
     let answer = store.exchange_token(&exchange, Moment::NEVER).await.unwrap().answer;
     assert!(matches!(answer, Exchanged::Granted(_)));
     let look = "SELECT count(*) FROM lock WHERE processes IS NULL";
-    let unbound: i64 = bare(store.path()).query_row(look, [], |row| row.get(0)).unwrap();
+    let unbound: i64 = open_raw(store.path()).query_row(look, [], |row| row.get(0)).unwrap();
     assert_eq!(unbound, 1);
 }
 

@@ -15,7 +15,9 @@ use fencelock_core::{
 use fencelock_sqlite::{SqliteStore, Surroundings, process::Presence};
 use fencelock_store::{ManualClock, Store, rt};
 
-use crate::common::{Subscriber, acquire, bare, give_back, name, queue, take, ttl, waits};
+use crate::common::{
+    Subscriber, acquire, name, open_raw, queue, queued_request, release, take, ttl,
+};
 
 /// Simulated processes, of which one can exit.
 #[derive(Default)]
@@ -61,11 +63,11 @@ async fn a_shared_holder_does_not_check_every_other_process() {
         let batch = [RenewRequest::new(name("x"), token, ttl(1_500))];
         let renewed = store.renew(&batch, Moment::NEVER).await.unwrap().answer;
         assert!(matches!(renewed[..], [Renewed::Extended { .. }]));
-        assert_eq!(give_back(&store, "x", token).await, Released::Held);
+        assert_eq!(release(&store, "x", token).await, Released::Held);
         assert_eq!(processes.checks.load(Relaxed), 5);
 
         let covered = "SELECT count(*) FROM share, lock WHERE share.end_us <= lock.end_us";
-        assert_eq!(bare(store.path()).query_row(covered, [], |row| row.get(0)), Ok(99));
+        assert_eq!(open_raw(store.path()).query_row(covered, [], |row| row.get(0)), Ok(99));
     }
 }
 
@@ -93,13 +95,13 @@ async fn a_burst_of_grants_reaches_every_listener() {
     for readers in [2; 20] {
         let (sink, subscription) = Subscriber::listen(&store).await;
         for _ in 0..readers {
-            let mut request = waits("x", rt::fresh_token(), Some(subscription.listener));
+            let mut request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
             request.mode = Mode::Shared;
             queue(&store, &request).await;
         }
         listeners.push((sink, subscription, readers));
     }
-    assert_eq!(give_back(&store, "x", writer).await, Released::Held);
+    assert_eq!(release(&store, "x", writer).await, Released::Held);
     for (sink, _, readers) in &listeners {
         sink.until("all wakeups arrive", |sink| sink.received().len() == *readers).await;
     }

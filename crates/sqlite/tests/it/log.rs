@@ -12,7 +12,7 @@ use fencelock_sqlite::SqliteStore;
 use fencelock_store::{Clock, Store, rt};
 use tempfile::TempDir;
 
-use crate::common::{acquire, bare, give_back, name, soon, take, ttl};
+use crate::common::{acquire, name, open_raw, release, soon, take, ttl};
 
 const REMOVALS: [&[&str]; 3] = [&["-wal"], &["-shm"], &["-wal", "-shm"]];
 
@@ -74,7 +74,7 @@ impl Holder {
 async fn child() {
     let path = PathBuf::from(env::var_os("DATABASE").unwrap());
     if env::var_os("PLAIN_SQLITE").is_some() {
-        bare(&path).query_row("SELECT count(*) FROM lock", [], |_| Ok(())).unwrap();
+        open_raw(&path).query_row("SELECT count(*) FROM lock", [], |_| Ok(())).unwrap();
         return;
     }
     let request = AcquireRequest::new(name("job"), rt::fresh_token(), ttl(600_000));
@@ -128,7 +128,7 @@ async fn on_linux_an_idle_client_does_not_block_recovery() {
         holder.remove(removed);
         assert!(holder.still_holds().await, "{removed:?}");
         assert_contender_sees(&holder.path(""), "Busy");
-        assert_eq!(give_back(&idle, "other", token).await, Released::Held);
+        assert_eq!(release(&idle, "other", token).await, Released::Held);
     }
 }
 
@@ -190,7 +190,7 @@ async fn holder_that_reads_its_own_files_still_excludes() {
     assert_contender_sees(&holder.path(""), "Busy");
     assert!(holder.still_holds().await);
     // Later commits must reach other processes too.
-    let _ = give_back(&holder.store, "job", holder.token).await;
+    let _ = release(&holder.store, "job", holder.token).await;
     assert_contender_sees(&holder.path(""), "Granted");
 }
 
@@ -224,7 +224,7 @@ async fn write_through_a_link_voids_leases_until_the_link_is_removed() {
     holder.remove(&["2-wal"]);
     fs::write(holder.path("2-wal"), "commits").unwrap();
     assert!(!holder.still_holds().await);
-    assert_eq!(give_back(&holder.store, "job", holder.token).await, Released::Expired);
+    assert_eq!(release(&holder.store, "job", holder.token).await, Released::Expired);
     assert_contender_sees(&holder.path(""), "db2");
     holder.remove(&["2"]);
     assert_contender_sees(&holder.path(""), "Granted");

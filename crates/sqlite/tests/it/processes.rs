@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::common::{Subscriber, bare, is_free, name, soon, take, ttl};
+use crate::common::{Subscriber, is_free, name, open_raw, soon, take, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, Binding, InspectRequest, Inspection, ListRequest, ListenerId, Names,
     Refusal, ReleaseRequest, Released, RenewRequest, Renewed, Token,
@@ -31,7 +31,7 @@ fn start(role: &str, folder: &Path) -> Child {
         .unwrap()
 }
 
-fn end_well(children: Vec<Child>) {
+fn assert_all_succeed(children: Vec<Child>) {
     for mut child in children {
         assert!(child.wait().unwrap().success());
     }
@@ -46,7 +46,7 @@ fn file(folder: &Path) -> PathBuf {
 }
 
 fn integrity(path: &Path) -> String {
-    bare(path).query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap()
+    open_raw(path).query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap()
 }
 
 #[test]
@@ -63,10 +63,10 @@ fn as_a_child() {
             "churn" => churn(&store).await,
             "hold" => hold(&store, &folder).await,
             "full" => fill(&store).await,
-            "wait" => wait_in_line(&store, &folder, own()).await,
-            "wait-unbound" => wait_in_line(&store, &folder, Binding::Unbound).await,
+            "wait" => wait_in_queue(&store, &folder, own_binding()).await,
+            "wait-unbound" => wait_in_queue(&store, &folder, Binding::Unbound).await,
             "turns" => take_turns(&store, &folder, times(40, 2_000)).await,
-            "line" => churn_in_line(&store).await,
+            "line" => churn_in_queue(&store).await,
             other => panic!("{other}"),
         }
     });
@@ -129,19 +129,19 @@ async fn hold(store: &SqliteStore, folder: &Path) {
 
 /// A request that waits, bound to this process.
 fn waiting(lock: &str, listener: Option<ListenerId>) -> AcquireRequest {
-    let mut request = crate::common::waits(lock, rt::fresh_token(), listener);
-    request.binding = own();
+    let mut request = crate::common::queued_request(lock, rt::fresh_token(), listener);
+    request.binding = own_binding();
     request
 }
 
-/// This process.
-fn own() -> Binding {
+/// Returns a binding to this process.
+fn own_binding() -> Binding {
     Binding::Processes(vec![process::current().unwrap()])
 }
 
-/// Takes a place in the line of "x", says so, and says when it has the lock; holds it until it is
-/// killed, or the test has ended.
-async fn wait_in_line(store: &SqliteStore, folder: &Path, binding: Binding) {
+/// Queues for "x", signalling once queued and once granted. Holds the lock until the process is
+/// killed or the test ends.
+async fn wait_in_queue(store: &SqliteStore, folder: &Path, binding: Binding) {
     std::thread::spawn(|| {
         let _ = std::io::read_to_string(std::io::stdin());
         std::process::exit(1);
@@ -159,9 +159,9 @@ async fn wait_in_line(store: &SqliteStore, folder: &Path, binding: Binding) {
     std::future::pending::<()>().await;
 }
 
-/// Waits for its turn: told, or by a look when its place or the lease before it may be over. Who
-/// comes too late for the lease that it was handed takes a new place.
-async fn turn(store: &SqliteStore, subscriber: &Subscriber, request: &mut AcquireRequest) {
+/// Waits for a wakeup, and polls when the queue entry or the current lease may have expired.
+/// Enqueues again after missing a hand-off.
+async fn wait_for_lock(store: &SqliteStore, subscriber: &Subscriber, request: &mut AcquireRequest) {
     loop {
         let received = subscriber.received().len();
         let left = match store.acquire(request, soon()).await.unwrap().answer {
@@ -191,16 +191,16 @@ async fn take_turns(store: &SqliteStore, folder: &Path, rounds: usize) {
     let (subscriber, subscription) = Subscriber::listen(store).await;
     for _ in 0..rounds {
         let mut request = waiting("turns", Some(subscription.listener));
-        turn(store, &subscriber, &mut request).await;
+        wait_for_lock(store, &subscriber, &mut request).await;
         let before: usize = fs::read_to_string(&number).unwrap().parse().unwrap();
         rt::yield_now().await;
         fs::write(&number, (before + 1).to_string()).unwrap();
-        give_back(store, request.names, request.token).await.unwrap();
+        release(store, request.names, request.token).await.unwrap();
     }
 }
 
-/// Waits, holds and gives back for ever.
-async fn churn_in_line(store: &SqliteStore) {
+/// Waits for, holds and releases a lock in an endless loop.
+async fn churn_in_queue(store: &SqliteStore) {
     let (subscriber, subscription) = Subscriber::listen(store).await;
     loop {
         for lock in ["shared", "other"] {
@@ -208,8 +208,8 @@ async fn churn_in_line(store: &SqliteStore) {
             // What a waiter costs that is killed at the very moment of its grant; being bound, it
             // costs nothing when somebody looks.
             request.place.as_mut().unwrap().claim = ttl(200);
-            turn(store, &subscriber, &mut request).await;
-            give_back(store, request.names, request.token).await.unwrap();
+            wait_for_lock(store, &subscriber, &mut request).await;
+            release(store, request.names, request.token).await.unwrap();
         }
     }
 }
@@ -220,7 +220,7 @@ async fn fill(store: &SqliteStore) {
     // The log gets its length, and has started over once.
     for _ in 0..400 {
         let (token, _) = take(store, "held", 60_000).await;
-        give_back(store, name("held").into(), token).await.unwrap();
+        release(store, name("held").into(), token).await.unwrap();
     }
     let (token, _) = take(store, "held", 60_000).await;
     let full = std::io::copy(&mut std::io::repeat(1), &mut fs::File::create(&ballast).unwrap());
@@ -243,7 +243,7 @@ async fn fill(store: &SqliteStore) {
     };
     assert_ne!(delayed.kind(), StoreErrorKind::Full, "{delayed}");
     reader.execute_batch("ROLLBACK").unwrap();
-    give_back(store, name("held").into(), token).await.unwrap();
+    release(store, name("held").into(), token).await.unwrap();
     // A new name is eventually refused, and leaves no record.
     let mut held = Vec::new();
     let (lock, refused) = loop {
@@ -260,12 +260,12 @@ async fn fill(store: &SqliteStore) {
     assert_eq!(seen, Inspection::Free { fencing_token: None });
     fs::remove_file(&ballast).unwrap();
     for request in held {
-        give_back(store, request.names, request.token).await.unwrap();
+        release(store, request.names, request.token).await.unwrap();
     }
     let _ = take(store, &"again".repeat(90), 1_000).await;
 }
 
-async fn give_back(store: &SqliteStore, names: Names, token: Token) -> Result<(), StoreError> {
+async fn release(store: &SqliteStore, names: Names, token: Token) -> Result<(), StoreError> {
     let request = ReleaseRequest::new(names, token);
     assert_eq!(store.release(&request, soon()).await?.answer, Released::Held);
     Ok(())
@@ -275,7 +275,7 @@ async fn give_back(store: &SqliteStore, names: Names, token: Token) -> Result<()
 fn eight_processes_that_read_add_one_and_write_count_exactly() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("number"), "0").unwrap();
-    end_well((0..8).map(|_| start("count", folder.path())).collect());
+    assert_all_succeed((0..8).map(|_| start("count", folder.path())).collect());
     let number = fs::read_to_string(folder.path().join("number")).unwrap();
     assert_eq!(number, (8 * times(40, 2_000)).to_string());
 }
@@ -284,15 +284,15 @@ fn eight_processes_that_read_add_one_and_write_count_exactly() {
 fn eight_processes_that_take_turns_count_exactly() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("number"), "0").unwrap();
-    end_well((0..8).map(|_| start("turns", folder.path())).collect());
+    assert_all_succeed((0..8).map(|_| start("turns", folder.path())).collect());
     let number = fs::read_to_string(folder.path().join("number")).unwrap();
     assert_eq!(number, (8 * times(40, 2_000)).to_string());
     let sockets = fs::read_dir(folder.path().join("new/locks.db.wake")).unwrap();
     assert_eq!(sockets.count(), 0, "they went with their subscriptions");
 }
 
-/// Waits for a sign that a process gives.
-fn patiently(what: impl Fn() -> bool) {
+/// Waits for a condition that another process brings about.
+fn wait_until(what: impl Fn() -> bool) {
     let patience = Instant::now() + Duration::from_secs(20);
     while !what() {
         assert!(Instant::now() < patience);
@@ -300,17 +300,17 @@ fn patiently(what: impl Fn() -> bool) {
     }
 }
 
-fn says(folder: &Path, what: &str, child: &Child) -> bool {
+fn has_signalled(folder: &Path, what: &str, child: &Child) -> bool {
     folder.join(format!("{what}-{}", child.id())).exists()
 }
 
-/// Starts processes that wait for "x", one after the other.
-fn start_line(folder: &Path, roles: &[&str]) -> Vec<Child> {
+/// Starts processes that queue for "x" in order.
+fn start_waiters(folder: &Path, roles: &[&str]) -> Vec<Child> {
     roles
         .iter()
         .map(|role| {
             let child = start(role, folder);
-            patiently(|| says(folder, "waits", &child));
+            wait_until(|| has_signalled(folder, "waits", &child));
             child
         })
         .collect()
@@ -330,21 +330,21 @@ async fn killed_waiters_are_passed_over_and_the_next_has_the_lock_at_the_release
     let store = SqliteStore::open(file(folder.path())).unwrap();
     let (token, _) = take(&store, "x", 600_000).await;
     let roles = ["wait", "wait-unbound", "wait", "wait-unbound", "wait"];
-    let mut line = start_line(folder.path(), &roles);
+    let mut line = start_waiters(folder.path(), &roles);
     for index in [0, 1, 3] {
         kill(&mut line[index]);
     }
-    give_back(&store, name("x").into(), token).await.unwrap();
-    patiently(|| says(folder.path(), "holds", &line[2]));
+    release(&store, name("x").into(), token).await.unwrap();
+    wait_until(|| has_signalled(folder.path(), "holds", &line[2]));
     let sockets = || fs::read_dir(folder.path().join("new/locks.db.wake")).unwrap().count();
     assert_eq!(sockets(), 2, "of the living");
     // A killed holder: it is found out by whoever looks.
     kill(&mut line[2]);
-    let look = crate::common::waits("x", rt::fresh_token(), None);
+    let look = crate::common::queued_request("x", rt::fresh_token(), None);
     assert_eq!(crate::common::queue(&store, &look).await, 1);
-    patiently(|| says(folder.path(), "holds", &line[4]));
+    wait_until(|| has_signalled(folder.path(), "holds", &line[4]));
     kill(&mut line[4]);
-    assert_eq!(crate::common::give_back(&store, "x", look.token).await, Released::Withdrawn);
+    assert_eq!(crate::common::release(&store, "x", look.token).await, Released::Withdrawn);
     assert!(is_free(&store, "x").await);
 }
 
@@ -355,7 +355,7 @@ async fn processes_in_a_line_sleep_until_they_are_told() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(file(folder.path())).unwrap();
     let (token, _) = take(&store, "x", 600_000).await;
-    let mut line = start_line(folder.path(), &["wait"; 8]);
+    let mut line = start_waiters(folder.path(), &["wait"; 8]);
     let wakes = |child: &Child| -> u64 {
         let tasks = fs::read_dir(format!("/proc/{}/task", child.id())).unwrap();
         let count = |task: fs::DirEntry| -> u64 {
@@ -382,8 +382,8 @@ async fn processes_in_a_line_sleep_until_they_are_told() {
         line.iter().map(wakes).zip(&before).map(|(after, before)| after - before).collect();
     assert!(woken.iter().all(|&count| count <= 3), "{woken:?}");
     assert_eq!(log(), log_before);
-    give_back(&store, name("x").into(), token).await.unwrap();
-    patiently(|| says(folder.path(), "holds", &line[0]));
+    release(&store, name("x").into(), token).await.unwrap();
+    wait_until(|| has_signalled(folder.path(), "holds", &line[0]));
     line.iter_mut().for_each(kill);
 }
 
@@ -410,13 +410,14 @@ fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() 
         for lock in ["shared", "other"] {
             // Whatever they left behind, all of it is bound to processes that are gone.
             let mut request = waiting(lock, Some(subscription.listener));
-            turn(&store, &subscriber, &mut request).await;
-            give_back(&store, request.names, request.token).await.unwrap();
+            wait_for_lock(&store, &subscriber, &mut request).await;
+            release(&store, request.names, request.token).await.unwrap();
         }
     });
     assert_eq!(integrity(&path), "ok");
-    let count =
-        |question: &str| -> i64 { bare(&path).query_row(question, [], |row| row.get(0)).unwrap() };
+    let count = |question: &str| -> i64 {
+        open_raw(&path).query_row(question, [], |row| row.get(0)).unwrap()
+    };
     assert_eq!(count("SELECT count(*) FROM place"), 0);
     assert_eq!(count("SELECT sum(waiting) FROM lock"), 0);
     assert!(
@@ -438,10 +439,10 @@ fn processes_that_open_a_new_file_at_once_all_succeed() {
         for child in &mut children {
             drop(child.stdin.take());
         }
-        end_well(children);
+        assert_all_succeed(children);
         let path = file(folder.path());
         assert_eq!(integrity(&path), "ok");
-        let held: i64 = bare(&path)
+        let held: i64 = open_raw(&path)
             .query_row("SELECT count(*) FROM lock WHERE held", [], |row| row.get(0))
             .unwrap();
         assert_eq!(held, 1);

@@ -12,7 +12,7 @@ use fencelock_core::{
 use fencelock_sqlite::SqliteStore;
 use fencelock_store::{
     ManualClock, Store,
-    conformance::differential::call::{Args, Call, Cast, Queue},
+    conformance::differential::call::{Args, Call, Fixture, Queue},
 };
 use proptest::prelude::*;
 
@@ -44,7 +44,7 @@ fn renew(mut batch: Vec<Args>, reserve: u32) -> Step {
 fn queue() -> impl Strategy<Value = Queue> {
     let place =
         (prop_oneof![Just(0u64), Just(40), Just(60_000)], prop_oneof![Just(10u64), Just(500)]);
-    let listener = prop_oneof![2 => Just(None), 2 => Just(Some(HEARS)), 1 => Just(Some(GONE))];
+    let listener = prop_oneof![2 => Just(None), 2 => Just(Some(CONNECTED)), 1 => Just(Some(GONE))];
     (
         prop::option::weighted(0.8, place),
         prop_oneof![Just(0u32), 0u32..9, Just(5_000)],
@@ -53,7 +53,7 @@ fn queue() -> impl Strategy<Value = Queue> {
         listener,
     )
         .prop_map(|(place, reserve, barging, unattended, listener)| Queue {
-            place_ms: place.map(|(live, claim)| (claim, live)),
+            entry_ms: place.map(|(live, claim)| (claim, live)),
             reserve,
             barging,
             unattended,
@@ -63,9 +63,9 @@ fn queue() -> impl Strategy<Value = Queue> {
 
 /// How many names there are.
 const NAMES: u8 = 4;
-/// Somebody listens there.
-const HEARS: usize = 0;
-/// Nobody does.
+/// The index of the subscribed listener.
+const CONNECTED: usize = 0;
+/// The index of a listener that no longer exists.
 const GONE: usize = 1;
 
 fn names() -> impl Strategy<Value = Vec<u8>> {
@@ -80,7 +80,7 @@ fn retain() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0u64), Just(100), Just(600_000)]
 }
 
-fn around() -> impl Strategy<Value = i64> {
+fn fence_offset() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0i64), -100_000i64..100_000, Just(10_000_000), Just(10_000_001)]
 }
 
@@ -96,7 +96,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Advance(700_000_000)),
         6 => (
             names(), token(), millis(), retain(),
-            (prop::option::weighted(0.2, around()), prop::option::weighted(0.2, around())),
+            (prop::option::weighted(0.2, fence_offset()), prop::option::weighted(0.2, fence_offset())),
             deadline(), queue(),
         ).prop_map(|(names, token, ttl, retain, (floor, fence), deadline, queue)| {
             let args = Args::new(names, token, ttl, retain);
@@ -118,12 +118,12 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Call(Call::Exchange(args, to.into()))
             }
         ),
-        2 => (names(), token(), around())
+        2 => (names(), token(), fence_offset())
             .prop_map(|(names, token, ahead)| {
                 Step::Call(Call::Raise(Args { fence: Some(ahead), ..Args::new(names, token, 0, 0) }))
             }),
         2 => (
-            names(), token(), millis(), retain(), prop::option::of(around()), deadline(),
+            names(), token(), millis(), retain(), prop::option::of(fence_offset()), deadline(),
         ).prop_map(|(names, token, ttl, retain, ahead, deadline)| {
             let args = Args::new(names, token, ttl, retain);
             Step::Call(Call::Heal(Args { fence: ahead, deadline: Some(deadline), ..args }))
@@ -140,8 +140,8 @@ fn step() -> impl Strategy<Value = Step> {
 
 const GONE_LISTENER: ListenerId = ListenerId::from_u64(7);
 
-/// Few names, many who wait for them, and little that fails.
-fn line_step() -> impl Strategy<Value = Step> {
+/// Generates mostly valid steps with many waiters on two names.
+fn queue_step() -> impl Strategy<Value = Step> {
     let token = || 0u8..6;
     let names = || {
         prop_oneof![
@@ -176,8 +176,8 @@ fn line_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Few names, mostly of one kind each, and many who hold them together.
-fn joint_step() -> impl Strategy<Value = Step> {
+/// Generates steps with many shared holders, mostly of one kind per name.
+fn shared_step() -> impl Strategy<Value = Step> {
     let token = || 0u8..6;
     let name = || 0u8..NAMES;
     let ttl = || prop_oneof![Just(50u64), Just(1_000), Just(60_000)];
@@ -260,10 +260,10 @@ async fn compare_list(store: &SqliteStore, table: &LockTable, prefix: Vec<u8>, l
     }
 }
 
-/// Removes from the table what the sweep has cleared away.
-fn sweep_too(file: &rusqlite::Connection, table: &mut LockTable, now: StoreNow) {
+/// Removes from the table the queue entries that the store has swept.
+fn mirror_sweep(file: &rusqlite::Connection, table: &mut LockTable, now: StoreNow) {
     for name in (0..NAMES).map(lock) {
-        let mut select = file.prepare_cached(LINE).unwrap();
+        let mut select = file.prepare_cached(SELECT_QUEUE).unwrap();
         let kept = select.query_map([name.as_bytes()], |row| row.get(0)).unwrap();
         let kept: Vec<[u8; Token::BYTES]> = kept.collect::<Result<_, _>>().unwrap();
         while table.line(&name).count() > kept.len() {
@@ -276,7 +276,7 @@ fn sweep_too(file: &rusqlite::Connection, table: &mut LockTable, now: StoreNow) 
     }
 }
 
-const LINE: &str = "SELECT token FROM place WHERE name = ?1 ORDER BY number";
+const SELECT_QUEUE: &str = "SELECT token FROM place WHERE name = ?1 ORDER BY number";
 
 fn cases() -> u32 {
     match std::env::var("FENCELOCK_SOAK") {
@@ -294,19 +294,19 @@ proptest! {
     }
 
     #[test]
-    fn lines_move_as_those_of_the_table_do(steps in prop::collection::vec(line_step(), 20..120)) {
+    fn lines_move_as_those_of_the_table_do(steps in prop::collection::vec(queue_step(), 20..120)) {
         run(steps);
     }
 
     #[test]
     fn names_are_held_together_as_in_the_table(
-        steps in prop::collection::vec(joint_step(), 20..120)
+        steps in prop::collection::vec(shared_step(), 20..120)
     ) {
         run(steps);
     }
 }
 
-/// Asks a store and the table the same.
+/// Applies the steps to a store and a table, and compares them.
 fn run(steps: Vec<Step>) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
@@ -314,18 +314,18 @@ fn run(steps: Vec<Step>) {
     let stores = [crate::common::manual(&path, &clock), crate::common::manual(&path, &clock)];
     let mut table = LockTable::default();
     table.set_gone(GONE_LISTENER);
-    let file = crate::common::bare(&path);
+    let file = crate::common::open_raw(&path);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut at = 0;
         let (subscriber, subscription) = crate::common::Subscriber::listen(&stores[0]).await;
-        let hears = subscription.listener;
-        let cast = Cast {
+        let listener = subscription.listener;
+        let fixture = Fixture {
             names: (0..NAMES).map(lock).collect(),
             tokens: (0..6).map(|byte| Token::from_bytes([byte; 16])).collect(),
-            listeners: vec![hears, GONE_LISTENER],
+            listeners: vec![listener, GONE_LISTENER],
         };
-        let mut told = Vec::new();
+        let mut expected = Vec::new();
         for step in steps {
             match step {
                 Step::Advance(micros) => clock.advance(Duration::from_micros(micros)),
@@ -335,18 +335,17 @@ fn run(steps: Vec<Step>) {
                 }
                 Step::Call(call) => {
                     let now = stores[at].store_now();
-                    let request = cast.request(&call, now);
-                    let reply = request.of_store(&stores[at]).await.unwrap();
+                    let request = fixture.request(&call, now);
+                    let reply = request.send_to(&stores[at]).await.unwrap();
                     assert_eq!(reply.at, Some(now.lease));
-                    assert_eq!(reply.answer, request.of_table(&mut table, now), "{request:?}");
+                    assert_eq!(reply.answer, request.apply_to(&mut table, now), "{request:?}");
                 }
             }
-            sweep_too(&file, &mut table, stores[at].store_now());
-            // What the table tells whom, the ear hears, in the same order. At once: the queue
-            // of a socket is short.
-            let mail = table.take_mail().into_iter();
-            told.extend(mail.filter(|(to, _)| *to == hears).map(|(_, wakeup)| wakeup));
-            subscriber.assert_receives(&told).await;
+            mirror_sweep(&file, &mut table, stores[at].store_now());
+            // Compare wakeups after every step, because a socket's queue is short.
+            let wakeups = table.take_mail().into_iter();
+            expected.extend(wakeups.filter(|(to, _)| *to == listener).map(|(_, wakeup)| wakeup));
+            subscriber.assert_receives(&expected).await;
         }
     });
     let intact: String = file.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap();

@@ -7,7 +7,7 @@ use fencelock_core::{
 use super::{
     Harness,
     support::{
-        Ask as _, MINUTE, above, all_at_once, assert_unsupported, fenced, metadata, name, names,
+        MINUTE, StoreExt as _, above, assert_unsupported, fenced, join_all, metadata, name, names,
         request, secs, token,
     },
 };
@@ -87,7 +87,7 @@ pub async fn of_many_at_once_exactly_one_is_granted(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let requests: Vec<AcquireRequest> = (0..32).map(|_| request(name("k"), token())).collect();
-    let answers = all_at_once(requests.iter().enumerate().map(|(index, request)| {
+    let answers = join_all(requests.iter().enumerate().map(|(index, request)| {
         if index % 2 == 0 {
             store.acquire(request, store.by())
         } else {
@@ -114,7 +114,7 @@ pub async fn names_do_not_disturb_each_other(harness: &impl Harness) {
     let (a, b) = (token(), token());
     let _ = store.take(name("a"), a).await;
     let _ = store.take(name("b"), b).await;
-    let _ = store.give_back(name("a"), a).await;
+    let _ = store.unlock(name("a"), a).await;
     store.assert_free(&name("a")).await;
     store.assert_held_by(&name("b"), b).await;
 }
@@ -134,7 +134,7 @@ pub async fn fencing_tokens_grow_from_grant_to_grant(harness: &impl Harness) {
         }
         // Half of the leases are released, and the rest expire.
         if round % 2 == 0 {
-            let _ = store.give_back(name("k"), holder).await;
+            let _ = store.unlock(name("k"), holder).await;
         } else {
             harness.advance(&store, MINUTE + harness.timing().grain).await;
         }
@@ -145,9 +145,9 @@ pub async fn fencing_tokens_grow_though_the_record_was_forgotten(harness: &impl 
     let store = harness.fresh().await;
     let mut highest = None;
     for _ in 0..4 {
-        let mut asked = request(name("k"), token());
-        asked.retain = fencelock_core::Retain::NOTHING;
-        let grant = store.take_as(&asked).await;
+        let mut req = request(name("k"), token());
+        req.retain = fencelock_core::Retain::NOTHING;
+        let grant = store.take_as(&req).await;
         assert_eq!(grant.fence.token().is_some(), store.capabilities().fencing);
         assert!(!store.capabilities().fencing || grant.fence.token() > highest);
         highest = grant.fence.token();
@@ -157,46 +157,46 @@ pub async fn fencing_tokens_grow_though_the_record_was_forgotten(harness: &impl 
 
 pub async fn the_fencing_token_is_above_the_callers_floor(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
+    let mut req = request(name("k"), token());
     if !store.capabilities().fencing {
-        asked.floor = Some(fencelock_core::FencingToken::MAX);
-        assert_unsupported(store.acquire(&asked, store.by()).await);
+        req.floor = Some(fencelock_core::FencingToken::MAX);
+        assert_unsupported(store.acquire(&req, store.by()).await);
         return store.assert_free(&name("k")).await;
     }
     let first = token();
     let seen = store.take_fenced(name("k"), first).await;
-    let _ = store.give_back(name("k"), first).await;
+    let _ = store.unlock(name("k"), first).await;
     // One second ahead is longer than the case runs, but within the store's limit.
-    asked.floor = Some(above(seen, 1_000_000 + micros(harness)));
-    let grant = store.take_as(&asked).await;
-    assert!(grant.fence.token() > asked.floor, "{grant:?}");
+    req.floor = Some(above(seen, 1_000_000 + micros(harness)));
+    let grant = store.take_as(&req).await;
+    assert!(grant.fence.token() > req.floor, "{grant:?}");
 }
 
 pub async fn a_floor_too_far_ahead_is_refused_and_changes_nothing(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
-    asked.floor = Some(fencelock_core::FencingToken::MAX);
+    let mut req = request(name("k"), token());
+    req.floor = Some(fencelock_core::FencingToken::MAX);
     if !store.capabilities().fencing {
-        return assert_unsupported(store.acquire(&asked, store.by()).await);
+        return assert_unsupported(store.acquire(&req, store.by()).await);
     }
-    assert_eq!(store.ask_acquire(&asked).await, Acquired::Refused(Refusal::FenceAhead));
-    assert_eq!(store.look(&name("k")).await, Inspection::Free { fencing_token: None });
+    assert_eq!(store.send_acquire(&req).await, Acquired::Refused(Refusal::FenceAhead));
+    assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
 }
 
 pub async fn a_proposed_fencing_token_is_taken_where_it_is_above(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
+    let mut req = request(name("k"), token());
     if !store.capabilities().writes_fences {
-        asked.proposed = Some(fencelock_core::FencingToken::MAX);
-        assert_unsupported(store.acquire(&asked, store.by()).await);
+        req.proposed = Some(fencelock_core::FencingToken::MAX);
+        assert_unsupported(store.acquire(&req, store.by()).await);
         return store.assert_free(&name("k")).await;
     }
     let first = token();
     let seen = store.take_fenced(name("k"), first).await;
-    let _ = store.give_back(name("k"), first).await;
+    let _ = store.unlock(name("k"), first).await;
     let proposed = above(seen, 7);
-    asked.proposed = Some(proposed);
-    assert_eq!(store.take_as(&asked).await.fence, Fence::Token(proposed));
+    req.proposed = Some(proposed);
+    assert_eq!(store.take_as(&req).await.fence, Fence::Token(proposed));
     assert_eq!(store.holder(&name("k")).await.fencing_token, Some(proposed));
 }
 
@@ -205,20 +205,20 @@ pub async fn a_proposed_fencing_token_that_is_not_above_is_answered_with_the_rec
 ) {
     let store = harness.fresh().await;
     if !store.capabilities().writes_fences {
-        let mut asked = request(name("k"), token());
-        asked.proposed = Some(fencelock_core::FencingToken::MAX);
-        return assert_unsupported(store.acquire(&asked, store.by()).await);
+        let mut req = request(name("k"), token());
+        req.proposed = Some(fencelock_core::FencingToken::MAX);
+        return assert_unsupported(store.acquire(&req, store.by()).await);
     }
     let first = token();
     let seen = store.take_fenced(name("k"), first).await;
-    let _ = store.give_back(name("k"), first).await;
-    let mut asked = request(name("k"), token());
-    asked.proposed = Some(seen);
-    assert_eq!(store.take_as(&asked).await.fence, Fence::Behind(seen));
-    store.assert_held_by(&name("k"), asked.token).await;
+    let _ = store.unlock(name("k"), first).await;
+    let mut req = request(name("k"), token());
+    req.proposed = Some(seen);
+    assert_eq!(store.take_as(&req).await.fence, Fence::Behind(seen));
+    store.assert_held_by(&name("k"), req.token).await;
     assert_eq!(store.holder(&name("k")).await.fencing_token, Some(seen));
     // A resent request must also get `Behind`, since this lease did not write the fencing token.
-    let Acquired::Granted(again) = store.ask_acquire(&asked).await else {
+    let Acquired::Granted(again) = store.send_acquire(&req).await else {
         panic!("a resent acquire must be granted");
     };
     assert_eq!((again.fence, again.novelty), (Fence::Behind(seen), Novelty::Repeated));
@@ -228,18 +228,18 @@ pub async fn a_proposed_fencing_token_below_the_floor_is_answered_with_the_floor
     harness: &impl Harness,
 ) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
+    let mut req = request(name("k"), token());
     if !store.capabilities().writes_fences {
-        asked.proposed = Some(fencelock_core::FencingToken::MAX);
-        return assert_unsupported(store.acquire(&asked, store.by()).await);
+        req.proposed = Some(fencelock_core::FencingToken::MAX);
+        return assert_unsupported(store.acquire(&req, store.by()).await);
     }
     let first = token();
     let seen = store.take_fenced(name("k"), first).await;
-    let _ = store.give_back(name("k"), first).await;
-    (asked.proposed, asked.floor) = (Some(above(seen, 1)), Some(above(seen, 9)));
-    assert_eq!(store.take_as(&asked).await.fence, Fence::Behind(above(seen, 9)));
+    let _ = store.unlock(name("k"), first).await;
+    (req.proposed, req.floor) = (Some(above(seen, 1)), Some(above(seen, 9)));
+    assert_eq!(store.take_as(&req).await.fence, Fence::Behind(above(seen, 9)));
     // A resent request gets the same fencing token.
-    let Acquired::Granted(again) = store.ask_acquire(&asked).await else {
+    let Acquired::Granted(again) = store.send_acquire(&req).await else {
         panic!("a resent acquire must be granted");
     };
     assert_eq!((again.fence, again.novelty), (Fence::Behind(above(seen, 9)), Novelty::Repeated));
@@ -247,31 +247,31 @@ pub async fn a_proposed_fencing_token_below_the_floor_is_answered_with_the_floor
 
 pub async fn a_proposed_fencing_token_too_far_ahead_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
-    asked.proposed = Some(fencelock_core::FencingToken::MAX);
+    let mut req = request(name("k"), token());
+    req.proposed = Some(fencelock_core::FencingToken::MAX);
     if !store.capabilities().writes_fences {
-        return assert_unsupported(store.acquire(&asked, store.by()).await);
+        return assert_unsupported(store.acquire(&req, store.by()).await);
     }
-    assert_eq!(store.ask_acquire(&asked).await, Acquired::Refused(Refusal::FenceAhead));
+    assert_eq!(store.send_acquire(&req).await, Acquired::Refused(Refusal::FenceAhead));
     store.assert_free(&name("k")).await;
 }
 
 pub async fn a_request_is_carried_out_at_its_deadline_and_refused_after_it(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
+    let mut req = request(name("k"), token());
     if !store.capabilities().store_time {
-        asked.deadline = Some(StoreTime::from_micros(u64::MAX));
-        assert_unsupported(store.acquire(&asked, store.by()).await);
+        req.deadline = Some(StoreTime::from_micros(u64::MAX));
+        assert_unsupported(store.acquire(&req, store.by()).await);
         return store.assert_free(&name("k")).await;
     }
     let reply = store.connect(store.by()).await.expect("connect failed");
     let at = reply.at.expect("the reply must include the store's time");
-    asked.deadline = Some(at.saturating_add(harness.timing().slack));
-    let _ = store.take_as(&asked).await;
+    req.deadline = Some(at.saturating_add(harness.timing().slack));
+    let _ = store.take_as(&req).await;
     harness.advance(&store, MINUTE + secs(1)).await;
-    asked = request(names(&["k", "other"]), token());
-    asked.deadline = Some(at.saturating_add(MINUTE));
-    assert_eq!(store.ask_acquire(&asked).await, Acquired::Refused(Refusal::DeadlinePassed));
+    req = request(names(&["k", "other"]), token());
+    req.deadline = Some(at.saturating_add(MINUTE));
+    assert_eq!(store.send_acquire(&req).await, Acquired::Refused(Refusal::DeadlinePassed));
     store.assert_free(&name("k")).await;
     store.assert_free(&name("other")).await;
 }

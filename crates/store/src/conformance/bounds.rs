@@ -8,13 +8,13 @@ use fencelock_core::{
 use super::{
     Harness,
     support::{
-        Ask as _, MINUTE, assert_error, assert_unsupported, name, request, secs, token, ttl,
+        MINUTE, StoreExt as _, assert_error, assert_unsupported, name, request, secs, token, ttl,
     },
 };
 use crate::{Store, StoreErrorKind};
 
 /// Calls each operation on `holder`'s lease of `k`, and checks that it fails with `kind`.
-async fn assert_each_verb_fails(
+async fn assert_each_operation_fails(
     store: &impl Store,
     holder: Token,
     by: Moment,
@@ -54,7 +54,7 @@ pub async fn a_call_whose_last_moment_has_passed_fails_and_is_not_done(harness: 
     let _ = store.take(name("k"), holder).await;
     let now = store.clock().now();
     for by in [now, now.saturating_sub(secs(1)), Moment::START] {
-        assert_each_verb_fails(&store, holder, by, StoreErrorKind::Unavailable).await;
+        assert_each_operation_fails(&store, holder, by, StoreErrorKind::Unavailable).await;
     }
     let left = store.assert_held_by(&name("k"), holder).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
@@ -63,10 +63,10 @@ pub async fn a_call_whose_last_moment_has_passed_fails_and_is_not_done(harness: 
 
 pub async fn a_call_without_a_last_moment_is_answered(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let reply = store.acquire(&asked, Moment::NEVER).await.expect("acquire failed");
+    let req = request(name("k"), token());
+    let reply = store.acquire(&req, Moment::NEVER).await.expect("acquire failed");
     assert!(matches!(reply.answer, fencelock_core::Acquired::Granted(_)), "{reply:?}");
-    store.assert_held_by(&name("k"), asked.token).await;
+    store.assert_held_by(&name("k"), req.token).await;
 }
 
 pub async fn a_batch_of_too_many_is_refused_whole(harness: &impl Harness) {
@@ -87,7 +87,7 @@ pub async fn a_closed_client_says_so_to_each_verb(harness: &impl Harness) {
     let _ = store.take(name("k"), holder).await;
     let by = other.by();
     other.close().await;
-    assert_each_verb_fails(&other, holder, by, StoreErrorKind::Closed).await;
+    assert_each_operation_fails(&other, holder, by, StoreErrorKind::Closed).await;
     other.close().await;
     // The lease and the other client are unaffected.
     store.assert_held_by(&name("k"), holder).await;

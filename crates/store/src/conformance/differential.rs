@@ -37,21 +37,21 @@ use fencelock_core::{
 
 pub use self::operation::{Operation, operations, operations_together};
 use self::{
-    answer::Answer,
-    call::Cast,
-    operation::{Asked, LISTENERS, NAMES, TOKENS, drain},
+    answer::Response,
+    call::Fixture,
+    operation::{LISTENERS, NAMES, Request, TOKENS, drain},
 };
 use super::{
     Harness,
     subscriber::Subscriber,
-    support::{self, Ask as _},
-    wakeups::listening,
+    support::{self, StoreExt as _},
+    wakeups::subscribe,
 };
 use crate::{Capabilities, Store, Subscription, rt};
 
 /// How far a store that reports no time may run ahead of the plan. Such a store is compared in
 /// whole seconds, so this is half a second less a margin.
-const UNASKED_MAX: Duration = Duration::from_millis(400);
+const MAX_DRIFT: Duration = Duration::from_millis(400);
 
 /// Runs a sequence on a store and a table, and returns the number of replies compared.
 ///
@@ -87,7 +87,7 @@ struct Pair<'a, H: Harness> {
     store: &'a H::Store,
     can: Capabilities,
     table: LockTable,
-    cast: Cast,
+    fixture: Fixture,
     subscribers: Vec<(Arc<Subscriber>, Subscription)>,
     /// The wakeups that each listener should have received.
     expected: [Vec<Wakeup>; LISTENERS],
@@ -100,11 +100,11 @@ impl<'a, H: Harness> Pair<'a, H> {
         let prefix = rt::fresh_token().reveal();
         let mut subscribers = Vec::new();
         // Without wait queues, notifications are store-specific. See `wakeups`.
-        let told = if store.capabilities().queue { LISTENERS } else { 0 };
-        for _ in 0..told {
-            subscribers.extend(listening(store).await);
+        let listeners = if store.capabilities().queue { LISTENERS } else { 0 };
+        for _ in 0..listeners {
+            subscribers.extend(subscribe(store).await);
         }
-        let cast = Cast {
+        let fixture = Fixture {
             names: (0..NAMES).map(|index| support::name(format!("{prefix}:{index}"))).collect(),
             tokens: (0..TOKENS).map(|_| rt::fresh_token()).collect(),
             listeners: subscribers
@@ -117,7 +117,7 @@ impl<'a, H: Harness> Pair<'a, H> {
             store,
             can: store.capabilities(),
             table: LockTable::new(Rules::default()),
-            cast,
+            fixture,
             subscribers,
             expected: Default::default(),
             planned: harness.time(store).await,
@@ -147,22 +147,22 @@ impl<'a, H: Harness> Pair<'a, H> {
     /// Returns `true` if the store's clock has run further than a sequence in whole seconds allows.
     async fn is_late(&self) -> bool {
         let now = self.harness.time(self.store).await;
-        !self.can.store_time && now.lease.saturating_since(self.planned.lease) > UNASKED_MAX
+        !self.can.store_time && now.lease.saturating_since(self.planned.lease) > MAX_DRIFT
     }
 
     async fn step(&mut self, operation: &Operation) -> Result<(), String> {
         let clocks = self.harness.time(self.store).await;
-        let asked = operation.ask(&self.cast, clocks, self.can.store_time);
-        match &asked {
-            Asked::Plant(name) => self.plant(name).await,
-            Asked::List(request) => self.list(request, clocks).await,
-            _ => self.compare(&asked, clocks).await,
+        let request = operation.request(&self.fixture, clocks, self.can.store_time);
+        match &request {
+            Request::Plant(name) => self.plant(name).await,
+            Request::List(request) => self.list(request, clocks).await,
+            _ => self.compare(&request, clocks).await,
         }
     }
 
     /// Sends a request to both, compares the replies, and records the table's wakeups.
-    async fn compare(&mut self, asked: &Asked, clocks: StoreNow) -> Result<(), String> {
-        let reply = asked.of_store(self.store).await;
+    async fn compare(&mut self, request: &Request, clocks: StoreNow) -> Result<(), String> {
+        let reply = request.send_to(self.store).await;
         let now = match &reply {
             Ok(reply) => self.time_of(clocks, reply.at)?,
             Err(_) => self.planned,
@@ -173,24 +173,24 @@ impl<'a, H: Harness> Pair<'a, H> {
         }
         let actual = match reply {
             Ok(reply) => reply.answer,
-            Err(error) => Answer::Failed(error.kind()),
+            Err(error) => Response::Failed(error.kind()),
         };
-        let expected = self.expected(asked, now);
-        let (actual, expected) = (actual.seen_by(&self.can), expected.seen_by(&self.can));
+        let expected = self.expected(request, now);
+        let (actual, expected) = (actual.supported_by(&self.can), expected.supported_by(&self.can));
         if actual == expected {
             return Ok(());
         }
-        Err(format!("{asked:?} at {now:?}\n  the store: {actual:?}\n  the table: {expected:?}"))
+        Err(format!("{request:?} at {now:?}\n  the store: {actual:?}\n  the table: {expected:?}"))
     }
 
-    fn expected(&mut self, asked: &Asked, now: StoreNow) -> Answer {
-        if let Some(failure) = asked.unsupported(&self.can) {
-            return Answer::Failed(failure);
+    fn expected(&mut self, request: &Request, now: StoreNow) -> Response {
+        if let Some(failure) = request.unsupported(&self.can) {
+            return Response::Failed(failure);
         }
         self.forget(now);
-        let answer = asked.effective(&self.can).of_table(&mut self.table, now);
+        let answer = request.effective(&self.can).apply_to(&mut self.table, now);
         for (listener, wakeup) in self.table.take_mail() {
-            if let Some(index) = self.cast.listeners.iter().position(|own| *own == listener) {
+            if let Some(index) = self.fixture.listeners.iter().position(|own| *own == listener) {
                 self.expected[index].push(wakeup);
             }
         }
@@ -199,22 +199,22 @@ impl<'a, H: Harness> Pair<'a, H> {
 
     /// Compares the final state of each name, its wait queue, and the wakeups delivered.
     async fn finish(&mut self) -> Result<(), String> {
-        for at in self.cast.names.clone() {
-            let mut steps = vec![Asked::Inspect(InspectRequest::new(at.clone()))];
+        for at in self.fixture.names.clone() {
+            let mut steps = vec![Request::Inspect(InspectRequest::new(at.clone()))];
             if self.can.queue {
-                steps.extend(drain(&self.cast, &at));
+                steps.extend(drain(&self.fixture, &at));
             }
-            for asked in steps {
+            for request in steps {
                 let clocks = self.harness.time(self.store).await;
-                self.compare(&asked, clocks).await?;
+                self.compare(&request, clocks).await?;
             }
         }
         for index in 0..self.subscribers.len() {
-            let told = self.told(index).await;
-            if told != self.expected[index] {
+            let received = self.drain_wakeups(index).await;
+            if received != self.expected[index] {
                 let expected = &self.expected[index];
                 return Err(format!(
-                    "listener {index}\n  received {told:?}\n  expected {expected:?}"
+                    "listener {index}\n  received {received:?}\n  expected {expected:?}"
                 ));
             }
         }
@@ -223,18 +223,18 @@ impl<'a, H: Harness> Pair<'a, H> {
 
     /// Returns the wakeups that a listener received. Waits for a final marker wakeup on a separate
     /// lock, so that none is still in flight.
-    async fn told(&self, index: usize) -> Vec<Wakeup> {
+    async fn drain_wakeups(&self, index: usize) -> Vec<Wakeup> {
         let (subscriber, subscription) = &self.subscribers[index];
-        let at = support::name(format!("{}!{index}", self.cast.names[0]));
+        let at = support::name(format!("{}!{index}", self.fixture.names[0]));
         let token = rt::fresh_token();
         let mut last = AcquireRequest::new(at.clone(), token, support::ttl(support::MINUTE));
         last.listener = Some(subscription.listener);
         let _ = self.store.take_as(&last).await;
-        let _ = support::answered(
+        let _ = support::unwrap_reply(
             self.store.revoke(&RevokeRequest::new(at.clone()), self.store.by()).await,
         );
         subscriber.wait_for(|wakeup| (*wakeup == Wakeup::Revoked(token)).then_some(())).await;
-        let _ = self.store.give_back(at, token).await;
+        let _ = self.store.unlock(at, token).await;
         let mut received = subscriber.received();
         received.retain(|wakeup| wakeup.token() != token);
         received
@@ -245,7 +245,7 @@ impl<'a, H: Harness> Pair<'a, H> {
         if self.can.remembers_tokens {
             return;
         }
-        for name in &self.cast.names {
+        for name in &self.fixture.names {
             if self.table.record(name).is_some_and(|record| !record.is_live(now)) {
                 self.table.delete(name);
             }
@@ -255,7 +255,7 @@ impl<'a, H: Harness> Pair<'a, H> {
     /// Returns the store's time for a reply.
     fn time_of(&self, clocks: StoreNow, at: Option<StoreTime>) -> Result<StoreNow, String> {
         match (self.can.store_time, at) {
-            (true, Some(at)) => Ok(shown(clocks, at)),
+            (true, Some(at)) => Ok(clocks_at(clocks, at)),
             (false, None) => Ok(self.planned),
             (can, at) => Err(format!("store_time is {can}, but the reply's time is {at:?}")),
         }
@@ -275,9 +275,9 @@ impl<'a, H: Harness> Pair<'a, H> {
             }
             self.forget(now);
             for (name, shown) in reply.answer.locks {
-                let look = Asked::Inspect(InspectRequest::new(name.clone()));
-                let expected = look.of_table(&mut self.table, now).seen_by(&self.can);
-                let shown = Answer::Inspected(shown).seen_by(&self.can);
+                let inspect = Request::Inspect(InspectRequest::new(name.clone()));
+                let expected = inspect.apply_to(&mut self.table, now).supported_by(&self.can);
+                let shown = Response::Inspected(shown).supported_by(&self.can);
                 if shown != expected {
                     return Err(format!(
                         "{name} in a list at {now:?}: {shown:?}, not {expected:?}"
@@ -302,7 +302,7 @@ impl<'a, H: Harness> Pair<'a, H> {
             return Ok(());
         }
         // The description of a foreign value is store-specific.
-        match self.store.look(name).await {
+        match self.store.inspection(name).await {
             fencelock_core::Inspection::Foreign(kind) => {
                 self.table.plant_foreign(name.clone(), kind);
                 Ok(())
@@ -313,7 +313,7 @@ impl<'a, H: Harness> Pair<'a, H> {
 }
 
 /// Returns both clock readings at the moment the lease clock read `at`.
-fn shown(clocks: StoreNow, at: StoreTime) -> StoreNow {
+fn clocks_at(clocks: StoreNow, at: StoreTime) -> StoreNow {
     let (lease, wall) = (clocks.lease.as_micros(), clocks.wall.as_micros());
     let wall = u128::from(wall) + u128::from(at.as_micros());
     let wall = u64::try_from(wall.saturating_sub(u128::from(lease))).unwrap_or(u64::MAX);

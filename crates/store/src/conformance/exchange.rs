@@ -7,7 +7,9 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, assert_unsupported, metadata, name, request, secs, token, ttl},
+    support::{
+        MINUTE, StoreExt as _, assert_unsupported, metadata, name, request, secs, token, ttl,
+    },
 };
 use crate::Store;
 
@@ -41,7 +43,7 @@ pub async fn the_old_token_can_do_nothing_any_more(harness: &impl Harness) {
     let _ = granted(store.exchange(name("k"), old, new).await);
     let answer = store.renew_for(name("k"), old, secs(600)).await;
     assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
-    assert_eq!(store.give_back(name("k"), old).await, Released::Taken);
+    assert_eq!(store.unlock(name("k"), old).await, Released::Taken);
     let left = store.assert_held_by(&name("k"), new).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
@@ -60,8 +62,8 @@ pub async fn an_exchange_never_moves_the_end_back(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
-    let asked = ExchangeRequest::new(name("k"), old, new, ttl(secs(1)));
-    let grant = granted(store.ask_exchange(&asked).await);
+    let req = ExchangeRequest::new(name("k"), old, new, ttl(secs(1)));
+    let grant = granted(store.send_exchange(&req).await);
     assert!(harness.timing().agrees(grant.remaining, MINUTE), "{grant:?}");
     let left = store.assert_held_by(&name("k"), new).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
@@ -82,7 +84,7 @@ pub async fn a_released_lease_is_not_exchanged(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
-    let _ = store.give_back(name("k"), old).await;
+    let _ = store.unlock(name("k"), old).await;
     let remembers = store.capabilities().remembers_tokens;
     let why = if remembers { NotHeld::Released } else { NotHeld::Absent };
     assert_eq!(store.exchange(name("k"), old, new).await, Exchanged::NotHeld(why));
@@ -94,9 +96,9 @@ pub async fn the_new_holder_says_of_itself_what_it_likes(harness: &impl Harness)
     let mut first = request(name("k"), token());
     first.metadata = metadata("who=first");
     let _ = store.take_as(&first).await;
-    let mut asked = ExchangeRequest::new(name("k"), first.token, token(), ttl(MINUTE));
-    asked.metadata = metadata("who=second");
-    let _ = granted(store.ask_exchange(&asked).await);
+    let mut req = ExchangeRequest::new(name("k"), first.token, token(), ttl(MINUTE));
+    req.metadata = metadata("who=second");
+    let _ = granted(store.send_exchange(&req).await);
     let kept = if store.capabilities().metadata { &b"who=second"[..] } else { b"" };
     assert_eq!(store.holder(&name("k")).await.metadata.as_bytes(), kept);
 }
@@ -105,13 +107,13 @@ pub async fn an_exchange_after_its_deadline_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
-    let mut asked = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
-    asked.deadline = Some(StoreTime::from_micros(1));
+    let mut req = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
+    req.deadline = Some(StoreTime::from_micros(1));
     if store.capabilities().store_time {
-        let answer = store.ask_exchange(&asked).await;
+        let answer = store.send_exchange(&req).await;
         assert_eq!(answer, Exchanged::Refused(Refusal::DeadlinePassed));
     } else {
-        assert_unsupported(store.exchange_token(&asked, store.by()).await);
+        assert_unsupported(store.exchange_token(&req, store.by()).await);
     }
     store.assert_held_by(&name("k"), old).await;
 }
@@ -120,13 +122,13 @@ pub async fn an_exchange_with_a_floor_too_far_ahead_is_refused(harness: &impl Ha
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
-    let mut asked = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
-    asked.floor = Some(FencingToken::MAX);
+    let mut req = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
+    req.floor = Some(FencingToken::MAX);
     if store.capabilities().fencing {
-        let answer = store.ask_exchange(&asked).await;
+        let answer = store.send_exchange(&req).await;
         assert_eq!(answer, Exchanged::Refused(Refusal::FenceAhead));
     } else {
-        assert_unsupported(store.exchange_token(&asked, store.by()).await);
+        assert_unsupported(store.exchange_token(&req, store.by()).await);
     }
     store.assert_held_by(&name("k"), old).await;
 }

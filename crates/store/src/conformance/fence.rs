@@ -4,7 +4,7 @@ use fencelock_core::{FencingToken, NotHeld, RaiseFenceRequest, Raised, Refusal, 
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, above, assert_unsupported, fenced, name, token},
+    support::{MINUTE, StoreExt as _, above, assert_unsupported, fenced, name, token},
 };
 use crate::Store;
 
@@ -49,14 +49,14 @@ pub async fn the_same_number_is_refused_to_a_token_that_did_not_write_it(harness
     let store = harness.fresh().await;
     let first = token();
     let Some(written) = taken(&store, first).await else { return };
-    let _ = store.give_back(name("k"), first).await;
-    let mut asked =
+    let _ = store.unlock(name("k"), first).await;
+    let mut req =
         fencelock_core::AcquireRequest::new(name("k"), token(), super::support::ttl(MINUTE));
-    asked.proposed = Some(written);
-    let _ = store.take_as(&asked).await;
-    let answer = store.raise(name("k"), asked.token, written).await;
+    req.proposed = Some(written);
+    let _ = store.take_as(&req).await;
+    let answer = store.raise(name("k"), req.token, written).await;
     assert_eq!(answer, Raised::Behind(written));
-    let answer = store.raise(name("k"), asked.token, above(written, 1)).await;
+    let answer = store.raise(name("k"), req.token, above(written, 1)).await;
     assert_eq!(answer, Raised::Raised);
 }
 
@@ -107,6 +107,6 @@ pub async fn the_next_grant_is_above_a_raised_fencing_token(harness: &impl Harne
     let slack = u64::try_from(harness.timing().slack.as_micros()).expect("the slack is too large");
     let larger = above(first, 1_000_000 + slack);
     assert_eq!(store.raise(name("k"), holder, larger).await, Raised::Raised);
-    let _ = store.give_back(name("k"), holder).await;
+    let _ = store.unlock(name("k"), holder).await;
     assert!(store.take_fenced(name("k"), token()).await > larger);
 }

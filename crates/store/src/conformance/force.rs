@@ -6,7 +6,7 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, answered, assert_unsupported, name, request, token},
+    support::{MINUTE, StoreExt as _, assert_unsupported, name, request, token, unwrap_reply},
 };
 use crate::{Action, Conditional, ConditionalRequest, Store};
 
@@ -29,7 +29,7 @@ pub async fn a_free_name_stays_free(harness: &impl Harness) {
     assert_eq!(store.force(&name("k")).await, Forced::WasFree);
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let _ = store.give_back(name("k"), holder).await;
+    let _ = store.unlock(name("k"), holder).await;
     assert_eq!(store.force(&name("k")).await, Forced::WasFree);
     let _ = store.take(name("k"), token()).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
@@ -45,16 +45,16 @@ pub async fn the_old_holder_learns_that_it_lost_the_lock(harness: &impl Harness)
         if store.capabilities().remembers_tokens { NotHeld::Expired } else { NotHeld::Absent };
     let answer = store.renew_for(name("k"), holder, MINUTE).await;
     assert_eq!(answer, Renewed::NotHeld(why));
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Expired);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Expired);
     store.assert_free(&name("k")).await;
 }
 
 pub async fn a_late_copy_of_the_acquire_does_not_take_it_back(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let _ = store.take_as(&asked).await;
+    let req = request(name("k"), token());
+    let _ = store.take_as(&req).await;
     let _ = store.force(&name("k")).await;
-    let answer = store.ask_acquire(&asked).await;
+    let answer = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
         assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
@@ -79,18 +79,18 @@ pub async fn a_conditional_action_affects_only_the_expected_holder(harness: &imp
         acquire.mode = mode;
         let _ = store.take_as(&acquire).await;
         if acquire.mode.is_exclusive() {
-            let _ = store.give_back(name("k"), old).await;
+            let _ = store.unlock(name("k"), old).await;
         }
         acquire.token = new;
         let _ = store.take_as(&acquire).await;
         for action in [Action::Revoke, release] {
-            assert_eq!(answered(apply(old, action).await), Conditional::HolderChanged);
+            assert_eq!(unwrap_reply(apply(old, action).await), Conditional::HolderChanged);
             assert!(!store.holder(&name("k")).await.revoked);
         }
-        assert_eq!(answered(apply(new, Action::Revoke).await), Conditional::Applied);
+        assert_eq!(unwrap_reply(apply(new, Action::Revoke).await), Conditional::Applied);
         assert!(store.holder(&name("k")).await.revoked);
-        assert_eq!(answered(apply(new, release).await), Conditional::Applied);
+        assert_eq!(unwrap_reply(apply(new, release).await), Conditional::Applied);
         store.assert_free(&name("k")).await;
-        assert_eq!(answered(apply(new, release).await), Conditional::HolderChanged);
+        assert_eq!(unwrap_reply(apply(new, release).await), Conditional::HolderChanged);
     }
 }

@@ -9,7 +9,7 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, name, names, secs, token, ttl},
+    support::{MINUTE, StoreExt as _, name, names, secs, token, ttl},
 };
 use crate::Store;
 
@@ -20,7 +20,7 @@ async fn planted<H: Harness>(harness: &H, store: &H::Store) -> Option<Vec<u8>> {
         assert!(value.is_some(), "the planted value must be readable");
         return value;
     }
-    assert_eq!(store.look(&name("k")).await, Inspection::Free { fencing_token: None });
+    assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
     let _ = store.take(name("k"), token()).await;
     None
 }
@@ -65,17 +65,17 @@ pub async fn renewals_and_shortenings_are_told_so(harness: &impl Harness) {
 pub async fn a_release_says_taken(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
-    assert_eq!(store.give_back(name("k"), token()).await, Released::Taken);
+    assert_eq!(store.unlock(name("k"), token()).await, Released::Taken);
     assert_unchanged(harness, &store, &value).await;
 }
 
 pub async fn an_exchange_and_a_heal_are_told_so(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
-    let asked = ExchangeRequest::new(name("k"), token(), token(), ttl(MINUTE));
-    let answer = store.ask_exchange(&asked).await;
+    let req = ExchangeRequest::new(name("k"), token(), token(), ttl(MINUTE));
+    let answer = store.send_exchange(&req).await;
     assert!(matches!(answer, Exchanged::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
-    let answer = store.ask_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
+    let answer = store.send_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
     assert!(matches!(answer, Healed::Foreign(_)), "{answer:?}");
     assert_unchanged(harness, &store, &value).await;
 }
@@ -95,7 +95,7 @@ pub async fn a_raise_is_told_so(harness: &impl Harness) {
 pub async fn an_inspection_shows_it_and_force_does_not_help(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
-    let seen = store.look(&name("k")).await;
+    let seen = store.inspection(&name("k")).await;
     let Inspection::Foreign(kind) = seen else { panic!("expected foreign, not {seen:?}") };
     assert_eq!(store.force(&name("k")).await, Forced::Foreign(kind));
     assert_unchanged(harness, &store, &value).await;
@@ -114,6 +114,6 @@ pub async fn a_foreign_value_over_a_lease_is_a_loss(harness: &impl Harness) {
         harness.read_foreign(&store, &at).await.expect("the planted value must be readable");
     let answer = store.renew_for(name("k"), holder, MINUTE).await;
     assert!(matches!(answer, Renewed::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Taken);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Taken);
     assert_unchanged(harness, &store, &value).await;
 }

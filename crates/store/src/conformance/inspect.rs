@@ -4,22 +4,22 @@ use fencelock_core::Inspection;
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, metadata, name, request, secs, token},
+    support::{MINUTE, StoreExt as _, metadata, name, request, secs, token},
 };
 use crate::Store;
 
 pub async fn a_name_that_nobody_took_is_free(harness: &impl Harness) {
     let store = harness.fresh().await;
-    assert_eq!(store.look(&name("k")).await, Inspection::Free { fencing_token: None });
+    assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
 }
 
 pub async fn a_held_name_shows_its_holder(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let mut asked = request(name("k"), token());
-    asked.metadata = metadata("who=me");
-    let grant = store.take_as(&asked).await;
+    let mut req = request(name("k"), token());
+    req.metadata = metadata("who=me");
+    let grant = store.take_as(&req).await;
     harness.advance(&store, secs(15)).await;
-    let left = store.assert_held_by(&name("k"), asked.token).await;
+    let left = store.assert_held_by(&name("k"), req.token).await;
     assert!(harness.timing().agrees(left, secs(45)), "{left:?}");
     let holder = store.holder(&name("k")).await;
     assert_eq!(holder.fencing_token, grant.fence.token());
@@ -32,7 +32,7 @@ pub async fn an_ended_lease_shows_as_free(harness: &impl Harness) {
     let grant = store.take(name("k"), token()).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
     let free = Inspection::Free { fencing_token: grant.fence.token() };
-    assert_eq!(store.look(&name("k")).await, free);
+    assert_eq!(store.inspection(&name("k")).await, free);
 }
 
 pub async fn looking_changes_nothing(harness: &impl Harness) {

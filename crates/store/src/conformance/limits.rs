@@ -8,7 +8,7 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, metadata, name, request, secs, token, ttl},
+    support::{MINUTE, StoreExt as _, metadata, name, request, secs, token, ttl},
 };
 use crate::Store;
 
@@ -92,7 +92,7 @@ pub async fn awkward_names_live_a_whole_life_and_are_different_locks(harness: &i
         assert!(matches!(answer, Renewed::Extended { .. }), "{at}: {answer:?}");
     }
     for (at, holder) in &held {
-        assert_eq!(store.give_back(at.clone(), *holder).await, Released::Held, "{at}");
+        assert_eq!(store.unlock(at.clone(), *holder).await, Released::Held, "{at}");
         store.assert_free(at).await;
     }
 }
@@ -103,15 +103,15 @@ pub async fn every_byte_of_metadata_comes_back(harness: &impl Harness) {
     let all = [every_byte, Vec::new(), vec![0], b"|\n\r\0;".to_vec(), vec![0xff; 1024]];
     for (index, bytes) in all.into_iter().enumerate() {
         let at = name(format!("k{index}"));
-        let mut asked = request(at.clone(), token());
-        asked.metadata = metadata(bytes.clone());
-        let _ = store.take_as(&asked).await;
-        let _ = store.renew_for(at.clone(), asked.token, secs(90)).await;
-        let _ = store.shorten_to(at.clone(), asked.token, secs(50)).await;
+        let mut req = request(at.clone(), token());
+        req.metadata = metadata(bytes.clone());
+        let _ = store.take_as(&req).await;
+        let _ = store.renew_for(at.clone(), req.token, secs(90)).await;
+        let _ = store.shorten_to(at.clone(), req.token, secs(50)).await;
         let shown = store.holder(&at).await.metadata;
         let kept = if store.capabilities().metadata { &bytes[..] } else { b"" };
         assert_eq!(shown.as_bytes(), kept);
-        assert_eq!(store.give_back(at, asked.token).await, Released::Held);
+        assert_eq!(store.unlock(at, req.token).await, Released::Held);
     }
 }
 
@@ -142,9 +142,9 @@ pub async fn a_ttl_of_an_odd_number_of_milliseconds_is_kept_exactly(harness: &im
     let store = harness.fresh().await;
     for millis in [86_399_999, 1_234_567, 60_001] {
         let at = name(format!("k{millis}"));
-        let span = Duration::from_millis(millis);
-        let grant = store.take_as(&AcquireRequest::new(at, token(), ttl(span))).await;
-        assert!(harness.timing().agrees(grant.remaining, span), "{grant:?}");
+        let duration = Duration::from_millis(millis);
+        let grant = store.take_as(&AcquireRequest::new(at, token(), ttl(duration))).await;
+        assert!(harness.timing().agrees(grant.remaining, duration), "{grant:?}");
     }
 }
 
@@ -152,17 +152,17 @@ pub async fn every_retain_is_accepted(harness: &impl Harness) {
     let store = harness.fresh().await;
     for (index, retain) in [Retain::NOTHING, Retain::DEFAULT, Retain::MAX].into_iter().enumerate() {
         let at = name(format!("k{index}"));
-        let mut asked = request(at.clone(), token());
-        asked.retain = retain;
-        let _ = store.take_as(&asked).await;
-        let left = store.assert_held_by(&at, asked.token).await;
+        let mut req = request(at.clone(), token());
+        req.retain = retain;
+        let _ = store.take_as(&req).await;
+        let left = store.assert_held_by(&at, req.token).await;
         assert!(
             harness.timing().agrees(left, MINUTE),
             "`retain` must not affect the TTL: {left:?}"
         );
-        let mut release = fencelock_core::ReleaseRequest::new(at.clone(), asked.token);
+        let mut release = fencelock_core::ReleaseRequest::new(at.clone(), req.token);
         release.retain = retain;
-        let answer = super::support::answered(store.release(&release, store.by()).await);
+        let answer = super::support::unwrap_reply(store.release(&release, store.by()).await);
         assert_eq!(answer, Released::Held);
         store.assert_free(&at).await;
         let _ = store.take(at, token()).await;

@@ -6,7 +6,7 @@ use fencelock_core::{Inspection, ListRequest, LockName, Proof};
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, answered, name, secs, token},
+    support::{MINUTE, StoreExt as _, name, secs, token, unwrap_reply},
 };
 use crate::Store;
 
@@ -18,7 +18,7 @@ async fn list(store: &impl Store, prefix: &[u8], limit: usize) -> BTreeMap<LockN
     request.limit = limit;
     let mut seen = BTreeMap::new();
     for _ in 0..PAGES_MAX {
-        let page = answered(store.list(&request, store.by()).await);
+        let page = unwrap_reply(store.list(&request, store.by()).await);
         seen.extend(page.locks);
         match page.next {
             Some(next) => request.cursor = Some(next),
@@ -40,7 +40,7 @@ pub async fn held_names_are_listed_with_their_holders_and_free_ones_are_not(
     let (held, released) = (token(), token());
     let grant = store.take(name("held"), held).await;
     let _ = store.take(name("released"), released).await;
-    let _ = store.give_back(name("released"), released).await;
+    let _ = store.unlock(name("released"), released).await;
     let _ = store.shorten_to(name("held"), held, secs(50)).await;
     let seen = list(&store, b"", 100).await;
     assert_eq!(seen.keys().collect::<Vec<_>>(), [&name("held")]);

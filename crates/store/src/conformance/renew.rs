@@ -4,7 +4,7 @@ use fencelock_core::{NotHeld, RenewRequest, Renewed};
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, answered, name, secs, token, ttl},
+    support::{MINUTE, StoreExt as _, name, secs, token, ttl, unwrap_reply},
 };
 use crate::Store;
 
@@ -77,7 +77,7 @@ pub async fn a_renewal_of_a_released_lease_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let _ = store.give_back(name("k"), holder).await;
+    let _ = store.unlock(name("k"), holder).await;
     let remembers = store.capabilities().remembers_tokens;
     let why = if remembers { NotHeld::Released } else { NotHeld::Absent };
     let answer = store.renew_for(name("k"), holder, MINUTE).await;
@@ -108,14 +108,14 @@ pub async fn a_batch_is_answered_in_order_and_a_lost_lease_harms_no_other(harnes
     let (first, second, stranger) = (token(), token(), token());
     let _ = store.take(name("a"), first).await;
     let _ = store.take(name("c"), second).await;
-    let lease = |at: &str, token, span| RenewRequest::new(name(at), token, ttl(span));
+    let lease = |at: &str, token, duration| RenewRequest::new(name(at), token, ttl(duration));
     let batch = [
         lease("c", second, secs(120)),
         lease("b", stranger, MINUTE),
         lease("a", first, secs(180)),
         lease("a", stranger, MINUTE),
     ];
-    let answers = store.ask_renew(&batch).await;
+    let answers = store.send_renew(&batch).await;
     assert_eq!(answers.len(), batch.len());
     assert!(harness.timing().agrees(remaining(&answers[0]), secs(120)), "{answers:?}");
     assert_eq!(answers[1], Renewed::NotHeld(NotHeld::Absent));
@@ -125,7 +125,7 @@ pub async fn a_batch_is_answered_in_order_and_a_lost_lease_harms_no_other(harnes
 
 pub async fn an_empty_batch_has_no_answers(harness: &impl Harness) {
     let store = harness.fresh().await;
-    assert_eq!(answered(store.renew(&[], store.by()).await), []);
+    assert_eq!(unwrap_reply(store.renew(&[], store.by()).await), []);
 }
 
 pub async fn the_largest_batch_is_renewed_whole(harness: &impl Harness) {
@@ -136,7 +136,7 @@ pub async fn the_largest_batch_is_renewed_whole(harness: &impl Harness) {
         let _ = store.take(request.names.clone(), request.token).await;
         batch.push(request);
     }
-    let answers = store.ask_renew(&batch).await;
+    let answers = store.send_renew(&batch).await;
     assert_eq!(answers.len(), batch.len());
     for answer in &answers {
         assert!(harness.timing().agrees(remaining(answer), secs(120)), "{answer:?}");

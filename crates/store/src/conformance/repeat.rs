@@ -7,7 +7,7 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, answered, metadata, name, request, secs, token},
+    support::{MINUTE, StoreExt as _, metadata, name, request, secs, token, unwrap_reply},
 };
 use crate::Store;
 
@@ -23,31 +23,31 @@ pub async fn the_same_acquire_again_has_the_same_fencing_token_and_prolongs_noth
 ) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let mut asked = request(name("k"), token());
-    asked.metadata = metadata("who=first");
-    let first = store.take_as(&asked).await;
+    let mut req = request(name("k"), token());
+    req.metadata = metadata("who=first");
+    let first = store.take_as(&req).await;
     for (client, left) in [(&store, 50), (&other, 40), (&store, 30)] {
         harness.advance(&store, secs(10)).await;
-        let again = granted(client.ask_acquire(&asked).await);
+        let again = granted(client.send_acquire(&req).await);
         assert_eq!((again.fence, again.novelty), (first.fence, Novelty::Repeated));
         assert!(harness.timing().agrees(again.remaining, secs(left)), "{again:?}");
-        let shown = store.assert_held_by(&name("k"), asked.token).await;
+        let shown = store.assert_held_by(&name("k"), req.token).await;
         assert!(harness.timing().agrees(shown, secs(left)), "{shown:?}");
     }
 }
 
 pub async fn a_late_copy_of_an_acquire_whose_lease_was_released_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let _ = store.take_as(&asked).await;
-    let _ = store.give_back(name("k"), asked.token).await;
-    let answer = store.ask_acquire(&asked).await;
+    let req = request(name("k"), token());
+    let _ = store.take_as(&req).await;
+    let _ = store.unlock(name("k"), req.token).await;
+    let answer = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
         assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
         // The token stays retired for the retention period, which starts at the release.
         harness.advance(&store, secs(500)).await;
-        let answer = store.ask_acquire(&asked).await;
+        let answer = store.send_acquire(&req).await;
         assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
     } else {
         assert_eq!(granted(answer).novelty, Novelty::Fresh);
@@ -56,10 +56,10 @@ pub async fn a_late_copy_of_an_acquire_whose_lease_was_released_is_refused(harne
 
 pub async fn a_late_copy_of_an_acquire_whose_lease_ended_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let _ = store.take_as(&asked).await;
+    let req = request(name("k"), token());
+    let _ = store.take_as(&req).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
-    let answer = store.ask_acquire(&asked).await;
+    let answer = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
         assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
@@ -70,12 +70,12 @@ pub async fn a_late_copy_of_an_acquire_whose_lease_ended_is_refused(harness: &im
 
 pub async fn a_late_copy_does_not_disturb_the_next_holder(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let _ = store.take_as(&asked).await;
-    let _ = store.give_back(name("k"), asked.token).await;
+    let req = request(name("k"), token());
+    let _ = store.take_as(&req).await;
+    let _ = store.unlock(name("k"), req.token).await;
     let next = token();
     let _ = store.take(name("k"), next).await;
-    let answer = store.ask_acquire(&asked).await;
+    let answer = store.send_acquire(&req).await;
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     store.assert_held_by(&name("k"), next).await;
 }
@@ -84,11 +84,11 @@ pub async fn the_same_release_again_says_the_same(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
     let remembers = store.capabilities().remembers_tokens;
     let again = if remembers { Released::Held } else { Released::Expired };
     for _ in 0..2 {
-        assert_eq!(store.give_back(name("k"), holder).await, again);
+        assert_eq!(store.unlock(name("k"), holder).await, again);
     }
     let _ = store.take(name("k"), token()).await;
 }
@@ -97,16 +97,16 @@ pub async fn a_released_token_is_forgotten_with_its_record(harness: &impl Harnes
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let mut asked = ReleaseRequest::new(name("k"), holder);
-    asked.retain = Retain::new(secs(30));
-    assert_eq!(answered(store.release(&asked, store.by()).await), Released::Held);
+    let mut req = ReleaseRequest::new(name("k"), holder);
+    req.retain = Retain::new(secs(30));
+    assert_eq!(unwrap_reply(store.release(&req, store.by()).await), Released::Held);
     harness.advance(&store, secs(30) - harness.timing().before_end()).await;
     let remembers = store.capabilities().remembers_tokens;
     let again = if remembers { Released::Held } else { Released::Expired };
-    assert_eq!(store.give_back(name("k"), holder).await, again);
+    assert_eq!(store.unlock(name("k"), holder).await, again);
     // The resent release did not extend the retention period.
     harness.advance(&store, harness.timing().before_end() + secs(1)).await;
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Expired);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Expired);
 }
 
 pub async fn the_same_renewal_again_changes_nothing_more(harness: &impl Harness) {
@@ -157,7 +157,7 @@ pub async fn a_late_copy_of_an_exchange_brings_no_lease_back(harness: &impl Harn
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
     let _ = store.exchange(name("k"), old, new).await;
-    let _ = store.give_back(name("k"), new).await;
+    let _ = store.unlock(name("k"), new).await;
     let answer = store.exchange(name("k"), old, new).await;
     if store.capabilities().remembers_tokens {
         assert_eq!(answer, Exchanged::Refused(Refusal::TokenRetired));
@@ -173,12 +173,12 @@ pub async fn a_copy_of_part_of_a_set_never_takes_the_rest_again(harness: &impl H
         // `sets` tests that such a store refuses sets.
         return;
     }
-    let asked = request(super::support::names(&["a", "b"]), token());
-    let _ = store.take_as(&asked).await;
+    let req = request(super::support::names(&["a", "b"]), token());
+    let _ = store.take_as(&req).await;
     let _ = store.force(&name("a")).await;
     // This does not need `remembers_tokens`, because the token still holds the other name.
-    let answer = store.ask_acquire(&asked).await;
+    let answer = store.send_acquire(&req).await;
     assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
     store.assert_free(&name("a")).await;
-    store.assert_held_by(&name("b"), asked.token).await;
+    store.assert_held_by(&name("b"), req.token).await;
 }

@@ -7,9 +7,9 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    line::{has_lines, waits},
-    support::{Ask as _, MINUTE, assert_unsupported, name, request, secs, token, ttl},
-    wakeups::listening,
+    line::{has_queue, queued_request},
+    support::{MINUTE, StoreExt as _, assert_unsupported, name, request, secs, token, ttl},
+    wakeups::subscribe,
 };
 use crate::Store;
 
@@ -21,8 +21,8 @@ async fn can_revoke(store: &impl Store) -> bool {
     let holder = token();
     let _ = store.take(name("held"), holder).await;
     for at in ["held", "free"] {
-        let asked = RevokeRequest::new(name(at));
-        assert_unsupported(store.revoke(&asked, store.by()).await);
+        let req = RevokeRequest::new(name(at));
+        assert_unsupported(store.revoke(&req, store.by()).await);
     }
     assert!(!store.holder(&name("held")).await.revoked);
     false
@@ -36,7 +36,7 @@ fn requested(answer: Revoked) -> Holder {
 }
 
 /// Renews `k` and returns whether the reply reports a revocation.
-async fn hears(store: &impl Store, holder: Token) -> bool {
+async fn renewal_is_revoked(store: &impl Store, holder: Token) -> bool {
     match store.renew_for(name("k"), holder, MINUTE).await {
         Renewed::Extended { revoked, .. } => revoked,
         other => panic!("expected a renewal, not {other:?}"),
@@ -51,9 +51,9 @@ pub async fn a_request_for_a_lease_stands_until_its_end_and_ends_nothing(harness
     let holder = token();
     let grant = store.take(name("k"), holder).await;
     assert!(!store.holder(&name("k")).await.revoked);
-    assert!(!hears(&store, holder).await);
+    assert!(!renewal_is_revoked(&store, holder).await);
     harness.advance(&store, secs(20)).await;
-    let seen = requested(store.ask_revoke(&name("k")).await);
+    let seen = requested(store.send_revoke(&name("k")).await);
     assert_eq!(seen.proof, Some(Proof::from(holder)));
     assert_eq!(seen.fencing_token, grant.fence.token());
     assert!(seen.revoked);
@@ -61,11 +61,14 @@ pub async fn a_request_for_a_lease_stands_until_its_end_and_ends_nothing(harness
     assert!(harness.timing().agrees(left, secs(40)), "{left:?}");
     for _ in 0..3 {
         assert!(store.holder(&name("k")).await.revoked);
-        assert!(hears(&store, holder).await, "every renewal must report the revocation");
+        assert!(
+            renewal_is_revoked(&store, holder).await,
+            "every renewal must report the revocation"
+        );
     }
     // Revocation is idempotent.
-    assert!(requested(store.ask_revoke(&name("k")).await).revoked);
-    assert!(hears(&store, holder).await);
+    assert!(requested(store.send_revoke(&name("k")).await).revoked);
+    assert!(renewal_is_revoked(&store, holder).await);
     match store.try_take(name("k"), token()).await {
         fencelock_core::Acquired::Busy(busy) => assert!(busy.holder.revoked),
         other => panic!("expected busy, not {other:?}"),
@@ -75,45 +78,45 @@ pub async fn a_request_for_a_lease_stands_until_its_end_and_ends_nothing(harness
 pub async fn the_holder_is_told_that_its_lease_is_wanted(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = listening(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe(&other).await else { return };
     if !can_revoke(&store).await {
         return;
     }
-    let mut asked = request(name("k"), token());
-    asked.listener = Some(subscription.listener);
-    let _ = other.take_as(&asked).await;
-    let _ = requested(store.ask_revoke(&name("k")).await);
+    let mut req = request(name("k"), token());
+    req.listener = Some(subscription.listener);
+    let _ = other.take_as(&req).await;
+    let _ = requested(store.send_revoke(&name("k")).await);
     let told = |wakeup: &Wakeup| match wakeup {
         Wakeup::Revoked(token) => Some(*token),
         _ => None,
     };
-    assert_eq!(subscriber.wait_for(told).await, asked.token);
+    assert_eq!(subscriber.wait_for(told).await, req.token);
 }
 
 pub async fn the_next_grant_is_not_revoked(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !can_revoke(&store).await || !has_lines(&store).await {
+    if !can_revoke(&store).await || !has_queue(&store).await {
         return;
     }
-    let (first, waiter, last) = (token(), waits(name("k"), token()), token());
+    let (first, waiter, last) = (token(), queued_request(name("k"), token()), token());
     let _ = store.take(name("k"), first).await;
     store.queue(&waiter, 1).await;
-    let _ = requested(store.ask_revoke(&name("k")).await);
-    assert_eq!(store.give_back(name("k"), first).await, Released::Held);
+    let _ = requested(store.send_revoke(&name("k")).await);
+    assert_eq!(store.unlock(name("k"), first).await, Released::Held);
     // A hand-off clears the revocation.
     assert!(!store.holder(&name("k")).await.revoked);
-    assert!(!hears(&store, waiter.token).await);
-    let _ = requested(store.ask_revoke(&name("k")).await);
+    assert!(!renewal_is_revoked(&store, waiter.token).await);
+    let _ = requested(store.send_revoke(&name("k")).await);
     // So does a grant after expiry.
     harness.advance(&store, MINUTE + harness.timing().grain).await;
     let _ = store.take(name("k"), last).await;
-    assert!(!hears(&store, last).await);
-    let _ = requested(store.ask_revoke(&name("k")).await);
+    assert!(!renewal_is_revoked(&store, last).await);
+    let _ = requested(store.send_revoke(&name("k")).await);
     // So does a grant after a forced release.
     let _ = store.force(&name("k")).await;
     let next = token();
     let _ = store.take(name("k"), next).await;
-    assert!(!hears(&store, next).await);
+    assert!(!renewal_is_revoked(&store, next).await);
 }
 
 pub async fn nobody_is_asked_for_a_free_name(harness: &impl Harness) {
@@ -121,17 +124,17 @@ pub async fn nobody_is_asked_for_a_free_name(harness: &impl Harness) {
     if !can_revoke(&store).await {
         return;
     }
-    assert_eq!(store.ask_revoke(&name("k")).await, Revoked::WasFree);
-    assert_eq!(store.look(&name("k")).await, Inspection::Free { fencing_token: None });
+    assert_eq!(store.send_revoke(&name("k")).await, Revoked::WasFree);
+    assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-    assert_eq!(store.ask_revoke(&name("k")).await, Revoked::WasFree);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
+    assert_eq!(store.send_revoke(&name("k")).await, Revoked::WasFree);
     let next = token();
     let _ = store.take(name("k"), next).await;
-    assert!(!hears(&store, next).await);
+    assert!(!renewal_is_revoked(&store, next).await);
     harness.advance(&store, MINUTE + harness.timing().grain).await;
-    assert_eq!(store.ask_revoke(&name("k")).await, Revoked::WasFree);
+    assert_eq!(store.send_revoke(&name("k")).await, Revoked::WasFree);
 }
 
 pub async fn a_lease_that_nobody_renews_is_not_asked_for(harness: &impl Harness) {
@@ -139,16 +142,16 @@ pub async fn a_lease_that_nobody_renews_is_not_asked_for(harness: &impl Harness)
     if !can_revoke(&store).await {
         return;
     }
-    let mut asked = request(name("k"), token());
-    asked.unattended = true;
-    let _ = store.take_as(&asked).await;
+    let mut req = request(name("k"), token());
+    req.unattended = true;
+    let _ = store.take_as(&req).await;
     assert!(store.holder(&name("k")).await.unattended);
-    let answer = store.ask_revoke(&name("k")).await;
+    let answer = store.send_revoke(&name("k")).await;
     let Revoked::Unattended(holder) = answer else { panic!("expected `Unattended`: {answer:?}") };
     assert!(holder.unattended && !holder.revoked, "{holder:?}");
     let seen = store.holder(&name("k")).await;
     assert!(!seen.revoked, "{seen:?}");
-    let left = store.assert_held_by(&name("k"), asked.token).await;
+    let left = store.assert_held_by(&name("k"), req.token).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
@@ -161,11 +164,14 @@ pub async fn a_renewal_says_whether_the_lease_is_attended_from_then_on(harness: 
     let _ = store.take(name("k"), holder).await;
     let mut last = RenewRequest::new(name("k"), holder, ttl(MINUTE));
     last.unattended = true;
-    let _ = store.ask_renew(std::slice::from_ref(&last)).await;
-    let answer = store.ask_revoke(&name("k")).await;
+    let _ = store.send_renew(std::slice::from_ref(&last)).await;
+    let answer = store.send_revoke(&name("k")).await;
     assert!(matches!(answer, Revoked::Unattended(_)), "{answer:?}");
-    assert!(!hears(&store, holder).await, "revoking an unattended lease must have no effect");
-    let _ = requested(store.ask_revoke(&name("k")).await);
+    assert!(
+        !renewal_is_revoked(&store, holder).await,
+        "revoking an unattended lease must have no effect"
+    );
+    let _ = requested(store.send_revoke(&name("k")).await);
 }
 
 pub async fn an_exchange_does_not_make_a_request_undone(harness: &impl Harness) {
@@ -175,21 +181,21 @@ pub async fn an_exchange_does_not_make_a_request_undone(harness: &impl Harness) 
     }
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
-    let _ = requested(store.ask_revoke(&name("k")).await);
+    let _ = requested(store.send_revoke(&name("k")).await);
     let answer = store.exchange(name("k"), old, new).await;
     assert!(matches!(answer, Exchanged::Granted(_)), "{answer:?}");
-    assert!(hears(&store, new).await);
+    assert!(renewal_is_revoked(&store, new).await);
 }
 
 pub async fn a_request_says_how_many_wait(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !can_revoke(&store).await || !has_lines(&store).await {
+    if !can_revoke(&store).await || !has_queue(&store).await {
         return;
     }
     let _ = store.take(name("k"), token()).await;
-    store.queue(&waits(name("k"), token()), 1).await;
-    store.queue(&waits(name("k"), token()), 2).await;
-    assert_eq!(requested(store.ask_revoke(&name("k")).await).waiting, 2);
+    store.queue(&queued_request(name("k"), token()), 1).await;
+    store.queue(&queued_request(name("k"), token()), 2).await;
+    assert_eq!(requested(store.send_revoke(&name("k")).await).waiting, 2);
 }
 
 pub async fn what_is_not_a_record_is_left_alone(harness: &impl Harness) {
@@ -198,7 +204,7 @@ pub async fn what_is_not_a_record_is_left_alone(harness: &impl Harness) {
         return;
     }
     let before = harness.read_foreign(&store, &name("k")).await;
-    let answer = store.ask_revoke(&name("k")).await;
+    let answer = store.send_revoke(&name("k")).await;
     assert!(matches!(answer, Revoked::Foreign(_)), "{answer:?}");
     assert_eq!(harness.read_foreign(&store, &name("k")).await, before);
 }

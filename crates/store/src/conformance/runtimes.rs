@@ -6,7 +6,7 @@ use fencelock_core::{Acquired, ReleaseRequest, Released};
 
 use super::{
     Harness,
-    support::{Ask as _, name, on_another_runtime, poll_once, request, token},
+    support::{StoreExt as _, name, on_another_runtime, poll_once, request, token},
 };
 use crate::{Store, rt};
 
@@ -17,15 +17,15 @@ pub async fn a_dropped_acquire_and_then_a_release_leave_the_name_free(harness: &
         // Use a new name each round. If the acquire never ran, an earlier round's record would
         // correctly make the release return `Taken`.
         let at = name(format!("k{round}"));
-        let asked = request(at.clone(), token());
-        let _ = poll_once(store.acquire(&asked, store.by())).await;
-        let released = store.give_back(at.clone(), asked.token).await;
+        let req = request(at.clone(), token());
+        let _ = poll_once(store.acquire(&req, store.by())).await;
+        let released = store.unlock(at.clone(), req.token).await;
         assert!(matches!(released, Released::Held | Released::Expired), "{released:?}");
         store.assert_free(&at).await;
         // If the dropped acquire arrived late, this one would find the lock busy.
         let next = token();
         let _ = store.take(at.clone(), next).await;
-        assert_eq!(store.give_back(at.clone(), next).await, Released::Held);
+        assert_eq!(store.unlock(at.clone(), next).await, Released::Held);
     }
 }
 
@@ -33,9 +33,9 @@ pub async fn requests_reach_the_store_in_the_order_of_their_first_polls(harness:
     let store = harness.fresh().await;
     let _ = store.connect(store.by()).await.expect("connect failed");
     for _ in 0..20 {
-        let asked = request(name("k"), token());
-        let release = ReleaseRequest::new(name("k"), asked.token);
-        let mut acquire = store.acquire(&asked, store.by());
+        let req = request(name("k"), token());
+        let release = ReleaseRequest::new(name("k"), req.token);
+        let mut acquire = store.acquire(&req, store.by());
         let mut release = store.release(&release, store.by());
         let early = poll_once(&mut acquire).await;
         let late = poll_once(&mut release).await;
@@ -69,7 +69,7 @@ pub async fn the_end_of_one_runtime_does_not_harm_another(harness: &impl Harness
         assert!(matches!(granted.answer, Acquired::Granted(_)), "{granted:?}");
         // The store must still work on this runtime.
         store.assert_held_by(&name(at), holder).await;
-        assert_eq!(store.give_back(name(at), holder).await, Released::Held);
+        assert_eq!(store.unlock(name(at), holder).await, Released::Held);
     }
 }
 
@@ -77,17 +77,17 @@ pub async fn a_runtime_that_ends_in_the_middle_of_a_call_harms_nobody(harness: &
     let store = Arc::new(harness.fresh().await);
     for _ in 0..5 {
         let theirs = Arc::clone(&store);
-        let asked = request(name("k"), token());
-        let theirs_asked = asked.clone();
+        let req = request(name("k"), token());
+        let their_req = req.clone();
         on_another_runtime(async move {
-            let _ = poll_once(theirs.acquire(&theirs_asked, theirs.by())).await;
+            let _ = poll_once(theirs.acquire(&their_req, theirs.by())).await;
         })
         .await;
         // The first acquire may have run, may run late, or may never run. A resent copy must be
         // granted in every case.
-        let answer = store.ask_acquire(&asked).await;
+        let answer = store.send_acquire(&req).await;
         assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
-        assert_eq!(store.give_back(name("k"), asked.token).await, Released::Held);
+        assert_eq!(store.unlock(name("k"), req.token).await, Released::Held);
     }
 }
 
@@ -100,7 +100,7 @@ pub async fn threads_with_their_own_runtimes_exclude_each_other(harness: &impl H
             rt::blocking(move || rt::block_on(take_turns(store, inside)))
         })
         .collect();
-    let turns = super::support::all_at_once(workers).await;
+    let turns = super::support::join_all(workers).await;
     let turns: u32 = turns.into_iter().map(|turns| turns.expect("a worker panicked")).sum();
     assert_eq!(turns, 4 * TURNS);
     store.assert_free(&name("k")).await;
@@ -120,8 +120,8 @@ async fn take_turns(store: Arc<impl Store>, inside: Arc<std::sync::atomic::Atomi
         if turns == TURNS {
             break;
         }
-        let asked = request(name("k"), token());
-        let answer = store.acquire(&asked, store.by()).await.expect("acquire failed").answer;
+        let req = request(name("k"), token());
+        let answer = store.acquire(&req, store.by()).await.expect("acquire failed").answer;
         if !matches!(answer, Acquired::Granted(_)) {
             rt::yield_now().await;
             continue;
@@ -129,7 +129,7 @@ async fn take_turns(store: Arc<impl Store>, inside: Arc<std::sync::atomic::Atomi
         assert_eq!(inside.fetch_add(1, SeqCst), 0, "two workers hold the lock");
         rt::yield_now().await;
         assert_eq!(inside.fetch_sub(1, SeqCst), 1, "two workers hold the lock");
-        let release = ReleaseRequest::new(name("k"), asked.token);
+        let release = ReleaseRequest::new(name("k"), req.token);
         let released = store.release(&release, store.by()).await.expect("release failed");
         assert_eq!(released.answer, Released::Held);
         turns += 1;

@@ -5,7 +5,7 @@ use fencelock_core::{Acquired, Names, NotHeld, Released, Renewed, Shortened};
 use super::{
     Harness,
     support::{
-        Ask as _, MINUTE, above, assert_unsupported, fenced, name, names, request, secs, token,
+        MINUTE, StoreExt as _, above, assert_unsupported, fenced, name, names, request, secs, token,
     },
 };
 use crate::Store;
@@ -18,8 +18,8 @@ async fn has_sets(store: &impl Store) -> bool {
     if store.capabilities().max_names >= THREE.len() {
         return true;
     }
-    let asked = request(names(&THREE), token());
-    assert_unsupported(store.acquire(&asked, store.by()).await);
+    let req = request(names(&THREE), token());
+    assert_unsupported(store.acquire(&req, store.by()).await);
     for at in THREE {
         store.assert_free(&name(at)).await;
     }
@@ -34,7 +34,7 @@ pub async fn a_set_is_granted_whole_with_one_fencing_token(harness: &impl Harnes
     // The set's fencing token must exceed that of an earlier grant of one of its names.
     let before = token();
     let older = store.take(name("b"), before).await;
-    let _ = store.give_back(name("b"), before).await;
+    let _ = store.unlock(name("b"), before).await;
     let holder = token();
     let grant = store.take(names(&THREE), holder).await;
     assert!(!store.capabilities().fencing || fenced(&grant) > fenced(&older));
@@ -60,7 +60,7 @@ pub async fn one_busy_name_keeps_the_whole_set_free(harness: &impl Harness) {
             store.assert_free(&name(at)).await;
         }
         store.assert_held_by(&name(busy_name), holder).await;
-        assert_eq!(store.give_back(name(busy_name), holder).await, Released::Held);
+        assert_eq!(store.unlock(name(busy_name), holder).await, Released::Held);
     }
 }
 
@@ -71,7 +71,7 @@ pub async fn a_release_frees_the_whole_set(harness: &impl Harness) {
     }
     let holder = token();
     let _ = store.take(names(&THREE), holder).await;
-    assert_eq!(store.give_back(names(&THREE), holder).await, Released::Held);
+    assert_eq!(store.unlock(names(&THREE), holder).await, Released::Held);
     for at in THREE {
         store.assert_free(&name(at)).await;
     }
@@ -108,7 +108,7 @@ pub async fn a_release_of_a_set_with_a_lost_member_frees_the_rest(harness: &impl
     let _ = store.take(names(&THREE), holder).await;
     let _ = store.force(&name("b")).await;
     let _ = store.take(name("b"), thief).await;
-    assert_eq!(store.give_back(names(&THREE), holder).await, Released::Taken);
+    assert_eq!(store.unlock(names(&THREE), holder).await, Released::Taken);
     store.assert_free(&name("a")).await;
     store.assert_free(&name("c")).await;
     store.assert_held_by(&name("b"), thief).await;
@@ -134,8 +134,8 @@ pub async fn a_set_is_renewed_shortened_and_exchanged_whole(harness: &impl Harne
         assert!(harness.timing().agrees(left, secs(80)), "{at}: {left:?}");
         assert_eq!(store.holder(&name(at)).await.fencing_token, grant.fence.token());
     }
-    assert_eq!(store.give_back(names(&THREE), old).await, Released::Taken);
-    assert_eq!(store.give_back(names(&THREE), new).await, Released::Held);
+    assert_eq!(store.unlock(names(&THREE), old).await, Released::Taken);
+    assert_eq!(store.unlock(names(&THREE), new).await, Released::Held);
 }
 
 pub async fn a_raise_writes_to_all_members_or_to_none(harness: &impl Harness) {
@@ -168,10 +168,10 @@ pub async fn the_largest_set_is_taken_and_a_larger_one_refused(harness: &impl Ha
     };
     let holder = token();
     let _ = store.take(set(most), holder).await;
-    assert_eq!(store.give_back(set(most), holder).await, Released::Held);
+    assert_eq!(store.unlock(set(most), holder).await, Released::Held);
     if most < Names::MAX {
-        let asked = request(set(most + 1), token());
-        assert_unsupported(store.acquire(&asked, store.by()).await);
+        let req = request(set(most + 1), token());
+        assert_unsupported(store.acquire(&req, store.by()).await);
         store.assert_free(&name("k0")).await;
     }
 }
@@ -186,6 +186,6 @@ pub async fn overlapping_sets_exclude_each_other(harness: &impl Harness) {
     let answer = store.try_take(names(&["c", "b"]), token()).await;
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     store.assert_free(&name("c")).await;
-    assert_eq!(store.give_back(names(&["a", "b"]), holder).await, Released::Held);
+    assert_eq!(store.unlock(names(&["a", "b"]), holder).await, Released::Held);
     let _ = store.take(names(&["c", "b"]), token()).await;
 }

@@ -7,26 +7,26 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    line::{CLAIM, busy, has_lines, waits},
-    support::{Ask as _, MINUTE, fenced, name, names, request, token, ttl},
-    wakeups::listening,
+    line::{CLAIM, busy, has_queue, queued_request},
+    support::{MINUTE, StoreExt as _, fenced, name, names, request, token, ttl},
+    wakeups::subscribe,
 };
 use crate::Store;
 
 /// Returns whether sets can enqueue. `sets` and `line` test stores without sets or wait queues.
 async fn sets_wait(store: &impl Store) -> bool {
-    store.capabilities().max_names >= 3 && has_lines(store).await
+    store.capabilities().max_names >= 3 && has_queue(store).await
 }
 
 fn set(list: &[&str], token: Token) -> AcquireRequest {
-    let mut waits = request(names(list), token);
-    waits.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
-    waits
+    let mut req = request(names(list), token);
+    req.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
+    req
 }
 
 /// Enqueues a request, and checks the name that it waits for and its position.
-async fn queue_at(store: &impl Store, asked: &AcquireRequest, at: &str, position: u32) {
-    let queued = store.queue(asked, position).await;
+async fn queue_at(store: &impl Store, req: &AcquireRequest, at: &str, position: u32) {
+    let queued = store.queue(req, position).await;
     assert_eq!(queued.busy.name, name(at));
 }
 
@@ -57,16 +57,16 @@ pub async fn at_its_turn_the_name_is_kept_for_the_set_and_then_all_are_granted(
     let before = store.take(name("b"), holder).await;
     let waiter = set(&["a", "b", "c"], token());
     queue_at(&store, &waiter, "b", 1).await;
-    assert_eq!(store.give_back(name("b"), holder).await, Released::Held);
+    assert_eq!(store.unlock(name("b"), holder).await, Released::Held);
     // The name is reserved: it is not granted, but other clients see it as busy.
     let seen = busy(store.try_take(name("b"), token()).await);
     let left = seen.holder.remaining.expect("a reservation must have an expiry");
     assert!(harness.timing().agrees(left, CLAIM), "{left:?}");
     let mut barges = request(name("b"), token());
     barges.barging = true;
-    let _ = busy(store.ask_acquire(&barges).await);
+    let _ = busy(store.send_acquire(&barges).await);
     store.assert_free(&name("a")).await;
-    assert_eq!(store.ask_revoke(&name("b")).await, Revoked::WasFree);
+    assert_eq!(store.send_revoke(&name("b")).await, Revoked::WasFree);
     let renewed = store.renew_for(name("b"), waiter.token, MINUTE).await;
     assert!(renewed.remaining().is_none(), "a reservation must not be renewable: {renewed:?}");
     let grant = store.take_as(&waiter).await;
@@ -76,7 +76,7 @@ pub async fn at_its_turn_the_name_is_kept_for_the_set_and_then_all_are_granted(
         store.assert_held_by(&name(at), waiter.token).await;
     }
     assert_eq!(store.fetch(&waiter).await.fence, grant.fence);
-    assert_eq!(store.give_back(names(&["a", "b", "c"]), waiter.token).await, Released::Held);
+    assert_eq!(store.unlock(names(&["a", "b", "c"]), waiter.token).await, Released::Held);
 }
 
 pub async fn a_set_moves_on_to_its_next_busy_name_and_passes_on_what_was_kept(
@@ -89,19 +89,19 @@ pub async fn a_set_moves_on_to_its_next_busy_name_and_passes_on_what_was_kept(
     let (first, second) = (token(), token());
     let before = store.take(name("a"), first).await;
     let _ = store.take(name("c"), second).await;
-    let (waiter, behind) = (set(&["a", "b", "c"], token()), waits(name("a"), token()));
+    let (waiter, behind) = (set(&["a", "b", "c"], token()), queued_request(name("a"), token()));
     queue_at(&store, &waiter, "a", 1).await;
     queue_at(&store, &behind, "a", 2).await;
-    assert_eq!(store.give_back(name("a"), first).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), first).await, Released::Held);
     queue_at(&store, &waiter, "c", 1).await;
     // The set gave up its reservation, so the next waiter gets the name.
     let grant = store.fetch(&behind).await;
     assert!(!store.capabilities().fencing || fenced(&grant) > fenced(&before));
     store.assert_free(&name("b")).await;
-    assert_eq!(store.give_back(name("c"), second).await, Released::Held);
+    assert_eq!(store.unlock(name("c"), second).await, Released::Held);
     queue_at(&store, &waiter, "a", 1).await;
     store.assert_free(&name("c")).await;
-    assert_eq!(store.give_back(name("a"), behind.token).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), behind.token).await, Released::Held);
     let _ = store.take_as(&waiter).await;
 }
 
@@ -113,7 +113,7 @@ pub async fn a_set_that_moves_on_leaves_a_free_name_to_those_behind_it(harness: 
     let _ = store.take(name("a"), token()).await;
     harness.advance(&store, MINUTE / 2).await;
     let _ = store.take(name("b"), token()).await;
-    let (waiter, behind) = (set(&["a", "b"], token()), waits(name("a"), token()));
+    let (waiter, behind) = (set(&["a", "b"], token()), queued_request(name("a"), token()));
     queue_at(&store, &waiter, "a", 1).await;
     queue_at(&store, &behind, "a", 2).await;
     // The lease of `a` expires. The set polls first, but cannot use `a` while `b` is held.
@@ -135,9 +135,9 @@ pub async fn a_set_that_moves_on_leaves_a_name_free_that_nobody_else_waits_for(
     let _ = store.take(name("b"), second).await;
     let waiter = set(&["a", "b"], token());
     queue_at(&store, &waiter, "a", 1).await;
-    assert_eq!(store.give_back(name("a"), first).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), first).await, Released::Held);
     queue_at(&store, &waiter, "b", 1).await;
-    let seen = store.look(&name("a")).await;
+    let seen = store.inspection(&name("a")).await;
     assert_eq!(seen, Inspection::Free { fencing_token: before.fence.token() });
     let _ = store.take(name("a"), token()).await;
 }
@@ -148,13 +148,13 @@ pub async fn what_is_kept_for_a_set_that_does_not_come_goes_to_the_next(harness:
         return;
     }
     let timing = harness.timing();
-    let mut asked = request(name("a"), token());
-    asked.ttl = ttl(MINUTE * 60);
-    let _ = store.take_as(&asked).await;
-    let (waiter, behind) = (set(&["a", "b"], token()), waits(name("a"), token()));
+    let mut req = request(name("a"), token());
+    req.ttl = ttl(MINUTE * 60);
+    let _ = store.take_as(&req).await;
+    let (waiter, behind) = (set(&["a", "b"], token()), queued_request(name("a"), token()));
     queue_at(&store, &waiter, "a", 1).await;
     queue_at(&store, &behind, "a", 2).await;
-    assert_eq!(store.give_back(name("a"), asked.token).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), req.token).await, Released::Held);
     harness.advance(&store, CLAIM - timing.before_end()).await;
     let _ = busy(store.try_take(name("a"), token()).await);
     queue_at(&store, &behind, "a", 1).await;
@@ -175,10 +175,10 @@ pub async fn a_set_whose_turn_ran_out_unseen_is_refused(harness: &impl Harness) 
     let _ = store.take(name("a"), holder).await;
     let waiter = set(&["a", "b"], token());
     queue_at(&store, &waiter, "a", 1).await;
-    assert_eq!(store.give_back(name("a"), holder).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), holder).await, Released::Held);
     harness.advance(&store, CLAIM + harness.timing().grain).await;
     store.assert_free(&name("a")).await;
-    assert_eq!(store.ask_acquire(&waiter).await, Acquired::Refused(Refusal::TokenRetired));
+    assert_eq!(store.send_acquire(&waiter).await, Acquired::Refused(Refusal::TokenRetired));
     store.assert_free(&name("a")).await;
     let _ = store.take(names(&["a", "b"]), token()).await;
 }
@@ -190,17 +190,17 @@ pub async fn a_set_that_gives_up_passes_on_what_was_kept_for_it(harness: &impl H
     }
     let holder = token();
     let _ = store.take(name("b"), holder).await;
-    let (waiter, behind) = (set(&["a", "b"], token()), waits(name("b"), token()));
+    let (waiter, behind) = (set(&["a", "b"], token()), queued_request(name("b"), token()));
     queue_at(&store, &waiter, "b", 1).await;
     queue_at(&store, &behind, "b", 2).await;
     // Withdraw a set that is still queued.
     let other = set(&["a", "b"], token());
     queue_at(&store, &other, "b", 3).await;
-    let withdrawn = store.give_back(names(&["a", "b"]), other.token).await;
+    let withdrawn = store.unlock(names(&["a", "b"]), other.token).await;
     assert_eq!(withdrawn, Released::Withdrawn);
     // Withdraw a set that has a reservation.
-    assert_eq!(store.give_back(name("b"), holder).await, Released::Held);
-    let withdrawn = store.give_back(names(&["a", "b"]), waiter.token).await;
+    assert_eq!(store.unlock(name("b"), holder).await, Released::Held);
+    let withdrawn = store.unlock(names(&["a", "b"]), waiter.token).await;
     assert_eq!(withdrawn, Released::Withdrawn);
     assert_eq!(store.fetch(&behind).await.waiting, 0);
     store.assert_free(&name("a")).await;
@@ -216,13 +216,13 @@ pub async fn a_try_for_a_set_at_its_turn_keeps_the_turn(harness: &impl Harness) 
     let waiter = set(&["a", "b"], token());
     queue_at(&store, &waiter, "a", 1).await;
     let _ = store.take(name("b"), second).await;
-    assert_eq!(store.give_back(name("a"), first).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), first).await, Released::Held);
     let mut tries = waiter.clone();
     tries.place = None;
-    assert_eq!(busy(store.ask_acquire(&tries).await).name, name("b"));
+    assert_eq!(busy(store.send_acquire(&tries).await).name, name("b"));
     let _ = busy(store.try_take(name("a"), token()).await);
-    assert_eq!(store.give_back(name("b"), second).await, Released::Held);
-    match store.ask_acquire(&tries).await {
+    assert_eq!(store.unlock(name("b"), second).await, Released::Held);
+    match store.send_acquire(&tries).await {
         Acquired::Granted(grant) => assert_eq!(grant.novelty, Novelty::Fresh),
         other => panic!("expected a grant of both names, not {other:?}"),
     }
@@ -231,7 +231,7 @@ pub async fn a_try_for_a_set_at_its_turn_keeps_the_turn(harness: &impl Harness) 
 pub async fn a_waiting_set_is_told_its_turn_and_not_that_it_holds(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = listening(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe(&other).await else { return };
     if !sets_wait(&store).await {
         return;
     }
@@ -240,7 +240,7 @@ pub async fn a_waiting_set_is_told_its_turn_and_not_that_it_holds(harness: &impl
     let mut waiter = set(&["a", "b"], token());
     waiter.listener = Some(subscription.listener);
     queue_at(&other, &waiter, "a", 1).await;
-    assert_eq!(store.give_back(name("a"), holder).await, Released::Held);
+    assert_eq!(store.unlock(name("a"), holder).await, Released::Held);
     let turn = |wakeup: &Wakeup| match wakeup {
         Wakeup::Turn(token) => Some(*token),
         _ => None,

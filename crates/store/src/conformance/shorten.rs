@@ -4,7 +4,7 @@ use fencelock_core::{NotHeld, Shortened};
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, name, secs, token},
+    support::{MINUTE, StoreExt as _, name, secs, token},
 };
 use crate::Store;
 

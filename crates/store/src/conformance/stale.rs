@@ -7,8 +7,11 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, answered, secs, token},
-    together::{enter, is_busy, k, leave, owned, permits, queue, supports, tries, waits},
+    support::{MINUTE, StoreExt as _, secs, token, unwrap_reply},
+    together::{
+        acquire_new, is_busy, k, mode_request, owned, permits, queue, queued_request, release,
+        supports,
+    },
 };
 use crate::Store;
 
@@ -28,13 +31,13 @@ async fn successor_is_untouched(harness: &impl Harness, mode: Mode, rival: Mode)
     }
     let can = store.capabilities().modes;
     for end in [End::Forced, End::Expired, End::Released] {
-        let stale = enter(&store, &mode).await;
+        let stale = acquire_new(&store, &mode).await;
         match end {
             End::Forced => assert!(matches!(store.force(&k()).await, Forced::Removed(_))),
             End::Expired => harness.advance(&store, MINUTE + secs(1)).await,
-            End::Released => leave(&store, stale).await,
+            End::Released => release(&store, stale).await,
         }
-        let successor = enter(&store, &mode).await;
+        let successor = acquire_new(&store, &mode).await;
 
         let renewed = store.renew_for(k(), stale, secs(3_600)).await;
         assert!(matches!(renewed, Renewed::NotHeld(_)), "{end:?}: {renewed:?}");
@@ -47,17 +50,17 @@ async fn successor_is_untouched(harness: &impl Harness, mode: Mode, rival: Mode)
         }
         if can.downgrade {
             let request = DowngradeRequest::new(k(), stale);
-            let downgraded = answered(store.downgrade(&request, store.by()).await);
+            let downgraded = unwrap_reply(store.downgrade(&request, store.by()).await);
             assert!(matches!(downgraded, Downgraded::NotHeld(_)), "{end:?}: {downgraded:?}");
         }
         // A repeated release may get its first reply again.
-        let released = store.give_back(k(), stale).await;
+        let released = store.unlock(k(), stale).await;
         assert!(released != Released::Held || matches!(end, End::Released), "{end:?}");
 
         assert!(is_busy(&store, &rival).await, "{end:?}");
         let left = store.holder(&k()).await.remaining.expect("the lease must have an expiry");
         assert!(harness.timing().agrees(left, MINUTE), "{end:?}: {left:?}");
-        leave(&store, successor).await;
+        release(&store, successor).await;
         store.assert_free(&k()).await;
     }
 }
@@ -86,17 +89,20 @@ pub async fn a_stale_count_down_cannot_affect_the_next_latch(harness: &impl Harn
     let (step, open) = (Mode::CountDown { count: 2 }, Mode::Opening { count: 2 });
     let first_step = async || {
         if store.capabilities().modes.latch_set_up {
-            let _ = answered(store.set_limit(&SetLimitRequest::new(k(), 2), store.by()).await);
+            let _ = unwrap_reply(store.set_limit(&SetLimitRequest::new(k(), 2), store.by()).await);
         }
-        enter(&store, &step).await
+        acquire_new(&store, &step).await
     };
     let stale = first_step().await;
     assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
     first_step().await;
-    let _ = store.give_back(k(), stale).await;
+    let _ = store.unlock(k(), stale).await;
     assert!(is_busy(&store, &open).await);
-    enter(&store, &step).await;
-    assert!(matches!(store.ask_acquire(&tries(&open, token())).await, Acquired::Granted(_)));
+    acquire_new(&store, &step).await;
+    assert!(matches!(
+        store.send_acquire(&mode_request(&open, token())).await,
+        Acquired::Granted(_)
+    ));
 }
 
 pub async fn a_stale_party_cannot_affect_the_next_barrier(harness: &impl Harness) {
@@ -106,10 +112,10 @@ pub async fn a_stale_party_cannot_affect_the_next_barrier(harness: &impl Harness
     }
     let meet = Mode::Meeting { parties: 2 };
     let stale = queue(&store, &meet, 1).await;
-    let _ = store.take_as(&waits(&meet, token())).await;
+    let _ = store.take_as(&queued_request(&meet, token())).await;
     assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
     let successor = queue(&store, &meet, 1).await;
-    assert_ne!(store.give_back(k(), stale.token).await, Released::Withdrawn);
-    let _ = store.take_as(&waits(&meet, token())).await;
+    assert_ne!(store.unlock(k(), stale.token).await, Released::Withdrawn);
+    let _ = store.take_as(&queued_request(&meet, token())).await;
     let _ = store.fetch(&successor).await;
 }

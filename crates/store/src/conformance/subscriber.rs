@@ -10,7 +10,7 @@ use std::{
 
 use fencelock_core::{HandOff, Token, Wakeup};
 
-use super::support::Ask as _;
+use super::support::StoreExt as _;
 use crate::{Store, Subscription, WakeupSink, rt};
 
 /// The timeout for a wakeup that is due immediately, so that a missing wakeup fails the test.

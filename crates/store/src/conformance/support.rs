@@ -18,8 +18,8 @@ pub(super) const fn secs(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-pub(super) fn ttl(span: Duration) -> Ttl {
-    Ttl::new(span).expect("invalid TTL")
+pub(super) fn ttl(duration: Duration) -> Ttl {
+    Ttl::new(duration).expect("invalid TTL")
 }
 
 pub(super) fn name(bytes: impl AsRef<[u8]>) -> LockName {
@@ -48,17 +48,17 @@ pub(super) fn above(fencing_token: FencingToken, by: u64) -> FencingToken {
 
 /// Sends requests with a generous deadline, and panics on store errors.
 #[allow(async_fn_in_trait)] // Private, and each future is awaited where it is created.
-pub(super) trait Ask: Store {
+pub(super) trait StoreExt: Store {
     fn by(&self) -> Moment {
         self.clock().now().saturating_add(secs(30))
     }
 
-    async fn ask_acquire(&self, request: &AcquireRequest) -> Acquired {
+    async fn send_acquire(&self, request: &AcquireRequest) -> Acquired {
         self.acquire(request, self.by()).await.expect("acquire failed").answer
     }
 
     async fn try_take(&self, names: impl Into<Names>, token: Token) -> Acquired {
-        self.ask_acquire(&request(names, token)).await
+        self.send_acquire(&request(names, token)).await
     }
 
     async fn take(&self, names: impl Into<Names>, token: Token) -> Grant {
@@ -66,7 +66,7 @@ pub(super) trait Ask: Store {
     }
 
     async fn take_as(&self, request: &AcquireRequest) -> Grant {
-        match self.ask_acquire(request).await {
+        match self.send_acquire(request).await {
             Acquired::Granted(grant) => {
                 assert_eq!(grant.novelty, Novelty::Fresh, "{} was not free", request.names);
                 grant
@@ -80,32 +80,42 @@ pub(super) trait Ask: Store {
         fenced(&self.take(names, token).await)
     }
 
-    async fn renew_for(&self, names: impl Into<Names>, token: Token, span: Duration) -> Renewed {
-        let batch = [RenewRequest::new(names, token, ttl(span))];
-        let mut answers = self.ask_renew(&batch).await;
+    async fn renew_for(
+        &self,
+        names: impl Into<Names>,
+        token: Token,
+        duration: Duration,
+    ) -> Renewed {
+        let batch = [RenewRequest::new(names, token, ttl(duration))];
+        let mut answers = self.send_renew(&batch).await;
         assert_eq!(answers.len(), 1, "a batch of one renewal must get one reply");
         answers.remove(0)
     }
 
-    async fn ask_renew(&self, batch: &[RenewRequest]) -> Vec<Renewed> {
+    async fn send_renew(&self, batch: &[RenewRequest]) -> Vec<Renewed> {
         self.renew(batch, self.by()).await.expect("renew failed").answer
     }
 
-    async fn shorten_to(&self, names: impl Into<Names>, token: Token, span: Duration) -> Shortened {
-        let request = ShortenRequest::new(names, token, ttl(span));
+    async fn shorten_to(
+        &self,
+        names: impl Into<Names>,
+        token: Token,
+        duration: Duration,
+    ) -> Shortened {
+        let request = ShortenRequest::new(names, token, ttl(duration));
         self.shorten(&request, self.by()).await.expect("shorten failed").answer
     }
 
-    async fn give_back(&self, names: impl Into<Names>, token: Token) -> Released {
+    async fn unlock(&self, names: impl Into<Names>, token: Token) -> Released {
         let request = ReleaseRequest::new(names, token);
         self.release(&request, self.by()).await.expect("release failed").answer
     }
 
     async fn exchange(&self, names: impl Into<Names>, from: Token, to: Token) -> Exchanged {
-        self.ask_exchange(&ExchangeRequest::new(names, from, to, ttl(MINUTE))).await
+        self.send_exchange(&ExchangeRequest::new(names, from, to, ttl(MINUTE))).await
     }
 
-    async fn ask_exchange(&self, request: &ExchangeRequest) -> Exchanged {
+    async fn send_exchange(&self, request: &ExchangeRequest) -> Exchanged {
         self.exchange_token(request, self.by()).await.expect("exchange_token failed").answer
     }
 
@@ -114,11 +124,11 @@ pub(super) trait Ask: Store {
         self.raise_fence(&request, self.by()).await.expect("raise_fence failed").answer
     }
 
-    async fn ask_heal(&self, request: &HealRequest) -> Healed {
+    async fn send_heal(&self, request: &HealRequest) -> Healed {
         self.heal(request, self.by()).await.expect("heal failed").answer
     }
 
-    async fn look(&self, at: &LockName) -> Inspection {
+    async fn inspection(&self, at: &LockName) -> Inspection {
         let request = InspectRequest::new(at.clone());
         self.inspect(&request, self.by()).await.expect("inspect failed").answer
     }
@@ -128,14 +138,14 @@ pub(super) trait Ask: Store {
         self.force_release(&request, self.by()).await.expect("force_release failed").answer
     }
 
-    async fn ask_revoke(&self, at: &LockName) -> Revoked {
+    async fn send_revoke(&self, at: &LockName) -> Revoked {
         let request = RevokeRequest::new(at.clone());
         self.revoke(&request, self.by()).await.expect("revoke failed").answer
     }
 
     /// Adds or refreshes a queue entry at the first busy name, and checks its position.
     async fn queue(&self, request: &AcquireRequest, position: u32) -> Queued {
-        match self.ask_acquire(request).await {
+        match self.send_acquire(request).await {
             Acquired::Queued(queued) => {
                 assert_eq!(queued.position, position, "position of {}: {queued:?}", request.token);
                 queued
@@ -146,7 +156,7 @@ pub(super) trait Ask: Store {
 
     /// Polls as a waiter, and returns the grant that was handed to it.
     async fn fetch(&self, request: &AcquireRequest) -> Grant {
-        match self.ask_acquire(request).await {
+        match self.send_acquire(request).await {
             Acquired::Granted(grant) => {
                 assert_eq!(
                     grant.novelty,
@@ -161,7 +171,7 @@ pub(super) trait Ask: Store {
     }
 
     async fn holder(&self, at: &LockName) -> Holder {
-        match self.look(at).await {
+        match self.inspection(at).await {
             Inspection::Held(holder) => holder,
             other => panic!("{at} is not held: {other:?}"),
         }
@@ -175,12 +185,12 @@ pub(super) trait Ask: Store {
     }
 
     async fn assert_free(&self, at: &LockName) {
-        let seen = self.look(at).await;
+        let seen = self.inspection(at).await;
         assert!(matches!(seen, Inspection::Free { .. }), "{at} is not free: {seen:?}");
     }
 }
 
-impl<S: Store> Ask for S {}
+impl<S: Store> StoreExt for S {}
 
 /// Returns the grant's fencing token, and panics if it has none.
 #[track_caller]
@@ -214,7 +224,7 @@ pub(super) fn assert_error<A: std::fmt::Debug>(
 
 /// Returns the reply's value, and panics on a store error.
 #[track_caller]
-pub(super) fn answered<A>(result: StoreResult<A>) -> A {
+pub(super) fn unwrap_reply<A>(result: StoreResult<A>) -> A {
     result.expect("the request failed").answer
 }
 
@@ -229,7 +239,7 @@ pub(super) async fn poll_once<F: Future>(future: F) -> Option<F::Output> {
 }
 
 /// Runs futures concurrently until all complete.
-pub(super) async fn all_at_once<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+pub(super) async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<_> =
         futures.into_iter().map(|future| (Box::pin(future), None::<F::Output>)).collect();
     poll_fn(|context| {

@@ -4,14 +4,14 @@ use fencelock_core::{InspectRequest, Retain};
 
 use super::{
     Harness,
-    support::{Ask as _, MINUTE, name, request, secs, token},
+    support::{MINUTE, StoreExt as _, name, request, secs, token},
 };
 use crate::Store;
 
 pub async fn replies_carry_a_time_that_moves_with_the_store(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let first = store.acquire(&asked, store.by()).await.expect("acquire failed");
+    let req = request(name("k"), token());
+    let first = store.acquire(&req, store.by()).await.expect("acquire failed");
     harness.advance(&store, secs(7)).await;
     let look = InspectRequest::new(name("k"));
     let second = store.inspect(&look, store.by()).await.expect("inspect failed");
@@ -25,10 +25,10 @@ pub async fn replies_carry_a_time_that_moves_with_the_store(harness: &impl Harne
 
 pub async fn the_time_of_a_reply_explains_its_answer(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let asked = request(name("k"), token());
-    let grant = store.acquire(&asked, store.by()).await.expect("acquire failed");
+    let req = request(name("k"), token());
+    let grant = store.acquire(&req, store.by()).await.expect("acquire failed");
     harness.advance(&store, secs(13)).await;
-    let again = store.acquire(&asked, store.by()).await.expect("acquire failed");
+    let again = store.acquire(&req, store.by()).await.expect("acquire failed");
     assert_eq!(grant.at.is_some(), store.capabilities().store_time);
     let (Some(granted_at), Some(again_at)) = (grant.at, again.at) else { return };
     let fencelock_core::Acquired::Granted(again) = again.answer else { panic!("not granted") };
@@ -40,9 +40,9 @@ pub async fn one_life_of_a_store_has_one_name(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let first = store.connect(store.by()).await.expect("connect failed").incarnation;
-    let asked = request(name("k"), token());
-    let second = store.acquire(&asked, store.by()).await.expect("acquire failed").incarnation;
-    let third = other.acquire(&asked, other.by()).await.expect("acquire failed").incarnation;
+    let req = request(name("k"), token());
+    let second = store.acquire(&req, store.by()).await.expect("acquire failed").incarnation;
+    let third = other.acquire(&req, other.by()).await.expect("acquire failed").incarnation;
     // A reply may omit the incarnation, but all reported values must be equal.
     let said: Vec<_> = [first, second, third].into_iter().flatten().collect();
     assert!(said.windows(2).all(|pair| pair[0] == pair[1]), "{said:?}");
@@ -51,11 +51,11 @@ pub async fn one_life_of_a_store_has_one_name(harness: &impl Harness) {
 pub async fn a_lease_of_which_nothing_is_retained_still_lasts(harness: &impl Harness) {
     let store = harness.fresh().await;
     let timing = harness.timing();
-    let mut asked = request(name("k"), token());
-    asked.retain = Retain::NOTHING;
-    let _ = store.take_as(&asked).await;
+    let mut req = request(name("k"), token());
+    req.retain = Retain::NOTHING;
+    let _ = store.take_as(&req).await;
     harness.advance(&store, MINUTE - timing.before_end()).await;
-    store.assert_held_by(&name("k"), asked.token).await;
+    store.assert_held_by(&name("k"), req.token).await;
     harness.advance(&store, timing.before_end() + timing.grain).await;
     let _ = store.take(name("k"), token()).await;
 }

@@ -14,10 +14,10 @@ use super::{
     Harness,
     line::{CLAIM, busy},
     support::{
-        Ask as _, MINUTE, answered, assert_unsupported, fenced, metadata, name, request, secs,
-        token, ttl,
+        MINUTE, StoreExt as _, assert_unsupported, fenced, metadata, name, request, secs, token,
+        ttl, unwrap_reply,
     },
-    wakeups::listening,
+    wakeups::subscribe,
 };
 use crate::{Capabilities, Modes, Store};
 
@@ -37,17 +37,17 @@ pub(super) fn k() -> LockName {
 }
 
 /// Returns a request that does not enqueue.
-pub(super) fn tries(mode: &Mode, token: Token) -> AcquireRequest {
-    let mut tries = request(k(), token);
-    tries.mode = mode.clone();
-    tries
+pub(super) fn mode_request(mode: &Mode, token: Token) -> AcquireRequest {
+    let mut req = request(k(), token);
+    req.mode = mode.clone();
+    req
 }
 
 /// Returns a request that enqueues if the lock is busy.
-pub(super) fn waits(mode: &Mode, token: Token) -> AcquireRequest {
-    let mut waits = tries(mode, token);
-    waits.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
-    waits
+pub(super) fn queued_request(mode: &Mode, token: Token) -> AcquireRequest {
+    let mut req = mode_request(mode, token);
+    req.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
+    req
 }
 
 /// Returns whether the store has every mode. The cases that ask also rely on a queue, fencing
@@ -66,7 +66,7 @@ pub(super) async fn supports(store: &impl Store, needed: impl Fn(Capabilities) -
     let can = store.capabilities().modes;
     let modes = [READ, permits(1, 2), owned("me"), Mode::Meeting { parties: 2 }];
     for mode in modes.iter().filter(|mode| !can.has(mode)) {
-        assert_unsupported(store.acquire(&tries(mode, token()), by).await);
+        assert_unsupported(store.acquire(&mode_request(mode, token()), by).await);
     }
     if !can.downgrade {
         assert_unsupported(store.downgrade(&DowngradeRequest::new(k(), token()), by).await);
@@ -79,35 +79,35 @@ pub(super) async fn supports(store: &impl Store, needed: impl Fn(Capabilities) -
 }
 
 async fn share(store: &impl Store, mode: &Mode, token: Token) -> Grant {
-    store.take_as(&tries(mode, token)).await
+    store.take_as(&mode_request(mode, token)).await
 }
 
 /// Acquires `k` with a new token, and returns the token.
-pub(super) async fn enter(store: &impl Store, mode: &Mode) -> Token {
+pub(super) async fn acquire_new(store: &impl Store, mode: &Mode) -> Token {
     let token = token();
     let _ = share(store, mode, token).await;
     token
 }
 
 pub(super) async fn is_busy(store: &impl Store, mode: &Mode) -> bool {
-    matches!(store.ask_acquire(&tries(mode, token())).await, Acquired::Busy(_))
+    matches!(store.send_acquire(&mode_request(mode, token())).await, Acquired::Busy(_))
 }
 
 pub(super) async fn queue(store: &impl Store, mode: &Mode, position: u32) -> AcquireRequest {
-    let waiter = waits(mode, token());
+    let waiter = queued_request(mode, token());
     store.queue(&waiter, position).await;
     waiter
 }
 
-async fn still_waits(store: &impl Store, waiter: &AcquireRequest) -> Queued {
-    match store.ask_acquire(waiter).await {
+async fn assert_queued(store: &impl Store, waiter: &AcquireRequest) -> Queued {
+    match store.send_acquire(waiter).await {
         Acquired::Queued(queued) => queued,
         other => panic!("expected `Queued`, not {other:?}"),
     }
 }
 
-pub(super) async fn leave(store: &impl Store, token: Token) {
-    assert_eq!(store.give_back(k(), token).await, Released::Held);
+pub(super) async fn release(store: &impl Store, token: Token) {
+    assert_eq!(store.unlock(k(), token).await, Released::Held);
 }
 
 /// Checks that a later grant has a larger fencing token, if the store has fencing tokens.
@@ -127,15 +127,15 @@ fn assert_ended(store: &impl Store, why: &NotHeld) {
 }
 
 /// Releases a share that has ended, and checks the reply as [`assert_ended`] does.
-async fn leave_late(store: &impl Store, token: Token) {
-    match store.give_back(k(), token).await {
+async fn release_expired(store: &impl Store, token: Token) {
+    match store.unlock(k(), token).await {
         Released::Taken if !store.capabilities().remembers_tokens => {}
         released => assert_eq!(released, Released::Expired),
     }
 }
 
 async fn limit(store: &impl Store, limit: u32) -> LimitSet {
-    answered(store.set_limit(&SetLimitRequest::new(k(), limit), store.by()).await)
+    unwrap_reply(store.set_limit(&SetLimitRequest::new(k(), limit), store.by()).await)
 }
 
 pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) {
@@ -149,15 +149,15 @@ pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) 
     let two = share(&other, &READ, second).await;
     assert_later(&store, &two, &one);
     assert!(is_busy(&store, &WRITE).await);
-    leave(&other, first).await;
+    release(&other, first).await;
     assert!(is_busy(&store, &WRITE).await);
-    leave(&store, second).await;
+    release(&store, second).await;
     let writer = token();
     assert_later(&store, &share(&other, &WRITE, writer).await, &two);
     assert!(is_busy(&store, &READ).await);
     assert!(is_busy(&store, &WRITE).await);
-    leave(&store, writer).await;
-    enter(&store, &READ).await;
+    release(&store, writer).await;
+    acquire_new(&store, &READ).await;
 }
 
 pub async fn a_share_that_ends_unrenewed_keeps_nobody_out(harness: &impl Harness) {
@@ -165,15 +165,15 @@ pub async fn a_share_that_ends_unrenewed_keeps_nobody_out(harness: &impl Harness
     if !supports(&store, |can| can.modes.shared).await {
         return;
     }
-    let mut short = tries(&READ, token());
+    let mut short = mode_request(&READ, token());
     short.ttl = ttl(secs(1));
     let _ = store.take_as(&short).await;
-    let _ = enter(&store, &READ).await;
-    let mut writer = tries(&WRITE, token());
+    let _ = acquire_new(&store, &READ).await;
+    let mut writer = mode_request(&WRITE, token());
     writer.ttl = ttl(secs(3_600));
-    assert!(matches!(store.ask_acquire(&writer).await, Acquired::Busy(_)));
+    assert!(matches!(store.send_acquire(&writer).await, Acquired::Busy(_)));
     harness.advance(&store, secs(2)).await;
-    assert!(matches!(store.ask_acquire(&writer).await, Acquired::Busy(_)));
+    assert!(matches!(store.send_acquire(&writer).await, Acquired::Busy(_)));
     let holders = store.holder(&k()).await.sharing.expect("`sharing` must be set").holders;
     // A format without timestamps may count an expired reader until the lock ends.
     assert!(holders == 1 || holders == 2 && !store.capabilities().store_time, "{holders}");
@@ -188,7 +188,7 @@ pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_bat
     if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
     }
-    let reader = enter(&store, &READ).await;
+    let reader = acquire_new(&store, &READ).await;
     let writer = queue(&store, &WRITE, 1).await;
     assert!(is_busy(&store, &READ).await, "a reader must not overtake a waiting writer");
     let mut behind = Vec::new();
@@ -196,15 +196,15 @@ pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_bat
         behind.push(queue(&store, &READ, position).await);
     }
     let last = queue(&store, &WRITE, 5).await;
-    leave(&store, reader).await;
+    release(&store, reader).await;
     let _ = store.fetch(&writer).await;
-    leave(&store, writer.token).await;
+    release(&store, writer.token).await;
     for waiter in &behind {
         let _ = store.fetch(waiter).await;
     }
     for waiter in &behind {
-        still_waits(&store, &last).await;
-        leave(&store, waiter.token).await;
+        assert_queued(&store, &last).await;
+        release(&store, waiter.token).await;
     }
     let _ = store.fetch(&last).await;
 }
@@ -214,7 +214,7 @@ pub async fn a_share_is_renewed_shortened_and_released_by_itself(harness: &impl 
     if !supports(&store, |can| can.modes.shared).await {
         return;
     }
-    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
+    let (first, second) = (acquire_new(&store, &READ).await, acquire_new(&store, &READ).await);
     let hour = secs(3_600);
     let renewed = store.renew_for(k(), first, hour).await;
     assert!(renewed.remaining().is_some_and(|left| left <= hour && left > MINUTE), "{renewed:?}");
@@ -229,9 +229,9 @@ pub async fn a_share_is_renewed_shortened_and_released_by_itself(harness: &impl 
             other => panic!("an ended lease must not be renewable: {other:?}"),
         }
     }
-    leave_late(&store, second).await;
+    release_expired(&store, second).await;
     assert!(store.renew_for(k(), first, hour).await.remaining().is_some());
-    leave(&store, first).await;
+    release(&store, first).await;
     store.assert_free(&k()).await;
 }
 
@@ -240,17 +240,17 @@ pub async fn a_copy_of_a_share_is_repeated_and_a_late_one_is_refused(harness: &i
     if !has_all_modes(&store).await {
         return;
     }
-    let asked = tries(&permits(2, 5), token());
-    let first = store.take_as(&asked).await;
-    let other = enter(&store, &permits(1, 5)).await;
-    let again = store.fetch(&asked).await;
+    let req = mode_request(&permits(2, 5), token());
+    let first = store.take_as(&req).await;
+    let other = acquire_new(&store, &permits(1, 5)).await;
+    let again = store.fetch(&req).await;
     assert_eq!((again.fence, again.novelty), (first.fence, Novelty::Repeated));
     assert_eq!(store.holder(&k()).await.sharing.expect("`sharing` must be set").used, 3);
-    leave(&store, asked.token).await;
-    let late = store.ask_acquire(&asked).await;
+    release(&store, req.token).await;
+    let late = store.send_acquire(&req).await;
     assert_eq!(late, Acquired::Refused(Refusal::TokenRetired));
-    leave(&store, other).await;
-    let late = store.ask_acquire(&asked).await;
+    release(&store, other).await;
+    let late = store.send_acquire(&req).await;
     assert_eq!(late, Acquired::Refused(Refusal::TokenRetired));
     store.assert_free(&k()).await;
 }
@@ -260,16 +260,16 @@ pub async fn the_release_of_a_share_says_the_same_again(harness: &impl Harness) 
     if !supports(&store, |can| can.modes.shared && can.remembers_tokens).await {
         return;
     }
-    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
-    leave(&store, first).await;
-    leave(&store, first).await;
-    leave(&store, second).await;
-    leave(&store, first).await;
-    leave(&store, second).await;
-    assert_eq!(store.give_back(k(), token()).await, Released::Expired);
-    let writer = enter(&store, &WRITE).await;
-    assert_eq!(store.give_back(k(), first).await, Released::Taken);
-    leave(&store, writer).await;
+    let (first, second) = (acquire_new(&store, &READ).await, acquire_new(&store, &READ).await);
+    release(&store, first).await;
+    release(&store, first).await;
+    release(&store, second).await;
+    release(&store, first).await;
+    release(&store, second).await;
+    assert_eq!(store.unlock(k(), token()).await, Released::Expired);
+    let writer = acquire_new(&store, &WRITE).await;
+    assert_eq!(store.unlock(k(), first).await, Released::Taken);
+    release(&store, writer).await;
 }
 
 pub async fn a_writer_becomes_a_reader_under_the_same_number(harness: &impl Harness) {
@@ -283,23 +283,23 @@ pub async fn a_writer_becomes_a_reader_under_the_same_number(harness: &impl Harn
     let next = queue(&store, &WRITE, 2).await;
     let ask = DowngradeRequest::new(k(), writer);
     for _ in 0..2 {
-        match answered(store.downgrade(&ask, store.by()).await) {
+        match unwrap_reply(store.downgrade(&ask, store.by()).await) {
             Downgraded::Shared { remaining } => assert!(remaining <= MINUTE),
             other @ Downgraded::NotHeld(_) => panic!("the downgrade must succeed: {other:?}"),
             other => panic!("{other:?}"),
         }
     }
     let _ = store.fetch(&reader).await;
-    let again = store.fetch(&tries(&READ, writer)).await;
+    let again = store.fetch(&mode_request(&READ, writer)).await;
     assert_eq!(fenced(&again), number);
-    still_waits(&store, &next).await;
+    assert_queued(&store, &next).await;
     let stranger = DowngradeRequest::new(k(), token());
-    let answer = answered(store.downgrade(&stranger, store.by()).await);
+    let answer = unwrap_reply(store.downgrade(&stranger, store.by()).await);
     assert_eq!(answer, Downgraded::NotHeld(NotHeld::Expired));
-    leave(&store, writer).await;
-    leave(&store, reader.token).await;
+    release(&store, writer).await;
+    release(&store, reader.token).await;
     assert!(fenced(&store.fetch(&next).await) > number);
-    let late = answered(store.downgrade(&ask, store.by()).await);
+    let late = unwrap_reply(store.downgrade(&ask, store.by()).await);
     assert_eq!(late, Downgraded::NotHeld(NotHeld::Taken));
 }
 
@@ -310,18 +310,18 @@ pub async fn permits_are_as_many_as_the_limit_and_large_requests_keep_their_plac
     if !has_all_modes(&store).await {
         return;
     }
-    let two = enter(&store, &permits(2, 4)).await;
-    let one = enter(&store, &permits(1, 4)).await;
+    let two = acquire_new(&store, &permits(2, 4)).await;
+    let one = acquire_new(&store, &permits(1, 4)).await;
     assert!(is_busy(&store, &permits(2, 4)).await);
     let all = queue(&store, &permits(4, 4), 1).await;
     assert!(is_busy(&store, &permits(1, 4)).await, "a request must not overtake a larger waiter");
     let small = queue(&store, &permits(1, 4), 2).await;
-    leave(&store, two).await;
-    still_waits(&store, &all).await;
-    leave(&store, one).await;
+    release(&store, two).await;
+    assert_queued(&store, &all).await;
+    release(&store, one).await;
     let _ = store.fetch(&all).await;
-    still_waits(&store, &small).await;
-    leave(&store, all.token).await;
+    assert_queued(&store, &small).await;
+    release(&store, all.token).await;
     let _ = store.fetch(&small).await;
 }
 
@@ -330,13 +330,13 @@ pub async fn another_limit_is_answered_with_the_one_that_is_kept(harness: &impl 
     if !supports(&store, |can| can.modes.permits).await {
         return;
     }
-    let holder = enter(&store, &permits(1, 4)).await;
+    let holder = acquire_new(&store, &permits(1, 4)).await;
     let kept = Acquired::Refused(Refusal::LimitDiffers { limit: 4 });
-    assert_eq!(store.ask_acquire(&tries(&permits(1, 5), token())).await, kept);
-    assert_eq!(store.ask_acquire(&waits(&permits(1, 3), token())).await, kept);
-    leave(&store, holder).await;
-    assert_eq!(store.ask_acquire(&tries(&permits(1, 5), token())).await, kept);
-    enter(&store, &permits(4, 4)).await;
+    assert_eq!(store.send_acquire(&mode_request(&permits(1, 5), token())).await, kept);
+    assert_eq!(store.send_acquire(&queued_request(&permits(1, 3), token())).await, kept);
+    release(&store, holder).await;
+    assert_eq!(store.send_acquire(&mode_request(&permits(1, 5), token())).await, kept);
+    acquire_new(&store, &permits(4, 4)).await;
 }
 
 pub async fn the_limit_is_changed_for_those_who_come_and_those_who_hold(harness: &impl Harness) {
@@ -345,22 +345,22 @@ pub async fn the_limit_is_changed_for_those_who_come_and_those_who_hold(harness:
         return;
     }
     assert_eq!(limit(&store, 2).await, LimitSet::Set { before: None, used: 0 });
-    let both = enter(&store, &permits(2, 2)).await;
+    let both = acquire_new(&store, &permits(2, 2)).await;
     assert_eq!(limit(&store, 3).await, LimitSet::Set { before: Some(2), used: 2 });
-    let third = enter(&store, &permits(1, 3)).await;
+    let third = acquire_new(&store, &permits(1, 3)).await;
     assert_eq!(limit(&store, 1).await, LimitSet::Set { before: Some(3), used: 3 });
     assert!(is_busy(&store, &permits(1, 1)).await);
     assert!(store.renew_for(k(), both, MINUTE).await.remaining().is_some());
-    leave(&store, both).await;
+    release(&store, both).await;
     assert!(is_busy(&store, &permits(1, 1)).await);
     let waiter = queue(&store, &permits(1, 1), 1).await;
     assert_eq!(limit(&store, 2).await, LimitSet::Set { before: Some(1), used: 1 });
     // The waiter enqueued with limit 1, so it must retry with the new limit.
     let told = Acquired::Refused(Refusal::LimitDiffers { limit: 2 });
-    assert_eq!(store.ask_acquire(&waiter).await, told);
-    leave(&store, third).await;
+    assert_eq!(store.send_acquire(&waiter).await, told);
+    release(&store, third).await;
     let writer = {
-        enter(&store, &permits(2, 2)).await;
+        acquire_new(&store, &permits(2, 2)).await;
         limit(&harness.another(&store).await, 9).await
     };
     assert_eq!(writer, LimitSet::Set { before: Some(2), used: 2 });
@@ -378,9 +378,9 @@ pub async fn holds_of_one_owner_have_one_number_and_mind_no_line(harness: &impl 
     for mode in [READ, WRITE, owned("job 9")] {
         assert!(is_busy(&store, &mode).await);
     }
-    leave(&store, first).await;
-    still_waits(&store, &waiter).await;
-    leave(&store, again).await;
+    release(&store, first).await;
+    assert_queued(&store, &waiter).await;
+    release(&store, again).await;
     assert!(fenced(&store.fetch(&waiter).await) > number);
     let owner = store.holder(&k()).await.sharing.and_then(|sharing| sharing.owner);
     assert_eq!(owner, Owner::new("job 8").ok());
@@ -392,20 +392,23 @@ pub async fn a_latch_opens_with_its_last_step(harness: &impl Harness) {
         return;
     }
     let (step, open) = (Mode::CountDown { count: 2 }, Mode::Opening { count: 2 });
-    let waiter = waits(&open, token());
+    let waiter = queued_request(&open, token());
     let queued = store.queue(&waiter, 1).await;
     assert_eq!(queued.busy.holder.remaining, None, "a latch without steps must have no expiry");
-    let one = enter(&store, &step).await;
-    still_waits(&store, &waiter).await;
-    let _ = store.fetch(&tries(&step, one)).await;
-    still_waits(&store, &waiter).await;
-    enter(&store, &step).await;
-    assert!(matches!(store.ask_acquire(&waiter).await, Acquired::Granted(_)));
-    assert!(matches!(store.ask_acquire(&tries(&open, token())).await, Acquired::Granted(_)));
+    let one = acquire_new(&store, &step).await;
+    assert_queued(&store, &waiter).await;
+    let _ = store.fetch(&mode_request(&step, one)).await;
+    assert_queued(&store, &waiter).await;
+    acquire_new(&store, &step).await;
+    assert!(matches!(store.send_acquire(&waiter).await, Acquired::Granted(_)));
+    assert!(matches!(
+        store.send_acquire(&mode_request(&open, token())).await,
+        Acquired::Granted(_)
+    ));
     let sharing = store.holder(&k()).await.sharing.expect("`sharing` must be set");
     assert_eq!((sharing.used, sharing.limit, sharing.holders), (2, Some(2), 2));
     // A step after the latch opens has no effect.
-    enter(&store, &step).await;
+    acquire_new(&store, &step).await;
     assert_eq!(store.holder(&k()).await.sharing.expect("`sharing` must be set").used, 2);
     harness.advance(&store, secs(61)).await;
     assert!(is_busy(&store, &open).await, "latch steps must expire with their TTL");
@@ -419,19 +422,19 @@ pub async fn a_barrier_lets_all_parties_go_at_once(harness: &impl Harness) {
     let meet = Mode::Meeting { parties: 3 };
     let first = queue(&store, &meet, 1).await;
     let second = queue(&store, &meet, 2).await;
-    still_waits(&store, &first).await;
-    let last = waits(&meet, token());
+    assert_queued(&store, &first).await;
+    let last = queued_request(&meet, token());
     let number = store.take_as(&last).await.fence;
     for waiter in [&first, &second] {
         assert_eq!(store.fetch(waiter).await.fence, number);
     }
     let next = queue(&store, &meet, 1).await;
     for waiter in [&last, &second, &first] {
-        leave(&store, waiter.token).await;
+        release(&store, waiter.token).await;
     }
-    still_waits(&store, &next).await;
+    assert_queued(&store, &next).await;
     let _ = queue(&store, &meet, 2).await;
-    assert!(store.take_as(&waits(&meet, token())).await.fence.token() > number.token());
+    assert!(store.take_as(&queued_request(&meet, token())).await.fence.token() > number.token());
 }
 
 pub async fn a_party_that_gave_up_is_not_counted(harness: &impl Harness) {
@@ -441,14 +444,14 @@ pub async fn a_party_that_gave_up_is_not_counted(harness: &impl Harness) {
     }
     let meet = Mode::Meeting { parties: 2 };
     let first = queue(&store, &meet, 1).await;
-    assert_eq!(store.give_back(k(), first.token).await, Released::Withdrawn);
-    let mut silent = waits(&meet, token());
+    assert_eq!(store.unlock(k(), first.token).await, Released::Withdrawn);
+    let mut silent = queued_request(&meet, token());
     silent.place = Some(PlaceRequest::new(ttl(CLAIM), secs(1)));
     store.queue(&silent, 1).await;
     harness.advance(&store, secs(2)).await;
-    let third = waits(&meet, token());
-    still_waits(&store, &third).await;
-    let _ = store.take_as(&waits(&meet, token())).await;
+    let third = queued_request(&meet, token());
+    assert_queued(&store, &third).await;
+    let _ = store.take_as(&queued_request(&meet, token())).await;
     let _ = store.fetch(&third).await;
 }
 
@@ -466,17 +469,20 @@ pub async fn another_kind_of_lock_is_foreign_until_the_name_is_free(harness: &im
     let holder = token();
     let number = fenced(&share(&store, &permits(1, 2), holder).await);
     assert!(is_foreign(store.try_take(k(), token()).await, Kind::Semaphore));
-    assert!(is_foreign(store.ask_acquire(&waits(&READ, token())).await, Kind::Semaphore));
-    leave(&store, holder).await;
+    assert!(is_foreign(store.send_acquire(&queued_request(&READ, token())).await, Kind::Semaphore));
+    release(&store, holder).await;
     let writer = token();
     assert!(fenced(&store.take(k(), writer).await) > number);
-    assert!(is_foreign(store.ask_acquire(&tries(&permits(1, 2), token())).await, Kind::Lock));
+    assert!(is_foreign(
+        store.send_acquire(&mode_request(&permits(1, 2), token())).await,
+        Kind::Lock
+    ));
     let lock = ForeignKind::Kind(Kind::Lock.as_str().into());
     assert_eq!(limit(&store, 3).await, LimitSet::Foreign(lock));
-    leave(&store, writer).await;
+    release(&store, writer).await;
     let waiter = queue(&store, &Mode::Opening { count: 1 }, 1).await;
     assert!(is_foreign(store.try_take(k(), token()).await, Kind::Latch));
-    assert_eq!(store.give_back(k(), waiter.token).await, Released::Withdrawn);
+    assert_eq!(store.unlock(k(), waiter.token).await, Released::Withdrawn);
     let _ = store.take(k(), token()).await;
 }
 
@@ -489,7 +495,7 @@ pub async fn an_inspection_shows_the_holders_and_a_contender_hears_how_many(
     }
     let mut holders = Vec::new();
     for _ in 0..3 {
-        holders.push(enter(&store, &permits(2, 7)).await);
+        holders.push(acquire_new(&store, &permits(2, 7)).await);
     }
     let holder = store.holder(&k()).await;
     assert_eq!((holder.kind, holder.proof), (Kind::Semaphore, Some(Proof::from(holders[2]))));
@@ -497,7 +503,7 @@ pub async fn an_inspection_shows_the_holders_and_a_contender_hears_how_many(
     assert_eq!((sharing.holders, sharing.used, sharing.limit), (3, 6, Some(7)));
     let others: Vec<_> = sharing.others.iter().map(|other| other.proof.clone()).collect();
     assert_eq!(others, [Some(Proof::from(holders[1])), Some(Proof::from(holders[0]))]);
-    let seen = busy(store.ask_acquire(&tries(&permits(2, 7), token())).await).holder;
+    let seen = busy(store.send_acquire(&mode_request(&permits(2, 7), token())).await).holder;
     assert_eq!((seen.proof, seen.kind), (None, Kind::Semaphore));
     let sharing = seen.sharing.expect("`sharing` must be set");
     assert_eq!((sharing.holders, sharing.used, sharing.others.len()), (3, 6, 0));
@@ -508,9 +514,9 @@ pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
     if !supports(&store, |can| can.modes.shared && can.queue && can.revoke).await {
         return;
     }
-    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
+    let (first, second) = (acquire_new(&store, &READ).await, acquire_new(&store, &READ).await);
     let waiter = queue(&store, &WRITE, 1).await;
-    match store.ask_revoke(&k()).await {
+    match store.send_revoke(&k()).await {
         Revoked::Requested(holder) => assert!(holder.revoked),
         other => panic!("expected `Requested`, not {other:?}"),
     }
@@ -522,8 +528,8 @@ pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
     }
     assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
     let _ = store.fetch(&waiter).await;
-    assert_eq!(store.give_back(k(), first).await, Released::Taken);
-    leave(&store, waiter.token).await;
+    assert_eq!(store.unlock(k(), first).await, Released::Taken);
+    release(&store, waiter.token).await;
 }
 
 pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
@@ -533,7 +539,7 @@ pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
     }
     let (first, heir) = (token(), token());
     let before = share(&store, &READ, first).await;
-    let beside = enter(&store, &READ).await;
+    let beside = acquire_new(&store, &READ).await;
     match store.exchange(k(), first, heir).await {
         Exchanged::Granted(grant) => assert_later(&store, &grant, &before),
         other => panic!("the exchange must succeed: {other:?}"),
@@ -542,9 +548,9 @@ pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
         Exchanged::NotHeld(why) => assert_ended(&store, &why),
         other => panic!("a token must not be exchanged twice: {other:?}"),
     }
-    leave_late(&store, first).await;
-    leave(&store, heir).await;
-    leave(&store, beside).await;
+    release_expired(&store, first).await;
+    release(&store, heir).await;
+    release(&store, beside).await;
     store.assert_free(&k()).await;
 }
 
@@ -555,20 +561,20 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
     }
     let every_byte: Vec<u8> = (0..=255).chain(0..=255).chain([b'\r', b'\n']).collect();
     let said = [metadata("first"), metadata(every_byte), Metadata::default()];
-    let subscribers = [listening(&store).await, listening(&store).await, None];
+    let subscribers = [subscribe(&store).await, subscribe(&store).await, None];
     let mut tokens = Vec::new();
     for (metadata, subscriber) in said.iter().zip(&subscribers) {
-        let mut asked = tries(&READ, token());
-        asked.metadata = metadata.clone();
-        asked.listener = subscriber.as_ref().map(|(_, subscription)| subscription.listener);
-        let _ = store.take_as(&asked).await;
-        tokens.push(asked.token);
+        let mut req = mode_request(&READ, token());
+        req.metadata = metadata.clone();
+        req.listener = subscriber.as_ref().map(|(_, subscription)| subscription.listener);
+        let _ = store.take_as(&req).await;
+        tokens.push(req.token);
     }
     let holder = store.holder(&k()).await;
     let sharing = holder.sharing.expect("`sharing` must be set");
     let shown: Vec<_> = sharing.others.iter().rev().map(|other| other.metadata.clone()).collect();
     assert_eq!((shown, holder.metadata), (said[..2].to_vec(), said[2].clone()));
-    let _ = store.ask_revoke(&k()).await;
+    let _ = store.send_revoke(&k()).await;
     for (subscriber, token) in subscribers.iter().zip(&tokens) {
         if let Some((subscriber, _)) = subscriber {
             subscriber.wait_for(|wakeup| (*wakeup == Wakeup::Revoked(*token)).then_some(())).await;
@@ -583,7 +589,7 @@ pub async fn many_shares_come_and_go(harness: &impl Harness) {
     }
     let mut tokens = Vec::new();
     for _ in 0..100 {
-        tokens.push(enter(&store, &READ).await);
+        tokens.push(acquire_new(&store, &READ).await);
     }
     let can = store.capabilities();
     let waiter = if can.queue { Some(queue(&store, &WRITE, 1).await) } else { None };
@@ -597,7 +603,7 @@ pub async fn many_shares_come_and_go(harness: &impl Harness) {
         if index % 7 == 0 {
             assert!(store.renew_for(k(), token, MINUTE).await.remaining().is_some());
         }
-        leave(&store, token).await;
+        release(&store, token).await;
     }
     let _ = match waiter {
         Some(waiter) => store.fetch(&waiter).await,
@@ -610,13 +616,13 @@ pub async fn a_handed_share_runs_for_its_claim(harness: &impl Harness) {
     if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
     }
-    let writer = enter(&store, &WRITE).await;
+    let writer = acquire_new(&store, &WRITE).await;
     let (lazy, quick) = (queue(&store, &READ, 1).await, queue(&store, &READ, 2).await);
-    leave(&store, writer).await;
+    release(&store, writer).await;
     assert!(store.fetch(&lazy).await.remaining <= CLAIM);
     assert!(store.renew_for(k(), quick.token, MINUTE).await.remaining() > Some(CLAIM));
     harness.advance(&store, CLAIM + Duration::from_secs(1)).await;
-    let late = store.ask_acquire(&lazy).await;
+    let late = store.send_acquire(&lazy).await;
     assert!(!matches!(&late, Acquired::Granted(grant) if grant.novelty == Novelty::Repeated));
     let _ = store.fetch(&quick).await;
 }
@@ -630,15 +636,16 @@ pub async fn what_is_left_of_a_crowd_is_a_free_name_with_its_number(harness: &im
     let _ = share(&store, &READ, first).await;
     let fencing_token = share(&store, &READ, second).await.fence.token();
     assert_eq!(fencing_token.is_some(), store.capabilities().fencing);
-    leave(&store, second).await;
-    leave(&store, first).await;
-    assert_eq!(store.look(&k()).await, Inspection::Free { fencing_token });
-    let page =
-        answered(store.list(&fencelock_core::ListRequest::new(k().as_bytes()), store.by()).await);
+    release(&store, second).await;
+    release(&store, first).await;
+    assert_eq!(store.inspection(&k()).await, Inspection::Free { fencing_token });
+    let page = unwrap_reply(
+        store.list(&fencelock_core::ListRequest::new(k().as_bytes()), store.by()).await,
+    );
     assert!(page.locks.is_empty(), "{page:?}");
-    let writer = enter(&store, &WRITE).await;
+    let writer = acquire_new(&store, &WRITE).await;
     assert!(is_busy(&store, &READ).await);
-    leave(&store, writer).await;
+    release(&store, writer).await;
 }
 
 pub async fn a_downgrade_admits_readers_but_no_writer(harness: &impl Harness) {
@@ -646,15 +653,15 @@ pub async fn a_downgrade_admits_readers_but_no_writer(harness: &impl Harness) {
     if !supports(&store, |can| can.modes.downgrade).await {
         return;
     }
-    let writer = enter(&store, &WRITE).await;
+    let writer = acquire_new(&store, &WRITE).await;
     for _ in 0..2 {
         let reply =
-            answered(store.downgrade(&DowngradeRequest::new(k(), writer), store.by()).await);
+            unwrap_reply(store.downgrade(&DowngradeRequest::new(k(), writer), store.by()).await);
         assert!(matches!(reply, Downgraded::Shared { .. }), "{reply:?}");
     }
-    for reader in [enter(&store, &READ).await, writer] {
+    for reader in [acquire_new(&store, &READ).await, writer] {
         assert!(is_busy(&store, &WRITE).await);
-        leave(&store, reader).await;
+        release(&store, reader).await;
     }
     store.assert_free(&k()).await;
 }
@@ -665,14 +672,14 @@ pub async fn each_hold_of_an_owner_counts_once(harness: &impl Harness) {
         return;
     }
     let mode = owned("job-7");
-    let (outer, inner) = (enter(&store, &mode).await, enter(&store, &mode).await);
-    let _ = store.fetch(&tries(&mode, inner)).await;
-    leave(&store, inner).await;
+    let (outer, inner) = (acquire_new(&store, &mode).await, acquire_new(&store, &mode).await);
+    let _ = store.fetch(&mode_request(&mode, inner)).await;
+    release(&store, inner).await;
     for not_a_holder in [inner, token()] {
-        let _ = store.give_back(k(), not_a_holder).await;
+        let _ = store.unlock(k(), not_a_holder).await;
     }
     assert!(is_busy(&store, &owned("job-8")).await);
-    leave(&store, outer).await;
+    release(&store, outer).await;
     store.assert_free(&k()).await;
 }
 
@@ -681,12 +688,12 @@ pub async fn a_readers_resent_requests_count_once(harness: &impl Harness) {
     if !supports(&store, |can| can.modes.shared).await {
         return;
     }
-    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
-    let _ = store.fetch(&tries(&READ, first)).await;
-    leave(&store, first).await;
-    let _ = store.give_back(k(), first).await;
+    let (first, second) = (acquire_new(&store, &READ).await, acquire_new(&store, &READ).await);
+    let _ = store.fetch(&mode_request(&READ, first)).await;
+    release(&store, first).await;
+    let _ = store.unlock(k(), first).await;
     assert!(is_busy(&store, &WRITE).await);
-    leave(&store, second).await;
+    release(&store, second).await;
     store.assert_free(&k()).await;
 }
 
@@ -695,11 +702,11 @@ pub async fn a_forced_release_removes_every_reader(harness: &impl Harness) {
     if !supports(&store, |can| can.modes.shared).await {
         return;
     }
-    let (first, second) = (enter(&store, &READ).await, enter(&store, &READ).await);
+    let (first, second) = (acquire_new(&store, &READ).await, acquire_new(&store, &READ).await);
     assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
-    let writer = enter(&store, &WRITE).await;
+    let writer = acquire_new(&store, &WRITE).await;
     for reader in [first, second] {
-        assert_eq!(store.give_back(k(), reader).await, Released::Taken);
+        assert_eq!(store.unlock(k(), reader).await, Released::Taken);
     }
-    leave(&store, writer).await;
+    release(&store, writer).await;
 }

@@ -10,13 +10,13 @@ use fencelock_core::{
 use super::{
     Harness,
     subscriber::{Subscriber, TIMEOUT},
-    support::{Ask as _, MINUTE, assert_unsupported, name, request, secs, token, ttl},
+    support::{MINUTE, StoreExt as _, assert_unsupported, name, request, secs, token, ttl},
 };
 use crate::{Hints, Store, Subscription, rt};
 
 /// Subscribes to wakeups. If the store has none, checks that it reports `Unsupported` and returns
 /// `None`.
-pub(super) async fn listening(store: &impl Store) -> Option<(Arc<Subscriber>, Subscription)> {
+pub(super) async fn subscribe(store: &impl Store) -> Option<(Arc<Subscriber>, Subscription)> {
     if store.capabilities().wakeups {
         return Some(Subscriber::listen(store).await);
     }
@@ -25,18 +25,18 @@ pub(super) async fn listening(store: &impl Store) -> Option<(Arc<Subscriber>, Su
     None
 }
 
-/// Like `listening`, but also requires wait queues. A store without them sends only retry hints,
+/// Like `subscribe`, but also requires wait queues. A store without them sends only retry hints,
 /// never hand-offs.
-async fn in_line(store: &impl Store) -> Option<(Arc<Subscriber>, Subscription)> {
-    listening(store).await.filter(|_| store.capabilities().queue)
+async fn subscribe_with_queue(store: &impl Store) -> Option<(Arc<Subscriber>, Subscription)> {
+    subscribe(store).await.filter(|_| store.capabilities().queue)
 }
 
 /// Returns a request that enqueues and receives wakeups at `listener`.
 pub(super) fn waiting(at: LockName, token: Token, listener: Option<ListenerId>) -> AcquireRequest {
-    let mut waits = request(at, token);
-    waits.listener = listener;
-    waits.place = Some(PlaceRequest::new(ttl(secs(10)), MINUTE));
-    waits
+    let mut req = request(at, token);
+    req.listener = listener;
+    req.place = Some(PlaceRequest::new(ttl(secs(10)), MINUTE));
+    req
 }
 
 fn granted(wakeup: &Wakeup) -> Option<HandOff> {
@@ -78,18 +78,18 @@ pub async fn a_release_hands_the_lease_to_the_next_and_tells_it(harness: &impl H
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let (first, second) = (token(), token());
-    let Some((subscriber, subscription)) = in_line(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
     let held = store.take_fenced(name("k"), first).await;
-    let waits = waiting(name("k"), second, Some(subscription.listener));
-    other.queue(&waits, 1).await;
-    assert_eq!(store.give_back(name("k"), first).await, Released::Held);
+    let req = waiting(name("k"), second, Some(subscription.listener));
+    other.queue(&req, 1).await;
+    assert_eq!(store.unlock(name("k"), first).await, Released::Held);
     let hand_off = subscriber.wait_for(granted).await;
     assert_eq!(hand_off.token, second);
     assert!(hand_off.fencing_token > Some(held), "{hand_off:?} after {held}");
     assert_eq!((hand_off.claim, hand_off.waiting, hand_off.last_fence), (secs(10), 0, None));
     other.assert_held_by(&name("k"), second).await;
     // A poll must agree with the wakeup.
-    let grant = other.fetch(&waits).await;
+    let grant = other.fetch(&req).await;
     assert_eq!(grant.fence.token(), hand_off.fencing_token);
     assert!(grant.remaining <= hand_off.claim, "{grant:?}");
 }
@@ -97,16 +97,16 @@ pub async fn a_release_hands_the_lease_to_the_next_and_tells_it(harness: &impl H
 pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = in_line(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let mut waits = waiting(name("k"), token(), Some(subscription.listener));
-    waits.reserve = 7;
-    other.queue(&waits, 1).await;
+    let mut req = waiting(name("k"), token(), Some(subscription.listener));
+    req.reserve = 7;
+    other.queue(&req, 1).await;
     other.queue(&waiting(name("k"), token(), None), 2).await;
     // The hand-off must refer to this second poll, whose reply is the waiter's latest.
     harness.advance(&store, secs(5)).await;
-    let reply = other.acquire(&waits, other.by()).await.expect("acquire failed");
+    let reply = other.acquire(&req, other.by()).await.expect("acquire failed");
     assert!(matches!(reply.answer, Acquired::Queued(_)), "{:?}", reply.answer);
     harness.advance(&store, secs(5)).await;
     let request = ReleaseRequest::new(name("k"), holder);
@@ -122,20 +122,20 @@ pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &
 pub async fn only_the_one_whose_turn_it_is_hears_of_a_release(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((first_subscriber, first)) = in_line(&store).await else { return };
-    let Some((second_subscriber, second)) = in_line(&other).await else { return };
+    let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
+    let Some((second_subscriber, second)) = subscribe_with_queue(&other).await else { return };
     assert_ne!(first.listener, second.listener);
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let waits = waiting(name("k"), token(), Some(first.listener));
+    let req = waiting(name("k"), token(), Some(first.listener));
     let behind = waiting(name("k"), token(), Some(second.listener));
-    store.queue(&waits, 1).await;
+    store.queue(&req, 1).await;
     other.queue(&behind, 2).await;
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-    assert_eq!(first_subscriber.wait_for(granted).await.token, waits.token);
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
+    assert_eq!(first_subscriber.wait_for(granted).await.token, req.token);
     // The second waiter is now at the head, and is notified when to poll.
     assert_eq!(second_subscriber.wait_for(next).await, (behind.token, secs(10)));
-    assert_eq!(store.give_back(name("k"), waits.token).await, Released::Held);
+    assert_eq!(store.unlock(name("k"), req.token).await, Released::Held);
     let hand_off = second_subscriber.wait_for(granted).await;
     assert_eq!((hand_off.token, hand_off.waiting), (behind.token, 0));
     let all = second_subscriber.received();
@@ -146,61 +146,61 @@ pub async fn only_the_one_whose_turn_it_is_hears_of_a_release(harness: &impl Har
 pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = in_line(&store).await else { return };
-    let mut asked = request(name("k"), token());
-    asked.listener = Some(subscription.listener);
-    let _ = store.take_as(&asked).await;
-    let waits = waiting(name("k"), token(), None);
-    other.queue(&waits, 1).await;
-    assert_eq!(subscriber.wait_for(waiting_behind).await, asked.token);
-    other.queue(&waits, 1).await;
+    let Some((subscriber, subscription)) = subscribe_with_queue(&store).await else { return };
+    let mut req = request(name("k"), token());
+    req.listener = Some(subscription.listener);
+    let _ = store.take_as(&req).await;
+    let req = waiting(name("k"), token(), None);
+    other.queue(&req, 1).await;
+    assert_eq!(subscriber.wait_for(waiting_behind).await, req.token);
+    other.queue(&req, 1).await;
     other.queue(&waiting(name("k"), token(), None), 2).await;
     // Wakeups to one listener are ordered, so none is in flight once the revocation arrives.
-    let _ = other.ask_revoke(&name("k")).await;
-    assert_eq!(subscriber.wait_for(revoked).await, asked.token);
-    assert_eq!(subscriber.received(), [Wakeup::Waiting(asked.token), Wakeup::Revoked(asked.token)]);
+    let _ = other.send_revoke(&name("k")).await;
+    assert_eq!(subscriber.wait_for(revoked).await, req.token);
+    assert_eq!(subscriber.received(), [Wakeup::Waiting(req.token), Wakeup::Revoked(req.token)]);
 }
 
 pub async fn a_renewal_says_where_the_holder_listens_from_then_on(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let Some((first_subscriber, first)) = in_line(&store).await else { return };
-    let Some((second_subscriber, second)) = in_line(&store).await else { return };
-    let mut asked = request(name("k"), token());
-    asked.listener = Some(first.listener);
-    let _ = store.take_as(&asked).await;
-    let mut renewal = RenewRequest::new(name("k"), asked.token, ttl(MINUTE));
+    let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
+    let Some((second_subscriber, second)) = subscribe_with_queue(&store).await else { return };
+    let mut req = request(name("k"), token());
+    req.listener = Some(first.listener);
+    let _ = store.take_as(&req).await;
+    let mut renewal = RenewRequest::new(name("k"), req.token, ttl(MINUTE));
     // A renewal without a listener keeps the current one.
-    let _ = store.ask_renew(std::slice::from_ref(&renewal)).await;
-    let _ = store.ask_revoke(&name("k")).await;
-    assert_eq!(first_subscriber.wait_for(revoked).await, asked.token);
+    let _ = store.send_renew(std::slice::from_ref(&renewal)).await;
+    let _ = store.send_revoke(&name("k")).await;
+    assert_eq!(first_subscriber.wait_for(revoked).await, req.token);
     renewal.listener = Some(second.listener);
-    let _ = store.ask_renew(std::slice::from_ref(&renewal)).await;
-    let _ = store.ask_revoke(&name("k")).await;
-    assert_eq!(second_subscriber.wait_for(revoked).await, asked.token);
+    let _ = store.send_renew(std::slice::from_ref(&renewal)).await;
+    let _ = store.send_revoke(&name("k")).await;
+    assert_eq!(second_subscriber.wait_for(revoked).await, req.token);
     assert_eq!(first_subscriber.received().len(), 1);
 }
 
 pub async fn whoever_is_first_in_line_is_told_of_a_nearer_end(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = in_line(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let waits = waiting(name("k"), token(), Some(subscription.listener));
-    other.queue(&waits, 1).await;
+    let req = waiting(name("k"), token(), Some(subscription.listener));
+    other.queue(&req, 1).await;
     let _ = store.shorten_to(name("k"), holder, secs(7)).await;
-    assert_eq!(subscriber.wait_for(next).await, (waits.token, secs(7)));
+    assert_eq!(subscriber.wait_for(next).await, (req.token, secs(7)));
 }
 
 pub async fn a_forced_release_tells_the_next(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = in_line(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
     let _ = store.take(name("k"), token()).await;
-    let waits = waiting(name("k"), token(), Some(subscription.listener));
-    other.queue(&waits, 1).await;
+    let req = waiting(name("k"), token(), Some(subscription.listener));
+    other.queue(&req, 1).await;
     let _ = store.force(&name("k")).await;
-    assert_eq!(subscriber.wait_for(granted).await.token, waits.token);
+    assert_eq!(subscriber.wait_for(granted).await.token, req.token);
 }
 
 pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
@@ -208,18 +208,18 @@ pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
 ) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((subscriber, subscription)) = listening(&other).await else { return };
+    let Some((subscriber, subscription)) = subscribe(&other).await else { return };
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let mut waits = waiting(name("k"), token(), Some(subscription.listener));
-    waits.barging = true;
+    let mut req = waiting(name("k"), token(), Some(subscription.listener));
+    req.barging = true;
     // A store that relies on hints has no wait queue, and reports position 0.
     let position = u32::from(store.capabilities().hints == Hints::None);
-    other.queue(&waits, position).await;
-    assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-    assert_eq!(subscriber.wait_for(turn).await, waits.token);
+    other.queue(&req, position).await;
+    assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
+    assert_eq!(subscriber.wait_for(turn).await, req.token);
     store.assert_free(&name("k")).await;
-    let _ = other.take_as(&waits).await;
+    let _ = other.take_as(&req).await;
 }
 
 /// The store detects this asynchronously, when the subscriber's connection closes.
@@ -228,7 +228,7 @@ pub async fn a_place_whose_listener_is_gone_is_passed_over_by_the_same_release(
 ) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
-    let Some((_subscriber, gone)) = in_line(&other).await else { return };
+    let Some((_subscriber, gone)) = subscribe_with_queue(&other).await else { return };
     let listener = gone.listener;
     drop(gone);
     let passed_over = async {
@@ -236,44 +236,44 @@ pub async fn a_place_whose_listener_is_gone_is_passed_over_by_the_same_release(
             let holder = token();
             let _ = store.take(name("k"), holder).await;
             let dead = waiting(name("k"), token(), Some(listener));
-            let waits = waiting(name("k"), token(), None);
+            let req = waiting(name("k"), token(), None);
             store.queue(&dead, 1).await;
-            store.queue(&waits, 2).await;
-            assert_eq!(store.give_back(name("k"), holder).await, Released::Held);
-            match store.give_back(name("k"), dead.token).await {
+            store.queue(&req, 2).await;
+            assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
+            match store.unlock(name("k"), dead.token).await {
                 // The dead waiter was skipped, and its queue entry was removed.
-                Released::Taken => return waits,
+                Released::Taken => return req,
                 Released::Held => {
-                    assert_eq!(store.give_back(name("k"), waits.token).await, Released::Held);
+                    assert_eq!(store.unlock(name("k"), req.token).await, Released::Held);
                 }
                 other => panic!("expected `Taken` or `Held`, not {other:?}"),
             }
             rt::yield_now().await;
         }
     };
-    let Some(waits) = rt::timeout(TIMEOUT, passed_over).await else {
+    let Some(req) = rt::timeout(TIMEOUT, passed_over).await else {
         panic!("the store never skipped the waiter whose subscription ended");
     };
-    assert_eq!(store.fetch(&waits).await.waiting, 0);
+    assert_eq!(store.fetch(&req).await.waiting, 0);
 }
 
 pub async fn listeners_of_one_client_hear_what_is_theirs_and_nothing_after_their_end(
     harness: &impl Harness,
 ) {
     let store = harness.fresh().await;
-    let Some((first_subscriber, first)) = in_line(&store).await else { return };
-    let Some((second_subscriber, second)) = in_line(&store).await else { return };
+    let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
+    let Some((second_subscriber, second)) = subscribe_with_queue(&store).await else { return };
     assert_ne!(first.listener, second.listener);
-    let mut asked = request(name("a"), token());
-    asked.listener = Some(first.listener);
-    let _ = store.take_as(&asked).await;
+    let mut req = request(name("a"), token());
+    req.listener = Some(first.listener);
+    let _ = store.take_as(&req).await;
     let mut other = request(name("b"), token());
     other.listener = Some(second.listener);
     let _ = store.take_as(&other).await;
     drop(first);
     let before = first_subscriber.received();
-    let _ = store.ask_revoke(&name("a")).await;
-    let _ = store.ask_revoke(&name("b")).await;
+    let _ = store.send_revoke(&name("a")).await;
+    let _ = store.send_revoke(&name("b")).await;
     assert_eq!(second_subscriber.wait_for(revoked).await, other.token);
     assert_eq!(second_subscriber.received().len(), 1);
     assert_eq!(

@@ -267,9 +267,9 @@ impl Store for Bare {
     }
 }
 
-struct OnBare;
+struct BareHarness;
 
-impl Harness for OnBare {
+impl Harness for BareHarness {
     type Store = Bare;
 
     fn timing(&self) -> Timing {
@@ -303,7 +303,7 @@ impl Harness for OnBare {
     }
 }
 
-conformance_suite!(OnBare, lacks: [
+conformance_suite!(BareHarness, lacks: [
     fencing, writes_fences, metadata, remembers_tokens, store_time, queue, revoke, conditional,
     wakeups, shared, downgrade, owned, permits, latch, barrier, all_modes, foreign,
 ]);
@@ -318,8 +318,8 @@ proptest::proptest! {
         ]
     ) {
         let result = rt::block_on(async {
-            let store = OnBare.fresh().await;
-            differential::run(&OnBare, &store, &operations).await
+            let store = BareHarness.fresh().await;
+            differential::run(&BareHarness, &store, &operations).await
         });
         proptest::prop_assert_eq!(result, Ok(operations.len()));
     }
@@ -327,7 +327,7 @@ proptest::proptest! {
     #[test]
     fn a_late_reply_ends_the_sequence_and_is_not_counted(operations in differential::operations()) {
         let result = rt::block_on(async {
-            differential::run(&Stalling::default(), &OnBare.fresh().await, &operations).await
+            differential::run(&StallingHarness::default(), &BareHarness.fresh().await, &operations).await
         });
         proptest::prop_assert_eq!(result, Ok(0));
     }
@@ -335,11 +335,11 @@ proptest::proptest! {
 
 /// A harness on which the reply to the first operation is half a second late.
 #[derive(Default)]
-struct Stalling {
+struct StallingHarness {
     clock_reads: std::cell::Cell<u32>,
 }
 
-impl Harness for Stalling {
+impl Harness for StallingHarness {
     type Store = Bare;
 
     fn timing(&self) -> Timing {
@@ -347,15 +347,15 @@ impl Harness for Stalling {
     }
 
     async fn fresh(&self) -> Bare {
-        OnBare.fresh().await
+        BareHarness.fresh().await
     }
 
     async fn another(&self, store: &Bare) -> Bare {
-        OnBare.another(store).await
+        BareHarness.another(store).await
     }
 
     async fn advance(&self, store: &Bare, by: Duration) {
-        OnBare.advance(store, by).await;
+        BareHarness.advance(store, by).await;
     }
 
     async fn time(&self, store: &Bare) -> StoreNow {
@@ -363,7 +363,7 @@ impl Harness for Stalling {
         if self.clock_reads.replace(self.clock_reads.get() + 1) == 3 {
             self.advance(store, Duration::from_millis(500)).await;
         }
-        OnBare.time(store).await
+        BareHarness.time(store).await
     }
 
     async fn plant_foreign(&self, _: &Bare, _: &LockName) -> bool {
@@ -376,9 +376,9 @@ impl Harness for Stalling {
 }
 
 /// A harness under which the store breaks rules.
-struct Careless;
+struct BrokenHarness;
 
-impl Harness for Careless {
+impl Harness for BrokenHarness {
     type Store = Bare;
 
     fn timing(&self) -> Timing {
@@ -386,20 +386,20 @@ impl Harness for Careless {
     }
 
     async fn fresh(&self) -> Bare {
-        OnBare.fresh().await
+        BareHarness.fresh().await
     }
 
     async fn another(&self, store: &Bare) -> Bare {
-        OnBare.another(store).await
+        BareHarness.another(store).await
     }
 
     // Time that only half passes is a store whose leases last too long.
     async fn advance(&self, store: &Bare, by: Duration) {
-        OnBare.advance(store, by / 2).await;
+        BareHarness.advance(store, by / 2).await;
     }
 
     async fn time(&self, store: &Bare) -> StoreNow {
-        OnBare.time(store).await
+        BareHarness.time(store).await
     }
 
     async fn plant_foreign(&self, store: &Bare, name: &LockName) -> bool {
@@ -416,11 +416,13 @@ impl Harness for Careless {
 #[should_panic(expected = "is not free")]
 fn a_store_whose_leases_last_too_long_is_found_out() {
     use fencelock_store::conformance::acquire as cases;
-    rt::block_on(cases::a_lease_runs_until_the_instant_before_its_end_and_not_at_it(&Careless));
+    rt::block_on(cases::a_lease_runs_until_the_instant_before_its_end_and_not_at_it(
+        &BrokenHarness,
+    ));
 }
 
 #[test]
 #[should_panic(expected = "a foreign value was changed")]
 fn a_store_that_changes_foreign_values_is_found_out() {
-    rt::block_on(fencelock_store::conformance::foreign::a_release_says_taken(&Careless));
+    rt::block_on(fencelock_store::conformance::foreign::a_release_says_taken(&BrokenHarness));
 }

@@ -53,7 +53,7 @@ impl Harness for Memory {
 
 conformance_suite!(Memory, lacks: []);
 
-mod on_a_clock_that_runs {
+mod running_clock {
     //! The same with a clock as real servers have it: more time passes than was asked for.
 
     use super::*;

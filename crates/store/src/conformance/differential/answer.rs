@@ -12,7 +12,7 @@ use crate::{Capabilities, StoreErrorKind};
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-pub enum Answer {
+pub enum Response {
     Acquired(Acquired),
     Renewed(Vec<Renewed>),
     Shortened(Shortened),
@@ -28,9 +28,9 @@ pub enum Answer {
     Failed(StoreErrorKind),
 }
 
-impl Answer {
+impl Response {
     /// Removes the parts of the reply that the store does not support.
-    pub(super) fn seen_by(mut self, can: &Capabilities) -> Self {
+    pub(super) fn supported_by(mut self, can: &Capabilities) -> Self {
         match &mut self {
             Self::Acquired(Acquired::Granted(grant))
             | Self::Exchanged(Exchanged::Granted(grant)) => trim_grant(grant, can),
@@ -43,12 +43,12 @@ impl Answer {
             Self::Renewed(answers) => {
                 for answer in answers {
                     if let Renewed::Extended { remaining, .. } = answer {
-                        trim_span(remaining, can);
+                        trim_duration(remaining, can);
                     }
                 }
             }
             Self::Shortened(Shortened::Shortened { remaining })
-            | Self::Downgraded(Downgraded::Shared { remaining }) => trim_span(remaining, can),
+            | Self::Downgraded(Downgraded::Shared { remaining }) => trim_duration(remaining, can),
             Self::Inspected(seen) => trim_inspection(seen, can),
             Self::Forced(Forced::Removed(holder))
             | Self::Revoked(Revoked::Requested(holder) | Revoked::Unattended(holder)) => {
@@ -64,7 +64,7 @@ fn trim_grant(grant: &mut Grant, can: &Capabilities) {
     if !can.fencing {
         grant.fence = Fence::None;
     }
-    trim_span(&mut grant.remaining, can);
+    trim_duration(&mut grant.remaining, can);
 }
 
 fn trim_inspection(seen: &mut Inspection, can: &Capabilities) {
@@ -84,13 +84,13 @@ fn trim_holder(holder: &mut Holder, can: &Capabilities) {
         holder.metadata = Metadata::default();
     }
     if let Some(remaining) = &mut holder.remaining {
-        trim_span(remaining, can);
+        trim_duration(remaining, can);
     }
 }
 
 /// Truncates to whole seconds if the store does not report its time.
-fn trim_span(span: &mut Duration, can: &Capabilities) {
+fn trim_duration(duration: &mut Duration, can: &Capabilities) {
     if !can.store_time {
-        *span = Duration::from_secs(span.as_secs());
+        *duration = Duration::from_secs(duration.as_secs());
     }
 }

@@ -12,7 +12,7 @@ use fencelock_core::{
     ShortenRequest, StoreNow, StoreTime, Token, Ttl,
 };
 
-pub use super::{answer::Answer, operation::Asked};
+pub use super::{answer::Response, operation::Request};
 
 /// A store operation with its parameters.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub enum Call {
     Limit(Args, u32),
 }
 
-/// Each operation uses the parameters that apply to it. Names and tokens are indices into a [`Cast`].
+/// Each operation uses the parameters that apply to it. Names and tokens are indices into a [`Fixture`].
 #[derive(Clone, Debug, Default)]
 pub struct Args {
     pub names: Vec<usize>,
@@ -52,7 +52,7 @@ pub struct Args {
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     /// How long the claim and the queue entry last.
-    pub place_ms: Option<(u64, u64)>,
+    pub entry_ms: Option<(u64, u64)>,
     pub listener: Option<usize>,
     pub reserve: u32,
     pub barging: bool,
@@ -61,7 +61,7 @@ pub struct Queue {
 
 /// The names, tokens and listeners of a sequence.
 #[derive(Debug)]
-pub struct Cast {
+pub struct Fixture {
     pub names: Vec<LockName>,
     pub tokens: Vec<Token>,
     /// Empty if the store has no wakeups.
@@ -85,9 +85,9 @@ impl Args {
     }
 }
 
-impl Cast {
+impl Fixture {
     /// Builds the request for `call` at the store's time `now`.
-    pub fn request(&self, call: &Call, now: StoreNow) -> Asked {
+    pub fn request(&self, call: &Call, now: StoreNow) -> Request {
         let name = |args: &Args| self.names[args.names[0]].clone();
         let names = |args: &Args| {
             Names::new(args.names.iter().map(|&index| self.names[index].clone()))
@@ -113,10 +113,10 @@ impl Cast {
                 (request.floor, request.proposed) = (args.floor.map(fence), args.fence.map(fence));
                 (request.deadline, request.mode) = (deadline(args), args.mode.clone());
                 (request.place, request.listener) =
-                    (args.queue.place_ms.map(place), listener(args));
+                    (args.queue.entry_ms.map(queue_entry), listener(args));
                 (request.reserve, request.barging) = (args.queue.reserve, args.queue.barging);
                 request.unattended = args.queue.unattended;
-                Asked::Acquire(request)
+                Request::Acquire(request)
             }
             Call::Renew(batch) => {
                 let requests = batch.iter().map(|args| {
@@ -126,17 +126,17 @@ impl Cast {
                         (args.queue.reserve, args.queue.unattended);
                     request
                 });
-                Asked::Renew(requests.collect())
+                Request::Renew(requests.collect())
             }
             Call::Shorten(args) => {
                 let mut request = ShortenRequest::new(names(args), token(args), ttl(args.ttl_ms));
                 request.retain = args.retain;
-                Asked::Shorten(request)
+                Request::Shorten(request)
             }
             Call::Release(args) => {
                 let mut request = ReleaseRequest::new(names(args), token(args));
                 request.retain = args.retain;
-                Asked::Release(request)
+                Request::Release(request)
             }
             Call::Exchange(args, to) => {
                 let (from, to) = (token(args), self.tokens[*to]);
@@ -144,32 +144,32 @@ impl Cast {
                 (request.retain, request.metadata) = (args.retain, metadata(args));
                 (request.floor, request.deadline) = (args.floor.map(fence), deadline(args));
                 request.listener = listener(args);
-                Asked::Exchange(request)
+                Request::Exchange(request)
             }
             Call::Raise(args) => {
                 let to = fence(args.fence.expect("a raise needs a fencing token"));
-                Asked::Raise(RaiseFenceRequest::new(names(args), token(args), to))
+                Request::Raise(RaiseFenceRequest::new(names(args), token(args), to))
             }
             Call::Heal(args) => {
                 let mut request = HealRequest::new(names(args), token(args), ttl(args.ttl_ms));
                 (request.retain, request.metadata) = (args.retain, metadata(args));
                 (request.fencing_token, request.deadline) = (args.fence.map(fence), deadline(args));
-                Asked::Heal(request)
+                Request::Heal(request)
             }
-            Call::Inspect(args) => Asked::Inspect(InspectRequest::new(name(args))),
+            Call::Inspect(args) => Request::Inspect(InspectRequest::new(name(args))),
             Call::Force(args) => {
                 let mut request = ForceReleaseRequest::new(name(args));
                 request.retain = args.retain;
-                Asked::Force(request)
+                Request::Force(request)
             }
-            Call::Revoke(args) => Asked::Revoke(RevokeRequest::new(name(args))),
+            Call::Revoke(args) => Request::Revoke(RevokeRequest::new(name(args))),
             Call::Downgrade(args) => {
-                Asked::Downgrade(DowngradeRequest::new(name(args), token(args)))
+                Request::Downgrade(DowngradeRequest::new(name(args), token(args)))
             }
             Call::Limit(args, limit) => {
                 let mut request = SetLimitRequest::new(name(args), *limit);
                 request.retain = args.retain;
-                Asked::Limit(request)
+                Request::Limit(request)
             }
         }
     }
@@ -179,6 +179,6 @@ fn ttl(millis: u64) -> Ttl {
     crate::conformance::support::ttl(Duration::from_millis(millis))
 }
 
-pub(super) fn place((claim_ms, live_ms): (u64, u64)) -> PlaceRequest {
+pub(super) fn queue_entry((claim_ms, live_ms): (u64, u64)) -> PlaceRequest {
     PlaceRequest::new(ttl(claim_ms), Duration::from_millis(live_ms))
 }

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 
 use super::{
     super::support,
-    Answer,
-    call::{Args, Call, Cast, Queue, place},
+    Response,
+    call::{Args, Call, Fixture, Queue, queue_entry},
     mode::{MODES, mode},
 };
 use crate::{Capabilities, Store, StoreErrorKind, StoreResult};
@@ -32,7 +32,7 @@ pub struct Operation {
     /// An index into `TTLS`.
     ttl: usize,
     retain: Duration,
-    verb: Verb,
+    kind: OperationKind,
     queue: Queue,
     /// An index into the name's modes. `None` is exclusive.
     mode: Option<usize>,
@@ -40,7 +40,7 @@ pub struct Operation {
 
 /// Fencing tokens and deadlines are offsets from the store's time, in microseconds.
 #[derive(Clone, Debug)]
-enum Verb {
+enum OperationKind {
     Acquire { floor: Option<i64>, proposed: Option<i64>, deadline: Option<i64> },
     Renew,
     Shorten,
@@ -67,7 +67,7 @@ pub fn operations_together() -> impl Strategy<Value = Vec<Operation>> {
     prop::collection::vec(operation(0.85), 1..40)
 }
 
-fn operation(together: f64) -> impl Strategy<Value = Operation> {
+fn operation(shared: f64) -> impl Strategy<Value = Operation> {
     let members = prop_oneof![
         4 => (0..NAMES - 1).prop_map(|index| vec![index]),
         3 => prop::collection::vec(0..NAMES - 1, 1..NAMES),
@@ -80,62 +80,62 @@ fn operation(together: f64) -> impl Strategy<Value = Operation> {
         0..TOKENS,
         0..TTLS.len(),
         retain,
-        verb(together > 0.0),
-        enqueue_request(together),
+        kind(shared > 0.0),
+        enqueue_request(shared),
     )
-        .prop_map(|(pause, members, token, ttl, retain, verb, (queue, mode))| Operation {
+        .prop_map(|(pause, members, token, ttl, retain, kind, (queue, mode))| Operation {
             pause,
             members,
             token,
             ttl,
             retain,
-            verb,
+            kind,
             queue,
             mode,
         })
 }
 
-fn enqueue_request(together: f64) -> impl Strategy<Value = (Queue, Option<usize>)> {
-    let mode = (prop::bool::weighted(together), 0..MODES)
-        .prop_map(|(together, choice)| together.then_some(choice));
-    let place = prop::option::weighted(0.7, 0..PLACES.len());
+fn enqueue_request(shared: f64) -> impl Strategy<Value = (Queue, Option<usize>)> {
+    let mode = (prop::bool::weighted(shared), 0..MODES)
+        .prop_map(|(shared, choice)| shared.then_some(choice));
+    let place = prop::option::weighted(0.7, 0..QUEUE_ENTRIES.len());
     let listener = prop::option::weighted(0.6, 0..LISTENERS);
     let reserve = prop_oneof![4 => Just(0), 2 => 1u32..100, 1 => Just(u32::MAX)];
     let flags = (prop::bool::weighted(0.15), prop::bool::weighted(0.1));
     (place, listener, reserve, flags, mode).prop_map(
         |(place, listener, reserve, (barging, unattended), mode)| {
-            let place_ms = place.map(|index| PLACES[index]);
-            (Queue { place_ms, listener, reserve, barging, unattended }, mode)
+            let entry_ms = place.map(|index| QUEUE_ENTRIES[index]);
+            (Queue { entry_ms, listener, reserve, barging, unattended }, mode)
         },
     )
 }
 
-fn verb(together: bool) -> impl Strategy<Value = Verb> {
+fn kind(shared: bool) -> impl Strategy<Value = OperationKind> {
     let number = || prop_oneof![Just(0), -3i64..3, -20_000i64..20_000, Just(11_000_000i64)];
     let rarely = || prop::option::weighted(0.15, number());
-    let only_together = if together {
-        prop_oneof![3 => Just(Verb::Downgrade), 1 => (1u32..4).prop_map(Verb::Limit)].boxed()
+    let shared_only = if shared {
+        prop_oneof![3 => Just(OperationKind::Downgrade), 1 => (1u32..4).prop_map(OperationKind::Limit)].boxed()
     } else {
-        Just(Verb::Release).boxed()
+        Just(OperationKind::Release).boxed()
     };
     let deadline =
         || prop::option::weighted(0.15, prop_oneof![Just(-1i64), Just(0), Just(60_000_000)]);
     prop_oneof![
         14 => (rarely(), rarely(), deadline())
-            .prop_map(|(floor, proposed, deadline)| Verb::Acquire { floor, proposed, deadline }),
-        3 => Just(Verb::Renew),
-        2 => Just(Verb::Shorten),
-        7 => Just(Verb::Release),
+            .prop_map(|(floor, proposed, deadline)| OperationKind::Acquire { floor, proposed, deadline }),
+        3 => Just(OperationKind::Renew),
+        2 => Just(OperationKind::Shorten),
+        7 => Just(OperationKind::Release),
         3 => (0..TOKENS, rarely(), deadline())
-            .prop_map(|(to, floor, deadline)| Verb::Exchange { to, floor, deadline }),
-        2 => number().prop_map(Verb::Raise),
-        2 => (rarely(), deadline()).prop_map(|(number, deadline)| Verb::Heal { number, deadline }),
-        2 => Just(Verb::Inspect),
-        1 => Just(Verb::List),
-        1 => Just(Verb::Force),
-        2 => Just(Verb::Revoke),
-        4 => only_together,
-        1 => Just(Verb::Plant),
+            .prop_map(|(to, floor, deadline)| OperationKind::Exchange { to, floor, deadline }),
+        2 => number().prop_map(OperationKind::Raise),
+        2 => (rarely(), deadline()).prop_map(|(number, deadline)| OperationKind::Heal { number, deadline }),
+        2 => Just(OperationKind::Inspect),
+        1 => Just(OperationKind::List),
+        1 => Just(OperationKind::Force),
+        2 => Just(OperationKind::Revoke),
+        4 => shared_only,
+        1 => Just(OperationKind::Plant),
     ]
 }
 
@@ -148,12 +148,12 @@ const TTLS: [(u64, u64); 4] = [(10, 500), (50, 1_500), (1_500, 3_500), (60_000, 
 
 /// Claim periods and queue entry lifetimes, in milliseconds. Only stores that report their time
 /// have wait queues.
-const PLACES: [(u64, u64); 4] = [(10, 20), (50, 1_600), (1_500, 60_000), (60_000, 60_000)];
+const QUEUE_ENTRIES: [(u64, u64); 4] = [(10, 20), (50, 1_600), (1_500, 60_000), (60_000, 60_000)];
 
 /// An operation as a store request.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub enum Asked {
+pub enum Request {
     Acquire(AcquireRequest),
     Renew(Vec<RenewRequest>),
     Shorten(ShortenRequest),
@@ -176,7 +176,7 @@ impl Operation {
         if exact { Duration::from_millis(millis) } else { Duration::from_secs(seconds) }
     }
 
-    pub(super) fn ask(&self, cast: &Cast, now: StoreNow, exact: bool) -> Asked {
+    pub(super) fn request(&self, fixture: &Fixture, now: StoreNow, exact: bool) -> Request {
         let (fine, coarse) = TTLS[self.ttl];
         let mut args = Args {
             names: self.members.clone(),
@@ -188,8 +188,8 @@ impl Operation {
             ..Args::default()
         };
         args.names.sort_unstable();
-        let call = match self.verb {
-            Verb::Acquire { floor, mut proposed, deadline } => {
+        let call = match self.kind {
+            OperationKind::Acquire { floor, mut proposed, deadline } => {
                 if let Some(choice) = self.mode {
                     // Shared modes take one name, and are never part of a quorum.
                     (args.names, args.mode) =
@@ -200,66 +200,70 @@ impl Operation {
                 }
                 Call::Acquire(Args { floor, fence: proposed, deadline, ..args })
             }
-            Verb::Renew => {
+            OperationKind::Renew => {
                 Call::Renew(vec![args.clone(), Args { token: (self.token + 1) % TOKENS, ..args }])
             }
-            Verb::Shorten => Call::Shorten(args),
-            Verb::Release => Call::Release(args),
-            Verb::Exchange { to, floor, deadline } => {
+            OperationKind::Shorten => Call::Shorten(args),
+            OperationKind::Release => Call::Release(args),
+            OperationKind::Exchange { to, floor, deadline } => {
                 Call::Exchange(Args { floor, deadline, ..args }, to)
             }
-            Verb::Raise(offset) => Call::Raise(Args { fence: Some(offset), ..args }),
-            Verb::Heal { number, deadline } => Call::Heal(Args { fence: number, deadline, ..args }),
-            Verb::Inspect => Call::Inspect(args),
-            Verb::Force => Call::Force(args),
-            Verb::Revoke => Call::Revoke(args),
-            Verb::Downgrade => Call::Downgrade(args),
-            Verb::Limit(limit) => Call::Limit(args, limit),
-            Verb::List => {
-                let prefix = cast.names[0].as_bytes();
-                return Asked::List(ListRequest::new(&prefix[..prefix.len() - 1]));
+            OperationKind::Raise(offset) => Call::Raise(Args { fence: Some(offset), ..args }),
+            OperationKind::Heal { number, deadline } => {
+                Call::Heal(Args { fence: number, deadline, ..args })
             }
-            Verb::Plant => return Asked::Plant(cast.names[NAMES - 1].clone()),
+            OperationKind::Inspect => Call::Inspect(args),
+            OperationKind::Force => Call::Force(args),
+            OperationKind::Revoke => Call::Revoke(args),
+            OperationKind::Downgrade => Call::Downgrade(args),
+            OperationKind::Limit(limit) => Call::Limit(args, limit),
+            OperationKind::List => {
+                let prefix = fixture.names[0].as_bytes();
+                return Request::List(ListRequest::new(&prefix[..prefix.len() - 1]));
+            }
+            OperationKind::Plant => return Request::Plant(fixture.names[NAMES - 1].clone()),
         };
-        cast.request(&call, now)
+        fixture.request(&call, now)
     }
 }
 
 /// Returns requests that expose the full state of a name and its wait queue: every token enqueues,
 /// then each holder in turn is released by force.
-pub(super) fn drain(cast: &Cast, at: &LockName) -> Vec<Asked> {
+pub(super) fn drain(fixture: &Fixture, at: &LockName) -> Vec<Request> {
     let mut steps = Vec::new();
-    for &token in &cast.tokens {
+    for &token in &fixture.tokens {
         let mut request = AcquireRequest::new(at.clone(), token, support::ttl(support::MINUTE));
-        request.place = Some(place(PLACES[PLACES.len() - 1]));
-        steps.push(Asked::Acquire(request));
+        request.place = Some(queue_entry(QUEUE_ENTRIES[QUEUE_ENTRIES.len() - 1]));
+        steps.push(Request::Acquire(request));
     }
     for _ in 0..=TOKENS {
-        steps.push(Asked::Inspect(InspectRequest::new(at.clone())));
-        steps.push(Asked::Force(ForceReleaseRequest::new(at.clone())));
+        steps.push(Request::Inspect(InspectRequest::new(at.clone())));
+        steps.push(Request::Force(ForceReleaseRequest::new(at.clone())));
     }
     steps
 }
 
 #[doc(hidden)]
-impl Asked {
-    pub async fn of_store(&self, store: &impl Store) -> StoreResult<Answer> {
-        let by = support::Ask::by(store);
+impl Request {
+    pub async fn send_to(&self, store: &impl Store) -> StoreResult<Response> {
+        let by = support::StoreExt::by(store);
         Ok(match self {
-            Self::Acquire(request) => store.acquire(request, by).await?.map(Answer::Acquired),
-            Self::Renew(batch) => store.renew(batch, by).await?.map(Answer::Renewed),
-            Self::Shorten(request) => store.shorten(request, by).await?.map(Answer::Shortened),
-            Self::Release(request) => store.release(request, by).await?.map(Answer::Released),
+            Self::Acquire(request) => store.acquire(request, by).await?.map(Response::Acquired),
+            Self::Renew(batch) => store.renew(batch, by).await?.map(Response::Renewed),
+            Self::Shorten(request) => store.shorten(request, by).await?.map(Response::Shortened),
+            Self::Release(request) => store.release(request, by).await?.map(Response::Released),
             Self::Exchange(request) => {
-                store.exchange_token(request, by).await?.map(Answer::Exchanged)
+                store.exchange_token(request, by).await?.map(Response::Exchanged)
             }
-            Self::Raise(request) => store.raise_fence(request, by).await?.map(Answer::Raised),
-            Self::Heal(request) => store.heal(request, by).await?.map(Answer::Healed),
-            Self::Inspect(request) => store.inspect(request, by).await?.map(Answer::Inspected),
-            Self::Force(request) => store.force_release(request, by).await?.map(Answer::Forced),
-            Self::Revoke(request) => store.revoke(request, by).await?.map(Answer::Revoked),
-            Self::Downgrade(request) => store.downgrade(request, by).await?.map(Answer::Downgraded),
-            Self::Limit(request) => store.set_limit(request, by).await?.map(Answer::LimitSet),
+            Self::Raise(request) => store.raise_fence(request, by).await?.map(Response::Raised),
+            Self::Heal(request) => store.heal(request, by).await?.map(Response::Healed),
+            Self::Inspect(request) => store.inspect(request, by).await?.map(Response::Inspected),
+            Self::Force(request) => store.force_release(request, by).await?.map(Response::Forced),
+            Self::Revoke(request) => store.revoke(request, by).await?.map(Response::Revoked),
+            Self::Downgrade(request) => {
+                store.downgrade(request, by).await?.map(Response::Downgraded)
+            }
+            Self::Limit(request) => store.set_limit(request, by).await?.map(Response::LimitSet),
             Self::List(_) | Self::Plant(_) => unreachable!("list and plant are handled separately"),
         })
     }
@@ -285,20 +289,20 @@ impl Asked {
         effective
     }
 
-    pub fn of_table(&self, table: &mut LockTable, now: StoreNow) -> Answer {
+    pub fn apply_to(&self, table: &mut LockTable, now: StoreNow) -> Response {
         match self {
-            Self::Acquire(request) => Answer::Acquired(table.acquire(request, now)),
-            Self::Renew(batch) => Answer::Renewed(table.renew(batch, now)),
-            Self::Shorten(request) => Answer::Shortened(table.shorten(request, now)),
-            Self::Release(request) => Answer::Released(table.release(request, now)),
-            Self::Exchange(request) => Answer::Exchanged(table.exchange_token(request, now)),
-            Self::Raise(request) => Answer::Raised(table.raise_fence(request, now)),
-            Self::Heal(request) => Answer::Healed(table.heal(request, now)),
-            Self::Inspect(request) => Answer::Inspected(table.inspect(request, now)),
-            Self::Force(request) => Answer::Forced(table.force_release(request, now)),
-            Self::Revoke(request) => Answer::Revoked(table.revoke(request, now)),
-            Self::Downgrade(request) => Answer::Downgraded(table.downgrade(request, now)),
-            Self::Limit(request) => Answer::LimitSet(table.set_limit(request, now)),
+            Self::Acquire(request) => Response::Acquired(table.acquire(request, now)),
+            Self::Renew(batch) => Response::Renewed(table.renew(batch, now)),
+            Self::Shorten(request) => Response::Shortened(table.shorten(request, now)),
+            Self::Release(request) => Response::Released(table.release(request, now)),
+            Self::Exchange(request) => Response::Exchanged(table.exchange_token(request, now)),
+            Self::Raise(request) => Response::Raised(table.raise_fence(request, now)),
+            Self::Heal(request) => Response::Healed(table.heal(request, now)),
+            Self::Inspect(request) => Response::Inspected(table.inspect(request, now)),
+            Self::Force(request) => Response::Forced(table.force_release(request, now)),
+            Self::Revoke(request) => Response::Revoked(table.revoke(request, now)),
+            Self::Downgrade(request) => Response::Downgraded(table.downgrade(request, now)),
+            Self::Limit(request) => Response::LimitSet(table.set_limit(request, now)),
             Self::List(_) | Self::Plant(_) => unreachable!("list and plant are handled separately"),
         }
     }
