@@ -3,11 +3,11 @@
 
 mod common;
 mod conformance;
+mod differential;
 mod file;
 mod growth;
-mod log;
 mod permissions;
 mod processes;
 mod queue;
-mod rules;
 mod subscriptions;
+mod wal;

@@ -22,11 +22,11 @@
 //! }
 //! ```
 
-mod answer;
 #[doc(hidden)]
 pub mod call;
 mod mode;
 mod operation;
+mod response;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -37,9 +37,9 @@ use fencelock_core::{
 
 pub use self::operation::{Operation, operations, operations_together};
 use self::{
-    answer::Response,
     call::Fixture,
     operation::{LISTENERS, NAMES, Request, TOKENS, drain},
+    response::Response,
 };
 use super::{
     Harness,

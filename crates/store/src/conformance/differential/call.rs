@@ -12,7 +12,7 @@ use fencelock_core::{
     ShortenRequest, StoreNow, StoreTime, Token, Ttl,
 };
 
-pub use super::{answer::Response, operation::Request};
+pub use super::{operation::Request, response::Response};
 
 /// A store operation with its parameters.
 #[derive(Clone, Debug)]

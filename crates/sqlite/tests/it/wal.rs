@@ -86,7 +86,7 @@ async fn child() {
 
 fn in_child(launcher: &mut Command, path: &Path) -> String {
     launcher.arg(env::current_exe().unwrap()).env("DATABASE", path);
-    launcher.args(["--exact", "log::child", "--ignored", "--nocapture"]);
+    launcher.args(["--exact", "wal::child", "--ignored", "--nocapture"]);
     let output = launcher.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
