@@ -1,5 +1,5 @@
-//! What is said once in the life of a process. Each test has a store of its own, since what was said
-//! of one is not said of it again.
+//! Tests warnings that are logged once per process. Each test uses its own store, because a warning
+//! is not repeated for the same store.
 
 mod support;
 

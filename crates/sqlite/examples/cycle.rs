@@ -1,8 +1,8 @@
 //! Times an uncontended acquire and release in one process: `cycle [FILE] [CYCLES]`.
 //!
-//! Prints the median and the 99th percentile, next to two bare commits of SQLite, cycle by cycle in
-//! turns; what the first call costs on a file that exists; and how long it takes from the call of a
-//! release until the next in line, another thread with a store of its own, is told.
+//! Prints the median and 99th percentile, with two plain SQLite commits per cycle as a baseline.
+//! Also times the first call on an existing file, and a hand-off to a waiter with its own thread
+//! and store.
 
 use std::{
     error::Error,

@@ -1,7 +1,6 @@
-//! Tokens are never drawn twice: not by one thread, not by several, and not by both sides of a
-//! fork, which begin with the same memory.
+//! Tests that tokens are unique within a thread, across threads and across a fork.
 //!
-//! This file is the one place of the crate's tests with `unsafe`: for `fork`.
+//! Calling `fork` is the only use of `unsafe` in this crate's tests.
 
 use std::{
     collections::HashSet,

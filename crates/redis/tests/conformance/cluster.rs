@@ -1,8 +1,8 @@
-//! The native format keeps the Contract on a cluster of three primaries, whose clocks the suite
-//! moves all together.
+//! Runs the conformance suite in the native dialect on a cluster of three primaries, whose clocks
+//! advance together.
 //!
-//! The prefix has a hash tag, so that the sets of names that the suite takes are in one slot; names
-//! of many slots are in `cluster.rs`.
+//! The prefix has a hash tag, so every set of names is in one slot. `connection/cluster.rs` tests
+//! names in different slots.
 
 use std::{
     sync::{Arc, Mutex, PoisonError, Weak},

@@ -1,4 +1,4 @@
-//! The dialects keep the Contract, on a real server whose clock the suite moves.
+//! Runs the conformance suite for each dialect on a single server with a controlled clock.
 
 use std::{cell::Cell, time::Duration};
 

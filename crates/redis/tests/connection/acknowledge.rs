@@ -1,4 +1,4 @@
-//! Grants that count only when replicas, or a disk, have them.
+//! Tests grants that must be acknowledged by replicas or written to disk.
 
 use std::{
     sync::{Arc, Mutex},

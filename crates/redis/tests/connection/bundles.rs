@@ -1,4 +1,4 @@
-//! Requests that wait to be written together travel as one call, and nobody sees it.
+//! Tests that queued requests are batched into one script call without changing their replies.
 
 use std::time::Duration;
 

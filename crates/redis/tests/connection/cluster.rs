@@ -1,4 +1,4 @@
-//! A cluster of three primaries: names of all slots, sets, slots that move with a lock held.
+//! Tests routing, sets of names, slot migration and failover on a cluster of three primaries.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! Connections that break, fall silent, idle, and come back; replies that are lost.
+//! Tests broken, unresponsive and idle connections, reconnection and lost replies.
 
 use std::{
     sync::{

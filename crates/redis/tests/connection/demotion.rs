@@ -1,4 +1,4 @@
-//! A primary that becomes a replica while connections to it stay open.
+//! Tests a primary that becomes a replica while its connections stay open.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Topologies of managed services, imitated with real servers.
+//! Tests the topologies of managed services, imitated with real servers.
 
 use std::{sync::Mutex, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Listing locks over a slow network.
+//! Tests listing locks over a slow network.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
-//! Servers that lack something, as those that are rented or stand behind a proxy do.
+//! Tests servers that lack commands, as managed services and proxies do.
 //!
-//! What a real server can be made to lack is taken from one, by its rights or by `rename-command`.
-//! The last tests use a scripted stand-in, for commands that the server of most machines does not have,
-//! and since no server forgets each script at once. They prove what is sent, and not that such a server
-//! does it; `.ci/run` has all tests of this file run on servers that do, too (`testing/servers`).
+//! Most tests restrict a real server with an ACL or `rename-command`. A scripted stand-in covers
+//! newer commands and a server that never caches scripts, but shows only what the client sends.
+//! `.ci/run` also runs this module on the newer servers from `testing/servers`.
 
 use std::{process::Command, time::Duration};
 

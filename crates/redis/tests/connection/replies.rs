@@ -1,4 +1,4 @@
-//! Replies that do not match their request. A stand-in plays the faulty proxy.
+//! Tests replies that do not match their request. A stand-in plays the faulty proxy.
 
 use std::sync::{
     Arc,

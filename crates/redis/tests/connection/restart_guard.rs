@@ -1,4 +1,4 @@
-//! The restart guard on real servers that restart, with and without what they had.
+//! Tests the restart guard on servers that restart with and without their data.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Sentinels, fail-overs and servers that are not the primary.
+//! Tests Sentinel discovery, failover and connections to a server that is not the primary.
 
 use std::{
     sync::{

@@ -1,5 +1,4 @@
-//! TLS with a real server and certificates made here: what is believed, what is refused, and that
-//! each refusal says which it was and what to try.
+//! Tests which TLS certificates are accepted, and that each rejection names its cause and remedy.
 
 use std::{fs, path::Path};
 

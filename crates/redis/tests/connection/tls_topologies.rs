@@ -1,5 +1,5 @@
-//! TLS to Sentinels and the primary that they name, and to the servers of a cluster: each connection
-//! has the authorities and the certificate of the URL. Both sides show certificates here.
+//! Tests mutual TLS with Sentinel and Cluster. Every connection must use the URL's certificate
+//! authorities and client certificate.
 
 use std::time::Duration;
 

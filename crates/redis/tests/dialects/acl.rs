@@ -1,5 +1,5 @@
-//! The rights that `docs/operating/acl.md` asks for are enough, none of them is too much, and where
-//! one is missing the error says which. What a missing right leaves behind: `rights_half_way.rs`.
+//! Tests that the permissions in `docs/operating/acl.md` are sufficient and necessary, and that
+//! errors name the missing one. `acl_partial` tests what a denied operation leaves behind.
 
 use std::{
     sync::Arc,

@@ -1,4 +1,4 @@
-//! The rights that `docs/operating/acl.md` lists for the formats of other libraries are enough.
+//! Tests the permissions that `docs/operating/acl.md` lists for other libraries' dialects.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! A right that is missing never leaves half a step: whatever is denied has changed nothing.
+//! Tests that a missing permission never leaves an operation partly applied.
 //!
-//! Each verb, on names in each state, with each of the documented rights taken away: where the
-//! answer is an error, every key is as it was, to the byte and to the millisecond of its end.
+//! Each operation runs in each lock state with each documented permission removed. After an error,
+//! the keys must be unchanged, except as `is_harmless` allows.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,23 +1,16 @@
-//! The scripts say what `LockTable` says.
+//! Compares the native scripts with `LockTable` on random sequences of operations.
 //!
-//! Goal: equal answers to random sequences of all verbs on one and several names, with repeated
-//! requests and steps of the clock. Method: each request goes to a real server whose clock the test
-//! moves; its reply tells the time `at` which it was executed, and the table is asked at that time.
-//! A sequence has the modes of one kind of lock, mostly; in half of them the requests go out together
-//! with others, and another script answers them. `FENCELOCK_SOAK=1` runs thousands.
+//! Each request goes to a server with a controlled clock, and then to the table at the time in the
+//! reply. Replies, wakeups and the stored bytes of records and queues must match after every step.
+//! A sequence mostly uses one kind of lock, and half of the sequences use the bundle script.
+//! `FENCELOCK_SOAK=1` runs thousands.
 //!
-//! One thing is excluded, and exactly that: the server forgets a record with its key, whose expiry
-//! is kept in whole milliseconds (from an instant shortly before `at`) and up to 3 ms late on
-//! purpose, while the table forgets to the microsecond. So no request is sent within `EXPIRY_MARGIN` of the
-//! instant at which a record is forgotten, and a sequence in which one was executed there all the
-//! same (the machine was busy) ends before its answer is compared, as does one in which the server
-//! was held up for longer between its look at the clock and its write. After each step the records
-//! and the lines themselves are compared too, byte for byte: not every field shows in the next
-//! answer. So is what was told to the one of two listeners that is there.
+//! The only tolerance is for key expiry, which has millisecond resolution and is deliberately up to
+//! 3 ms late, while the table is exact. No request is sent within `EXPIRY_MARGIN` of an expiry. A
+//! sequence ends early if a request runs there anyway, or if the server stalls in a script.
 //!
-//! A line whose places have all lapsed goes with its key, once the record is forgotten; the table
-//! keeps it until somebody looks. What is gone at the server is deleted in the table, after a check
-//! that it may be.
+//! A queue of lapsed entries expires with its key, but the table keeps it until the next access.
+//! The test checks that the queue was allowed to expire, then deletes it from the table.
 
 use std::time::Duration;
 

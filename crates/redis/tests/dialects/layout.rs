@@ -1,4 +1,4 @@
-//! What the keys of the native format say, beside what the table remembers.
+//! Compares stored native keys with the contents of a `LockTable`, for `differential`.
 
 use std::{
     collections::{BTreeSet, HashMap},

@@ -1,5 +1,6 @@
-//! What our waiters hear of locks that python-redis-lock gives back: by its list. The others are raw
-//! connections here, with the effects of its script: the real one is in `testing/interop`.
+//! Tests release notifications through python-redis-lock's signal list.
+//!
+//! Raw commands stand in for the library. `testing/interop` tests the real one.
 
 use std::thread::JoinHandle;
 

@@ -1,5 +1,6 @@
-//! What our waiters hear of locks that other libraries give back, in the dialect of Spring. The others
-//! are raw connections here: the real ones are in `testing/interop`.
+//! Tests release notifications from other libraries, using the Spring dialect.
+//!
+//! Raw commands stand in for the libraries. `testing/interop` tests the real ones.
 
 use crate::support::{Subscriber, acquire, granted, queued_request, release, soon, token};
 use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};

@@ -1,5 +1,4 @@
-//! The formats of the plain family on the wire: what other libraries find there, and that both
-//! sides exclude each other.
+//! Tests the keys and values of the plain dialects, and mutual exclusion with other libraries.
 
 use crate::support::{acquire, granted, inspect, name, query, release, soon, take, ttl};
 use fencelock_core::{

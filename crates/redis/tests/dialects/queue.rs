@@ -1,5 +1,4 @@
-//! The line of a name on a real server: what is lost on the way, what is in the way, and what goes on
-//! all the same.
+//! Tests the native wait queue with lost wakeups, broken subscriptions and invalid data.
 
 use std::{
     collections::BTreeMap,

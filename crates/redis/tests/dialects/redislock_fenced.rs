@@ -1,5 +1,7 @@
-//! redislock with a fence key on the wire. The other side are raw commands here, with the effects of its script
-//! as its source has it after 0.10.0: no release that can be had has it.
+//! Tests redislock's format with a fence key.
+//!
+//! Raw commands stand in for the library. They follow its source after 0.10.0, because no available
+//! release has this feature.
 
 use crate::support::{acquire, granted, inspect, name, query, release, soon, take, token, ttl};
 use fencelock_core::{

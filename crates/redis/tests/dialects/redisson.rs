@@ -1,5 +1,6 @@
-//! Redisson's locks on the wire: what Redisson finds there, and holds of explicit owners. The others are
-//! raw commands here, with the effects of Redisson's scripts; the real one is in `testing/interop`.
+//! Tests the stored formats of Redisson's locks, including holds with explicit owners.
+//!
+//! Raw commands stand in for the Java client. `testing/interop` tests the real one.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Re-entrant holds in Redisson's format. Raw commands stand in for the Java client.
+//! Tests re-entrant holds in Redisson's format. Raw commands stand in for the Java client.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! RCountDownLatch on the wire. The other side are raw commands here, with the effects of Redisson's scripts; the
-//! real one is in `testing/interop`.
+//! Tests the stored format of Redisson's `RCountDownLatch`.
+//!
+//! Raw commands stand in for the Java client. `testing/interop` tests the real one.
 
 use std::sync::Arc;
 

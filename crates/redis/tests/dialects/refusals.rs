@@ -1,4 +1,4 @@
-//! Every dialect on a server that is full, refuses writes or has a foreign hash.
+//! Tests every dialect on a server that is full, refuses writes or has a foreign hash.
 
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, ForceReleaseRequest, Forced, Mode, NotHeld, Owner,

@@ -1,5 +1,5 @@
-//! Renewals in batches: what is plain is said for all at once, and whatever is odd about one lease
-//! is answered for that one and harms no other.
+//! Tests batched renewals. Ordinary leases share one reply, and a problem with one lease does not
+//! affect the others.
 
 use std::time::Duration;
 

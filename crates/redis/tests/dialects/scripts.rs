@@ -1,4 +1,4 @@
-//! The scripts on a real server: lost caches, foreign values, commands that are not there.
+//! Tests the scripts with a flushed script cache, foreign values and unavailable commands.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Several who hold one name, on a real server: what the scripts cost, and what stands in their way.
+//! Tests the cost and failure handling of the native scripts for shared locks.
 //!
-//! That they answer as the table does is shown by `differential.rs` and by the suite.
+//! `differential` and the conformance suite check their ordinary replies.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

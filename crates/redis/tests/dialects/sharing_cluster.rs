@@ -1,5 +1,4 @@
-//! Several who hold one name on a cluster: what they wait for is told in its slot, and a slot moves
-//! with them.
+//! Tests wakeups and slot migration for shared locks on a cluster.
 
 use crate::support::{
     Subscriber, granted, inspect, key_of, name, queued_request, release, renew, soon, store_at,

@@ -1,5 +1,4 @@
-//! Names that several hold together, behind sentinels: a fail-over keeps every hold that was
-//! replicated, and what they keep out.
+//! Tests that replicated shared locks survive a Sentinel failover and still exclude other clients.
 
 use crate::support::{inspect, name, store_at, token, ttl, within};
 use fencelock_core::{

@@ -1,4 +1,4 @@
-//! Symfony's sorted set on the wire. The other side are raw commands here, with the effects of its scripts.
+//! Tests Symfony Lock's sorted set format. Raw commands stand in for the PHP client.
 
 use std::time::Duration;
 

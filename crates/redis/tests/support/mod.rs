@@ -1,4 +1,4 @@
-//! What the tests of this crate share.
+//! Helpers for the Redis integration tests.
 
 // Each test file uses its own part of it.
 #![allow(dead_code)]

@@ -1,4 +1,4 @@
-//! What the integration tests share.
+//! Helpers for the SQLite integration tests.
 
 use std::{path::Path, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The conformance suite on files.
+//! Runs the conformance suite on database files.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Any sequence of verbs answers as `LockTable` does at the same instants.
+//! Compares the SQLite store with `LockTable` on random sequences of operations.
 //!
-//! The sweep of the file clears lapsed places away when chance will have it; the table keeps them
-//! until somebody looks. What is gone in the file is removed from the table too, after a check that
-//! it might go.
+//! The store sweeps lapsed queue entries at random, but the table keeps them until the next access.
+//! The test checks that each swept entry had lapsed, then removes it from the table.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The file itself: how it comes to be, what is refused, what it holds.
+//! Tests the creation, validation and contents of the database file.
 
 use std::{
     fs,

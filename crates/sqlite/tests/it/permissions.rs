@@ -1,4 +1,4 @@
-//! Which files the store creates, and which users may access them.
+//! Tests which files the store creates, and which users may access them.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 

@@ -1,6 +1,6 @@
-//! Several processes and one file: exclusion, first openings, sudden death.
+//! Tests mutual exclusion, concurrent creation and crashes with several processes on one file.
 //!
-//! The test starts this very binary again; `as_a_child` is what those children do.
+//! The child processes run the `as_a_child` test of this binary.
 
 use std::{
     env, fs,

@@ -1,5 +1,4 @@
-//! Lines in a file: who is passed over, what a lease is bound to that was handed over, and how its
-//! waiter hears of it.
+//! Tests wait queues: skipped waiters, the process binding of a hand-off, and wakeup delivery.
 
 use std::{
     fs,

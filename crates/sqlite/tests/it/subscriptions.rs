@@ -1,4 +1,4 @@
-//! The end of a subscription, and of the runtime that reads it.
+//! Tests dropping a subscription, and shutting down the runtime that reads it.
 
 use std::{sync::mpsc, thread, time::Duration};
 

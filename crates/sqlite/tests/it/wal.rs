@@ -1,4 +1,5 @@
-//! A database never has two write-ahead logs in use. Tests named `on_linux` need Linux guarantees.
+//! Tests that a database never has two write-ahead logs in use. Tests named `on_linux` need Linux
+//! guarantees.
 
 use std::{
     env, fs,

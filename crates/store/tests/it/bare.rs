@@ -1,5 +1,5 @@
-//! The suite and the differential test on a store that can do next to nothing: what the cases ask
-//! where a capability is missing is asked here, before any real dialect is.
+//! Runs the conformance suite and the differential test on a store with minimal capabilities, which
+//! covers the cases' fallback paths.
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The clocks: the one that tests move, and those that nobody does.
+//! Tests the manual and system clocks.
 
 use std::{
     pin::pin,

@@ -1,4 +1,4 @@
-//! The in-memory store keeps the Contract, and the suite has no case that nobody runs.
+//! Runs the conformance suite on the in-memory store, and checks that the suite lists every case.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Harness for Memory {
 conformance_suite!(Memory, lacks: []);
 
 mod running_clock {
-    //! The same with a clock as real servers have it: more time passes than was asked for.
+    //! Runs the suite on a clock that advances further than requested, as a real one does.
 
     use super::*;
 

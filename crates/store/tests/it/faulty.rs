@@ -1,4 +1,4 @@
-//! What the store that fails when told to does, and does not do.
+//! Tests fault injection with `FaultyStore`.
 
 use std::{
     pin::Pin,

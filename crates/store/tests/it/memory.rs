@@ -1,4 +1,4 @@
-//! The in-memory store: its clients, its clocks.
+//! Tests the clients and clocks of the in-memory store.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Builds requests from generated parameters. Not part of the stable API.
 //!
-//! The Redis and SQLite crates share this module. They add their own generators, and compare the
-//! stored data as well as the replies.
+//! The Redis and SQLite crates share this module, and compare stored data as well as replies. Each
+//! has its own generators, which target that store's boundaries. A saved proptest seed reproduces
+//! its failure only with the generator that found it.
 
 use std::time::Duration;
 
