@@ -46,28 +46,71 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cli", &["child", "base", "settings", "args", "view", "locking", "runner", "commands"]),
 ];
 
-/// Returns the first segment of each path in `code` that starts with `root`.
-fn named_modules<'a>(code: &'a str, root: &str) -> Vec<&'a str> {
-    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '*';
-    let first = |path: &'a str| path.trim_start().split(|c| !is_word(c)).next().unwrap_or_default();
-    let mut modules = Vec::new();
-    for path in code.split(root).skip(1) {
-        if !path.starts_with('{') {
-            modules.push(first(path));
-            continue;
+/// Splits `source`, a file `depth` modules below the crate root, into words and punctuation. Each
+/// token comes with the depth of its module. Comment lines are skipped.
+///
+/// This relies on rustfmt: an inline module ends at the first `}` with the same indentation.
+fn tokenize(source: &str, depth: usize) -> Vec<(&str, usize)> {
+    let mut tokens = Vec::new();
+    let mut module_indents = Vec::new();
+    for line in source.lines().filter(|line| !line.trim_start().starts_with("//")) {
+        let mut rest = line.trim_start();
+        let indent = line.len() - rest.len();
+        if rest.starts_with('}') && module_indents.last() == Some(&indent) {
+            module_indents.pop();
         }
-        let mut depth = 0;
-        for (index, character) in path.char_indices() {
-            depth += i32::from(character == '{') - i32::from(character == '}');
-            match (character, depth) {
-                ('{' | ',', 1) => modules.push(first(&path[index + 1..])),
-                (_, 0) => break,
-                _ => {}
-            }
+        while let Some(first) = rest.chars().next() {
+            let length = match rest.find(|c: char| !c.is_alphanumeric() && c != '_') {
+                Some(0) if rest.starts_with("::") => 2,
+                Some(0) => first.len_utf8(),
+                end => end.unwrap_or(rest.len()),
+            };
+            tokens.push((&rest[..length], depth + module_indents.len()));
+            rest = rest[length..].trim_start();
+        }
+        if matches!(line.split_whitespace().collect::<Vec<_>>()[..], [.., "mod", _, "{"]) {
+            module_indents.push(indent);
         }
     }
-    modules.retain(|module| !module.is_empty());
-    modules
+    tokens
+}
+
+/// Returns the items of the crate root that `source` names through `crate` or `super`.
+///
+/// A glob import of the root is reported as `*`, and an alias of the root as `self`.
+fn root_items(source: &str, depth: usize) -> Vec<&str> {
+    let mut items = Vec::new();
+    // The depth of the module that the current path has reached, until the path names an item.
+    let mut reached: Option<usize> = None;
+    // The value of `reached` at each open brace, where every path in a `use` group starts.
+    let mut groups = Vec::new();
+    for pair in tokenize(source, depth).windows(2) {
+        let ((token, depth), (next, _)) = (pair[0], pair[1]);
+        let continues = matches!(next, "::" | "as");
+        reached = match token {
+            "crate" => continues.then_some(0),
+            "super" => continues.then_some(reached.unwrap_or(depth).saturating_sub(1)),
+            "self" | "::" => reached,
+            "{" => {
+                groups.push(reached);
+                reached
+            }
+            "," => groups.last().copied().flatten(),
+            "}" => {
+                groups.pop();
+                None
+            }
+            // Macros build documentation links from strings that end in `crate::`.
+            "\"" => None,
+            _ => {
+                if reached == Some(0) {
+                    items.push(if token == "as" { "self" } else { token });
+                }
+                None
+            }
+        };
+    }
+    items
 }
 
 /// Collects the imports under `path`, which is `depth` modules below the root, that are not allowed.
@@ -79,14 +122,8 @@ fn find_violations(path: &Path, depth: usize, allowed: &[&str], found: &mut Vec<
         }
     } else if path.extension().is_some_and(|extension| extension == "rs") {
         let text = fs::read_to_string(path).expect("a source file");
-        let code: String = text
-            .split_inclusive('\n')
-            .filter(|line| !line.trim_start().starts_with("//"))
-            .collect();
-        for root in ["crate::", &format!("\nuse {}", "super::".repeat(depth))] {
-            let upward = named_modules(&code, root).into_iter().filter(|m| !allowed.contains(m));
-            found.extend(upward.map(|module| format!("{}: crate::{module}", path.display())));
-        }
+        let upward = root_items(&text, depth).into_iter().filter(|item| !allowed.contains(item));
+        found.extend(upward.map(|item| format!("{}: crate::{item}", path.display())));
     }
 }
 
@@ -112,5 +149,68 @@ fn modules_import_only_lower_layers() {
 #[test]
 fn grouped_and_inline_paths_are_found() {
     let code = "use crate::{\n a::{x, y},\n Root,\n}; fn f() { crate::b::g(c, d) }";
-    assert_eq!(named_modules(code, "crate::"), ["a", "Root", "b"]);
+    assert_eq!(root_items(code, 1), ["a", "Root", "b"]);
+}
+
+#[test]
+fn super_paths_are_found_only_if_they_leave_the_layer() {
+    for (code, depth, item) in [
+        ("use super::a::X;", 1, "a"),
+        ("pub(crate) use super::a::X;", 1, "a"),
+        ("fn f() {\n    use super::a::X;\n}", 1, "a"),
+        ("fn f() { super::a::g(x, y) }", 1, "a"),
+        ("type T = Vec<self::super::a::X>;", 1, "a"),
+        ("pub use super::super::{a::{X, Y}};", 2, "a"),
+        ("use super::{sibling::{X, Y}, super::a};", 2, "a"),
+        ("use super::*;", 1, "*"),
+        ("use super::super as root;", 2, "self"),
+    ] {
+        assert_eq!(root_items(code, depth), [item], "{code}");
+        assert!(root_items(code, depth + 1).is_empty(), "{code}");
+    }
+}
+
+#[test]
+fn inline_modules_add_a_level() {
+    let code = "
+        mod tests {
+            pub(crate) mod inner {
+                use super::super::{Local, super::a};
+            }
+            fn f() {
+                super::super::b::g('}');
+            }
+            use super::*;
+        }
+        mod empty {}
+        use super::c;
+    ";
+    assert_eq!(root_items(code, 1), ["a", "b", "c"]);
+}
+
+#[test]
+fn doc_links_and_visibilities_are_not_imports() {
+    let code = "/// See [`super::a`].\npub(super) struct S(pub(crate) u8);";
+    assert!(root_items(code, 1).is_empty());
+    assert!(root_items(r#"#[doc = concat!("[`crate::", $name, "`]")]"#, 1).is_empty());
+}
+
+#[test]
+fn violations_are_reported_for_files_at_every_depth() {
+    let layer =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("layer-{}", std::process::id()));
+    fs::create_dir_all(layer.join("nested")).expect("a folder");
+    for (file, code) in [
+        ("mod.rs", "pub(crate) use super::{lower, upper};"),
+        ("file.rs", "fn f() { super::sibling(super::super::upper::X) }"),
+        ("nested/mod.rs", "use super::{sibling, super::upper};"),
+        ("nested/file.rs", "use super::super::{sibling, super::upper};"),
+    ] {
+        fs::write(layer.join(file), code).expect("a source file");
+    }
+    let mut found = Vec::new();
+    find_violations(&layer, 1, &["lower"], &mut found);
+    fs::remove_dir_all(layer).expect("cleanup");
+    assert_eq!(found.len(), 4, "{found:#?}");
+    assert!(found.iter().all(|line| line.ends_with(": crate::upper")), "{found:#?}");
 }
