@@ -60,12 +60,12 @@ pub(crate) async fn acquire(
     let mut round = ballot.ask(&asked, now, node_by);
 
     loop {
-        round.until(|heard| ballot.is_won(heard) || ballot.is_lost(heard)).await;
+        round.until(|results| ballot.is_won(results) || ballot.is_lost(results)).await;
         if !max_ttl::discard_early_votes(quorum, &mut round) {
             break;
         }
     }
-    if !ballot.is_won(round.heard()) {
+    if !ballot.is_won(round.results()) {
         return ballot.lose(round).await.map(Reply::new);
     }
     if let Some(error) = quorum.duplicate_server() {
@@ -73,7 +73,7 @@ pub(crate) async fn acquire(
         return Err(error);
     }
     match choose_fence(quorum, request, &proposal, &mut round, by).await {
-        Ok(fence) => Ok(Reply::new(Acquired::Granted(ballot.grant(fence, round.heard())))),
+        Ok(fence) => Ok(Reply::new(Acquired::Granted(ballot.grant(fence, round.results())))),
         Err(why) => {
             ballot.roll_back(&mut round, QueueEntries::Removed).await;
             match why {
@@ -95,13 +95,13 @@ async fn choose_fence(
     if !request.mode.is_exclusive() {
         return reentrant::agree(quorum, request, round, by).await;
     }
-    match fence::agree(quorum, request, proposal, round.heard(), by).await {
+    match fence::agree(quorum, request, proposal, round.results(), by).await {
         // One of the first nodes to reply may have a clock that is far ahead. The rest outvote it.
         Err(Disagreement::Refused(Refusal::FenceAhead))
-            if round.heard().iter().any(Option::is_none) =>
+            if round.results().iter().any(Option::is_none) =>
         {
             round.until(|_| false).await;
-            fence::agree(quorum, request, proposal, round.heard(), by).await
+            fence::agree(quorum, request, proposal, round.results(), by).await
         }
         result => result,
     }
@@ -191,54 +191,54 @@ impl Ballot {
         round
     }
 
-    fn is_won(&self, heard: &[Option<NodeResult<Acquired>>]) -> bool {
-        count(heard, is_granted) >= self.quorum.needed
+    fn is_won(&self, results: &[Option<NodeResult<Acquired>>]) -> bool {
+        count(results, is_granted) >= self.quorum.needed
     }
 
-    fn is_lost(&self, heard: &[Option<NodeResult<Acquired>>]) -> bool {
-        count(heard, |answer| !is_granted(answer)) + failed(heard) > self.quorum.spare()
+    fn is_lost(&self, results: &[Option<NodeResult<Acquired>>]) -> bool {
+        count(results, |answer| !is_granted(answer)) + failed(results) > self.quorum.spare()
     }
 
     /// Returns whether the cause of the loss is known: a majority replied, or cannot reply.
-    fn is_explained(&self, heard: &[Option<NodeResult<Acquired>>]) -> bool {
-        answered(heard) >= self.quorum.needed || failed(heard) > self.quorum.spare()
+    fn is_explained(&self, results: &[Option<NodeResult<Acquired>>]) -> bool {
+        answered(results) >= self.quorum.needed || failed(results) > self.quorum.spare()
     }
 
     /// Releases the partial grants, and returns why the ballot was lost.
     async fn lose(&self, mut round: Round<Acquired>) -> Result<Acquired, StoreError> {
         let entries = if self.waits { QueueEntries::Kept } else { QueueEntries::Removed };
         self.roll_back(&mut round, entries).await;
-        round.until(|heard| self.is_explained(heard)).await;
-        let explained = self.explain(round.heard());
-        let is_told = matches!(explained, Ok(Acquired::Queued(_)));
-        if !is_told && best_position(round.heard()).is_some() {
+        round.until(|results| self.is_explained(results)).await;
+        let explained = self.explain(round.results());
+        let is_queued = matches!(explained, Ok(Acquired::Queued(_)));
+        if !is_queued && best_position(round.results()).is_some() {
             self.roll_back(&mut round, QueueEntries::Removed).await;
         }
         explained
     }
 
-    fn explain(&self, heard: &[Option<NodeResult<Acquired>>]) -> Result<Acquired, StoreError> {
+    fn explain(&self, results: &[Option<NodeResult<Acquired>>]) -> Result<Acquired, StoreError> {
         let quorum = &self.quorum;
-        if answered(heard) < quorum.needed {
+        if answered(results) < quorum.needed {
             // No grant will be counted, and any that exist are being released.
-            return Err(no_quorum(quorum, heard, Outcome::NotDone, say));
+            return Err(no_quorum(quorum, results, Outcome::NotDone, describe));
         }
-        let foreign = answers(heard).find_map(|(_, answer)| match answer {
+        let foreign = answers(results).find_map(|(_, answer)| match answer {
             Acquired::Foreign(foreign) => Some(Acquired::Foreign(foreign.clone())),
             _ => None,
         });
-        let blocking = count(heard, |answer| matches!(answer, Acquired::Foreign(_)));
+        let blocking = count(results, |answer| matches!(answer, Acquired::Foreign(_)));
         if let Some(foreign) = foreign.clone().filter(|_| blocking > quorum.spare()) {
             return Ok(foreign);
         }
-        if let Some(busy) = self.busy(heard) {
-            return Ok(match best_position(heard) {
+        if let Some(busy) = self.busy(results) {
+            return Ok(match best_position(results) {
                 Some(position) => Acquired::Queued(Queued::new(busy, position)),
                 None => Acquired::Busy(busy),
             });
         }
         let refused =
-            |kind: Refusal| answers(heard).any(|(_, answer)| *answer == Acquired::Refused(kind));
+            |kind: Refusal| answers(results).any(|(_, answer)| *answer == Acquired::Refused(kind));
         let refusals = [
             Refusal::TokenRetired,
             Refusal::FenceAhead,
@@ -249,12 +249,12 @@ impl Ballot {
         if let Some(why) = refusals.into_iter().find(|why| refused(*why)) {
             return Ok(Acquired::Refused(why));
         }
-        foreign.ok_or_else(|| no_quorum(quorum, heard, Outcome::NotDone, say))
+        foreign.ok_or_else(|| no_quorum(quorum, results, Outcome::NotDone, describe))
     }
 
     /// Returns the holder that most nodes report, and when enough nodes may be free.
-    fn busy(&self, heard: &[Option<NodeResult<Acquired>>]) -> Option<Busy> {
-        let busy = answers(heard).filter_map(|(_, answer)| match answer {
+    fn busy(&self, results: &[Option<NodeResult<Acquired>>]) -> Option<Busy> {
+        let busy = answers(results).filter_map(|(_, answer)| match answer {
             Acquired::Busy(busy) => Some(busy),
             Acquired::Queued(queued) => Some(&queued.busy),
             _ => None,
@@ -265,25 +265,25 @@ impl Ballot {
         let mut ends: Vec<_> = busy.map(|busy| busy.holder.remaining).collect();
         // Sort leases that never expire last.
         ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
-        let missing = self.quorum.needed.saturating_sub(count(heard, is_granted)).max(1);
+        let missing = self.quorum.needed.saturating_sub(count(results, is_granted)).max(1);
         shown.holder.remaining = ends.get(missing - 1).or(ends.last()).copied().flatten();
         shown.holder.waiting = 0;
         Some(shown)
     }
 
-    fn grant(&self, fence: Fence, heard: &[Option<NodeResult<Acquired>>]) -> Grant {
-        let mut grant = Grant::new(fence, self.remaining(heard), self.novelty(heard));
-        grant.waiting = grants(heard).map(|grant| grant.waiting).max().unwrap_or(0);
+    fn grant(&self, fence: Fence, results: &[Option<NodeResult<Acquired>>]) -> Grant {
+        let mut grant = Grant::new(fence, self.remaining(results), self.novelty(results));
+        grant.waiting = grants(results).map(|grant| grant.waiting).max().unwrap_or(0);
         grant
     }
 
-    fn remaining(&self, heard: &[Option<NodeResult<Acquired>>]) -> Duration {
-        let spans = grants(heard).map(|grant| grant.remaining).collect();
-        majority(spans, self.quorum.needed).min(self.quorum.max_ttl.into())
+    fn remaining(&self, results: &[Option<NodeResult<Acquired>>]) -> Duration {
+        let durations = grants(results).map(|grant| grant.remaining).collect();
+        majority(durations, self.quorum.needed).min(self.quorum.max_ttl.into())
     }
 
-    fn novelty(&self, heard: &[Option<NodeResult<Acquired>>]) -> Novelty {
-        let repeated = grants(heard).filter(|grant| grant.novelty == Novelty::Repeated).count();
+    fn novelty(&self, results: &[Option<NodeResult<Acquired>>]) -> Novelty {
+        let repeated = grants(results).filter(|grant| grant.novelty == Novelty::Repeated).count();
         if repeated >= self.quorum.needed { Novelty::Repeated } else { Novelty::Fresh }
     }
 
@@ -294,11 +294,12 @@ impl Ballot {
         let back = quorum.in_flight.begin_release(self.sweeping.request().token);
         // If no node granted it, the pending ones probably will not. Keep their queue entries, and
         // sweep any late grant.
-        let leaves_pending = entries == QueueEntries::Kept && count(round.heard(), is_granted) == 0;
+        let leaves_pending =
+            entries == QueueEntries::Kept && count(round.results(), is_granted) == 0;
         let suspects: Vec<_> = round
-            .heard()
+            .results()
             .iter()
-            .map(|heard| suspicion(heard, entries))
+            .map(|result| suspicion(result, entries))
             .map(|found| found.filter(|it| !(leaves_pending && *it == Suspicion::Pending)))
             .collect();
         // Pending replies go to `ended`.
@@ -323,12 +324,12 @@ impl Ballot {
 }
 
 impl Late<Acquired> for Ballot {
-    fn ended(&self, node: usize, heard: &NodeResult<Acquired>) {
+    fn ended(&self, node: usize, result: &NodeResult<Acquired>) {
         if !self.open.is_releasing() {
             return;
         }
         // The release may have overtaken this acquire.
-        let again = match heard {
+        let again = match result {
             Ok(reply) => {
                 let granted = is_granted(&reply.answer);
                 (granted && self.open.was_granted(node, reply.once)).then_some(After::Anything)
@@ -345,15 +346,15 @@ impl Late<Acquired> for Ballot {
 }
 
 async fn ask_one(node: Arc<Node>, asked: AcquireRequest, by: Moment) -> NodeResult<Acquired> {
-    let heard = max_ttl::acquire(&node, &asked, by).await;
-    let granted = heard.as_ref().is_ok_and(|reply| is_granted(&reply.answer));
+    let result = max_ttl::acquire(&node, &asked, by).await;
+    let granted = result.as_ref().is_ok_and(|reply| is_granted(&reply.answer));
     match node.quarantined(node.store.clock().now()) {
         // This reply revealed a restart, so its grant does not count.
         Some(why) if granted => {
             let kind = StoreErrorKind::Unavailable;
             Err(StoreError::new(kind, Outcome::Unknown, why.to_string()))
         }
-        _ => heard,
+        _ => result,
     }
 }
 
@@ -369,8 +370,8 @@ enum Suspicion {
     Unknown,
 }
 
-fn suspicion(heard: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Option<Suspicion> {
-    match heard {
+fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Option<Suspicion> {
+    match result {
         None => Some(Suspicion::Pending),
         Some(Ok(reply)) => match &reply.answer {
             Acquired::Granted(_) => Some(Suspicion::Granted),
@@ -382,8 +383,8 @@ fn suspicion(heard: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Opt
 }
 
 /// Returns the best queue position on any node.
-fn best_position(heard: &[Option<NodeResult<Acquired>>]) -> Option<u32> {
-    let positions = answers(heard).filter_map(|(_, answer)| match answer {
+fn best_position(results: &[Option<NodeResult<Acquired>>]) -> Option<u32> {
+    let positions = answers(results).filter_map(|(_, answer)| match answer {
         Acquired::Queued(queued) => Some(queued.position),
         _ => None,
     });
@@ -395,15 +396,15 @@ pub(crate) fn is_granted(answer: &Acquired) -> bool {
 }
 
 pub(crate) fn grants(
-    heard: &[Option<NodeResult<Acquired>>],
+    results: &[Option<NodeResult<Acquired>>],
 ) -> impl Iterator<Item = &Grant> + Clone {
-    answers(heard).filter_map(|(_, answer)| match answer {
+    answers(results).filter_map(|(_, answer)| match answer {
         Acquired::Granted(grant) => Some(grant),
         _ => None,
     })
 }
 
-fn say(answer: &Acquired) -> &'static str {
+fn describe(answer: &Acquired) -> &'static str {
     match answer {
         Acquired::Granted(_) => "granted and released",
         Acquired::Busy(_) | Acquired::Queued(_) => "busy",

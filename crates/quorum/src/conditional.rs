@@ -24,7 +24,7 @@ pub(crate) async fn if_held(
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.if_held(request, by));
     round.until(|replies| failed(replies) > quorum.spare()).await;
-    let replies = round.heard();
+    let replies = round.results();
     let nodes_with = |result| count(replies, |reply| *reply == result);
     let applied = nodes_with(Conditional::Applied);
     if answered(replies) < quorum.needed {

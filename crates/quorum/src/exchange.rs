@@ -46,21 +46,22 @@ pub(crate) async fn exchange_token(
     let mut round =
         quorum.ask(asked, by, late, |store, request, by| store.exchange_token(request, by));
     let spare = quorum.spare();
-    let refused = |heard: &[_]| count(heard, |answer| !is_granted(answer));
+    let refused = |results: &[_]| count(results, |answer| !is_granted(answer));
     round
-        .until(|heard| {
-            count(heard, is_granted) >= quorum.needed || refused(heard) + failed(heard) > spare
+        .until(|results| {
+            count(results, is_granted) >= quorum.needed
+                || refused(results) + failed(results) > spare
         })
         .await;
-    if count(round.heard(), is_granted) >= quorum.needed {
-        let heard = round.heard();
-        let spans = grants(heard).map(|grant| grant.remaining).collect();
-        let repeated = grants(heard).filter(|grant| grant.novelty == Novelty::Repeated).count();
+    if count(round.results(), is_granted) >= quorum.needed {
+        let results = round.results();
+        let durations = grants(results).map(|grant| grant.remaining).collect();
+        let repeated = grants(results).filter(|grant| grant.novelty == Novelty::Repeated).count();
         let novelty = if repeated >= quorum.needed { Novelty::Repeated } else { Novelty::Fresh };
-        let fence = fence_of(quorum, request, heard, by).await;
+        let fence = fence_of(quorum, request, results, by).await;
         return match fence {
             Ok(fence) => {
-                let grant = Grant::new(fence, majority(spans, quorum.needed), novelty);
+                let grant = Grant::new(fence, majority(durations, quorum.needed), novelty);
                 Ok(Reply::new(Exchanged::Granted(grant)))
             }
             Err(why) => {
@@ -72,31 +73,32 @@ pub(crate) async fn exchange_token(
             }
         };
     }
-    round.until(|heard| refused(heard) > spare).await;
-    let heard = round.heard();
-    if refused(heard) <= spare {
+    round.until(|results| refused(results) > spare).await;
+    let results = round.results();
+    if refused(results) <= spare {
         // A majority may have exchanged it. A retry with the same token finds out.
-        let say = |answer: &Exchanged| if is_granted(answer) { "exchanged" } else { "not held" };
-        return Err(no_quorum(quorum, heard, outcome(heard), say));
+        let describe =
+            |answer: &Exchanged| if is_granted(answer) { "exchanged" } else { "not held" };
+        return Err(no_quorum(quorum, results, outcome(results), describe));
     }
-    let answer = refusal(heard);
+    let answer = refusal(results);
     round.forward_results();
     lost.roll_back(quorum).await;
     Ok(Reply::new(answer))
 }
 
 /// Returns why the exchange failed, which is usually that the lease is not held.
-fn refusal(heard: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
-    let why = answers(heard).filter_map(|(_, answer)| match answer {
+fn refusal(results: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
+    let why = answers(results).filter_map(|(_, answer)| match answer {
         Exchanged::NotHeld(why) => Some(why),
         _ => None,
     });
-    let refused = answers(heard).find_map(|(_, answer)| match answer {
+    let refused = answers(results).find_map(|(_, answer)| match answer {
         Exchanged::Refused(why) => Some(*why),
         _ => None,
     });
     match refused {
-        Some(why) if why == Refusal::FenceAhead || reason_count(why, heard) => {
+        Some(why) if why == Refusal::FenceAhead || reason_count(why, results) => {
             Exchanged::Refused(why)
         }
         _ if why.clone().count() > 0 => Exchanged::NotHeld(reason(why)),
@@ -106,30 +108,30 @@ fn refusal(heard: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
 }
 
 /// Returns whether more nodes refused with `why` than replied `NotHeld`.
-fn reason_count(why: Refusal, heard: &[Option<NodeResult<Exchanged>>]) -> bool {
-    let not_held = count(heard, |answer| matches!(answer, Exchanged::NotHeld(_)));
-    count(heard, |answer| *answer == Exchanged::Refused(why)) > not_held
+fn reason_count(why: Refusal, results: &[Option<NodeResult<Exchanged>>]) -> bool {
+    let not_held = count(results, |answer| matches!(answer, Exchanged::NotHeld(_)));
+    count(results, |answer| *answer == Exchanged::Refused(why)) > not_held
 }
 
 async fn fence_of(
     quorum: &Arc<Quorum>,
     request: &ExchangeRequest,
-    heard: &[Option<NodeResult<Exchanged>>],
+    results: &[Option<NodeResult<Exchanged>>],
     by: Moment,
 ) -> Result<Fence, Disagreement> {
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
-    let fences = grants(heard).map(|grant| grant.fence);
+    let fences = grants(results).map(|grant| grant.fence);
     if let Some(agreed) = fence::agreed(quorum, fences.clone()) {
         return Ok(Fence::Token(agreed));
     }
     let highest = fences.filter_map(fence::number).max();
     let out = |node: usize| {
-        let granted = |heard: &NodeResult<Exchanged>| {
-            heard.as_ref().is_ok_and(|reply| is_granted(&reply.answer))
+        let granted = |result: &NodeResult<Exchanged>| {
+            result.as_ref().is_ok_and(|reply| is_granted(&reply.answer))
         };
-        heard[node].as_ref().is_some_and(|heard| !granted(heard))
+        results[node].as_ref().is_some_and(|result| !granted(result))
     };
     let start = StoreTime::from_micros(1);
     let names = &request.names;
@@ -140,8 +142,8 @@ fn is_granted(answer: &Exchanged) -> bool {
     matches!(answer, Exchanged::Granted(_))
 }
 
-fn grants(heard: &[Option<NodeResult<Exchanged>>]) -> impl Iterator<Item = &Grant> + Clone {
-    let each = heard.iter().flatten().filter_map(|heard| heard.as_ref().ok());
+fn grants(results: &[Option<NodeResult<Exchanged>>]) -> impl Iterator<Item = &Grant> + Clone {
+    let each = results.iter().flatten().filter_map(|result| result.as_ref().ok());
     each.filter_map(|reply| match &reply.answer {
         Exchanged::Granted(grant) => Some(grant),
         _ => None,
@@ -178,8 +180,8 @@ impl Lost {
 }
 
 impl Late<Exchanged> for Lost {
-    fn ended(&self, node: usize, heard: &NodeResult<Exchanged>) {
-        let certain = heard.as_ref().is_ok_and(|reply| !is_granted(&reply.answer));
+    fn ended(&self, node: usize, result: &NodeResult<Exchanged>) {
+        let certain = result.as_ref().is_ok_and(|reply| !is_granted(&reply.answer));
         if self.open.is_releasing() && !certain {
             self.sweeping.sweep(node, After::Anything);
         }

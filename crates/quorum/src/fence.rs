@@ -80,13 +80,13 @@ pub(crate) async fn agree(
     quorum: &Arc<Quorum>,
     request: &AcquireRequest,
     proposal: &Proposal,
-    heard: &[Option<NodeResult<fencelock_core::Acquired>>],
+    results: &[Option<NodeResult<fencelock_core::Acquired>>],
     by: Moment,
 ) -> Result<Fence, Disagreement> {
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
-    let fences = crate::ballot::grants(heard).map(|grant| grant.fence);
+    let fences = crate::ballot::grants(results).map(|grant| grant.fence);
     let highest = fences.clone().filter_map(number).max();
     let agreed = agreed(quorum, fences);
     if request.proposed.is_some() {
@@ -105,8 +105,8 @@ pub(crate) async fn agree(
         // Raise it to at least the nodes' time: they may have forgotten a higher token.
         _ => {
             let out = |node: usize| {
-                let no = heard[node].as_ref().is_some_and(|heard| {
-                    !matches!(heard, Ok(reply) if matches!(reply.answer, fencelock_core::Acquired::Granted(_)))
+                let no = results[node].as_ref().is_some_and(|result| {
+                    !matches!(result, Ok(reply) if matches!(reply.answer, fencelock_core::Acquired::Granted(_)))
                 });
                 no || quorum.nodes[node].quarantined(quorum.clock.now()).is_some()
             };
@@ -169,22 +169,22 @@ pub(crate) async fn raise(
             |store, request, by| store.raise_fence(request, by),
             |node| !out(node),
         );
-        let raised = |heard: &[_]| count(heard, |answer| *answer == Raised::Raised);
-        round.until(|heard| raised(heard) >= quorum.needed).await;
-        let heard = round.heard();
-        if raised(heard) >= quorum.needed {
+        let raised = |results: &[_]| count(results, |answer| *answer == Raised::Raised);
+        round.until(|results| raised(results) >= quorum.needed).await;
+        let results = round.results();
+        if raised(results) >= quorum.needed {
             return Ok(number);
         }
-        let behind = crate::tally::answers(heard).filter_map(|(_, answer)| match answer {
+        let behind = crate::tally::answers(results).filter_map(|(_, answer)| match answer {
             Raised::Behind(highest) => Some(*highest),
             _ => None,
         });
         let seen = behind.max();
-        if count(heard, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {
+        if count(results, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {
             return Err(Disagreement::Refused(Refusal::FenceAhead));
         }
         if seen.is_none() || tries == RAISES_MAX {
-            let error = no_quorum(quorum, heard, Outcome::NotDone, describe);
+            let error = no_quorum(quorum, results, Outcome::NotDone, describe);
             return Err(Disagreement::Failed(error));
         }
         highest = highest.max(seen).max(Some(number));

@@ -137,18 +137,20 @@ pub(crate) async fn heal(
     });
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.heal(request, by));
-    let healed = |heard: &[_]| count(heard, |answer| *answer == Healed::Healed);
-    let refused = |heard: &[_]| count(heard, |answer| *answer != Healed::Healed);
-    round.until(|heard| healed(heard) >= quorum.needed || refused(heard) > quorum.spare()).await;
-    if healed(round.heard()) >= quorum.needed {
+    let healed = |results: &[_]| count(results, |answer| *answer == Healed::Healed);
+    let refused = |results: &[_]| count(results, |answer| *answer != Healed::Healed);
+    round
+        .until(|results| healed(results) >= quorum.needed || refused(results) > quorum.spare())
+        .await;
+    if healed(round.results()) >= quorum.needed {
         return Ok(Reply::new(Healed::Healed));
     }
-    if refused(round.heard()) <= quorum.spare() {
-        let heard = round.heard();
-        debug_assert!(failed(heard) > 0, "everything was heard");
-        return Err(no_quorum(quorum, heard, outcome(heard), |_| "answered"));
+    if refused(round.results()) <= quorum.spare() {
+        let results = round.results();
+        debug_assert!(failed(results) > 0, "every call has completed");
+        return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
     }
-    let why = answers(round.heard()).find_map(|(_, answer)| match answer {
+    let why = answers(round.results()).find_map(|(_, answer)| match answer {
         Healed::Healed => None,
         other => Some(other.clone()),
     });
@@ -170,8 +172,8 @@ struct Lost {
 }
 
 impl Late<Healed> for Lost {
-    fn ended(&self, node: usize, heard: &NodeResult<Healed>) {
-        let certain = heard.as_ref().is_ok_and(|reply| reply.answer != Healed::Healed);
+    fn ended(&self, node: usize, result: &NodeResult<Healed>) {
+        let certain = result.as_ref().is_ok_and(|reply| reply.answer != Healed::Healed);
         if self.open.is_releasing() && !certain {
             self.sweeping.sweep(node, After::Anything);
         }

@@ -28,17 +28,17 @@ pub(crate) async fn inspect(
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.inspect(request, by));
-    round.until(|heard| is_decided(quorum, heard)).await;
-    let heard = round.heard();
-    if answered(heard) < quorum.needed {
-        let say = |answer: &Inspection| match answer {
+    round.until(|results| is_decided(quorum, results)).await;
+    let results = round.results();
+    if answered(results) < quorum.needed {
+        let describe = |answer: &Inspection| match answer {
             Inspection::Held(_) => "held",
             Inspection::Free { .. } => "free",
             _ => "a foreign value",
         };
-        return Err(no_quorum(quorum, heard, fencelock_store::Outcome::NotDone, say));
+        return Err(no_quorum(quorum, results, fencelock_store::Outcome::NotDone, describe));
     }
-    Ok(Reply::new(merge(quorum, heard)))
+    Ok(Reply::new(merge(quorum, results)))
 }
 
 /// Lists the locks that are not free. Scans one node after another and inspects each name on all
@@ -99,11 +99,11 @@ async fn too_few(
     let late = Arc::new(Ignored);
     let mut round = quorum.ask(asked, by, late, |store, request, by| store.list(request, by));
     round.until(|_| false).await;
-    let heard = round.heard();
-    if answered(heard) >= quorum.needed {
+    let results = round.results();
+    if answered(results) >= quorum.needed {
         return last;
     }
-    no_quorum(quorum, heard, fencelock_store::Outcome::NotDone, |_: &Page| "listed")
+    no_quorum(quorum, results, fencelock_store::Outcome::NotDone, |_: &Page| "listed")
 }
 
 /// The position of a listing: the node, its cursor and the number of nodes skipped.
@@ -152,12 +152,12 @@ pub(crate) async fn force_release(
     let mut round =
         quorum.ask(request.clone(), by, late, |s, request, by| s.force_release(request, by));
     // Wait for every node, because a lease left on a minority delays the next holder.
-    round.until(|heard| failed(heard) > quorum.spare()).await;
-    let heard = round.heard();
-    if answered(heard) < quorum.needed {
-        return Err(no_quorum(quorum, heard, outcome(heard), |_| "done"));
+    round.until(|results| failed(results) > quorum.spare()).await;
+    let results = round.results();
+    if answered(results) < quorum.needed {
+        return Err(no_quorum(quorum, results, outcome(results), |_| "done"));
     }
-    let merged = merge_as(quorum, heard, |answer| match answer {
+    let merged = merge_as(quorum, results, |answer| match answer {
         Forced::Removed(holder) => Inspection::Held(holder.clone()),
         Forced::Foreign(kind) => Inspection::Foreign(kind.clone()),
         _ => Inspection::Free { fencing_token: None },
@@ -195,14 +195,16 @@ pub(crate) async fn revoke(
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.revoke(request, by));
-    let requested = |heard: &[_]| count(heard, |said| matches!(said, Revoked::Requested(_)));
-    round.until(|heard| requested(heard) >= quorum.needed || failed(heard) > quorum.spare()).await;
-    let heard = round.heard();
-    if answered(heard) < quorum.needed {
-        return Err(no_quorum(quorum, heard, outcome(heard), |_| "answered"));
+    let requested = |results: &[_]| count(results, |reply| matches!(reply, Revoked::Requested(_)));
+    round
+        .until(|results| requested(results) >= quorum.needed || failed(results) > quorum.spare())
+        .await;
+    let results = round.results();
+    if answered(results) < quorum.needed {
+        return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
     }
-    let unattended = count(heard, |said| matches!(said, Revoked::Unattended(_)));
-    let merged = merge_as(quorum, heard, |answer| match answer {
+    let unattended = count(results, |reply| matches!(reply, Revoked::Unattended(_)));
+    let merged = merge_as(quorum, results, |answer| match answer {
         Revoked::Requested(holder) | Revoked::Unattended(holder) => {
             Inspection::Held(holder.clone())
         }
@@ -210,7 +212,7 @@ pub(crate) async fn revoke(
         _ => Inspection::Free { fencing_token: None },
     });
     Ok(Reply::new(match merged {
-        Inspection::Held(holder) if unattended > requested(heard) => Revoked::Unattended(holder),
+        Inspection::Held(holder) if unattended > requested(results) => Revoked::Unattended(holder),
         Inspection::Held(holder) => Revoked::Requested(holder),
         Inspection::Foreign(kind) => Revoked::Foreign(kind),
         Inspection::Free { .. } | _ => Revoked::WasFree,

@@ -27,30 +27,30 @@ pub(crate) async fn shorten(
         quorum.ask(request.clone(), by, late, |store, request, by| store.shorten(request, by));
     let done = |answer: &Shortened| matches!(answer, Shortened::Shortened { .. });
     let enough = quorum.needed;
-    round.until(|heard| count(heard, |a| !done(a)) > quorum.spare()).await;
-    let heard = round.heard();
-    if count(heard, done) >= enough {
-        let spans = answers(heard).filter_map(|(_, answer)| match answer {
+    round.until(|results| count(results, |a| !done(a)) > quorum.spare()).await;
+    let results = round.results();
+    if count(results, done) >= enough {
+        let durations = answers(results).filter_map(|(_, answer)| match answer {
             Shortened::Shortened { remaining } => Some(*remaining),
             _ => None,
         });
-        let remaining = majority(spans.collect(), enough);
-        let once = heard.iter().all(|node| match node {
+        let remaining = majority(durations.collect(), enough);
+        let once = results.iter().all(|node| match node {
             Some(Ok(reply)) => reply.once,
             Some(Err(error)) => error.outcome() == Outcome::NotDone,
             None => false,
         });
         return Ok(Reply::new(Shortened::Shortened { remaining }).once(once));
     }
-    let why = answers(heard).filter_map(|(_, answer)| match answer {
+    let why = answers(results).filter_map(|(_, answer)| match answer {
         Shortened::NotHeld(why) => Some(why),
         _ => None,
     });
     if why.clone().count() > quorum.spare() {
         return Ok(Reply::new(Shortened::NotHeld(reason(why))));
     }
-    let say = |answer: &Shortened| if done(answer) { "shortened" } else { "not held" };
-    Err(no_quorum(quorum, heard, outcome(heard), say))
+    let describe = |answer: &Shortened| if done(answer) { "shortened" } else { "not held" };
+    Err(no_quorum(quorum, results, outcome(results), describe))
 }
 
 /// Writes a larger fencing token to a majority.
@@ -68,33 +68,33 @@ pub(crate) async fn raise_fence(
         quorum.ask(request.clone(), by, late, |store, request, by| store.raise_fence(request, by));
     let raised = |answer: &Raised| *answer == Raised::Raised;
     round
-        .until(|heard| {
-            count(heard, raised) >= quorum.needed
-                || count(heard, |answer| !raised(answer)) > quorum.spare()
+        .until(|results| {
+            count(results, raised) >= quorum.needed
+                || count(results, |answer| !raised(answer)) > quorum.spare()
         })
         .await;
-    let heard = round.heard();
-    if count(heard, raised) >= quorum.needed {
+    let results = round.results();
+    if count(results, raised) >= quorum.needed {
         return Ok(Reply::new(Raised::Raised));
     }
-    if count(heard, |answer| !raised(answer)) <= quorum.spare() {
-        let say = |answer: &Raised| if raised(answer) { "written" } else { "not written" };
-        return Err(no_quorum(quorum, heard, outcome(heard), say));
+    if count(results, |answer| !raised(answer)) <= quorum.spare() {
+        let describe = |answer: &Raised| if raised(answer) { "written" } else { "not written" };
+        return Err(no_quorum(quorum, results, outcome(results), describe));
     }
-    let why = answers(heard).filter_map(|(_, answer)| match answer {
+    let why = answers(results).filter_map(|(_, answer)| match answer {
         Raised::NotHeld(why) => Some(why),
         _ => None,
     });
     if why.clone().count() > quorum.spare() {
         return Ok(Reply::new(Raised::NotHeld(reason(why))));
     }
-    let behind = answers(heard).filter_map(|(_, answer)| match answer {
+    let behind = answers(results).filter_map(|(_, answer)| match answer {
         Raised::Behind(highest) => Some(*highest),
         _ => None,
     });
     Ok(Reply::new(match behind.max() {
         Some(highest) => Raised::Behind(highest),
-        None if count(heard, |answer| matches!(answer, Raised::Refused(_))) > 0 => {
+        None if count(results, |answer| matches!(answer, Raised::Refused(_))) > 0 => {
             Raised::Refused(Refusal::FenceAhead)
         }
         None => Raised::NotHeld(NotHeld::Absent),

@@ -47,7 +47,7 @@ pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError
     round
         .until(|replies| answered(replies) >= quorum.needed && highest(replies) == Some(own))
         .await;
-    let replies = round.heard();
+    let replies = round.results();
     if answered(replies) < quorum.needed {
         return Err(no_quorum(quorum, replies, Outcome::NotDone, |_| "reached"));
     }
@@ -112,7 +112,7 @@ pub(crate) fn discard_early_votes(quorum: &Quorum, round: &mut Round<Acquired>) 
     }
     // The uptime may be a second too high.
     let quarantine = quorum.policy.drift.longest(recorded.saturating_add(Duration::from_secs(1)));
-    let early: Vec<_> = answers(round.heard())
+    let early: Vec<_> = answers(round.results())
         .filter(|(_, vote)| is_granted(vote))
         .filter_map(|(node, _)| Some((node, quorum.nodes[node].restart_state()?)))
         .filter(|(_, state)| !(state.is_current && state.max_ttl == Some(recorded)))

@@ -47,7 +47,7 @@ pub(crate) async fn agree(
     let remaining = round.until(|votes| agreed(votes).is_some() || is_complete(votes));
     quorum.clock.until(limit, remaining).await;
 
-    let votes = round.heard();
+    let votes = round.results();
     if let Some(token) = agreed(votes) {
         return Ok(Fence::Token(token));
     }
@@ -87,7 +87,7 @@ async fn write(
         // `Behind` with the same token means that another hold of this owner wrote it first.
         let has_it = |reply: &Raised| [Raised::Raised, Raised::Behind(fence)].contains(reply);
         round.until(|replies| count(replies, has_it) >= quorum.needed).await;
-        let replies = round.heard();
+        let replies = round.results();
         if count(replies, has_it) >= quorum.needed {
             return Ok(fence);
         }

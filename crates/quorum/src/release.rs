@@ -54,9 +54,9 @@ impl Sweeping {
 }
 
 impl Late<Released> for Sweeping {
-    fn ended(&self, node: usize, heard: &NodeResult<Released>) {
+    fn ended(&self, node: usize, result: &NodeResult<Released>) {
         let after = self.after[node];
-        match heard {
+        match result {
             Ok(reply) if after.is_over(reply) => {}
             Err(error) if error.kind() == StoreErrorKind::Closed => {}
             _ => self.sweep(node, after),
@@ -87,12 +87,12 @@ impl Releasing {
 }
 
 impl Late<Released> for Releasing {
-    fn ended(&self, node: usize, heard: &NodeResult<Released>) {
-        let found = heard.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
+    fn ended(&self, node: usize, result: &NodeResult<Released>) {
+        let found = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
         if self.back.as_ref().is_some_and(|back| back.released(node, found)) {
             self.sweeping.sweep(node, After::Anything);
         } else {
-            self.sweeping.ended(node, heard);
+            self.sweeping.ended(node, result);
         }
     }
 }
@@ -114,26 +114,26 @@ pub(crate) async fn release(
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.release(request, by));
     round.forward_results();
-    round.until(|heard| verdict(quorum, heard).is_some()).await;
-    match verdict(quorum, round.heard()) {
+    round.until(|results| verdict(quorum, results).is_some()).await;
+    match verdict(quorum, round.results()) {
         Some(answer) => Ok(Reply::new(answer)),
         None => {
-            let heard = round.heard();
-            let say = |answer: &Released| match answer {
+            let results = round.results();
+            let describe = |answer: &Released| match answer {
                 Released::Held => "released",
                 Released::Taken => "held by another client",
                 _ => "not held",
             };
             // The sweeper retries on the nodes that did not reply.
-            Err(no_quorum(quorum, heard, Outcome::Unknown, say))
+            Err(no_quorum(quorum, results, Outcome::Unknown, describe))
         }
     }
 }
 
-fn verdict(quorum: &Quorum, heard: &[Option<NodeResult<Released>>]) -> Option<Released> {
-    let of = |kind: Released| count(heard, |answer| *answer == kind);
+fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Released>>]) -> Option<Released> {
+    let of = |kind: Released| count(results, |answer| *answer == kind);
     let (held, taken) = (of(Released::Held), of(Released::Taken));
-    let silent = quorum.nodes.len() - answered(heard);
+    let silent = quorum.nodes.len() - answered(results);
     if held >= quorum.needed {
         return Some(Released::Held);
     }
@@ -142,7 +142,7 @@ fn verdict(quorum: &Quorum, heard: &[Option<NodeResult<Released>>]) -> Option<Re
         return None;
     }
     // Pending replies may still show that the lock was taken.
-    let all_said = silent == failed(heard);
+    let all_said = silent == failed(results);
     if taken >= quorum.needed || (all_said && taken > 0 && taken + silent >= quorum.needed) {
         return Some(Released::Taken);
     }

@@ -85,46 +85,47 @@ async fn ask(
     let mut round = quorum.ask(batch, by, late, |store, batch, by| store.renew(batch, by));
     let count = renewal.batch.len();
     round
-        .until(|heard| {
-            answered(heard) >= quorum.needed
-                && (0..count).all(|lease| verdict(quorum, heard, lease) != Renewed::Unknown)
+        .until(|results| {
+            answered(results) >= quorum.needed
+                && (0..count).all(|lease| verdict(quorum, results, lease) != Renewed::Unknown)
         })
         .await;
-    let heard = round.heard();
-    if answered(heard) < quorum.needed {
-        let say = |_: &Vec<Renewed>| "answered";
-        return Err(no_quorum(quorum, heard, outcome(heard), say));
+    let results = round.results();
+    if answered(results) < quorum.needed {
+        let describe = |_: &Vec<Renewed>| "answered";
+        return Err(no_quorum(quorum, results, outcome(results), describe));
     }
-    let verdicts: Vec<_> = (0..count).map(|lease| verdict(quorum, heard, lease)).collect();
+    let verdicts: Vec<_> = (0..count).map(|lease| verdict(quorum, results, lease)).collect();
     // A late result does not prove that the lease is still held.
     let in_time = quorum.clock.now() < by;
     let stands = |verdict: &Renewed| in_time && matches!(verdict, Renewed::Extended { .. });
     let _first = renewal.standing.set(verdicts.iter().map(stands).collect());
     for (lease, verdict) in verdicts.iter().enumerate() {
         if matches!(verdict, Renewed::NotHeld(_)) {
-            renewal.release_remains(lease, heard).await;
+            renewal.release_remains(lease, results).await;
         }
     }
-    for (node, heard) in heard.iter().enumerate() {
-        if let Some(heard) = heard {
-            renewal.ended(node, heard);
+    for (node, result) in results.iter().enumerate() {
+        if let Some(result) = result {
+            renewal.ended(node, result);
         }
     }
     Ok(Reply::new(verdicts))
 }
 
-fn verdict(quorum: &Quorum, heard: &[Option<NodeResult<Vec<Renewed>>>], lease: usize) -> Renewed {
-    let said = || answers(heard).filter_map(|(_, answers)| answers.get(lease));
-    let spans: Vec<_> = said().filter_map(Renewed::remaining).collect();
-    if spans.len() >= quorum.needed {
-        let remaining = majority(spans, quorum.needed);
+fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Vec<Renewed>>>], lease: usize) -> Renewed {
+    let replies = || answers(results).filter_map(|(_, answers)| answers.get(lease));
+    let durations: Vec<_> = replies().filter_map(Renewed::remaining).collect();
+    if durations.len() >= quorum.needed {
+        let remaining = majority(durations, quorum.needed);
         let mut extended = Renewed::extended(remaining);
         if let Renewed::Extended { revoked, .. } = &mut extended {
-            *revoked = said().any(|said| matches!(said, Renewed::Extended { revoked: true, .. }));
+            *revoked =
+                replies().any(|reply| matches!(reply, Renewed::Extended { revoked: true, .. }));
         }
         return extended;
     }
-    let not_held = said().filter_map(|said| match said {
+    let not_held = replies().filter_map(|reply| match reply {
         Renewed::NotHeld(why) => Some(why),
         _ => None,
     });
@@ -135,16 +136,16 @@ fn verdict(quorum: &Quorum, heard: &[Option<NodeResult<Vec<Renewed>>>], lease: u
 }
 
 /// Returns the most common reason that the nodes gave for a lost lease.
-pub(crate) fn reason<'a>(said: impl Iterator<Item = &'a NotHeld> + Clone) -> NotHeld {
-    most_common(said).cloned().unwrap_or(NotHeld::Absent)
+pub(crate) fn reason<'a>(replies: impl Iterator<Item = &'a NotHeld> + Clone) -> NotHeld {
+    most_common(replies).cloned().unwrap_or(NotHeld::Absent)
 }
 
 impl Renewal {
     /// Releases the remaining copies of a lost lease.
-    async fn release_remains(&self, lease: usize, heard: &[Option<NodeResult<Vec<Renewed>>>]) {
+    async fn release_remains(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) {
         let (quorum, renewed) = (&self.quorum, &self.batch[lease]);
         let _back = quorum.in_flight.begin_release(renewed.token);
-        let suspect = |node: usize| match &heard[node] {
+        let suspect = |node: usize| match &results[node] {
             Some(Ok(reply)) => !matches!(reply.answer.get(lease), Some(Renewed::NotHeld(_))),
             Some(Err(_)) | None => true,
         };
@@ -169,8 +170,8 @@ impl Renewal {
 
 impl Late<Vec<Renewed>> for Renewal {
     /// Heals the renewed leases that this node lacks.
-    fn ended(&self, node: usize, heard: &NodeResult<Vec<Renewed>>) {
-        let (Ok(reply), Some(standing)) = (heard, self.standing.get()) else { return };
+    fn ended(&self, node: usize, result: &NodeResult<Vec<Renewed>>) {
+        let (Ok(reply), Some(standing)) = (result, self.standing.get()) else { return };
         for (lease, answer) in reply.answer.iter().enumerate() {
             let missing = matches!(answer, Renewed::NotHeld(why) if heal::is_missing(why));
             if missing && standing.get(lease) == Some(&true) {

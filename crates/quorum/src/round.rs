@@ -14,7 +14,7 @@ pub(crate) type NodeResult<A> = Result<Reply<A>, StoreError>;
 /// Receives the results that the caller no longer waits for.
 pub(crate) trait Late<A>: Send + Sync + 'static {
     /// Handles the result of one node's call.
-    fn ended(&self, node: usize, heard: &NodeResult<A>);
+    fn ended(&self, node: usize, result: &NodeResult<A>);
 }
 
 /// Discards late results.
@@ -27,7 +27,7 @@ impl<A> Late<A> for Ignored {
 /// One call to each node, or to some of them.
 pub(crate) struct Round<A: Send + 'static> {
     calls: Vec<Option<BoxFuture<'static, NodeResult<A>>>>,
-    heard: Vec<Option<NodeResult<A>>>,
+    results: Vec<Option<NodeResult<A>>>,
     late: Arc<dyn Late<A>>,
     /// Whether further results also go to `late`.
     forwarding: bool,
@@ -40,18 +40,18 @@ impl<A: Send + 'static> Round<A> {
         late: Arc<dyn Late<A>>,
     ) -> Self {
         let calls: Vec<_> = calls.collect();
-        let heard = calls.iter().map(|_| None).collect();
-        Self { calls, heard, late, forwarding: false }
+        let results = calls.iter().map(|_| None).collect();
+        Self { calls, results, late, forwarding: false }
     }
 
     /// Records why a node was skipped.
     pub(crate) fn note(&mut self, node: usize, why: StoreError) {
-        self.heard[node] = Some(Err(why));
+        self.results[node] = Some(Err(why));
     }
 
     /// Returns the results so far, by node.
-    pub(crate) fn heard(&self) -> &[Option<NodeResult<A>>] {
-        &self.heard
+    pub(crate) fn results(&self) -> &[Option<NodeResult<A>>] {
+        &self.results
     }
 
     /// Forwards all further results to [`Late`], once the round is decided.
@@ -63,18 +63,18 @@ impl<A: Send + 'static> Round<A> {
     pub(crate) async fn until(&mut self, enough: impl Fn(&[Option<NodeResult<A>>]) -> bool) {
         poll_fn(|context| {
             // Poll every call even if the first few suffice, so that each request is sent.
-            let calls = self.calls.iter_mut().zip(&mut self.heard).enumerate();
-            for (node, (call, heard)) in calls {
+            let calls = self.calls.iter_mut().zip(&mut self.results).enumerate();
+            for (node, (call, result)) in calls {
                 let Some(running) = call else { continue };
                 if let Poll::Ready(ended) = running.as_mut().poll(context) {
                     if self.forwarding {
                         self.late.ended(node, &ended);
                     }
-                    *heard = Some(ended);
+                    *result = Some(ended);
                     *call = None;
                 }
             }
-            if enough(&self.heard) || self.calls.iter().all(Option::is_none) {
+            if enough(&self.results) || self.calls.iter().all(Option::is_none) {
                 return Poll::Ready(());
             }
             Poll::Pending

@@ -94,13 +94,13 @@ impl Store for QuorumStore {
             let quorum = &self.quorum;
             quorum.begin(by)?;
             let mut round = quorum.connect(by, Arc::new(Ignored));
-            let enough = |heard: &[_]| answered(heard) >= quorum.needed;
-            round.until(|heard| enough(heard) || failed(heard) > quorum.spare()).await;
-            let heard = round.heard();
-            if enough(heard) {
+            let enough = |results: &[_]| answered(results) >= quorum.needed;
+            round.until(|results| enough(results) || failed(results) > quorum.spare()).await;
+            let results = round.results();
+            if enough(results) {
                 return Ok(Reply::new(()));
             }
-            Err(no_quorum(quorum, heard, Outcome::NotDone, |()| "reached"))
+            Err(no_quorum(quorum, results, Outcome::NotDone, |()| "reached"))
         })
     }
 

@@ -67,10 +67,10 @@ pub(crate) async fn listen(
         Some(Box::pin(call) as BoxFuture<'static, NodeResult<()>>)
     });
     let mut round = Round::new(calls, Arc::new(Ignored));
-    let enough = |heard: &[_]| answered(heard) >= quorum.needed;
-    round.until(|heard| enough(heard) || failed(heard) > quorum.spare()).await;
-    if !enough(round.heard()) {
-        return Err(no_quorum(quorum, round.heard(), Outcome::NotDone, |()| "listening"));
+    let enough = |results: &[_]| answered(results) >= quorum.needed;
+    round.until(|results| enough(results) || failed(results) > quorum.spare()).await;
+    if !enough(round.results()) {
+        return Err(no_quorum(quorum, round.results(), Outcome::NotDone, |()| "listening"));
     }
     if subscriber.is_over() {
         // It broke before the caller could receive it.

@@ -135,9 +135,9 @@ impl Sweeper {
         queue.as_ref()?.send(sweep).ok()
     }
 
-    /// Waits until the backlog is empty, for at most `span`.
-    pub(crate) async fn drain(&self, span: Duration) {
-        let _in_time = rt::timeout(span, self.state.emptied()).await;
+    /// Waits until the backlog is empty, for at most `timeout`.
+    pub(crate) async fn drain(&self, timeout: Duration) {
+        let _in_time = rt::timeout(timeout, self.state.emptied()).await;
     }
 
     /// Returns the number of pending releases.

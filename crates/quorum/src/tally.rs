@@ -8,31 +8,31 @@ use crate::{quorum::Quorum, round::NodeResult};
 
 /// Returns the successful replies, each with the index of its node.
 pub(crate) fn answers<A>(
-    heard: &[Option<NodeResult<A>>],
+    results: &[Option<NodeResult<A>>],
 ) -> impl Iterator<Item = (usize, &A)> + Clone {
-    let each = heard.iter().enumerate();
-    each.filter_map(|(node, heard)| Some((node, &heard.as_ref()?.as_ref().ok()?.answer)))
+    let each = results.iter().enumerate();
+    each.filter_map(|(node, result)| Some((node, &result.as_ref()?.as_ref().ok()?.answer)))
 }
 
 /// Counts the replies that match `kind`.
-pub(crate) fn count<A>(heard: &[Option<NodeResult<A>>], kind: impl Fn(&A) -> bool) -> usize {
-    answers(heard).filter(|(_, answer)| kind(answer)).count()
+pub(crate) fn count<A>(results: &[Option<NodeResult<A>>], kind: impl Fn(&A) -> bool) -> usize {
+    answers(results).filter(|(_, answer)| kind(answer)).count()
 }
 
 /// Counts the nodes that replied.
-pub(crate) fn answered<A>(heard: &[Option<NodeResult<A>>]) -> usize {
-    answers(heard).count()
+pub(crate) fn answered<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    answers(results).count()
 }
 
 /// Counts the nodes whose request failed.
-pub(crate) fn failed<A>(heard: &[Option<NodeResult<A>>]) -> usize {
-    heard.iter().flatten().filter(|heard| heard.is_err()).count()
+pub(crate) fn failed<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    results.iter().flatten().filter(|result| result.is_err()).count()
 }
 
 /// Returns how long at least `needed` of the leases last.
-pub(crate) fn majority(mut spans: Vec<Duration>, needed: usize) -> Duration {
-    spans.sort_unstable_by(|a, b| b.cmp(a));
-    spans.get(needed.saturating_sub(1)).or(spans.last()).copied().unwrap_or_default()
+pub(crate) fn majority(mut durations: Vec<Duration>, needed: usize) -> Duration {
+    durations.sort_unstable_by(|a, b| b.cmp(a));
+    durations.get(needed.saturating_sub(1)).or(durations.last()).copied().unwrap_or_default()
 }
 
 /// Returns the most common value, or the first of them in a tie.
@@ -52,16 +52,16 @@ pub(crate) fn most_common<T: PartialEq>(values: impl Iterator<Item = T>) -> Opti
 /// Builds the error for a round without a majority, with each node's result.
 pub(crate) fn no_quorum<A>(
     quorum: &Quorum,
-    heard: &[Option<NodeResult<A>>],
+    results: &[Option<NodeResult<A>>],
     outcome: Outcome,
-    say: impl Fn(&A) -> &'static str,
+    describe: impl Fn(&A) -> &'static str,
 ) -> StoreError {
-    let mut said = Vec::with_capacity(heard.len());
-    for (node, heard) in quorum.nodes.iter().zip(heard) {
-        said.push(match heard {
+    let mut details = Vec::with_capacity(results.len());
+    for (node, result) in quorum.nodes.iter().zip(results) {
+        details.push(match result {
             // The other replies decided the round.
             None => format!("{}: not waited for", node.at),
-            Some(Ok(reply)) => format!("{}: {}", node.at, say(&reply.answer)),
+            Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
             Some(Err(error)) => {
                 // Some messages begin with the address anyway.
                 let text = error.message().to_owned();
@@ -76,30 +76,31 @@ pub(crate) fn no_quorum<A>(
             error.kind() == StoreErrorKind::Unavailable && !has_cause
         })
     };
-    if heard.iter().flatten().filter(is_silent).count() > quorum.spare() {
+    if results.iter().flatten().filter(is_silent).count() > quorum.spare() {
         let limit = quorum.node_timeout;
-        said.push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
+        details
+            .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
     }
     let (count, needed) = (quorum.nodes.len(), quorum.needed);
-    let answered = answered(heard);
+    let answered = answered(results);
     // A node that was not waited for may be healthy.
-    let answered = match heard.iter().filter(|result| result.is_none()).count() {
+    let answered = match results.iter().filter(|result| result.is_none()).count() {
         0 => answered.to_string(),
         pending => format!("at most {}", answered + pending),
     };
     let message = format!(
         "no quorum: {answered} of {count} servers are available ({needed} needed): {}",
-        said.join("; ")
+        details.join("; ")
     );
-    let mut error = StoreError::new(kind(quorum, heard), outcome, message);
-    let mut errors = heard.iter().flatten().filter_map(|heard| heard.as_ref().err());
+    let mut error = StoreError::new(kind(quorum, results), outcome, message);
+    let mut errors = results.iter().flatten().filter_map(|result| result.as_ref().err());
     if errors.clone().any(StoreError::is_pending) {
         error = error.pending();
     }
     if let Some(advice) = errors.find_map(StoreError::init_advice) {
         error = error.with_init_advice(advice);
     }
-    if heard
+    if results
         .iter()
         .flatten()
         .any(|result| result.as_ref().err().is_none_or(StoreError::is_answered))
@@ -107,21 +108,22 @@ pub(crate) fn no_quorum<A>(
         error = error.answered();
     }
     // A majority is reachable, so the addresses are correct.
-    if reached(heard) >= needed { error.of_a_part() } else { error }
+    if reached(results) >= needed { error.of_a_part() } else { error }
 }
 
 /// Counts the nodes that replied, including quarantined ones.
-fn reached<A>(heard: &[Option<NodeResult<A>>]) -> usize {
-    let is_there = |heard: &&NodeResult<A>| match heard {
+fn reached<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    let is_there = |result: &&NodeResult<A>| match result {
         Ok(_) => true,
         Err(error) => error.is_of_a_part(),
     };
-    heard.iter().flatten().filter(is_there).count()
+    results.iter().flatten().filter(is_there).count()
 }
 
 /// Returns the error kind that alone prevents a majority, or else `NoQuorum`.
-fn kind<A>(quorum: &Quorum, heard: &[Option<NodeResult<A>>]) -> StoreErrorKind {
-    let kinds = heard.iter().flatten().filter_map(|heard| heard.as_ref().err()).map(|e| e.kind());
+fn kind<A>(quorum: &Quorum, results: &[Option<NodeResult<A>>]) -> StoreErrorKind {
+    let kinds =
+        results.iter().flatten().filter_map(|result| result.as_ref().err()).map(|e| e.kind());
     let common = most_common(kinds.clone());
     match common {
         None | Some(StoreErrorKind::Unavailable) => StoreErrorKind::NoQuorum,
@@ -131,13 +133,13 @@ fn kind<A>(quorum: &Quorum, heard: &[Option<NodeResult<A>>]) -> StoreErrorKind {
 }
 
 /// Returns whether any node may have executed a request that got too few replies.
-pub(crate) fn outcome<A>(heard: &[Option<NodeResult<A>>]) -> Outcome {
-    let untouched = |heard: &Option<NodeResult<A>>| {
-        heard.as_ref().is_some_and(|heard| {
-            heard.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone)
+pub(crate) fn outcome<A>(results: &[Option<NodeResult<A>>]) -> Outcome {
+    let untouched = |result: &Option<NodeResult<A>>| {
+        result.as_ref().is_some_and(|result| {
+            result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone)
         })
     };
-    if heard.iter().all(untouched) { Outcome::NotDone } else { Outcome::Unknown }
+    if results.iter().all(untouched) { Outcome::NotDone } else { Outcome::Unknown }
 }
 
 #[cfg(test)]
@@ -201,10 +203,10 @@ mod tests {
 
     #[test]
     fn a_majority_lasts_as_long_as_the_last_that_it_needs() {
-        let spans: Vec<_> = [5, 1, 9, 7].map(Duration::from_secs).into();
-        assert_eq!(majority(spans.clone(), 1), Duration::from_secs(9));
-        assert_eq!(majority(spans.clone(), 3), Duration::from_secs(5));
-        assert_eq!(majority(spans, 4), Duration::from_secs(1));
+        let durations: Vec<_> = [5, 1, 9, 7].map(Duration::from_secs).into();
+        assert_eq!(majority(durations.clone(), 1), Duration::from_secs(9));
+        assert_eq!(majority(durations.clone(), 3), Duration::from_secs(5));
+        assert_eq!(majority(durations, 4), Duration::from_secs(1));
         assert_eq!(majority(Vec::new(), 2), Duration::ZERO);
     }
 
