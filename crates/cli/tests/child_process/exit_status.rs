@@ -98,7 +98,7 @@ fn an_orphan_that_ends_is_reaped_and_not_taken_for_the_command() {
         exit 6"#;
     let driver = Driver::shell(&[], script);
     let command = driver.pid_from("pid");
-    let known = [command, driver.minder()];
+    let known = [command, driver.watchdog()];
     until("all orphans are reaped", || {
         children_of(stat(command).unwrap().1).iter().all(|child| known.contains(child))
     });

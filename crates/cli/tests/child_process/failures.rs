@@ -22,13 +22,13 @@ fn stubborn(options: &[&str]) -> (Driver, Pid, Pid) {
 #[test]
 fn a_killed_wrapper_takes_the_whole_group_with_it_at_once() {
     let (mut driver, command, grandchild) = stubborn(&["--kill-at", "3600000"]);
-    let minder = driver.minder();
+    let watchdog = driver.watchdog();
     let start = Instant::now();
     driver.signal(Signal::KILL);
     until("the group is empty", || members_of(command).is_empty());
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
     assert!(!is_alive(command) && !is_alive(grandchild));
-    until("the minder has ended", || !is_alive(minder));
+    until("the watchdog has ended", || !is_alive(watchdog));
     driver.process.wait().unwrap();
 }
 
@@ -36,7 +36,7 @@ fn a_killed_wrapper_takes_the_whole_group_with_it_at_once() {
 fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
     let lease = Duration::from_millis(800);
     let (driver, command, _) = stubborn(&["--kill-at", "800", "--renew-every", "100"]);
-    let minder = driver.minder();
+    let watchdog = driver.watchdog();
     let start = Instant::now();
     // Renewals carry it beyond its first deadline.
     until("renewed", || start.elapsed() > 2 * lease);
@@ -48,7 +48,7 @@ fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
     assert!(is_stopped(driver.pid()));
     assert!(died_after > lease / 2, "not before its time: {died_after:?}");
     assert!(died_after < lease + Duration::from_millis(500), "too late: {died_after:?}");
-    until("the minder has ended", || !is_alive(minder));
+    until("the watchdog has ended", || !is_alive(watchdog));
     driver.signal(Signal::CONT);
     let ended = driver.ended();
     assert_eq!(ended.code, Some(79));
@@ -57,7 +57,7 @@ fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
 
 #[test]
 fn a_wrapper_that_wakes_up_with_a_lost_lease_kills_instead_of_continuing() {
-    // The minder's deadline is far away: this is the wrapper's own check.
+    // The watchdog's deadline is far away: this is the wrapper's own check.
     let (driver, command, _) = stubborn(&["--invalid-at", "300"]);
     let start = Instant::now();
     driver.signal(Signal::STOP);
@@ -82,10 +82,10 @@ fn a_wrapper_that_wakes_up_with_a_valid_lease_goes_on() {
 }
 
 #[test]
-fn a_killed_minder_is_noticed_and_the_group_killed_at_once() {
+fn a_killed_watchdog_is_noticed_and_the_group_killed_at_once() {
     let (driver, command, _) = stubborn(&["--kill-at", "3600000"]);
     let start = Instant::now();
-    kill_process(driver.minder(), Signal::KILL).unwrap();
+    kill_process(driver.watchdog(), Signal::KILL).unwrap();
     let ended = driver.ended();
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
     assert_eq!(ended.code, Some(79));
@@ -94,11 +94,11 @@ fn a_killed_minder_is_noticed_and_the_group_killed_at_once() {
 }
 
 #[test]
-fn a_minder_that_died_before_the_start_means_that_nothing_starts() {
+fn a_watchdog_that_died_before_the_start_means_that_nothing_starts() {
     // The command line waits for a lock here; the driver waits for this signal instead.
     let driver = Driver::shell(&["--hold-before-start", "1"], r#"echo ran > "$DIR/ran""#);
     until("it waits", || driver.stderr().contains("holding"));
-    kill_process(driver.minder(), Signal::KILL).unwrap();
+    kill_process(driver.watchdog(), Signal::KILL).unwrap();
     driver.signal(Signal::USR1);
     let ended = driver.ended();
     assert_eq!(ended.code, Some(70), "{}", ended.stderr);
@@ -106,23 +106,23 @@ fn a_minder_that_died_before_the_start_means_that_nothing_starts() {
 }
 
 #[test]
-fn the_minder_shrugs_off_every_signal_that_it_can() {
+fn the_watchdog_shrugs_off_every_signal_that_it_can() {
     let (driver, command, _) = stubborn(&[]);
-    let minder = driver.minder();
+    let watchdog = driver.watchdog();
     for signal in [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::PIPE, Signal::USR1]
     {
-        kill_process(minder, signal).unwrap();
+        kill_process(watchdog, signal).unwrap();
     }
     driver.signal(Signal::KILL);
     until("the group is empty", || members_of(command).is_empty());
-    until("the minder has ended", || !is_alive(minder));
+    until("the watchdog has ended", || !is_alive(watchdog));
 }
 
 #[test]
-fn a_wrapper_that_dies_while_it_waits_leaves_no_minder() {
+fn a_wrapper_that_dies_while_it_waits_leaves_no_watchdog() {
     let driver = Driver::shell(&["--wait-first", "1"], "true");
     until("it waits", || driver.stderr().contains("waiting"));
-    let minder = driver.minder();
+    let watchdog = driver.watchdog();
     driver.signal(Signal::KILL);
-    until("the minder has ended", || !is_alive(minder));
+    until("the watchdog has ended", || !is_alive(watchdog));
 }

@@ -48,12 +48,12 @@ fn the_commands_signal_mask_and_dispositions_are_the_default() {
 }
 
 #[test]
-fn the_minder_holds_nothing_of_the_wrappers() {
+fn the_watchdog_holds_nothing_of_the_wrappers() {
     let driver = Driver::shell(&[], r#"echo $$ > "$DIR/pid"; exec sleep 1000"#);
     driver.pid_from("pid");
-    let minder = driver.minder();
+    let watchdog = driver.watchdog();
     let links = || -> Vec<String> {
-        let entries = fs::read_dir(format!("/proc/{minder}/fd")).unwrap();
+        let entries = fs::read_dir(format!("/proc/{watchdog}/fd")).unwrap();
         let mut links: Vec<_> = entries
             .filter_map(|entry| {
                 fs::read_link(entry.ok()?.path()).ok()?.into_os_string().into_string().ok()
@@ -69,7 +69,7 @@ fn the_minder_holds_nothing_of_the_wrappers() {
             && links.iter().filter(|link| link.starts_with("socket:")).count() == 1
             && links.len() <= 5
     });
-    assert_eq!(fs::read_link(format!("/proc/{minder}/cwd")).unwrap().to_str(), Some("/"));
+    assert_eq!(fs::read_link(format!("/proc/{watchdog}/cwd")).unwrap().to_str(), Some("/"));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_reader_behind_run_sees_the_end_when_run_ends() {
 }
 
 #[test]
-fn two_hundred_runs_leave_no_minder_and_no_zombie() {
+fn two_hundred_runs_leave_no_watchdog_and_no_zombie() {
     let marker = format!("marker-{}", std::process::id());
     for _ in 0..200 {
         let status = Command::new(driver_path())
@@ -99,7 +99,7 @@ fn two_hundred_runs_leave_no_minder_and_no_zombie() {
             .unwrap();
         assert!(status.success());
     }
-    // The minder is reaped before its wrapper ends: there is nothing to wait for.
+    // The watchdog is reaped before its wrapper ends: there is nothing to wait for.
     let left: Vec<_> = all_processes()
         .into_iter()
         .filter(|pid| {

@@ -19,7 +19,7 @@ pub(crate) struct Driver {
 }
 
 /// The exit code and output of a driver.
-pub(crate) struct Ended {
+pub(crate) struct Finished {
     pub(crate) code: Option<i32>,
     pub(crate) stderr: String,
     pub(crate) directory: TempDir,
@@ -34,10 +34,10 @@ pub(crate) fn driver_path() -> PathBuf {
 }
 
 /// Polls until `probe` returns `Some`. Panics with `what` after [`LIMIT`].
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn eventually<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
         assert!(start.elapsed() < LIMIT, "never happened: {what}");
@@ -94,9 +94,9 @@ impl Driver {
         eventually(name, || read_pid(&self.path(name)))
     }
 
-    /// Returns the minder: the driver's oldest child, once it has detached.
-    pub(crate) fn minder(&self) -> Pid {
-        eventually("a minder", || {
+    /// Returns the watchdog: the driver's oldest child, once it has detached.
+    pub(crate) fn watchdog(&self) -> Pid {
+        eventually("a watchdog", || {
             let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid()));
             let oldest = Pid::from_raw(children.ok()?.split(' ').next()?.parse().ok()?)?;
             (stat(oldest)?.2 == oldest).then_some(oldest)
@@ -104,17 +104,17 @@ impl Driver {
     }
 
     /// Waits for the driver to exit.
-    pub(crate) fn ended(mut self) -> Ended {
+    pub(crate) fn ended(mut self) -> Finished {
         let status = eventually("the driver's end", || self.process.try_wait().unwrap());
         let stderr = self.stderr();
         let directory = std::mem::replace(&mut self.directory, TempDir::new().unwrap());
-        Ended { code: exit_code(status), stderr, directory }
+        Finished { code: exit_code(status), stderr, directory }
     }
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // A test that failed must leave nothing behind; the minder sees to the command.
+        // A test that failed must leave nothing behind; the watchdog sees to the command.
         if let Ok(None) = self.process.try_wait() {
             let _ = kill_process_group(self.pid(), Signal::KILL);
             let _ = self.process.wait();
@@ -122,7 +122,7 @@ impl Drop for Driver {
     }
 }
 
-impl Ended {
+impl Finished {
     /// Returns the contents of `$DIR/name`.
     pub(crate) fn text(&self, name: &str) -> String {
         fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()

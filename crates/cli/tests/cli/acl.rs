@@ -3,7 +3,7 @@
 
 use fencelock_testkit::{Process, RedisServer, eventually};
 
-use crate::support::{Bench, Ended, LIMIT, finish};
+use crate::support::{Bench, Finished, LIMIT, finish};
 
 /// The rights of the line for a dialect, by the pattern of its keys.
 fn documented(keys: &str) -> Vec<&'static str> {
@@ -24,7 +24,7 @@ fn bench_on(server: &RedisServer, dialect: &str) -> Bench {
 
 /// One call of every command, and how each ended; the last lock is handed to one that waits. A lock
 /// on two names is held for so many seconds; it is renewed after a third of one.
-fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Ended> {
+fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finished> {
     let bench = bench_on(server, dialect);
     let is_native = dialect == "native";
     let mut ended = Vec::new();

@@ -4,18 +4,18 @@ use std::process::Command;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, Ended, finish};
+use crate::support::{Bench, Finished, finish};
 
 /// The first command that a message advises and that begins with these words.
 #[track_caller]
-fn advice(ended: &Ended, beginning: &str) -> String {
+fn advice(ended: &Finished, beginning: &str) -> String {
     let quotes = ended.stderr.split('`').skip(1).step_by(2);
     let mut advised = quotes.filter(|quoted| quoted.starts_with(beginning));
     advised.next().unwrap_or_else(|| panic!("no {beginning:?} in {ended:?}")).to_owned()
 }
 
 /// Types a command into a shell that knows nothing of the call before, in another folder.
-fn paste(bench: &Bench, command: &str) -> Ended {
+fn paste(bench: &Bench, command: &str) -> Finished {
     let words = command.strip_prefix("fencelock ").unwrap();
     let mut shell = Command::new("sh");
     bench.prepare(&mut shell);

@@ -21,7 +21,7 @@ fn a_holder_reconnects_with_the_rotated_password() {
             server.cli(&["ACL", "SETUSER", "app", "resetpass", password]);
             server.cli(&["CLIENT", "KILL", "USER", "app"]);
         }
-        bench.let_go();
+        bench.release_holders();
         let ended = finish(&mut holder);
         assert_eq!(ended.code, 0, "{ended:?}");
         eventually(Duration::from_secs(10), "the lock is released", || {

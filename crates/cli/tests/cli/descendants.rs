@@ -61,7 +61,7 @@ fn every_stop_ends(script: &str) {
 
     let (_bench, run, worker) = start(&["run", "--ttl=3s"], script);
     run.stop();
-    eventually(LIMIT, "the minder kills the worker", || !process_exists(worker));
+    eventually(LIMIT, "the watchdog kills the worker", || !process_exists(worker));
 }
 
 #[test]

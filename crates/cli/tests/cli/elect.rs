@@ -87,7 +87,7 @@ fn where_the_command_fails_the_others_lead_first() {
     wait_for_stderr(&mut second, "waiting for lock `job`");
     bench.write("fail", "");
     eventually(LIMIT, "the second leads", || bench.read("log") == "first\nsecond\n");
-    bench.let_go();
+    bench.release_holders();
     assert_eq!(finish(&mut second).code, 0);
     eventually(LIMIT, "the first leads again", || bench.read("log").lines().count() >= 3);
     assert!(bench.read("log").starts_with("first\nsecond\nfirst\n"));
@@ -146,14 +146,14 @@ fn a_revoke_moves_the_leadership_to_the_one_that_waits() {
 }
 
 #[test]
-fn a_wrapper_that_was_frozen_leads_again_under_the_same_minder() {
+fn a_wrapper_that_was_frozen_leads_again_under_the_same_watchdog() {
     let bench = Bench::new();
     let elector = start(&bench, &["--ttl", "1s"], LEAD);
     for round in 1..4 {
         terms(&bench, round);
         let command = pid(&bench);
         elector.stop();
-        eventually(LIMIT, "the minder kills", || !is_alive(command));
+        eventually(LIMIT, "the watchdog kills", || !is_alive(command));
         cont(elector.pid());
     }
     terms(&bench, 4);
@@ -190,7 +190,7 @@ fn a_wrapper_that_is_killed_in_a_later_term_takes_its_command_along() {
 }
 
 #[test]
-fn a_minder_that_is_killed_ends_it_with_70() {
+fn a_watchdog_that_is_killed_ends_it_with_70() {
     let bench = Bench::new();
     let mut elector = start(&bench, &[], LEAD);
     terms(&bench, 1);
@@ -271,7 +271,7 @@ fn what_makes_no_sense_for_an_election_is_unknown_or_does_not_count() {
     command.envs(others);
     let mut elector = Process::spawn(command);
     wait_for_stderr(&mut elector, "waiting for lock `job`");
-    bench.let_go();
+    bench.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
     let ended = finish(&mut elector);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "job\n"), "{ended:?}");

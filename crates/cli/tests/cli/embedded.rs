@@ -18,7 +18,7 @@ fn two_at_once_never_interleave_and_the_second_says_who_it_waits_for() {
     let line = second.stderr();
     assert!(line.contains(&format!("process {} on ", first.pid())), "{line}");
     assert!(line.contains(" since 20") && line.contains("sqlite:"), "{line}");
-    bench.let_go();
+    bench.release_holders();
     assert_eq!(finish(&mut first).code, 0);
     let ended = finish(&mut second);
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -147,7 +147,7 @@ fn verbose_tells_the_grant_and_the_release_and_quiet_nothing() {
     }
     let holder = bench.hold(&["job"]);
     let mut quiet = bench.start(["run", "job", "-q", "--", "true"]);
-    bench.let_go();
+    bench.release_holders();
     let ended = finish(&mut quiet);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
     drop(holder);
@@ -172,7 +172,7 @@ fn renewals_keep_the_lock_beyond_its_ttl() {
         holder.stderr().matches("renewed lock `job`").count() >= 4
     });
     assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    bench.let_go();
+    bench.release_holders();
     let ended = finish(&mut holder);
     assert_eq!(ended.code, 0, "{ended:?}");
 }

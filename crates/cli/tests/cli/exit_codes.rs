@@ -48,7 +48,7 @@ fn a_signal_while_waiting_gives_128_and_the_signal_and_leaves_nothing() {
             assert_eq!(ended.stdout, "");
         }
     }
-    bench.let_go();
+    bench.release_holders();
     drop(holder);
     assert!(!bench.path("ran").exists());
     assert_eq!(bench.run(["run", "job", "--wait", "5s", "--", "true"]).code, 0);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::group_members;
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Bench, Ended, LIMIT, finish};
+use crate::support::{Bench, Finished, LIMIT, finish};
 
 /// Homes with each kind of store that two processes share, and what they need to live.
 fn benches() -> (RedisServer, Vec<Bench>) {
@@ -15,7 +15,7 @@ fn benches() -> (RedisServer, Vec<Bench>) {
     (server, benches)
 }
 
-fn left(shown: &Ended) -> u64 {
+fn left(shown: &Finished) -> u64 {
     shown.objects()[0]["ttl_ms"].as_u64().unwrap()
 }
 
@@ -51,7 +51,7 @@ fn show_says_of_a_lock_that_was_left_that_it_is_not_renewed() {
         assert!(list.contains("[not renewed]"), "{list}");
         let mut holder = bench.hold(&["other"]);
         assert_eq!(bench.run(["show", "other", "--json"]).objects()[0]["unattended"], false);
-        bench.let_go();
+        bench.release_holders();
         finish(&mut holder);
     }
 }
@@ -173,7 +173,7 @@ fn a_frozen_wrapper_does_not_stretch_the_hold_limit() {
     run.wait_for_stdout(LIMIT, "inside");
     let group = bench.read("pid").trim().parse().unwrap();
     run.stop();
-    eventually(LIMIT, "the minder has killed the group", || group_members(group).is_empty());
+    eventually(LIMIT, "the watchdog has killed the group", || group_members(group).is_empty());
     fencelock_testkit::process::cont(run.pid());
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");

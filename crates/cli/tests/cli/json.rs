@@ -133,7 +133,7 @@ fn run_is_bound_to_the_process_that_show_names() {
     let mut holder = bench.hold(&["job"]);
     let shown = bench.run(["show", "job", "--json"]);
     assert_eq!(shown.objects()[0]["holder"]["pid"], holder.pid());
-    bench.let_go();
+    bench.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
     let _ = LIMIT;
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, Ended, finish};
+use crate::support::{Bench, Finished, finish};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_fencelock");
 
@@ -16,22 +16,22 @@ fn write_user_file(bench: &Bench, text: &str) {
 }
 
 /// Runs `script` under the lock `outer`, with the program in `$F`.
-fn nested(bench: &Bench, flags: &[&str], script: &str) -> Ended {
+fn nested(bench: &Bench, flags: &[&str], script: &str) -> Finished {
     let words = [&["run", "outer"], flags, &["--", "sh", "-ec", script]].concat();
     bench.run_with(&[("F", PROGRAM)], &words)
 }
 
-fn try_job(bench: &Bench, flags: &[&str]) -> Ended {
+fn try_job(bench: &Bench, flags: &[&str]) -> Finished {
     bench.run([&["run", "job", "-n"], flags, &["--", "true"]].concat())
 }
 
 #[track_caller]
-fn assert_silent(ended: &Ended) {
+fn assert_silent(ended: &Finished) {
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
 }
 
 #[track_caller]
-fn assert_warns(ended: &Ended, parts: &[&str]) {
+fn assert_warns(ended: &Finished, parts: &[&str]) {
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.assert_one_line(&[&["warning: "], parts].concat());
 }

@@ -55,7 +55,7 @@ fn a_lock_taken_away_stops_the_command_with_79() {
 }
 
 /// Returns a script that releases its own lock and runs until the test lets it exit.
-fn gives_back(code: u8) -> String {
+fn self_releasing_script(code: u8) -> String {
     let program = env!("CARGO_BIN_EXE_fencelock");
     format!(
         "{program} release job; echo inside; while [ ! -e go ]; do sleep 0.01; done; exit {code}"
@@ -70,12 +70,12 @@ fn a_command_that_gives_its_lock_back_goes_on_without_it() {
     {
         for code in [0, 7] {
             let flags = ["--export-token", "--ttl", "1s", "--on-lost", flag];
-            let mut run = start(&bench, &flags, &gives_back(code));
+            let mut run = start(&bench, &flags, &self_releasing_script(code));
             wait_for_stderr(&mut run, "and continues without it");
             // Its end would have come with that of the lease, which is past before the next is through.
             let next = ["run", "job", "--ttl", "1s", "--", "sleep", "1.2"];
             assert_eq!(bench.run(next).code, 0);
-            bench.let_go();
+            bench.release_holders();
             let ended = finish(&mut run);
             assert_eq!(ended.code, i32::from(code), "{ended:?}");
             ended.assert_one_line(&["lock `job`"]);
@@ -108,7 +108,7 @@ fn with_the_token_told_every_other_loss_stops_the_command() {
         bench.run(["release", "job", "--force", "--yes"]);
     }
     let bench = bench.set("FENCELOCK_DIALECT", "plain");
-    let mut run = start(&bench, &flags, &gives_back(0));
+    let mut run = start(&bench, &flags, &self_releasing_script(0));
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
     assert!(ended.stderr.contains("(released, expired, deleted, evicted"), "{ended:?}");
@@ -147,7 +147,7 @@ fn ignored_a_loss_is_told_and_counts_only_when_the_command_succeeds() {
         let mut run = start(&bench, &["--ttl", "1s", "--on-lost", "ignore"], &wait);
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
         wait_for_stderr(&mut run, "the command continues without it");
-        bench.let_go();
+        bench.release_holders();
         let ended = finish(&mut run);
         assert_eq!(ended.code, code, "{script}: {ended:?}");
     }
@@ -161,7 +161,7 @@ fn a_command_that_ends_before_the_loss_is_noticed_gives_79_only_for_success() {
         // The next renewal is ten seconds away.
         let mut run = start(&bench, &["--ttl", "30s"], &wait);
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
-        bench.let_go();
+        bench.release_holders();
         let ended = finish(&mut run);
         assert_eq!(ended.code, code, "{script}: {ended:?}");
         ended.assert_one_line(&["lock `job`", "was lost"]);
@@ -214,7 +214,7 @@ fn a_wrapper_that_is_frozen_does_not_save_its_command() {
 }
 
 #[test]
-fn a_minder_that_is_killed_ends_the_command_with_70() {
+fn a_watchdog_that_is_killed_ends_the_command_with_70() {
     let bench = Bench::new();
     let mut run = start(&bench, &[], STUBBORN);
     let command = pid(&bench);
@@ -241,7 +241,7 @@ fn a_server_that_comes_back_with_its_records_loses_nothing() {
     server.kill();
     server.restart();
     assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    bench.let_go();
+    bench.release_holders();
     let ended = finish(&mut run);
     assert_eq!(ended.code, 0, "{ended:?}");
     let ended = finish(&mut waiter);
@@ -267,7 +267,7 @@ fn a_server_that_forgets_costs_the_holder_the_lock_and_the_next_token_is_larger(
 
 /// Goal: a reader of standard error that has stopped reading costs the command nothing but
 /// messages. Method: the command fills the pipe; renewals, which are told with `-v`, go on for
-/// several ttls. The thread that would block is the one that moves the minder's deadline on.
+/// several ttls. The thread that would block is the one that moves the watchdog's deadline on.
 #[test]
 fn a_standard_error_that_nobody_reads_does_not_stop_the_command() {
     let bench = Bench::new();

@@ -73,7 +73,7 @@ fn a_denied_release_names_the_permission() {
     let bench = Bench::on(&server);
     let mut holder = bench.hold(&["job", "--dialect", "plain"]);
     server.cli(&["ACL", "SETUSER", "default", "-@write"]);
-    bench.let_go();
+    bench.release_holders();
     finish(&mut holder).assert_one_line(&["cannot release", "does not allow"]);
 }
 
@@ -128,7 +128,7 @@ fn a_loss_found_at_release_names_its_cause() {
             let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
             redis(&server, "FLUSHALL");
             redis(&server, &fault);
-            bench.let_go();
+            bench.release_holders();
             let ended = finish(&mut holder);
             // A renewal may notice the loss first.
             let is_named = ended.stderr.contains(cause) || ended.stderr.contains("stopping");

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Bench, Ended, finish, wait_for_stderr};
+use crate::support::{Bench, Finished, finish, wait_for_stderr};
 
 /// Servers that count from the start.
 fn servers(count: usize) -> Vec<RedisServer> {
@@ -28,7 +28,7 @@ fn bench(servers: &[RedisServer]) -> Bench {
 const BOUND: Duration = Duration::from_secs(10);
 
 #[track_caller]
-fn bounded(bench: &Bench, words: &[&str]) -> Ended {
+fn bounded(bench: &Bench, words: &[&str]) -> Finished {
     let start = Instant::now();
     let ended = bench.run(words);
     assert!(start.elapsed() < BOUND, "{words:?} took {:?}: {ended:?}", start.elapsed());

@@ -71,7 +71,7 @@ fn without_kill_a_command_may_take_its_time_and_is_told_once() {
         assert!(bench.run(["show", "job"]).stdout.contains("revoked "));
         assert!(bench.run(["ls"]).stdout.contains("[revoked]"));
         assert_eq!(bench.read("log"), "term\n");
-        bench.let_go();
+        bench.release_holders();
         assert_eq!(finish(&mut run).code, 5);
         let mut next = bench.hold(&["job"]);
         let shown = bench.run(["show", "job", "--json"]);

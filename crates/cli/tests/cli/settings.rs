@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::support::{Bench, Ended};
+use crate::support::{Bench, Finished};
 
 /// What the command of a busy lock exits with tells which conflict code was in force.
 #[track_caller]
@@ -52,7 +52,7 @@ fn the_nearest_place_wins() {
 fn wait_and_no_wait_are_one_setting() {
     let bench = Bench::new();
     let _token = bench.acquire(&["x"]);
-    let code = |variables: &[(&str, &str)], flags: &[&str]| -> Ended {
+    let code = |variables: &[(&str, &str)], flags: &[&str]| -> Finished {
         bench.run_with(variables, &[&["run", "x"], flags, &["--", "true"]].concat())
     };
     assert_eq!(code(&[("FENCELOCK_NO_WAIT", "true")], &[]).code, 75);

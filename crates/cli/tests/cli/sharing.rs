@@ -26,8 +26,8 @@ fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
 }
 
 /// Lets the holders started by `Bench::hold` exit, and resets the fixture for new ones.
-fn let_go(bench: &Bench, holders: Vec<Process>) {
-    bench.let_go();
+fn release_holders(bench: &Bench, holders: Vec<Process>) {
+    bench.release_holders();
     for mut holder in holders {
         let ended = finish(&mut holder);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
@@ -43,12 +43,12 @@ fn readers_hold_beside_each_other_and_a_writer_alone() {
         let busy = bench.run(["run", "job", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "held by 2 holders, latest process"]);
         assert_eq!(bench.run(["run", "job", "-n", "-E", "3", "--", "true"]).code, 3);
-        let_go(&bench, readers);
+        release_holders(&bench, readers);
 
         let writer = bench.hold(&["job"]);
         let busy = bench.run(["run", "job", "--shared", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "held by process"]);
-        let_go(&bench, vec![writer]);
+        release_holders(&bench, vec![writer]);
         assert_eq!(bench.run(["show", "job"]).code, 1);
     }
 }
@@ -64,7 +64,7 @@ fn a_reader_that_comes_while_a_writer_waits_is_behind_it() {
         assert_eq!(late.code, 75, "{late:?}");
         let mut next = bench.start(["run", "job", "--shared", "--", "cat", "log"]);
         wait_for_stderr(&mut next, "waiting for lock `job`");
-        let_go(&bench, vec![reader]);
+        release_holders(&bench, vec![reader]);
         assert_eq!(finish(&mut writer).code, 0);
         let next = finish(&mut next);
         assert_eq!((next.code, next.stdout.as_str()), (0, "written\n"), "{next:?}");
@@ -82,7 +82,7 @@ fn who_wants_many_permits_is_not_passed_by_those_who_want_few() {
         // Three permits are free, and wait with it.
         let late = bench.run(["run", "job", "--limit", "4", "-n", "--", "true"]);
         late.assert_refused(75, &["`job` is busy", "(1 of 4 permits)"]);
-        let_go(&bench, vec![small]);
+        release_holders(&bench, vec![small]);
         let large = finish(&mut large);
         assert_eq!((large.code, large.stdout.as_str()), (0, "all\n"), "{large:?}");
     }
@@ -101,7 +101,7 @@ fn permits_are_counted() {
             let ended = bench.run([&["run", "job"], flags, &["--", "true"]].concat());
             ended.assert_refused(75, &["`job` is in use as a semaphore"]);
         }
-        let_go(&bench, vec![three]);
+        release_holders(&bench, vec![three]);
         assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
     }
 }
@@ -242,7 +242,7 @@ fn a_wrapper_that_is_killed_gives_its_permit_back() {
         eventually(LIMIT, "one holder", || {
             bench.run(["show", "job", "--json"]).objects()[0]["holder_count"] == 1
         });
-        let_go(&bench, vec![stays]);
+        release_holders(&bench, vec![stays]);
     }
 }
 

@@ -97,7 +97,7 @@ fn a_semaphore_is_shown_with_its_permits() {
         assert!(text.contains("held as        semaphore, 4 of 5 permits\n"), "{text}");
         assert!(text.contains(", 3 permits, since "), "{text}");
         assert!(bench.run(["ls"]).stdout.contains("[semaphore, 4 of 5 permits]"));
-        bench.let_go();
+        bench.release_holders();
         finish(&mut holder);
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Bench {
 
 /// The exit code and output of a process.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Finished {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -110,13 +110,13 @@ impl Bench {
 
     /// Runs `fencelock` to completion.
     #[track_caller]
-    pub(crate) fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Ended {
+    pub(crate) fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Finished {
         finish(&mut self.start(arguments))
     }
 
     /// Runs `fencelock` to completion with additional environment variables.
     #[track_caller]
-    pub(crate) fn run_with(&self, variables: &[(&str, &str)], arguments: &[&str]) -> Ended {
+    pub(crate) fn run_with(&self, variables: &[(&str, &str)], arguments: &[&str]) -> Finished {
         let mut command = self.command(arguments);
         command.envs(variables.iter().copied());
         finish(&mut Process::spawn(command))
@@ -141,23 +141,23 @@ impl Bench {
     }
 
     /// Lets the holders started by [`Bench::hold`] exit.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn release_holders(&self) {
         self.write("go", "");
     }
 }
 
 /// Waits for `process` to exit.
 #[track_caller]
-pub(crate) fn finish(process: &mut Process) -> Ended {
+pub(crate) fn finish(process: &mut Process) -> Finished {
     use std::os::unix::process::ExitStatusExt;
 
     let finished = process.wait_within(LIMIT);
     // A shell shows a death by signal like this, too.
     let code = finished.status.code().or(finished.status.signal().map(|signal| 128 + signal));
-    Ended { code: code.unwrap(), stdout: finished.stdout, stderr: finished.stderr }
+    Finished { code: code.unwrap(), stdout: finished.stdout, stderr: finished.stderr }
 }
 
-impl Ended {
+impl Finished {
     /// Asserts the exit code, empty standard output, and one error line containing all `parts`.
     #[track_caller]
     pub(crate) fn assert_refused(&self, code: i32, parts: &[&str]) {

@@ -164,7 +164,7 @@ fn forced_out_with_json_is_the_holder() {
 }
 
 /// Answers the question for the name at a terminal of its own.
-fn force_at_a_terminal(bench: &Bench, answer: &str) -> crate::support::Ended {
+fn force_at_a_terminal(bench: &Bench, answer: &str) -> crate::support::Finished {
     let mut command = Command::new("script");
     bench.prepare(&mut command);
     let force = format!("{} release 'the job' --force", env!("CARGO_BIN_EXE_fencelock"));

@@ -50,7 +50,7 @@ fn on_a_terminal_one_line_follows_the_holder_and_goes_away() {
     eventually(LIMIT, "the line is shown again in place", || {
         text().matches("\r\u{1b}[K").count() >= 1
     });
-    bench.let_go();
+    bench.release_holders();
     assert!(waiter.wait().unwrap().success());
     eventually(LIMIT, "the line is taken away", || text().ends_with("\r\u{1b}[K"));
     assert!(!text().contains('\n'), "{:?}", text());
@@ -72,7 +72,7 @@ fn the_place_in_the_line_is_shown() {
     let mut second = process::spawn_tied(second).unwrap();
     let text = || shown.lock().unwrap().clone();
     eventually(LIMIT, "its place is shown", || text().contains(", position 2 of 2"));
-    bench.let_go();
+    bench.release_holders();
     assert!(first.wait().unwrap().success() && second.wait().unwrap().success());
 }
 
@@ -116,7 +116,7 @@ fn a_command_under_a_lock_waits_for_others() {
     let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
     let mut waiter = bench.start(["run", "around", "--", "sh", "-c", &script]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
-    bench.let_go();
+    bench.release_holders();
     let ended = finish(&mut waiter);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "had\n"), "{ended:?}");
     finish(&mut holder);
@@ -133,7 +133,7 @@ fn a_server_that_is_gone_is_told_once_and_so_is_its_return() {
     wait_for_stderr(&mut waiter, "still waiting: lock `job`: ");
     server.restart();
     wait_for_stderr(&mut waiter, "available again");
-    bench.let_go();
+    bench.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
     let ended = finish(&mut waiter);
     assert_eq!(ended.code, 0, "{ended:?}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fencelock_testkit::{RedisCluster, Witness, eventually};
 
-use crate::support::{Ended, LIMIT, Place, alone, check_tokens, finish, is_soak};
+use crate::support::{Finished, Fixture, LIMIT, check_tokens, finish, is_soak, serial};
 
 const NAME: &str = "counter";
 
@@ -18,16 +18,16 @@ const ADD: &str = "read n <number; echo $((n+1)) >number; echo $FENCELOCK_FENCIN
 
 /// Runs that compete until they are told to stop.
 struct Contest<'a> {
-    place: &'a Place,
+    fixture: &'a Fixture,
     witness: &'a Witness,
     stop: AtomicBool,
-    ended: Mutex<Vec<Ended>>,
+    ended: Mutex<Vec<Finished>>,
 }
 
 impl<'a> Contest<'a> {
-    fn new(place: &'a Place, witness: &'a Witness) -> Self {
-        fs::write(place.path("number"), "0\n").unwrap();
-        Self { place, witness, stop: AtomicBool::new(false), ended: Mutex::default() }
+    fn new(fixture: &'a Fixture, witness: &'a Witness) -> Self {
+        fs::write(fixture.path("number"), "0\n").unwrap();
+        Self { fixture, witness, stop: AtomicBool::new(false), ended: Mutex::default() }
     }
 
     /// Lets so many processes at a time compete while something happens.
@@ -45,7 +45,7 @@ impl<'a> Contest<'a> {
                 scope.spawn(|| {
                     while !self.stop.load(Ordering::Acquire) {
                         let words = [NAME, "-q", "--ttl", "10s", "--wait", "60s"];
-                        let ended = finish(&mut self.place.run_inside(self.witness, &words, ADD));
+                        let ended = finish(&mut self.fixture.run_inside(self.witness, &words, ADD));
                         self.ended.lock().unwrap_or_else(PoisonError::into_inner).push(ended);
                     }
                 });
@@ -55,7 +55,7 @@ impl<'a> Contest<'a> {
     }
 
     /// Waits for `more` additional successful runs.
-    fn go_on(&self, more: usize) {
+    fn wait_for_runs(&self, more: usize) {
         let well = || {
             let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
             ended.iter().filter(|ended| ended.code == 0).count()
@@ -65,13 +65,13 @@ impl<'a> Contest<'a> {
     }
 
     /// What every contest ends with. Says how many runs did not go well.
-    fn check(&self) -> Vec<Ended> {
+    fn check(&self) -> Vec<Finished> {
         let mut ended = std::mem::take(&mut *self.ended.lock().unwrap());
         let verdict = self.witness.check();
         assert_eq!(verdict.overlaps, Vec::<String>::new());
-        let tokens = check_tokens(&self.place.read("tokens")).expect("fencing tokens only grow");
+        let tokens = check_tokens(&self.fixture.read("tokens")).expect("fencing tokens only grow");
         println!("{} runs, {} entries", ended.len(), verdict.entries);
-        assert_eq!(self.place.read("number"), format!("{tokens}\n"), "no addition is lost");
+        assert_eq!(self.fixture.read("number"), format!("{tokens}\n"), "no addition is lost");
         ended.retain(|ended| ended.code != 0);
         ended
     }
@@ -80,23 +80,23 @@ impl<'a> Contest<'a> {
 /// The short form has three moves, the long one twenty, with eight processes.
 #[test]
 fn a_slot_that_moves_under_contending_runs_loses_nothing() {
-    let _alone = alone();
+    let _serial = serial();
     let (moves, processes) = if is_soak() { (20, 8) } else { (3, 4) };
     let cluster = RedisCluster::start();
-    let place = Place::at(&cluster.url());
-    let witness = place.witness("witness");
-    let contest = Contest::new(&place, &witness);
+    let fixture = Fixture::at(&cluster.url());
+    let witness = fixture.witness("witness");
+    let contest = Contest::new(&fixture, &witness);
     let slot = cluster.slot(format!("fencelock:{NAME}").as_bytes());
     contest.during(processes, || {
-        contest.go_on(2);
+        contest.wait_for_runs(2);
         for _ in 0..moves {
             let to = (cluster.primary(slot) + 1) % 3;
             cluster.begin_move(slot, to);
-            contest.go_on(1);
+            contest.wait_for_runs(1);
             cluster.migrate_keys(slot, to);
-            contest.go_on(2);
+            contest.wait_for_runs(2);
             cluster.end_move(slot, to);
-            contest.go_on(2);
+            contest.wait_for_runs(2);
         }
     });
     let failed = contest.check();
@@ -107,20 +107,20 @@ fn a_slot_that_moves_under_contending_runs_loses_nothing() {
 /// that start during it.
 #[test]
 fn the_failover_of_a_primary_ends_and_fencing_tokens_still_grow() {
-    let _alone = alone();
+    let _serial = serial();
     let cluster = RedisCluster::builder().replicas(1).node_timeout(Duration::from_secs(2)).start();
-    let place = Place::at(&cluster.url());
-    let witness = place.witness("witness");
-    let contest = Contest::new(&place, &witness);
+    let fixture = Fixture::at(&cluster.url());
+    let witness = fixture.witness("witness");
+    let contest = Contest::new(&fixture, &witness);
     let slot = cluster.slot(format!("fencelock:{NAME}").as_bytes());
     if cluster.primary(slot) != 0 {
         cluster.move_slot(slot, 0);
     }
     contest.during(4, || {
-        contest.go_on(10);
+        contest.wait_for_runs(10);
         cluster.servers()[0].kill();
         eventually(LIMIT, "the replica has taken over", || cluster.serves(3, slot));
-        contest.go_on(10);
+        contest.wait_for_runs(10);
     });
     let failed = contest.check();
     // Whoever held the lock may have lost it; whoever waited goes on waiting.

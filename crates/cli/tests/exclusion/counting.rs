@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Place, alone, finish_within};
+use crate::support::{Fixture, finish_within, serial};
 
 /// Two cores that have nothing else to do take 15 s for a thousand runs.
 const COUNTED_WITHIN: Duration = Duration::from_secs(300);
 
-fn count(place: &Place, processes: usize, runs: usize, flags: &str) {
-    count_with(&["$FENCELOCK"], place, processes, runs, flags);
+fn count(fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
+    count_with(&["$FENCELOCK"], fixture, processes, runs, flags);
 }
 
 /// Starts `processes` shells that each add one `runs` times. The shells alternate between `programs`.
-fn count_with(programs: &[&str], place: &Place, processes: usize, runs: usize, flags: &str) {
-    let _alone = alone();
-    fs::write(place.path("number"), "0\n").unwrap();
+fn count_with(programs: &[&str], fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
+    let _serial = serial();
+    fs::write(fixture.path("number"), "0\n").unwrap();
     let start = Instant::now();
     let script = |program| {
         format!(
@@ -27,31 +27,31 @@ fn count_with(programs: &[&str], place: &Place, processes: usize, runs: usize, f
         )
     };
     let mut shells: Vec<Process> =
-        programs.iter().cycle().take(processes).map(|one| place.shell(&script(one))).collect();
+        programs.iter().cycle().take(processes).map(|one| fixture.shell(&script(one))).collect();
     for shell in &mut shells {
         let ended = finish_within(COUNTED_WITHIN, shell);
         assert_eq!(ended.code, 0, "{ended:?}");
         assert_eq!(ended.stderr, "", "{ended:?}");
     }
     println!("{processes} x {runs} runs in {:?}", start.elapsed());
-    assert_eq!(place.read("number"), format!("{}\n", processes * runs));
+    assert_eq!(fixture.read("number"), format!("{}\n", processes * runs));
 }
 
 #[test]
 fn twenty_processes_lose_no_addition_on_the_embedded_store() {
-    count(&Place::embedded(), 20, 50, "");
+    count(&Fixture::embedded(), 20, 50, "");
 }
 
 #[test]
 fn twenty_processes_lose_no_addition_on_redis() {
     let server = RedisServer::start();
-    count(&Place::on(&server), 20, 50, "");
+    count(&Fixture::on(&server), 20, 50, "");
 }
 
 #[test]
 fn ten_processes_lose_no_addition_on_redis_in_the_plain_dialect() {
     let server = RedisServer::start();
-    count(&Place::on(&server), 10, 20, "--dialect plain");
+    count(&Fixture::on(&server), 10, 20, "--dialect plain");
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn ten_processes_lose_no_addition_on_redis_in_the_plain_dialect() {
 fn the_released_binary_and_this_one_exclude_each_other() {
     let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
     let programs = [released.as_str(), "$FENCELOCK"];
-    count_with(&programs, &Place::embedded(), 8, 50, "");
+    count_with(&programs, &Fixture::embedded(), 8, 50, "");
     for dialect in ["native", "plain", "redislock", "redisson", "redisson-rw", "symfony"] {
         let server = RedisServer::start();
-        count_with(&programs, &Place::on(&server), 8, 20, &format!("--dialect {dialect}"));
+        count_with(&programs, &Fixture::on(&server), 8, 20, &format!("--dialect {dialect}"));
     }
 }

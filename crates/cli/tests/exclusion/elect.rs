@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, cont};
 use fencelock_testkit::{Process, RedisServer, Witness, eventually};
 
-use crate::support::{LIMIT, Place, alone, check_tokens, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, check_tokens, finish, serial, wait_for_stderr};
 
 const LEAD: &str =
     "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside; while :; do sleep 0.2; done";
@@ -15,14 +15,14 @@ const SLACK: Duration = Duration::from_secs(8);
 
 /// The electors, and how often each has led.
 struct Electors<'a> {
-    place: &'a Place,
+    fixture: &'a Fixture,
     witness: &'a Witness,
     electors: Vec<(Process, usize)>,
 }
 
 impl<'a> Electors<'a> {
-    fn three(place: &'a Place, witness: &'a Witness) -> Self {
-        let mut electors = Self { place, witness, electors: Vec::new() };
+    fn three(fixture: &'a Fixture, witness: &'a Witness) -> Self {
+        let mut electors = Self { fixture, witness, electors: Vec::new() };
         for _ in 0..3 {
             electors.add();
         }
@@ -31,7 +31,7 @@ impl<'a> Electors<'a> {
 
     /// Starts one more, and waits until it leads or waits.
     fn add(&mut self) {
-        let mut command = self.place.command(&["elect", "job", "--ttl", "2s", "--"]);
+        let mut command = self.fixture.command(&["elect", "job", "--ttl", "2s", "--"]);
         command.args(self.witness.argv("elect")).args(["sh", "-c", LEAD]);
         let mut elector = Process::spawn(command);
         if self.electors.is_empty() {
@@ -68,19 +68,19 @@ impl<'a> Electors<'a> {
     }
 }
 
-fn assert_in_order(place: &Place, witness: &Witness, terms: usize) {
+fn assert_in_order(fixture: &Fixture, witness: &Witness, terms: usize) {
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!(verdict.entries, terms);
-    assert_eq!(check_tokens(&place.read("tokens")), Ok(terms));
+    assert_eq!(check_tokens(&fixture.read("tokens")), Ok(terms));
 }
 
 /// Goal: killed, frozen and stopped leaders are followed by exactly one, in the order of the terms.
 /// Method: the witness is inside for as long as anything of a command lives.
-fn leaders_are_followed(place: &Place) {
-    let _turn = alone();
-    let witness = place.witness("job");
-    let mut electors = Electors::three(place, &witness);
+fn leaders_are_followed(fixture: &Fixture) {
+    let _turn = serial();
+    let witness = fixture.witness("job");
+    let mut electors = Electors::three(fixture, &witness);
     let (mut leader, _) = electors.next_term();
     let mut terms = 1;
     for _ in 0..3 {
@@ -120,16 +120,16 @@ fn leaders_are_followed(place: &Place) {
         terms += 1;
     }
     electors.end(leader);
-    assert_in_order(place, &witness, terms);
+    assert_in_order(fixture, &witness, terms);
 }
 
 #[test]
 fn a_leader_that_ends_in_any_way_is_followed_by_one_other_on_the_embedded_store() {
-    leaders_are_followed(&Place::embedded());
+    leaders_are_followed(&Fixture::embedded());
 }
 
 #[test]
 fn a_leader_that_ends_in_any_way_is_followed_by_one_other_on_redis() {
     let server = RedisServer::start();
-    leaders_are_followed(&Place::on(&server));
+    leaders_are_followed(&Fixture::on(&server));
 }

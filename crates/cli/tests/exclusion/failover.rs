@@ -2,7 +2,7 @@
 
 use fencelock_testkit::{Process, Replicated, eventually};
 
-use crate::support::{LIMIT, Place, check_tokens, finish, group, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
 /// Tells its token, and is inside for a moment.
 const VISIT: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; sleep 0.02";
@@ -10,15 +10,15 @@ const VISIT: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; sleep 0.02";
 #[test]
 fn a_holder_and_its_waiters_get_through_a_fail_over() {
     let service = Replicated::start(1);
-    let place = Place::at(&service.url());
-    let witness = place.witness("job");
+    let fixture = Fixture::at(&service.url());
+    let witness = fixture.witness("job");
     let flags = ["job", "--ttl", "20s", "-v"];
     let hold = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID; \
                 while [ ! -e go ]; do sleep 0.01; done";
-    let mut holder = place.run_inside(&witness, &flags, hold);
+    let mut holder = fixture.run_inside(&witness, &flags, hold);
     holder.wait_for_stdout(LIMIT, "inside ");
     let mut waiters: Vec<Process> =
-        (0..3).map(|_| place.run_inside(&witness, &flags, VISIT)).collect();
+        (0..3).map(|_| fixture.run_inside(&witness, &flags, VISIT)).collect();
     for waiter in &mut waiters {
         wait_for_stderr(waiter, "waiting for lock `job`");
     }
@@ -32,7 +32,7 @@ fn a_holder_and_its_waiters_get_through_a_fail_over() {
         holder.stderr().matches("renewed").count() > renewals
     });
     assert!(waiters.iter().all(|waiter| group(waiter).is_none()));
-    std::fs::write(place.path("go"), "").unwrap();
+    std::fs::write(fixture.path("go"), "").unwrap();
     for process in std::iter::once(&mut holder).chain(&mut waiters) {
         let ended = finish(process);
         assert_eq!(ended.code, 0, "{ended:?}");
@@ -40,5 +40,5 @@ fn a_holder_and_its_waiters_get_through_a_fail_over() {
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!(verdict.entries, 4);
-    assert_eq!(check_tokens(&place.read("tokens")), Ok(4));
+    assert_eq!(check_tokens(&fixture.read("tokens")), Ok(4));
 }

@@ -6,7 +6,7 @@ use fencelock_testkit::port::ReservedPort;
 use fencelock_testkit::process::group_members;
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually};
 
-use crate::support::{Ended, LIMIT, Place, check_tokens, finish, group, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
 /// What a busy machine may need on top of every bound in time.
 const SLACK: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const STUBBORN: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; \
                         echo inside $PPID; while :; do sleep 0.05; done";
 const PASS: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID";
 
-fn assert_well(process: &mut Process) -> Ended {
+fn assert_succeeds(process: &mut Process) -> Finished {
     let ended = finish(process);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended
@@ -30,13 +30,13 @@ fn assert_well(process: &mut Process) -> Ended {
 #[test]
 fn with_aof_a_restart_costs_neither_the_holder_nor_the_waiters_anything() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let place = Place::on(&server);
-    let witness = place.witness("job");
+    let fixture = Fixture::on(&server);
+    let witness = fixture.witness("job");
     let flags = ["job", "--ttl", "15s", "-v"];
-    let mut holder = place.run_inside(&witness, &flags, UNTIL_GO);
+    let mut holder = fixture.run_inside(&witness, &flags, UNTIL_GO);
     holder.wait_for_stdout(LIMIT, "inside ");
     let mut waiters: Vec<Process> =
-        (0..WAITERS).map(|_| place.run_inside(&witness, &flags, PASS)).collect();
+        (0..WAITERS).map(|_| fixture.run_inside(&witness, &flags, PASS)).collect();
     for waiter in &mut waiters {
         wait_for_stderr(waiter, "waiting for lock `job`");
     }
@@ -51,29 +51,29 @@ fn with_aof_a_restart_costs_neither_the_holder_nor_the_waiters_anything() {
     for waiter in &waiters {
         assert_eq!(group(waiter), None);
     }
-    std::fs::write(place.path("go"), "").unwrap();
-    assert_well(&mut holder);
+    std::fs::write(fixture.path("go"), "").unwrap();
+    assert_succeeds(&mut holder);
     for waiter in &mut waiters {
-        assert_well(waiter);
+        assert_succeeds(waiter);
     }
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!((verdict.entries, verdict.unfinished), (1 + WAITERS, Vec::new()));
-    assert_eq!(check_tokens(&place.read("tokens")), Ok(1 + WAITERS));
+    assert_eq!(check_tokens(&fixture.read("tokens")), Ok(1 + WAITERS));
 }
 
 #[test]
 fn without_persistence_the_holder_is_lost_at_its_first_answered_renewal() {
     let server = RedisServer::start();
-    let place = Place::on(&server);
+    let fixture = Fixture::on(&server);
     // One for each: they are expected to overlap, and a refused waiter could not be measured.
-    let (first, second) = (place.witness("first"), place.witness("second"));
+    let (first, second) = (fixture.witness("first"), fixture.witness("second"));
     let (interval, grace) = (Duration::from_secs(1), Duration::from_millis(400));
     let flags = ["job", "--ttl", "3s", "--grace", "400ms"];
-    let mut holder = place.run_inside(&first, &flags, STUBBORN);
+    let mut holder = fixture.run_inside(&first, &flags, STUBBORN);
     holder.wait_for_stdout(LIMIT, "inside ");
     let holders = group(&holder).unwrap();
-    let mut waiter = place.run_inside(&second, &flags, PASS);
+    let mut waiter = fixture.run_inside(&second, &flags, PASS);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
     server.kill();
     server.restart();
@@ -102,31 +102,31 @@ fn without_persistence_the_holder_is_lost_at_its_first_answered_renewal() {
         ended.stderr.contains("was lost in") && ended.stderr.contains(&server.addr()),
         "{ended:?}"
     );
-    assert_well(&mut waiter);
+    assert_succeeds(&mut waiter);
     // Whoever checks the token keeps the old holder out, overlap or not.
-    assert_eq!(check_tokens(&place.read("tokens")), Ok(2));
+    assert_eq!(check_tokens(&fixture.read("tokens")), Ok(2));
 }
 
 #[test]
 fn a_redis_that_is_not_there_is_named_within_three_seconds() {
     let port = ReservedPort::draw();
-    let place = Place::embedded();
+    let fixture = Fixture::embedded();
     let address = format!("127.0.0.1:{}", port.port());
     let url = format!("redis://{address}");
-    assert_unavailable(&place, &url, &address);
+    assert_unavailable(&fixture, &url, &address);
 }
 
 #[test]
 fn a_redis_that_does_not_answer_is_named_within_three_seconds() {
     let server = RedisServer::start();
     server.stop_signal();
-    assert_unavailable(&Place::on(&server), &server.url(), &server.addr());
+    assert_unavailable(&Fixture::on(&server), &server.url(), &server.addr());
     server.cont();
 }
 
-fn assert_unavailable(place: &Place, url: &str, address: &str) {
+fn assert_unavailable(fixture: &Fixture, url: &str, address: &str) {
     let start = Instant::now();
-    let mut run = Process::spawn(place.command(&["run", "job", "--store", url, "--", "true"]));
+    let mut run = Process::spawn(fixture.command(&["run", "job", "--store", url, "--", "true"]));
     let ended = finish(&mut run);
     let took = start.elapsed();
     assert_eq!(ended.code, 69, "{ended:?}");

@@ -9,7 +9,9 @@ use std::fs;
 use fencelock_testkit::process::{Signal, group_members};
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{LIMIT, Place, alone, finish, finish_within, group, is_soak, wait_for_stderr};
+use crate::support::{
+    Fixture, LIMIT, finish, finish_within, group, is_soak, serial, wait_for_stderr,
+};
 
 /// `sh hold.sh LIMIT PERMITS COMMAND...`: runs the command with so many slots of so many, and exits
 /// with 99 where there are not enough. All that it starts inherits the slots.
@@ -47,25 +49,25 @@ fi
 "#;
 
 /// Returns a Redis server, and a fixture for each store that supports shared locks.
-fn places() -> (RedisServer, Vec<Place>) {
+fn fixtures() -> (RedisServer, Vec<Fixture>) {
     let server = RedisServer::start();
-    let places = vec![Place::embedded(), Place::on(&server)];
-    for place in &places {
-        fs::write(place.path("slots.sh"), SLOTS).unwrap();
-        fs::write(place.path("rw.sh"), READ_OR_WRITE).unwrap();
+    let fixtures = vec![Fixture::embedded(), Fixture::on(&server)];
+    for fixture in &fixtures {
+        fs::write(fixture.path("slots.sh"), SLOTS).unwrap();
+        fs::write(fixture.path("rw.sh"), READ_OR_WRITE).unwrap();
     }
-    (server, places)
+    (server, fixtures)
 }
 
 /// Starts a shell that repeats `fencelock run FLAGS -- WITNESS...` sequentially, `runs` times.
-fn again_and_again(place: &Place, runs: usize, flags: &str, witness: &str) -> Process {
-    place.shell(&format!(
+fn run_repeatedly(fixture: &Fixture, runs: usize, flags: &str, witness: &str) -> Process {
+    fixture.shell(&format!(
         "i=0; while [ $i -lt {runs} ]; do \"$FENCELOCK\" run job -q {flags} -- {witness} \
          || exit $?; i=$((i+1)); done"
     ))
 }
 
-fn all_end_well(shells: Vec<Process>) {
+fn assert_all_succeed(shells: Vec<Process>) {
     for mut shell in shells {
         let ended = finish_within(5 * LIMIT, &mut shell);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
@@ -75,76 +77,80 @@ fn all_end_well(shells: Vec<Process>) {
 /// Holds permits or a share until its group is killed.
 const STAY: &str = "sh -c 'echo inside $PPID; while :; do sleep 0.5; done'";
 
-fn stay(place: &Place, flags: &str, witness: &str) -> Process {
+fn stay(fixture: &Fixture, flags: &str, witness: &str) -> Process {
     let mut shell =
-        place.shell(&format!("exec \"$FENCELOCK\" run job {flags} -- {witness} {STAY}"));
+        fixture.shell(&format!("exec \"$FENCELOCK\" run job {flags} -- {witness} {STAY}"));
     shell.wait_for_stdout(LIMIT, "inside ");
     shell
 }
 
 #[test]
 fn readers_and_writers_never_meet() {
-    let _alone = alone();
+    let _serial = serial();
     let runs = if is_soak() { 200 } else { 12 };
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let readers =
-            (0..8).map(|_| again_and_again(&place, runs, "--shared", "sh rw.sh s sleep 0.01"));
-        let writers = (0..3).map(|_| again_and_again(&place, runs, "", "sh rw.sh x sleep 0.01"));
-        all_end_well(readers.chain(writers).collect());
-        assert_eq!(place.read("OVER"), "");
+            (0..8).map(|_| run_repeatedly(&fixture, runs, "--shared", "sh rw.sh s sleep 0.01"));
+        let writers = (0..3).map(|_| run_repeatedly(&fixture, runs, "", "sh rw.sh x sleep 0.01"));
+        assert_all_succeed(readers.chain(writers).collect());
+        assert_eq!(fixture.read("OVER"), "");
     }
 }
 
 #[test]
 fn readers_are_inside_together() {
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         // Each waits for the others: one after the other, none of them would ever end.
         let script = "sh rw.sh s sh -c 'touch here.$$; \
                       while [ $(ls here.* | wc -l) -lt 5 ]; do sleep 0.01; done'";
-        all_end_well((0..5).map(|_| again_and_again(&place, 1, "--shared", script)).collect());
-        assert_eq!(place.read("OVER"), "");
+        assert_all_succeed(
+            (0..5).map(|_| run_repeatedly(&fixture, 1, "--shared", script)).collect(),
+        );
+        assert_eq!(fixture.read("OVER"), "");
     }
 }
 
 #[test]
 fn of_twenty_never_more_than_the_limit_are_inside() {
-    let _alone = alone();
+    let _serial = serial();
     let runs = if is_soak() { 100 } else { 6 };
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let shells = (0..20).map(|number| {
             // Some want several, and get them: who wants few does not pass them for ever.
             let permits = if number % 5 == 0 { 3 } else { 1 };
             let flags = format!("--limit 4 --permits {permits}");
-            again_and_again(&place, runs, &flags, &format!("sh slots.sh 4 {permits} sleep 0.01"))
+            run_repeatedly(&fixture, runs, &flags, &format!("sh slots.sh 4 {permits} sleep 0.01"))
         });
-        all_end_well(shells.collect());
-        assert_eq!(place.read("OVER"), "");
+        assert_all_succeed(shells.collect());
+        assert_eq!(fixture.read("OVER"), "");
     }
 }
 
 #[test]
 fn as_many_as_the_limit_are_inside_together() {
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let script = "sh slots.sh 4 1 sh -c 'touch here.$$; \
                       while [ $(ls here.* | wc -l) -lt 4 ]; do sleep 0.01; done'";
-        all_end_well((0..4).map(|_| again_and_again(&place, 1, "--limit 4", script)).collect());
-        assert_eq!(place.read("OVER"), "");
+        assert_all_succeed(
+            (0..4).map(|_| run_repeatedly(&fixture, 1, "--limit 4", script)).collect(),
+        );
+        assert_eq!(fixture.read("OVER"), "");
     }
 }
 
 #[test]
 fn the_permit_of_one_that_is_killed_passes_when_its_command_is_dead() {
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let flags = "--limit 2 --ttl 5s";
-        let mut killed = stay(&place, flags, "sh slots.sh 2 1");
-        let mut stays = stay(&place, flags, "sh slots.sh 2 1");
+        let mut killed = stay(&fixture, flags, "sh slots.sh 2 1");
+        let mut stays = stay(&fixture, flags, "sh slots.sh 2 1");
         let (gone, left) = (group(&killed).unwrap(), group(&stays).unwrap());
-        let mut next = place.shell(
+        let mut next = fixture.shell(
             "exec \"$FENCELOCK\" run job --limit 2 --ttl 5s -- sh slots.sh 2 1 echo entered",
         );
         wait_for_stderr(&mut next, "waiting for lock `job`");
@@ -153,7 +159,7 @@ fn the_permit_of_one_that_is_killed_passes_when_its_command_is_dead() {
         let ended = finish(&mut next);
         assert_eq!((ended.code, ended.stdout.as_str()), (0, "entered\n"), "{ended:?}");
         assert_eq!(group_members(gone), Vec::<u32>::new());
-        assert_eq!(place.read("OVER"), "");
+        assert_eq!(fixture.read("OVER"), "");
         assert_ne!(group_members(left), Vec::<u32>::new(), "the other one was left alone");
         stays.signal(Signal::TERM);
         assert_eq!(finish(&mut stays).code, 143);
@@ -162,32 +168,32 @@ fn the_permit_of_one_that_is_killed_passes_when_its_command_is_dead() {
 
 #[test]
 fn a_reader_that_is_killed_lets_the_writer_in_when_its_command_is_dead() {
-    let (_server, places) = places();
-    for place in places {
-        let mut killed = stay(&place, "--shared --ttl 5s", "sh rw.sh s");
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
+        let mut killed = stay(&fixture, "--shared --ttl 5s", "sh rw.sh s");
         let gone = group(&killed).unwrap();
         let mut writer =
-            place.shell("exec \"$FENCELOCK\" run job --ttl 5s -- sh rw.sh x echo entered");
+            fixture.shell("exec \"$FENCELOCK\" run job --ttl 5s -- sh rw.sh x echo entered");
         wait_for_stderr(&mut writer, "waiting for lock `job`");
         killed.signal(Signal::KILL);
         let ended = finish(&mut writer);
         assert_eq!((ended.code, ended.stdout.as_str()), (0, "entered\n"), "{ended:?}");
         assert_eq!(group_members(gone), Vec::<u32>::new());
-        assert_eq!(place.read("OVER"), "");
+        assert_eq!(fixture.read("OVER"), "");
     }
 }
 
 #[test]
 fn the_witnesses_see_who_should_not_be_inside() {
-    let (_server, places) = places();
-    for place in places {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         for (first, second) in [
             ("sh slots.sh 2 2", "sh slots.sh 2 1"),
             ("sh rw.sh s", "sh rw.sh x"),
             ("sh rw.sh x", "sh rw.sh s"),
         ] {
             let script = format!("exec {first} sh -c '{second} true; echo $?'");
-            let ended = finish(&mut place.shell(&script));
+            let ended = finish(&mut fixture.shell(&script));
             // What is started inside has the first one's descriptors, and its own beside them.
             assert_eq!(ended.stdout, "99\n", "{first}, {second}: {ended:?}");
         }

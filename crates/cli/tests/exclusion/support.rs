@@ -15,20 +15,20 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// A private directory and a store URL.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Fixture {
     home: TempDir,
     store: String,
 }
 
 /// The exit code and output of a process.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Finished {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Place {
+impl Fixture {
     /// Creates a fixture with its own embedded store.
     pub(crate) fn embedded() -> Self {
         let home = tempfile::tempdir().unwrap();
@@ -112,16 +112,16 @@ impl Place {
 
 /// Waits for `process` to exit.
 #[track_caller]
-pub(crate) fn finish(process: &mut Process) -> Ended {
+pub(crate) fn finish(process: &mut Process) -> Finished {
     finish_within(LIMIT, process)
 }
 
 /// Waits up to `limit` for `process` to exit.
 #[track_caller]
-pub(crate) fn finish_within(limit: Duration, process: &mut Process) -> Ended {
+pub(crate) fn finish_within(limit: Duration, process: &mut Process) -> Finished {
     let finished = process.wait_within(limit);
     let code = code(finished.status);
-    Ended { code, stdout: finished.stdout, stderr: finished.stderr }
+    Finished { code, stdout: finished.stdout, stderr: finished.stderr }
 }
 
 /// Returns the exit code as a shell reports it: 128 + n for signal n.
@@ -153,7 +153,7 @@ pub(crate) fn is_soak() -> bool {
 }
 
 /// Serialises CPU-heavy tests so that they do not distort each other's timing.
-pub(crate) fn alone() -> MutexGuard<'static, ()> {
+pub(crate) fn serial() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     // A test that failed has left nothing behind in it.
     TURN.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, cont, group_members};
 use fencelock_testkit::{Process, RedisServer, Witness, eventually, witness};
 
-use crate::support::{LIMIT, Place, check_tokens, finish, group, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
 /// What a busy machine may need to let a waiter wake, ask and start its command.
 const SLACK: Duration = Duration::from_secs(3);
@@ -16,11 +16,11 @@ const HOLD: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; echo i
 const PASS: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID";
 
 /// A holder that goes on until it is killed, and one who waits for it.
-fn holder_and_waiter(place: &Place, witness: &Witness, ttl: &str) -> (Process, u32, Process) {
-    let mut holder = place.run_inside(witness, &["job", "--ttl", ttl], HOLD);
+fn holder_and_waiter(fixture: &Fixture, witness: &Witness, ttl: &str) -> (Process, u32, Process) {
+    let mut holder = fixture.run_inside(witness, &["job", "--ttl", ttl], HOLD);
     holder.wait_for_stdout(LIMIT, "inside ");
     let group = group(&holder).unwrap();
-    let mut waiter = place.run_inside(witness, &["job"], PASS);
+    let mut waiter = fixture.run_inside(witness, &["job"], PASS);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
     (holder, group, waiter)
 }
@@ -33,19 +33,19 @@ fn time_to_enter(waiter: &mut Process, since: Instant) -> Duration {
     took
 }
 
-fn assert_in_order(place: &Place, witness: &Witness, entries: usize) {
+fn assert_in_order(fixture: &Fixture, witness: &Witness, entries: usize) {
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!(verdict.entries, entries);
-    assert_eq!(check_tokens(&place.read("tokens")), Ok(entries));
+    assert_eq!(check_tokens(&fixture.read("tokens")), Ok(entries));
 }
 
 #[test]
 fn a_killed_holders_lock_is_free_at_once_on_the_embedded_store() {
-    let place = Place::embedded();
-    let witness = place.witness("job");
+    let fixture = Fixture::embedded();
+    let witness = fixture.witness("job");
     for _ in 0..3 {
-        let (mut holder, group, mut waiter) = holder_and_waiter(&place, &witness, "10m");
+        let (mut holder, group, mut waiter) = holder_and_waiter(&fixture, &witness, "10m");
         let killed = Instant::now();
         holder.signal(Signal::KILL);
         // Nothing of the ten minutes is waited for, nor the heart-beat of ten seconds.
@@ -55,17 +55,17 @@ fn a_killed_holders_lock_is_free_at_once_on_the_embedded_store() {
         assert_eq!(group_members(group), Vec::<u32>::new());
         assert_eq!(finish(&mut holder).code, 137);
     }
-    assert_in_order(&place, &witness, 6);
+    assert_in_order(&fixture, &witness, 6);
 }
 
 #[test]
 fn a_killed_holders_lock_is_free_within_its_ttl_on_redis() {
     let server = RedisServer::start();
-    let place = Place::on(&server);
-    let witness = place.witness("job");
+    let fixture = Fixture::on(&server);
+    let witness = fixture.witness("job");
     let ttl = Duration::from_secs(2);
     for _ in 0..3 {
-        let (mut holder, group, mut waiter) = holder_and_waiter(&place, &witness, "2s");
+        let (mut holder, group, mut waiter) = holder_and_waiter(&fixture, &witness, "2s");
         let killed = Instant::now();
         holder.signal(Signal::KILL);
         let took = time_to_enter(&mut waiter, killed);
@@ -74,13 +74,13 @@ fn a_killed_holders_lock_is_free_within_its_ttl_on_redis() {
         assert_eq!(group_members(group), Vec::<u32>::new());
         assert_eq!(finish(&mut holder).code, 137);
     }
-    assert_in_order(&place, &witness, 6);
+    assert_in_order(&fixture, &witness, 6);
 }
 
-fn a_frozen_holder_is_followed(place: &Place) {
-    let witness = place.witness("job");
+fn a_frozen_holder_is_followed(fixture: &Fixture) {
+    let witness = fixture.witness("job");
     let ttl = Duration::from_secs(3);
-    let (mut holder, group, mut waiter) = holder_and_waiter(place, &witness, "3s");
+    let (mut holder, group, mut waiter) = holder_and_waiter(fixture, &witness, "3s");
     holder.stop();
     let frozen = Instant::now();
     let took = time_to_enter(&mut waiter, frozen);
@@ -90,28 +90,28 @@ fn a_frozen_holder_is_followed(place: &Place) {
     cont(holder.pid());
     let ended = finish(&mut holder);
     assert_eq!(ended.code, 79, "{ended:?}");
-    assert_in_order(place, &witness, 2);
+    assert_in_order(fixture, &witness, 2);
 }
 
 #[test]
 fn a_frozen_holders_command_is_dead_before_the_next_one_enters_on_the_embedded_store() {
-    a_frozen_holder_is_followed(&Place::embedded());
+    a_frozen_holder_is_followed(&Fixture::embedded());
 }
 
 #[test]
 fn a_frozen_holders_command_is_dead_before_the_next_one_enters_on_redis() {
     let server = RedisServer::start();
-    a_frozen_holder_is_followed(&Place::on(&server));
+    a_frozen_holder_is_followed(&Fixture::on(&server));
 }
 
 #[test]
 fn the_witness_objects_when_two_hold_one_name_in_two_stores() {
-    let place = Place::embedded();
-    let witness = place.witness("job");
-    let mut holder = place.run_inside(&witness, &["job"], HOLD);
+    let fixture = Fixture::embedded();
+    let witness = fixture.witness("job");
+    let mut holder = fixture.run_inside(&witness, &["job"], HOLD);
     holder.wait_for_stdout(LIMIT, "inside ");
-    let elsewhere = place.other_store("elsewhere");
-    let mut other = place.run_inside(&witness, &["job", "--store", &elsewhere], PASS);
+    let elsewhere = fixture.other_store("elsewhere");
+    let mut other = fixture.run_inside(&witness, &["job", "--store", &elsewhere], PASS);
     let ended = finish(&mut other);
     assert_eq!(ended.code, witness::OVERLAP_EXIT, "{ended:?}");
     assert_eq!(witness.check().overlaps.len(), 1);

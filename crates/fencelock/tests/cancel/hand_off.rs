@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Instant};
 use fencelock::{Client, Released};
 use tokio::sync::Notify;
 
-use crate::stores::{Stores, TTL, is_drained, soon, take};
+use crate::stores::{Stores, TTL, soon, take, until_drained};
 
 /// Names on which it happens at the same time.
 const LANES: u64 = 20;
@@ -48,7 +48,7 @@ async fn a_cancel_and_a_release_that_cross_leave_no_orphan_on_every_store() {
             }
             aim = if early > LANES / 2 { aim - aim / 8 } else { (aim + aim / 8 + 1).min(FURTHEST) };
             served += early;
-            is_drained(own, &what).await;
+            until_drained(own, &what).await;
             for lane in 0..LANES {
                 let next = take(other.mutex(name(lane))).await;
                 assert_eq!(next.release().await, Released::Held, "{what}");

@@ -122,11 +122,11 @@ pub(crate) async fn is_free(own: &Client, other: &Client, names: &[&str], what: 
         until_waiting(other, name, 0, what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
     }
-    is_drained(own, what).await;
+    until_drained(own, what).await;
 }
 
 /// Waits until `client` has no leases, waiters or pending releases.
-pub(crate) async fn is_drained(client: &Client, what: &str) {
+pub(crate) async fn until_drained(client: &Client, what: &str) {
     let is_done = || {
         let shown = format!("{client:?}");
         ["leases: 0", "pending: 0", "queues: 0", "routes: 0"]

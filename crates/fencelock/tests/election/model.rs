@@ -26,7 +26,7 @@ enum Op {
 }
 
 /// The state of one history. The first remaining candidate is the leader.
-struct Play {
+struct History {
     world: World,
     candidates: VecDeque<Candidate>,
     came: usize,
@@ -39,7 +39,7 @@ struct Candidate {
     leadership: Option<Leadership>,
 }
 
-impl Play {
+impl History {
     async fn step(&mut self, op: Op) {
         match op {
             Op::Campaign => self.campaign().await,
@@ -127,7 +127,7 @@ proptest! {
         runtime.block_on(async {
             let world = World::reached().await;
             let candidates = VecDeque::new();
-            let mut play = Play { world, candidates, came: 0, last_term: 0 };
+            let mut play = History { world, candidates, came: 0, last_term: 0 };
             for op in ops {
                 play.step(op).await;
             }

@@ -65,7 +65,7 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn run(&self, script: &str) -> String {
         let mut session = Session::open(self);
-        session.say(script);
+        session.send(script);
         session.end()
     }
 
@@ -97,14 +97,14 @@ impl Session {
         Self { process: Process::spawn_with_stdin(command), input: writer }
     }
 
-    pub(crate) fn say(&mut self, script: &str) {
+    pub(crate) fn send(&mut self, script: &str) {
         use std::io::Write as _;
         writeln!(self.input, "{script}").expect("psql listens");
     }
 
     /// Waits until the session prints `line`.
     #[track_caller]
-    pub(crate) fn hears(&mut self, line: &str) {
+    pub(crate) fn wait_for_line(&mut self, line: &str) {
         self.process.wait_for_stdout(LIMIT, &format!("{line}\n"));
     }
 

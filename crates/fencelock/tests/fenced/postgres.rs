@@ -92,28 +92,28 @@ fn who_comes_while_another_writes_waits_and_is_judged_by_what_it_committed_needs
     };
 
     let mut next = Session::open(&cluster);
-    next.say(&post("next", 34));
-    next.hears("inside");
+    next.send(&post("next", 34));
+    next.wait_for_line("inside");
     let mut before = Session::open(&cluster);
-    before.say(&post("before", 33));
+    before.send(&post("before", 33));
     waits_for_a_lock(&cluster);
-    next.say("COMMIT;");
+    next.send("COMMIT;");
     next.end();
-    before.hears("inside");
-    before.say("COMMIT;");
+    before.wait_for_line("inside");
+    before.send("COMMIT;");
     assert_eq!(counts(&before.end()), ["INSERT 0 0"]);
     assert_eq!(cluster.run("SELECT who FROM postings;"), "next\n");
 
     // The other order: the earlier one is first, so the next one waits for its commit.
     let mut earlier = Session::open(&cluster);
-    earlier.say(&post("earlier", 40));
-    earlier.hears("inside");
+    earlier.send(&post("earlier", 40));
+    earlier.wait_for_line("inside");
     let mut later = Session::open(&cluster);
-    later.say(&post("later", 41));
+    later.send(&post("later", 41));
     waits_for_a_lock(&cluster);
-    earlier.say("COMMIT;");
+    earlier.send("COMMIT;");
     earlier.end();
-    later.say("SELECT 'saw ' || count(*) FROM postings WHERE who = 'earlier'; COMMIT;");
+    later.send("SELECT 'saw ' || count(*) FROM postings WHERE who = 'earlier'; COMMIT;");
     let printed = later.end();
     assert!(printed.contains("saw 1"), "it read before the earlier one had committed: {printed}");
     assert_eq!(cluster.run("SELECT token FROM fences;"), "41\n");
@@ -126,10 +126,10 @@ fn above_read_committed_the_holder_before_fails_to_serialise_needs_postgres() {
     cluster.run(&format!("{}; INSERT INTO fences VALUES ('x', 30);", sql::CREATE));
     let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;";
     let mut before = Session::open(&cluster);
-    before.say(&format!("\\set ON_ERROR_STOP 0\n{} {begin} \\echo begun", prepared()));
-    before.hears("begun");
+    before.send(&format!("\\set ON_ERROR_STOP 0\n{} {begin} \\echo begun", prepared()));
+    before.wait_for_line("begun");
     cluster.run(&format!("{} EXECUTE raise('x', 34);", prepared()));
-    before.say("EXECUTE raise('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
+    before.send("EXECUTE raise('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
     assert!(before.end().contains("state 40001"));
     assert_eq!(cluster.run("SELECT token FROM fences;"), "34\n");
 }

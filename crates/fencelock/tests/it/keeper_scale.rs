@@ -10,25 +10,25 @@ use fencelock_testkit::RedisServer;
 
 use crate::{
     loss_log,
-    skewed_store::Warped,
+    skewed_store::SkewedStore,
     world::{World, millis, now, secs, take, until},
 };
 
 /// A client whose renewals are seen batch by batch.
 struct Watched {
     world: World,
-    warped: Warped,
-    faulty: FaultyStore<Warped>,
+    skewed: SkewedStore,
+    faulty: FaultyStore<SkewedStore>,
     client: Client,
 }
 
 impl Watched {
     fn new() -> Self {
         let world = World::new();
-        let warped = Warped::new(world.memory.clone());
-        let faulty = FaultyStore::new(warped.clone());
+        let skewed = SkewedStore::new(world.memory.clone());
+        let faulty = FaultyStore::new(skewed.clone());
         let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
-        Self { world, warped, faulty, client }
+        Self { world, skewed, faulty, client }
     }
 
     async fn take(&self, prefix: &str, count: usize, ttl: Duration) -> Vec<Guard> {
@@ -79,7 +79,7 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     }
     assert!(guards.iter().all(|guard| guard.state() == LeaseState::Held));
 
-    let batches = watched.warped.renewals();
+    let batches = watched.skewed.renewals();
     let largest = batches.iter().map(|batch| batch.names.len()).max();
     assert_eq!(largest, Some(RenewRequest::MAX_BATCH));
     let mut last: HashMap<String, Moment> = HashMap::new();
@@ -144,7 +144,7 @@ async fn a_short_lease_does_not_wait_for_the_calls_of_long_ones() {
 /// Goal: what is released while its renewal is on its way is renewed no more, and the others are.
 #[tokio::test]
 async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
-    loss_log::listen();
+    loss_log::install();
     let watched = Watched::new();
     let mut guards = watched.take("going", 400, secs(9)).await;
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
@@ -162,10 +162,10 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
     watched.faulty.let_go();
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
     until("the rest is given back", || watched.world.keeper_of(&watched.client) == (200, 0)).await;
-    watched.warped.renewals();
+    watched.skewed.renewals();
     watched.world.clock.advance(secs(3));
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
-    let renewed = watched.warped.renewals();
+    let renewed = watched.skewed.renewals();
     let names: Vec<String> =
         renewed.iter().flat_map(|batch| &batch.names).map(ToString::to_string).collect();
     assert_eq!(names.len(), 200, "each once, and only what is held");
@@ -178,7 +178,7 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
 /// Method: all calls fail for half of the time, then until the end.
 #[tokio::test]
 async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
-    loss_log::listen();
+    loss_log::install();
     let watched = Watched::new();
     let clock = &watched.world.clock;
     let guards = watched.take("storm", 1_000, secs(30)).await;
@@ -223,7 +223,7 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
 async fn leases_without_an_answer_are_tried_again_and_the_others_are_not() {
     let watched = Watched::new();
     let guards = watched.take("job", 100, secs(30)).await;
-    watched.warped.answer_only(40);
+    watched.skewed.truncate_next_reply(40);
     watched.world.clock.advance(secs(10));
     // Three seconds after the first answers, and twenty after the grant.
     let renewed = |guard: &&Guard| guard.validity_left() > secs(22);
@@ -234,7 +234,7 @@ async fn leases_without_an_answer_are_tried_again_and_the_others_are_not() {
     })
     .await;
     watched.world.pass_by(millis(100), secs(4), "the others follow", || count() == 100).await;
-    let sizes: Vec<_> = watched.warped.renewals().iter().map(|batch| batch.names.len()).collect();
+    let sizes: Vec<_> = watched.skewed.renewals().iter().map(|batch| batch.names.len()).collect();
     assert_eq!(sizes, [100, 60]);
 }
 
@@ -252,7 +252,7 @@ async fn sets_of_names_share_the_keys_of_a_batch() {
         .world
         .pass_until(secs(2), "all are renewed", all(&guards, |g| g.validity_left() > secs(27)))
         .await;
-    for batch in watched.warped.renewals() {
+    for batch in watched.skewed.renewals() {
         let keys: usize = batch.names.iter().map(|names| names.len()).sum();
         assert!(keys <= 200, "{keys}");
     }

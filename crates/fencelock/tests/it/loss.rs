@@ -9,7 +9,7 @@ use fencelock::{
 
 use crate::{
     loss_log,
-    skewed_store::Warped,
+    skewed_store::SkewedStore,
     world::{World, millis, now, secs, take, until},
 };
 
@@ -80,13 +80,13 @@ async fn a_waiting_caller_tries_again_when_an_answer_came_too_late() {
 #[tokio::test]
 async fn a_step_of_the_stores_clock_past_the_rest_of_a_lease_is_a_loss() {
     let world = World::new();
-    let warped = Warped::new(world.memory.clone());
-    let client = Client::with_store(Arc::new(warped.clone()) as Arc<dyn Store>);
+    let skewed = SkewedStore::new(world.memory.clone());
+    let client = Client::with_store(Arc::new(skewed.clone()) as Arc<dyn Store>);
     let short = take(client.mutex("short").ttl(secs(10)).renewal(Renew::Manual)).await;
     let long = take(client.mutex("long").ttl(secs(100)).renewal(Renew::Manual)).await;
     let (before, left) = (long.deadline(), long.validity_left());
     world.clock.advance(millis(10));
-    warped.step_forward(secs(31));
+    skewed.step_forward(secs(31));
     // Any answer tells it.
     client.inspect("other").await.unwrap();
     assert_eq!(now(short.lost()), Some(LossReason::ClockStep));
@@ -101,15 +101,15 @@ async fn a_step_of_the_stores_clock_past_the_rest_of_a_lease_is_a_loss() {
 #[tokio::test]
 async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
     let world = World::new();
-    let warped = Warped::new(world.memory.clone());
-    let faulty = FaultyStore::new(warped.clone());
+    let skewed = SkewedStore::new(world.memory.clone());
+    let faulty = FaultyStore::new(skewed.clone());
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("job").ttl(secs(60))).await;
     faulty.plan(Verb::Renew, Fault::HoldReply);
     world.clock.advance(secs(20));
     until("it is renewed at the store", || world.left("job") == secs(60)).await;
     world.clock.advance(millis(1));
-    warped.step_forward(secs(30));
+    skewed.step_forward(secs(30));
     client.inspect("other").await.unwrap();
     // 40 s were left on the holder's clock, and 30 s of the store's are gone.
     let stepped = guard.validity_left();
@@ -130,10 +130,10 @@ async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
 /// store when that knows another token already, and the answer to the exchange comes after that.
 #[tokio::test]
 async fn a_renewal_that_finds_the_token_exchanged_is_no_loss() {
-    loss_log::listen();
+    loss_log::install();
     let world = World::new();
-    let warped = Warped::new(world.memory.clone()).with_binding();
-    let near = FaultyStore::new(warped.clone());
+    let skewed = SkewedStore::new(world.memory.clone()).with_binding();
+    let near = FaultyStore::new(skewed.clone());
     let far = FaultyStore::new(near.clone());
     let client = Client::with_store(Arc::new(far.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("loss:left").ttl(secs(60))).await;
@@ -144,7 +144,7 @@ async fn a_renewal_that_finds_the_token_exchanged_is_no_loss() {
     let leak = tokio::spawn(guard.leak());
     until("the token is exchanged", || world.left("loss:left") == secs(60)).await;
     near.let_go();
-    until("the renewal was refused", || warped.renewals().len() == 1).await;
+    until("the renewal was refused", || skewed.renewals().len() == 1).await;
     // So that its answer has been looked at.
     let probe = take(client.mutex("probe").ttl(secs(1))).await;
     let before = probe.deadline();

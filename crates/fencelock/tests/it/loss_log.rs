@@ -15,7 +15,7 @@ use tracing::{
 static LOSSES: Mutex<Option<HashMap<String, usize>>> = Mutex::new(None);
 
 /// Installs the global tracing subscriber.
-pub(crate) fn listen() {
+pub(crate) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         tracing::subscriber::set_global_default(Log).expect("nobody else listens");

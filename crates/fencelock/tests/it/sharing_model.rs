@@ -23,7 +23,7 @@ const STEP: std::time::Duration = secs(3);
 
 /// The mode in which a lock is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ask {
+enum LockMode {
     Alone,
     Write,
     Read,
@@ -84,8 +84,8 @@ impl Grant {
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
-    Try(Ask),
-    Wait(Ask),
+    Try(LockMode),
+    Wait(LockMode),
     Release(usize),
     GiveUp(usize),
     Downgrade(usize),
@@ -94,7 +94,7 @@ enum Op {
     Pass,
 }
 
-fn ops(asks: impl Strategy<Value = Ask> + Clone) -> impl Strategy<Value = Vec<Op>> {
+fn ops(asks: impl Strategy<Value = LockMode> + Clone) -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         4 => asks.clone().prop_map(Op::Try),
         4 => asks.prop_map(Op::Wait),
@@ -111,7 +111,7 @@ fn ops(asks: impl Strategy<Value = Ask> + Clone) -> impl Strategy<Value = Vec<Op
 /// A hold, as the model has it.
 #[derive(Debug)]
 struct Hold<T> {
-    ask: Ask,
+    ask: LockMode,
     end: Moment,
     grant: T,
 }
@@ -120,7 +120,7 @@ struct History {
     world: World,
     limit: u32,
     holds: Vec<Hold<Grant>>,
-    line: VecDeque<(Ask, JoinHandle<Result<Grant, Error>>)>,
+    line: VecDeque<(LockMode, JoinHandle<Result<Grant, Error>>)>,
     highest: u64,
 }
 
@@ -131,43 +131,43 @@ impl History {
     }
 
     /// The model's rule: what goes beside what.
-    fn fits(&self, ask: Ask) -> bool {
+    fn fits(&self, ask: LockMode) -> bool {
         let beside = |hold: &Hold<Grant>| match (ask, hold.ask) {
-            (Ask::Read, Ask::Read) => true,
-            (Ask::Owned(asked), Ask::Owned(held)) => asked == held,
-            (Ask::Permits(_), Ask::Permits(_)) => true,
+            (LockMode::Read, LockMode::Read) => true,
+            (LockMode::Owned(asked), LockMode::Owned(held)) => asked == held,
+            (LockMode::Permits(_), LockMode::Permits(_)) => true,
             _ => false,
         };
-        let weight = |ask: Ask| if let Ask::Permits(permits) = ask { permits } else { 0 };
+        let weight = |ask: LockMode| if let LockMode::Permits(permits) = ask { permits } else { 0 };
         let used: u32 = self.holds.iter().map(|hold| weight(hold.ask)).sum();
         self.holds.iter().all(beside) && used + weight(ask) <= self.limit
     }
 
     /// Whether somebody who asks now is granted it: not before those who wait, but for an owner.
-    fn is_granted(&self, ask: Ask) -> bool {
-        let reenters = matches!(ask, Ask::Owned(_)) && !self.holds.is_empty();
+    fn is_granted(&self, ask: LockMode) -> bool {
+        let reenters = matches!(ask, LockMode::Owned(_)) && !self.holds.is_empty();
         self.fits(ask) && (self.line.is_empty() || reenters)
     }
 
-    fn ask(&self, ask: Ask) -> impl Future<Output = Result<Grant, Error>> + use<> {
+    fn ask(&self, ask: LockMode) -> impl Future<Output = Result<Grant, Error>> + use<> {
         let client = self.world.client.clone();
         let limit = self.limit;
         async move {
             Ok(match ask {
-                Ask::Alone => Grant::Alone(
+                LockMode::Alone => Grant::Alone(
                     client.mutex("k").ttl(TTL).renewal(Renew::Manual).strict_fifo().lock().await?,
                 ),
-                Ask::Write => {
+                LockMode::Write => {
                     Grant::Write(client.rwlock("k").ttl(TTL).renewal(Renew::Manual).write().await?)
                 }
-                Ask::Read => {
+                LockMode::Read => {
                     Grant::Read(client.rwlock("k").ttl(TTL).renewal(Renew::Manual).read().await?)
                 }
-                Ask::Owned(owner) => {
+                LockMode::Owned(owner) => {
                     let lock = client.reentrant("k", vec![owner]);
                     Grant::Owned(lock.ttl(TTL).renewal(Renew::Manual).lock().await?)
                 }
-                Ask::Permits(permits) => {
+                LockMode::Permits(permits) => {
                     let semaphore = client.semaphore("k", limit).ttl(TTL).renewal(Renew::Manual);
                     Grant::Permits(semaphore.acquire_many(permits).await?)
                 }
@@ -175,21 +175,23 @@ impl History {
         }
     }
 
-    async fn try_for(&self, ask: Ask) -> Option<Grant> {
+    async fn try_for(&self, ask: LockMode) -> Option<Grant> {
         let client = &self.world.client;
         let lock = client.rwlock("k").ttl(TTL).renewal(Renew::Manual);
         let answer = match ask {
-            Ask::Alone => {
+            LockMode::Alone => {
                 let mutex = client.mutex("k").ttl(TTL).renewal(Renew::Manual);
                 mutex.try_lock().await.map(|tried| tried.granted().map(Grant::Alone))
             }
-            Ask::Write => lock.try_write().await.map(|tried| tried.granted().map(Grant::Write)),
-            Ask::Read => lock.try_read().await.map(|tried| tried.granted().map(Grant::Read)),
-            Ask::Owned(owner) => {
+            LockMode::Write => {
+                lock.try_write().await.map(|tried| tried.granted().map(Grant::Write))
+            }
+            LockMode::Read => lock.try_read().await.map(|tried| tried.granted().map(Grant::Read)),
+            LockMode::Owned(owner) => {
                 let lock = client.reentrant("k", vec![owner]).ttl(TTL).renewal(Renew::Manual);
                 lock.try_lock().await.map(|tried| tried.granted().map(Grant::Owned))
             }
-            Ask::Permits(permits) => {
+            LockMode::Permits(permits) => {
                 let semaphore = client.semaphore("k", self.limit).ttl(TTL).renewal(Renew::Manual);
                 let tried = semaphore.try_acquire_many(permits).await;
                 tried.map(|tried| tried.granted().map(Grant::Permits))
@@ -198,11 +200,13 @@ impl History {
         answer.expect("nothing fails")
     }
 
-    fn hold(&mut self, ask: Ask, grant: Grant) {
+    fn hold(&mut self, ask: LockMode, grant: Grant) {
         let number = grant.number();
-        let same = self.holds.iter().find(|hold| matches!(hold.ask, Ask::Owned(_)));
+        let same = self.holds.iter().find(|hold| matches!(hold.ask, LockMode::Owned(_)));
         match same {
-            Some(hold) if matches!(ask, Ask::Owned(_)) => assert_eq!(number, hold.grant.number()),
+            Some(hold) if matches!(ask, LockMode::Owned(_)) => {
+                assert_eq!(number, hold.grant.number());
+            }
             _ => assert!(number > self.highest, "{ask:?}: numbers grow"),
         }
         assert!(grant.is_valid(), "{ask:?}");
@@ -214,7 +218,7 @@ impl History {
     /// Returns the next waiter to be granted: the head if it fits, or one whose owner is holding.
     fn next_grant(&self) -> Option<usize> {
         self.line.iter().enumerate().position(|(index, (ask, _))| {
-            let reenters = matches!(ask, Ask::Owned(_)) && !self.holds.is_empty();
+            let reenters = matches!(ask, LockMode::Owned(_)) && !self.holds.is_empty();
             (index == 0 || reenters) && self.fits(*ask)
         })
     }
@@ -239,7 +243,7 @@ impl History {
 
     async fn step(&mut self, op: Op) {
         match op {
-            Op::Try(Ask::Permits(permits)) | Op::Wait(Ask::Permits(permits))
+            Op::Try(LockMode::Permits(permits)) | Op::Wait(LockMode::Permits(permits))
                 if permits > self.limit => {}
             Op::Try(ask) => {
                 let is_granted = self.is_granted(ask);
@@ -273,11 +277,11 @@ impl History {
             Op::Downgrade(index) if !self.holds.is_empty() => {
                 let hold = self.holds.remove(index % self.holds.len());
                 let (ask, grant) = match (hold.ask, hold.grant) {
-                    (Ask::Write, Grant::Write(guard)) => {
+                    (LockMode::Write, Grant::Write(guard)) => {
                         let number = u64::from(guard.fencing_token().expect("a number"));
                         let reader = guard.downgrade().await.expect("it is held");
                         assert_eq!(reader.shared_token().expect("a number").as_u64(), number);
-                        (Ask::Read, Grant::Read(reader))
+                        (LockMode::Read, Grant::Read(reader))
                     }
                     other => other,
                 };
@@ -309,7 +313,7 @@ impl History {
     /// Whoever waits with the old limit is told of the new one.
     async fn set_limit(&mut self, limit: u32) {
         let change = self.world.client.semaphore("k", limit).set_limit(limit).await;
-        let is_other = |ask: Ask| !matches!(ask, Ask::Permits(_));
+        let is_other = |ask: LockMode| !matches!(ask, LockMode::Permits(_));
         if self
             .holds
             .iter()
@@ -323,7 +327,7 @@ impl History {
         let used: u32 = self
             .holds
             .iter()
-            .map(|hold| if let Ask::Permits(permits) = hold.ask { permits } else { 0 })
+            .map(|hold| if let LockMode::Permits(permits) = hold.ask { permits } else { 0 })
             .sum();
         assert_eq!(change.expect("nothing fails").used, used);
         if limit != self.limit {
@@ -335,7 +339,7 @@ impl History {
         }
     }
 
-    fn asks(&self) -> Vec<Ask> {
+    fn asks(&self) -> Vec<LockMode> {
         self.holds.iter().map(|hold| hold.ask).collect()
     }
 
@@ -520,20 +524,20 @@ proptest! {
 
     #[test]
     fn a_read_write_lock_is_as_its_model(ops in ops(prop_oneof![
-        3 => Just(Ask::Read), 2 => Just(Ask::Write), 1 => Just(Ask::Alone),
+        3 => Just(LockMode::Read), 2 => Just(LockMode::Write), 1 => Just(LockMode::Alone),
     ])) {
         play(ops);
     }
 
     #[test]
-    fn a_semaphore_is_as_its_model(ops in ops((1..5_u32).prop_map(Ask::Permits))) {
+    fn a_semaphore_is_as_its_model(ops in ops((1..5_u32).prop_map(LockMode::Permits))) {
         play(ops);
     }
 
     #[test]
     fn a_reentrant_mutex_is_as_its_model(ops in ops(prop_oneof![
-        3 => Just(Ask::Owned(1)), 2 => Just(Ask::Owned(2)), 1 => Just(Ask::Read),
-        1 => Just(Ask::Alone),
+        3 => Just(LockMode::Owned(1)), 2 => Just(LockMode::Owned(2)), 1 => Just(LockMode::Read),
+        1 => Just(LockMode::Alone),
     ])) {
         play(ops);
     }

@@ -24,7 +24,7 @@ use fencelock::{
 };
 
 #[derive(Clone, Debug)]
-pub(crate) struct Warped {
+pub(crate) struct SkewedStore {
     memory: MemoryStore,
     state: Arc<State>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Batch {
     pub(crate) names: Vec<Names>,
 }
 
-impl Warped {
+impl SkewedStore {
     pub(crate) fn new(memory: MemoryStore) -> Self {
         Self { memory, state: Arc::default() }
     }
@@ -69,7 +69,7 @@ impl Warped {
     }
 
     /// Stops delaying acquire requests and returns the delayed ones in order.
-    pub(crate) fn arriving(&self) -> Vec<AcquireRequest> {
+    pub(crate) fn take_delayed(&self) -> Vec<AcquireRequest> {
         self.state.late.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
     }
 
@@ -79,11 +79,11 @@ impl Warped {
     }
 
     /// Makes the next batch execute in full but reply for only `leases` of its leases.
-    pub(crate) fn answer_only(&self, leases: usize) {
+    pub(crate) fn truncate_next_reply(&self, leases: usize) {
         *self.state.answers.lock().unwrap_or_else(PoisonError::into_inner) = Some(leases);
     }
 
-    fn warp<'a, A: Send + 'a>(
+    fn skew<'a, A: Send + 'a>(
         &'a self,
         call: BoxFuture<'a, StoreResult<A>>,
     ) -> BoxFuture<'a, StoreResult<A>> {
@@ -98,13 +98,13 @@ impl Warped {
     }
 }
 
-impl fmt::Display for Warped {
+impl fmt::Display for SkewedStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "warped({})", self.memory)
     }
 }
 
-impl Store for Warped {
+impl Store for SkewedStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.memory.capabilities();
         capabilities.binding |= self.state.binding.load(Ordering::SeqCst);
@@ -116,7 +116,7 @@ impl Store for Warped {
     }
 
     fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        self.warp(self.memory.connect(by))
+        self.skew(self.memory.connect(by))
     }
 
     fn acquire<'a>(
@@ -133,7 +133,7 @@ impl Store for Warped {
             });
         }
         drop(late);
-        self.warp(self.memory.acquire(request, by))
+        self.skew(self.memory.acquire(request, by))
     }
 
     fn renew<'a>(
@@ -145,7 +145,7 @@ impl Store for Warped {
         let batch_seen = Batch { at: self.memory.clock().now(), names };
         self.state.renewals.lock().unwrap_or_else(PoisonError::into_inner).push(batch_seen);
         let answers = self.state.answers.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let call = self.warp(self.memory.renew(batch, by));
+        let call = self.skew(self.memory.renew(batch, by));
         Box::pin(async move {
             let reply = call.await?;
             Ok(reply.map(|all| match answers {
@@ -160,7 +160,7 @@ impl Store for Warped {
         request: &'a ShortenRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Shortened>> {
-        self.warp(self.memory.shorten(request, by))
+        self.skew(self.memory.shorten(request, by))
     }
 
     fn release<'a>(
@@ -168,7 +168,7 @@ impl Store for Warped {
         request: &'a ReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
-        self.warp(self.memory.release(request, by))
+        self.skew(self.memory.release(request, by))
     }
 
     fn exchange_token<'a>(
@@ -176,7 +176,7 @@ impl Store for Warped {
         request: &'a ExchangeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Exchanged>> {
-        self.warp(self.memory.exchange_token(request, by))
+        self.skew(self.memory.exchange_token(request, by))
     }
 
     fn downgrade<'a>(
@@ -184,7 +184,7 @@ impl Store for Warped {
         request: &'a DowngradeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Downgraded>> {
-        self.warp(self.memory.downgrade(request, by))
+        self.skew(self.memory.downgrade(request, by))
     }
 
     fn set_limit<'a>(
@@ -192,7 +192,7 @@ impl Store for Warped {
         request: &'a SetLimitRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<LimitSet>> {
-        self.warp(self.memory.set_limit(request, by))
+        self.skew(self.memory.set_limit(request, by))
     }
 
     fn raise_fence<'a>(
@@ -200,7 +200,7 @@ impl Store for Warped {
         request: &'a RaiseFenceRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Raised>> {
-        self.warp(self.memory.raise_fence(request, by))
+        self.skew(self.memory.raise_fence(request, by))
     }
 
     fn heal<'a>(
@@ -208,7 +208,7 @@ impl Store for Warped {
         request: &'a HealRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
-        self.warp(self.memory.heal(request, by))
+        self.skew(self.memory.heal(request, by))
     }
 
     fn inspect<'a>(
@@ -216,7 +216,7 @@ impl Store for Warped {
         request: &'a InspectRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
-        self.warp(self.memory.inspect(request, by))
+        self.skew(self.memory.inspect(request, by))
     }
 
     fn list<'a>(
@@ -224,7 +224,7 @@ impl Store for Warped {
         request: &'a ListRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Page>> {
-        self.warp(self.memory.list(request, by))
+        self.skew(self.memory.list(request, by))
     }
 
     fn force_release<'a>(
@@ -232,7 +232,7 @@ impl Store for Warped {
         request: &'a ForceReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Forced>> {
-        self.warp(self.memory.force_release(request, by))
+        self.skew(self.memory.force_release(request, by))
     }
 
     fn revoke<'a>(

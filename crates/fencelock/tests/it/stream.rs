@@ -226,17 +226,17 @@ async fn dropping_it_drops_the_stream_first_and_then_gives_the_lock_back() {
     let world = World::new();
     let world = Arc::new(world);
     /// Records whether the lock is still held when this value is dropped.
-    struct Look(Arc<World>, Arc<AtomicBool>);
-    impl Drop for Look {
+    struct DropProbe(Arc<World>, Arc<AtomicBool>);
+    impl Drop for DropProbe {
         fn drop(&mut self) {
             self.1.store(self.0.is_held("job"), Ordering::SeqCst);
         }
     }
     let was_held = Arc::new(AtomicBool::new(false));
-    let look = Look(Arc::clone(&world), Arc::clone(&was_held));
+    let probe = DropProbe(Arc::clone(&world), Arc::clone(&was_held));
     let mut items = world.mutex("job").run_stream(|_held| {
         stream::iter(0..).inspect(move |_| {
-            let _kept = &look;
+            let _kept = &probe;
         })
     });
     assert_eq!(items.next().await.unwrap().unwrap(), 0);

@@ -8,7 +8,7 @@ use fencelock::{
 };
 
 use crate::{
-    skewed_store::Warped,
+    skewed_store::SkewedStore,
     world::{World, millis, secs, take, until},
 };
 
@@ -66,15 +66,15 @@ async fn the_clean_up_goes_on_until_the_store_answers_again() {
 async fn a_late_acquire_leaves_no_orphan() {
     for (late_by, granted) in [(millis(0), true), (secs(5), false)] {
         let world = World::new();
-        let warped = Warped::new(world.memory.clone());
-        let client = Client::with_store(Arc::new(warped.clone()) as Arc<dyn Store>);
+        let skewed = SkewedStore::new(world.memory.clone());
+        let client = Client::with_store(Arc::new(skewed.clone()) as Arc<dyn Store>);
         client.connect_now().await.unwrap();
-        warped.delay_acquires();
+        skewed.delay_acquires();
         let mutex = client.mutex("job").ttl(secs(3_600));
         let attempt = tokio::spawn(async move { mutex.try_lock().await });
         world.pass_until(secs(3), "the try ends", || attempt.is_finished()).await;
         assert_eq!(attempt.await.unwrap().unwrap_err().kind(), ErrorKind::Unknown);
-        let requests = warped.arriving();
+        let requests = skewed.take_delayed();
         assert_eq!(requests.len(), 1);
         let deadline = requests[0].deadline.expect("the offset is known");
         // The release of the clean-up was there first.

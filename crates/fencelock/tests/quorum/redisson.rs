@@ -20,7 +20,7 @@ fn client(servers: &[RedisServer]) -> Client {
 }
 
 /// Writes the record that Redisson's `RLock.lock` creates.
-fn they_hold(server: &RedisServer) {
+fn hold_as_redisson(server: &RedisServer) {
     server.cli(&["HSET", "n", "852f3e2f-104b-4219-9d90-e04a2b71bdeb:1", "1"]);
     server.cli(&["PEXPIRE", "n", "60000"]);
 }
@@ -52,7 +52,7 @@ async fn a_release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws(
     let by = store.clock().now().saturating_add(PATIENCE);
     let (sender, mut wakeups) = mpsc::unbounded_channel();
     let subscription = store.listen(Arc::new(Sink(sender)), by).await.unwrap();
-    servers[..2].iter().for_each(they_hold);
+    servers[..2].iter().for_each(hold_as_redisson);
 
     let (name, ttl) = (LockName::new("n").unwrap(), Ttl::new(PATIENCE).unwrap());
     let tokens = [rt::fresh_token(), rt::fresh_token()];
@@ -84,7 +84,7 @@ async fn a_lock_on_a_majority_of_servers_excludes_theirs_and_ours() {
     assert_eq!(guard.release().await, Released::Held);
 
     // Two of three are theirs; what we had of the third is given back.
-    servers[..2].iter().for_each(they_hold);
+    servers[..2].iter().for_each(hold_as_redisson);
     assert!(matches!(lock(&ours).try_lock().await.unwrap(), Attempt::Busy(_)));
     servers[0].cli(&["DEL", "n"]);
     let guard = lock(&ours).wait(Duration::from_secs(30)).lock().await.unwrap();

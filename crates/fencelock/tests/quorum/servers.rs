@@ -11,12 +11,12 @@ fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-struct Five {
+struct Fixture {
     servers: Vec<RedisServer>,
     client: Client,
 }
 
-impl Five {
+impl Fixture {
     async fn start() -> Self {
         let servers = servers(5).await;
         let client = connect(&servers);
@@ -60,11 +60,11 @@ async fn within<F: Future>(future: F) -> F::Output {
 
 #[tokio::test]
 async fn two_of_five_servers_may_die_before_during_and_after() {
-    let five = Five::start().await;
-    five.kill([0]);
-    let guard = within(take(&five.client, millis(900))).await;
+    let fixture = Fixture::start().await;
+    fixture.kill([0]);
+    let guard = within(take(&fixture.client, millis(900))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
-    five.kill([3]);
+    fixture.kill([3]);
     // Past its ttl: the keeper renews it on the three that are left.
     let end = Instant::now() + millis(2_000);
     while Instant::now() < end {
@@ -72,7 +72,7 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
         within(guard.deadline_changed(seen)).await;
         assert!(guard.is_valid(), "{guard:?}");
     }
-    let other = connect(&five.servers);
+    let other = connect(&fixture.servers);
     let busy = within(other.mutex("job").try_lock()).await.expect("a majority answers");
     assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
     assert_eq!(within(guard.release()).await, Released::Held);
@@ -83,27 +83,27 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
 
 #[tokio::test]
 async fn without_a_majority_the_error_names_each_server_in_bounded_time() {
-    let five = Five::start().await;
-    let guard = within(take(&five.client, millis(900))).await;
-    five.kill([0, 2]);
+    let fixture = Fixture::start().await;
+    let guard = within(take(&fixture.client, millis(900))).await;
+    fixture.kill([0, 2]);
     // A server that is there and says nothing is the worst case.
-    five.servers[4].stop_signal();
+    fixture.servers[4].stop_signal();
     let started = Instant::now();
-    let error = within(five.client.mutex("other").try_lock()).await.expect_err("two are left");
+    let error = within(fixture.client.mutex("other").try_lock()).await.expect_err("two are left");
     assert!(started.elapsed() < millis(3_000), "a second is the limit of a call");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
     let text = error.to_string();
-    for server in &five.servers {
+    for server in &fixture.servers {
         assert!(text.contains(&server.addr()), "{} is missing: {text}", server.addr());
     }
     // The holder is told before anybody else could have it.
     within(guard.lost()).await;
     assert!(!guard.is_valid());
-    five.servers[4].cont();
+    fixture.servers[4].cont();
     // Nothing is left on those that live.
     let end = Instant::now() + PATIENCE;
     for server in [1, 3, 4] {
-        let one = Client::builder(five.servers[server].url()).build().expect("the url is right");
+        let one = Client::builder(fixture.servers[server].url()).build().expect("the url is right");
         while !matches!(one.inspect("other").await, Ok(Inspection::Free { .. })) {
             assert!(Instant::now() < end, "it is free in time");
             tokio::time::sleep(millis(5)).await;
@@ -186,13 +186,13 @@ async fn a_grant_whose_answer_was_lost_is_gone_when_the_ballot_is() {
 /// lease can run it is granted nothing new on.
 #[tokio::test]
 async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
-    let five = Five::start().await;
-    let client = &five.client;
+    let fixture = Fixture::start().await;
+    let client = &fixture.client;
     within(client.connect_now()).await.expect("all answer");
     let guard = within(take(client, millis(1_500))).await;
-    five.servers[0].kill();
-    five.servers[0].restart();
-    let one = Client::builder(five.servers[0].url()).build().expect("the url is right");
+    fixture.servers[0].kill();
+    fixture.servers[0].restart();
+    let one = Client::builder(fixture.servers[0].url()).build().expect("the url is right");
     let end = Instant::now() + PATIENCE;
     loop {
         if let Ok(Inspection::Held(holder)) = one.inspect("job").await {
@@ -203,7 +203,7 @@ async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
         assert!(guard.is_valid(), "{guard:?}");
         tokio::time::sleep(millis(5)).await;
     }
-    five.kill([1, 2]);
+    fixture.kill([1, 2]);
     assert!(guard.is_valid(), "three are left, the healed one among them");
     let error = within(client.mutex("new").try_lock()).await.expect_err("two may be counted");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
@@ -213,7 +213,7 @@ async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
 }
 
 /// Counts the servers that have a subscriber.
-fn listened_to(servers: &[RedisServer]) -> usize {
+fn subscribed_servers(servers: &[RedisServer]) -> usize {
     let is_one = |server: &&RedisServer| {
         format!("{:?}", server.cli(&["CLIENT", "LIST"])).contains(" sub=1 ")
     };
@@ -221,15 +221,15 @@ fn listened_to(servers: &[RedisServer]) -> usize {
 }
 
 /// Counts the queue entries on all servers.
-async fn places(servers: &[RedisServer]) -> u32 {
-    let mut places = 0;
+async fn queue_entries(servers: &[RedisServer]) -> u32 {
+    let mut queue_entries = 0;
     for server in servers {
         let one = Client::builder(server.url()).build().expect("the url is right");
         if let Inspection::Held(holder) = one.inspect("job").await.expect("it answers") {
-            places += holder.waiting;
+            queue_entries += holder.waiting;
         }
     }
-    places
+    queue_entries
 }
 
 async fn until(what: &str, mut so: impl AsyncFnMut() -> bool) {
@@ -252,11 +252,11 @@ async fn a_waiter_is_served_after_its_subscriptions_were_killed() {
     let mutex = waiter.mutex("job").ttl(ttl);
     let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
     let kill = |server: &RedisServer| drop(server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]));
-    until("it listens", async || listened_to(&servers) >= 2).await;
+    until("it listens", async || subscribed_servers(&servers) >= 2).await;
     kill(&servers[1]);
-    until("it listens again", async || listened_to(&servers) >= 2).await;
+    until("it listens again", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
-    until("it listens once more", async || listened_to(&servers) >= 2).await;
+    until("it listens once more", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
     assert_eq!(within(guard.release()).await, Released::Held);
     servers.iter().for_each(kill);
@@ -272,12 +272,12 @@ async fn a_waiter_is_told_though_a_server_dies_and_leaves_no_place() {
     let guard = within(take(&holder, ttl)).await;
     let mutex = waiter.mutex("job").ttl(ttl);
     let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
-    until("it has places", async || within(places(&servers)).await >= 2).await;
+    until("it has places", async || within(queue_entries(&servers)).await >= 2).await;
     servers[0].kill();
     let left = &servers[1..];
-    until("it listens to those that are left", async || listened_to(left) == 2).await;
+    until("it listens to those that are left", async || subscribed_servers(left) == 2).await;
     assert_eq!(within(guard.release()).await, Released::Held);
     let guard = within(waiting).await.expect("no panic");
-    until("its places are gone", async || within(places(left)).await == 0).await;
+    until("its places are gone", async || within(queue_entries(left)).await == 0).await;
     assert_eq!(within(guard.release()).await, Released::Held);
 }

@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Returns the queue length on each node.
-    fn lines(&self) -> Vec<u32> {
+    fn queue_lengths(&self) -> Vec<u32> {
         let line = |node: &FaultyStore<MemoryStore>| {
             node.inner().with_table(|table| table.waiting(&Self::name()))
         };
@@ -90,10 +90,10 @@ impl World {
     }
 
     /// Begins to wait, and has a place at so many nodes when it returns.
-    async fn waiter(&self, lines: &[u32]) -> JoinHandle<Guard> {
+    async fn waiter(&self, queue_lengths: &[u32]) -> JoinHandle<Guard> {
         let mutex = self.client().mutex("job").ttl(TTL);
         let waiter = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
-        self.until("it waits", || self.lines() == lines).await;
+        self.until("it waits", || self.queue_lengths() == queue_lengths).await;
         waiter
     }
 }
@@ -112,7 +112,7 @@ async fn a_release_wakes_a_waiter_whom_a_majority_tells_without_a_pause() {
         world.release(holder).await;
         let guard = within(waiter).await.expect("no panic");
         assert!(guard.is_valid());
-        world.until("its places are gone", || world.lines() == vec![0; count]).await;
+        world.until("its places are gone", || world.queue_lengths() == vec![0; count]).await;
         assert_eq!(guard.release().await, Released::Held);
     }
 }
@@ -126,7 +126,7 @@ async fn who_gives_a_wanted_lock_back_lets_the_next_go_first() {
     let client = world.client();
     let again = |mutex: Mutex| tokio::spawn(async move { mutex.lock().await.expect("its turn") });
     let first = again(client.mutex("job").ttl(TTL));
-    world.until("it waits", || world.lines() == [1; 3]).await;
+    world.until("it waits", || world.queue_lengths() == [1; 3]).await;
     let other = world.waiter(&[2; 3]).await;
     world.release(holder).await;
     let guard = within(first).await.expect("no panic");
@@ -139,7 +139,7 @@ async fn who_gives_a_wanted_lock_back_lets_the_next_go_first() {
     world
         .until("it waits again", || {
             world.clock.advance(millis(1));
-            world.lines() == [1; 3]
+            world.queue_lengths() == [1; 3]
         })
         .await;
     assert_eq!(guard.release().await, Released::Held);
@@ -193,7 +193,7 @@ async fn waiters_behind_a_long_lease_ask_hardly_ever() {
     let mut served = std::pin::pin!(served);
     let end = std::time::Instant::now() + PATIENCE;
     while tokio::time::timeout(millis(1), served.as_mut()).await.is_err() {
-        assert!(std::time::Instant::now() < end, "all are served: {:?}", world.lines());
+        assert!(std::time::Instant::now() < end, "all are served: {:?}", world.queue_lengths());
         world.clock.advance(millis(1));
     }
 }
@@ -237,7 +237,7 @@ async fn a_waiter_whom_no_majority_would_tell_polls() {
             world.asked() >= before + 10
         })
         .await;
-    assert_eq!(world.lines(), [0, 0, 0], "a place that nobody would tell is none");
+    assert_eq!(world.queue_lengths(), [0, 0, 0], "a place that nobody would tell is none");
     world.release(holder).await;
     world
         .until("it is served", || {
@@ -254,11 +254,11 @@ async fn a_wait_that_is_over_leaves_no_place() {
     let holder = world.hold().await;
     let mutex = world.client().mutex("job").ttl(TTL).wait(millis(700));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    world.until("it waits", || world.lines() == [1; 3]).await;
+    world.until("it waits", || world.queue_lengths() == [1; 3]).await;
     world.clock.advance(millis(700));
     let error = within(waiter).await.expect("no panic").expect_err("it is held");
     assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
-    world.until("its places are gone", || world.lines() == [0; 3]).await;
+    world.until("its places are gone", || world.queue_lengths() == [0; 3]).await;
     world.release(holder).await;
 }
 
@@ -297,7 +297,7 @@ async fn a_wait_that_is_dropped_at_any_poll_leaves_no_place() {
                 }
                 drop(subject);
                 let what = format!("nothing is left after {polls} polls, {release_at:?}");
-                world.until(&what, || world.lines() == [0; 3]).await;
+                world.until(&what, || world.queue_lengths() == [0; 3]).await;
                 if let Some(token) = holder.take() {
                     world.release(token).await;
                 }

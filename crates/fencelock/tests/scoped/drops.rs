@@ -31,10 +31,10 @@ impl Wake for Woken {
 
 /// Whether a stream finished before it was dropped.
 #[derive(Debug, PartialEq, Eq)]
-enum Came {
+enum Progress {
     /// The stream was dropped early.
     Dropped,
-    Ended,
+    Outcome,
 }
 
 /// Polls so often, each time when it was woken or nothing happens any more, and drops it.
@@ -42,20 +42,20 @@ fn poll_then_drop<T>(
     mut items: impl Stream<Item = Result<T, Error>> + Unpin,
     polls: usize,
     mut before: impl FnMut(usize),
-) -> Came {
+) -> Progress {
     let (ring, rings) = mpsc::channel();
     let waker = Waker::from(Arc::new(Woken(ring)));
     for poll in 0..polls {
         before(poll);
         match Pin::new(&mut items).poll_next(&mut Context::from_waker(&waker)) {
-            Poll::Ready(None) => return Came::Ended,
+            Poll::Ready(None) => return Progress::Outcome,
             Poll::Ready(Some(item)) => drop(item.expect("nothing fails")),
             Poll::Pending => {
                 let _quiet = rings.recv_timeout(QUIET);
             }
         }
     }
-    Came::Dropped
+    Progress::Dropped
 }
 
 /// The other client has the lock at once, and nothing is left of the first.
@@ -72,13 +72,13 @@ fn is_free(pair: &Pair, what: &str) {
 
 /// Items that pause in between, and say when their stream is gone.
 fn items(gone: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
-    struct Gone(Arc<AtomicBool>);
-    impl Drop for Gone {
+    struct DropFlag(Arc<AtomicBool>);
+    impl Drop for DropFlag {
         fn drop(&mut self) {
             self.0.store(true, Ordering::SeqCst);
         }
     }
-    let gone = Gone(Arc::clone(gone));
+    let gone = DropFlag(Arc::clone(gone));
     Box::pin(stream::unfold((0, gone), |(number, gone)| async move {
         tokio::task::yield_now().await;
         (number < 3).then_some((number, (number + 1, gone)))
@@ -87,7 +87,7 @@ fn items(gone: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
 
 #[test]
 fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
-    let stores = Stores::answering_within(Duration::from_secs(1));
+    let stores = Stores::with_request_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.unwrap();
@@ -98,9 +98,12 @@ fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
             let what = format!("{} polls {polls}", pair.own.store_display());
             let gone = Arc::new(AtomicBool::new(false));
             let came = poll_then_drop(mutex.run_stream(|_held| items(&gone)), polls, |_| {});
-            assert!(polls == 0 || gone.load(Ordering::SeqCst) || came == Came::Dropped, "{what}");
+            assert!(
+                polls == 0 || gone.load(Ordering::SeqCst) || came == Progress::Dropped,
+                "{what}"
+            );
             is_free(pair, &what);
-            if came == Came::Ended {
+            if came == Progress::Outcome {
                 break;
             }
             assert!(polls + 1 < MOST_POLLS, "it ends: {what}");
@@ -110,7 +113,7 @@ fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
 
 #[test]
 fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
-    let stores = Stores::answering_within(Duration::from_secs(1));
+    let stores = Stores::with_request_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.unwrap();
@@ -128,7 +131,7 @@ fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
                         assert_eq!(released, Some(Released::Held));
                     }
                 });
-                assert_eq!(came, Came::Dropped, "{what}");
+                assert_eq!(came, Progress::Dropped, "{what}");
                 if let Some(guard) = holder {
                     until("no place is left", || pair.waiting("job") == 0);
                     assert_eq!(guard.release(), Released::Held, "{what}");

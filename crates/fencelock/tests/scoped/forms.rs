@@ -47,13 +47,13 @@ pub(crate) const FORMS: [Form; 9] = [
 
 /// The result of running a step under a lock.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum Outcome {
     Done,
     Lost(LossReason),
     Failed(ErrorKind),
 }
 
-impl From<Result<(), Error>> for Ended {
+impl From<Result<(), Error>> for Outcome {
     fn from(result: Result<(), Error>) -> Self {
         match result {
             Ok(()) => Self::Done,
@@ -65,7 +65,7 @@ impl From<Result<(), Error>> for Ended {
     }
 }
 
-impl From<Released> for Ended {
+impl From<Released> for Outcome {
     fn from(released: Released) -> Self {
         match released {
             Released::Held => Self::Done,
@@ -78,14 +78,14 @@ impl From<Released> for Ended {
 
 /// The name and options of a lock to acquire.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct LockSpec {
     pub(crate) name: &'static str,
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
     pub(crate) renewal: Renew,
 }
 
-impl Wish {
+impl LockSpec {
     pub(crate) fn of(name: &'static str) -> Self {
         Self { name, ttl: TTL, wait: PATIENCE, renewal: Renew::Auto }
     }
@@ -106,9 +106,14 @@ impl Form {
     }
 
     /// Acquires the lock, runs `step` and releases the lock.
-    pub(crate) fn hold(self, client: &blocking::Client, wish: Wish, step: impl FnOnce()) -> Ended {
-        let mutex = wish.mutex(client.as_async());
-        let threads = wish.blocking(client);
+    pub(crate) fn hold(
+        self,
+        client: &blocking::Client,
+        spec: LockSpec,
+        step: impl FnOnce(),
+    ) -> Outcome {
+        let mutex = spec.mutex(client.as_async());
+        let threads = spec.blocking(client);
         match self {
             Self::Run => runtime().block_on(mutex.run(|_held| async { step() })).into(),
             Self::Stream => {
@@ -159,7 +164,7 @@ pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<
 }
 
 /// Derives the outcome from a stream's items. Only the last may be an error.
-pub(crate) fn ended(mut items: Vec<Result<u32, Error>>) -> Ended {
+pub(crate) fn ended(mut items: Vec<Result<u32, Error>>) -> Outcome {
     let last = items.pop_if(|item| item.is_err());
     let numbers: Vec<u32> = items.into_iter().map(|item| item.expect("errors are last")).collect();
     match last {
@@ -169,7 +174,7 @@ pub(crate) fn ended(mut items: Vec<Result<u32, Error>>) -> Ended {
     last.transpose().map(drop).into()
 }
 
-fn guarded(mutex: &blocking::Mutex, step: impl FnOnce()) -> Ended {
+fn guarded(mutex: &blocking::Mutex, step: impl FnOnce()) -> Outcome {
     match mutex.lock() {
         Ok(guard) => {
             step();
@@ -205,7 +210,7 @@ impl Pair {
 
     /// Acquires a free lock with the other client.
     pub(crate) fn taken_by_other(&self, name: &str) -> blocking::Guard {
-        let answer = elsewhere(|| self.other.mutex(name).ttl(TTL).try_lock());
+        let answer = on_another_thread(|| self.other.mutex(name).ttl(TTL).try_lock());
         answer.expect("the store works").granted().expect("nobody holds it")
     }
 }
@@ -220,12 +225,12 @@ pub(crate) struct Stores {
 impl Stores {
     /// Creates the stores with a request timeout sized for a loaded machine.
     pub(crate) fn new() -> Self {
-        Self::answering_within(PATIENCE)
+        Self::with_request_timeout(PATIENCE)
     }
 
     /// Creates the stores with `request_timeout`, which also bounds how long the keeper tracks an
     /// unanswered request.
-    pub(crate) fn answering_within(request_timeout: Duration) -> Self {
+    pub(crate) fn with_request_timeout(request_timeout: Duration) -> Self {
         let server = RedisServer::start();
         let folder = memory_folder();
         let file = format!("sqlite:{}", folder.path().join("locks.db").display());
@@ -259,7 +264,7 @@ impl Stores {
 
 /// Serialises tests that start many threads, and tests whose waits would time out in the middle of
 /// a request under that load.
-pub(crate) fn alone() -> MutexGuard<'static, ()> {
+pub(crate) fn serial() -> MutexGuard<'static, ()> {
     static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -275,7 +280,7 @@ pub(crate) fn until(what: &str, done: impl Fn() -> bool) {
 
 /// Runs `work` on another thread, outside any lock scope. Nesting detection would otherwise treat
 /// the two clients of a store as one caller.
-pub(crate) fn elsewhere<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+pub(crate) fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(work).join().expect("it does not panic"))
 }
 

@@ -4,7 +4,7 @@ use fencelock::{Error, Part, Released, blocking};
 use futures_util::{StreamExt as _, stream};
 
 use crate::forms::{
-    Ended, Pair, Stores, TTL, Wish, alone, elsewhere, ended, numbers, runtime, until,
+    LockSpec, Outcome, Pair, Stores, TTL, ended, numbers, on_another_thread, runtime, serial, until,
 };
 
 /// The type of lock to hold.
@@ -37,7 +37,7 @@ impl Kind {
 /// An API for holding any lock type. Streams and iterators run the step for the second of three
 /// items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Api {
     Run,
     Stream,
     TryStream,
@@ -47,17 +47,17 @@ pub(crate) enum Way {
     ThreadGuard,
 }
 
-pub(crate) const WAYS: [Way; 7] = [
-    Way::Run,
-    Way::Stream,
-    Way::TryStream,
-    Way::Guard,
-    Way::ThreadRun,
-    Way::ThreadIter,
-    Way::ThreadGuard,
+pub(crate) const APIS: [Api; 7] = [
+    Api::Run,
+    Api::Stream,
+    Api::TryStream,
+    Api::Guard,
+    Api::ThreadRun,
+    Api::ThreadIter,
+    Api::ThreadGuard,
 ];
 
-impl Way {
+impl Api {
     /// Returns whether this API detects a nested acquire of the same lock.
     pub(crate) fn is_scoped(self) -> bool {
         !matches!(self, Self::Guard | Self::ThreadGuard)
@@ -66,27 +66,27 @@ impl Way {
 
 macro_rules! hold {
     (
-        $way:ident, $step:ident, $lock:expr, $threads:expr,
+        $api:ident, $step:ident, $lock:expr, $threads:expr,
         $run:ident, $stream:ident, $try_stream:ident, $iter:ident, $lock_it:ident $(, $arg:expr)?
     ) => {{
         let (lock, threads) = ($lock, $threads);
         let mut step = Some($step);
-        match $way {
-            Way::Run => {
+        match $api {
+            Api::Run => {
                 let step = step.take().expect("once");
                 runtime().block_on(lock.$run($($arg,)? |_held| async { step() })).into()
             }
-            Way::Stream => {
+            Api::Stream => {
                 let items = lock.$stream($($arg,)? |_held| stream::iter(numbers(&mut step)));
                 ended(runtime().block_on(items.collect()))
             }
-            Way::TryStream => {
+            Api::TryStream => {
                 let items = lock.$try_stream($($arg,)? |_held| {
                     stream::iter(numbers(&mut step)).map(Ok::<u32, Error>)
                 });
                 ended(runtime().block_on(items.collect()))
             }
-            Way::Guard => runtime().block_on(async {
+            Api::Guard => runtime().block_on(async {
                 match lock.$lock_it($($arg)?).await {
                     Ok(guard) => {
                         step.take().expect("once")();
@@ -95,18 +95,18 @@ macro_rules! hold {
                     Err(error) => Err(error).into(),
                 }
             }),
-            Way::ThreadGuard => match threads.$lock_it($($arg)?) {
+            Api::ThreadGuard => match threads.$lock_it($($arg)?) {
                 Ok(guard) => {
                     step.take().expect("once")();
                     guard.release().into()
                 }
                 Err(error) => Err(error).into(),
             },
-            Way::ThreadRun => {
+            Api::ThreadRun => {
                 let step = step.take().expect("once");
                 threads.$run($($arg,)? |_held| step()).into()
             }
-            Way::ThreadIter => {
+            Api::ThreadIter => {
                 ended(threads.$iter($($arg,)? |_held| numbers(&mut step)).collect())
             }
         }
@@ -116,25 +116,25 @@ macro_rules! hold {
 /// Acquires the lock named by [`Self::name`], runs the step and releases the lock.
 pub(crate) fn hold(
     kind: Kind,
-    way: Way,
+    api: Api,
     client: &blocking::Client,
-    wish: Wish,
+    spec: LockSpec,
     step: impl FnOnce(),
-) -> Ended {
-    hold_as("me", kind, way, client, wish, step)
+) -> Outcome {
+    hold_as("me", kind, api, client, spec, step)
 }
 
 /// Works like [`Self::hold`], with an explicit owner for a re-entrant mutex.
 pub(crate) fn hold_as(
     owner: &str,
     kind: Kind,
-    way: Way,
+    api: Api,
     client: &blocking::Client,
-    wish: Wish,
+    spec: LockSpec,
     step: impl FnOnce(),
-) -> Ended {
+) -> Outcome {
     let tasks = client.as_async();
-    let Wish { ttl, wait, renewal, .. } = wish;
+    let LockSpec { ttl, wait, renewal, .. } = spec;
     macro_rules! both {
         ($recipe:ident($($argument:expr),+)) => {
             (
@@ -147,7 +147,7 @@ pub(crate) fn hold_as(
         Kind::Reader => {
             let (lock, threads) = both!(rwlock("job"));
             hold!(
-                way,
+                api,
                 step,
                 lock,
                 threads,
@@ -161,7 +161,7 @@ pub(crate) fn hold_as(
         Kind::Writer => {
             let (lock, threads) = both!(rwlock("job"));
             hold!(
-                way,
+                api,
                 step,
                 lock,
                 threads,
@@ -175,7 +175,7 @@ pub(crate) fn hold_as(
         Kind::Permits => {
             let (lock, threads) = both!(semaphore("gpu", 3));
             hold!(
-                way,
+                api,
                 step,
                 lock,
                 threads,
@@ -189,7 +189,7 @@ pub(crate) fn hold_as(
         }
         Kind::Hold => {
             let (lock, threads) = both!(reentrant("job", owner));
-            hold!(way, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
+            hold!(api, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
         }
         Kind::Set => {
             let parts = [
@@ -198,12 +198,12 @@ pub(crate) fn hold_as(
             ];
             let lock = tasks.all_of(parts.clone()).wait(wait);
             let threads = client.all_of(parts).wait(wait);
-            hold!(way, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
+            hold!(api, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
         }
         Kind::Across => {
             let (lock, threads) = both!(mutexes(["job", "beside"]));
             let (lock, threads) = (lock.across_slots(), threads.across_slots());
-            hold!(way, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
+            hold!(api, step, lock, threads, run, run_stream, run_try_stream, run_iter, lock)
         }
     }
 }
@@ -213,7 +213,7 @@ impl Kind {
     pub(crate) fn taken_by_other(self, pair: &Pair) -> Box<dyn FnOnce() -> Released + Send> {
         const FREE: &str = "nobody holds it";
         let other = &pair.other;
-        elsewhere(|| -> Box<dyn FnOnce() -> Released + Send> {
+        on_another_thread(|| -> Box<dyn FnOnce() -> Released + Send> {
             if self == Self::Permits {
                 let permits = other.semaphore("gpu", 3).ttl(TTL).try_acquire_many(2);
                 let permits = permits.expect("it answers").granted().expect(FREE);
@@ -227,14 +227,14 @@ impl Kind {
 }
 
 /// Runs a scenario with every kind, in every form, on every store.
-pub(crate) fn each(scenario: impl Fn(Kind, Way, &Pair)) {
-    let _alone = alone();
+pub(crate) fn each(scenario: impl Fn(Kind, Api, &Pair)) {
+    let _serial = serial();
     let stores = Stores::new();
     for pair in &stores.pairs {
         for kind in KINDS {
-            for way in WAYS {
-                eprintln!("{kind:?} by {way:?} on {}", pair.own.store_display());
-                scenario(kind, way, pair);
+            for api in APIS {
+                eprintln!("{kind:?} by {api:?} on {}", pair.own.store_display());
+                scenario(kind, api, pair);
                 // What a panic left is given back by the keeper.
                 until("it is free", || pair.is_free(kind.name()));
             }

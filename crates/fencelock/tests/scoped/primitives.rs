@@ -2,7 +2,7 @@
 
 use fencelock::{Attempt, ErrorKind, LossReason, Part, blocking};
 
-use crate::forms::{Ended, Stores, TTL};
+use crate::forms::{Outcome, Stores, TTL};
 
 #[test]
 fn threads_use_every_primitive_without_a_runtime_on_every_store() {
@@ -16,7 +16,7 @@ fn threads_use_every_primitive_without_a_runtime_on_every_store() {
         assert_eq!(reader.shared_token().map(|number| number.as_u64()), Some(token.as_u64()));
         let beside = other.rwlock("shared").ttl(TTL).enqueue_read().unwrap().granted().unwrap();
         assert!(matches!(lock.try_write(), Ok(Attempt::Busy(_))));
-        assert_eq!(Ended::from(beside.release()), Ended::Done);
+        assert_eq!(Outcome::from(beside.release()), Outcome::Done);
         drop(reader.leak().unwrap());
         assert!(own.danger().force_release("shared").unwrap().is_some());
 
@@ -27,8 +27,8 @@ fn threads_use_every_primitive_without_a_runtime_on_every_store() {
         assert_eq!(gpus.try_acquire().unwrap_err().kind(), ErrorKind::Config);
         let more = other.semaphore("gpu", 8).enqueue_many(5).unwrap().granted().unwrap();
         assert_eq!((permit.permits(), more.permits()), (3, 5));
-        assert_eq!(Ended::from(permit.release()), Ended::Done);
-        assert_eq!(Ended::from(more.release()), Ended::Done);
+        assert_eq!(Outcome::from(permit.release()), Outcome::Done);
+        assert_eq!(Outcome::from(more.release()), Outcome::Done);
 
         let latch = own.latch("ready", 2);
         latch.count_down_as("one").unwrap();
@@ -51,7 +51,7 @@ fn threads_use_every_primitive_without_a_runtime_on_every_store() {
         let guard = set.lock().unwrap();
         assert!(guard.is_valid() && guard.parts().count() == 2);
         assert!(matches!(other.mutex("a").try_lock(), Ok(Attempt::Busy(_))));
-        assert_eq!(Ended::from(guard.release()), Ended::Done);
+        assert_eq!(Outcome::from(guard.release()), Outcome::Done);
     }
 }
 
@@ -91,7 +91,7 @@ fn threads_lead_and_observe_on_every_store() {
         let leadership = own.campaign("first").unwrap();
         let Observed::Leader(leader) = changes.next().unwrap().unwrap() else { panic!("it leads") };
         assert_eq!((leader.info.as_str(), leader.term), ("first", leadership.term()));
-        assert_eq!(Ended::from(leadership.resign()), Ended::Done);
+        assert_eq!(Outcome::from(leadership.resign()), Outcome::Done);
 
         // The first term is lost, the second resigns, the third breaks.
         let mut terms = Vec::new();

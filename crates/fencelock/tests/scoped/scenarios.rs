@@ -10,7 +10,7 @@ use std::{
 
 use fencelock::{Attempt, ErrorKind, Inspection, LossReason, Renew};
 
-use crate::forms::{Ended, FORMS, Form, Stores, Wish, alone, elsewhere, until};
+use crate::forms::{FORMS, Form, LockSpec, Outcome, Stores, on_another_thread, serial, until};
 
 #[test]
 fn the_step_is_done_once_under_the_lock_which_is_free_after() {
@@ -19,14 +19,14 @@ fn the_step_is_done_once_under_the_lock_which_is_free_after() {
         let tokens = RefCell::new(Vec::new());
         for _ in 0..2 {
             let steps = Cell::new(0);
-            let ended = form.hold(&pair.own, Wish::of("job"), || {
+            let ended = form.hold(&pair.own, LockSpec::of("job"), || {
                 steps.set(steps.get() + 1);
                 let Ok(Inspection::Held(holder)) = pair.other.inspect("job") else {
                     panic!("it is held")
                 };
                 tokens.borrow_mut().push(holder.fencing_token.expect("these stores have them"));
             });
-            assert_eq!((ended, steps.get()), (Ended::Done, 1));
+            assert_eq!((ended, steps.get()), (Outcome::Done, 1));
             assert!(pair.is_free("job"), "at once, not some time later");
         }
         assert!(tokens.borrow().is_sorted_by(|first, second| first < second));
@@ -35,7 +35,7 @@ fn the_step_is_done_once_under_the_lock_which_is_free_after() {
 
 #[test]
 fn a_lock_that_stays_busy_is_a_wait_that_expired_and_the_step_is_not_done() {
-    let _alone = alone();
+    let _serial = serial();
     let stores = Stores::new();
     let held: Vec<_> = stores.pairs.iter().map(|pair| pair.taken_by_other("job")).collect();
     // None is one try, however long that takes; the other is long enough to connect, subscribe and ask
@@ -46,16 +46,16 @@ fn a_lock_that_stays_busy_is_a_wait_that_expired_and_the_step_is_not_done() {
             for (pair, form) in stores.pairs.iter().flat_map(|pair| FORMS.map(|form| (pair, form)))
             {
                 scope.spawn(move || {
-                    let wish = Wish { wait, ..Wish::of("job") };
-                    let ended = form.hold(&pair.own, wish, || panic!("somebody else has it"));
+                    let spec = LockSpec { wait, ..LockSpec::of("job") };
+                    let ended = form.hold(&pair.own, spec, || panic!("somebody else has it"));
                     let what = format!("{form:?} on {}", pair.own.store_display());
-                    assert_eq!(ended, Ended::Failed(ErrorKind::WaitExpired), "{what}");
+                    assert_eq!(ended, Outcome::Failed(ErrorKind::WaitExpired), "{what}");
                 });
             }
         });
     }
     for guard in held {
-        assert_eq!(Ended::from(guard.release()), Ended::Done);
+        assert_eq!(Outcome::from(guard.release()), Outcome::Done);
     }
 }
 
@@ -65,10 +65,10 @@ fn whoever_waits_is_served_when_the_lock_is_given_back() {
     stores.each(|form, pair| {
         let held = pair.taken_by_other("job");
         std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| form.hold(&pair.own, Wish::of("job"), || {}));
+            let waiting = scope.spawn(|| form.hold(&pair.own, LockSpec::of("job"), || {}));
             until("it waits", || pair.waiting("job") == 1);
-            assert_eq!(Ended::from(held.release()), Ended::Done);
-            assert_eq!(waiting.join().unwrap(), Ended::Done);
+            assert_eq!(Outcome::from(held.release()), Outcome::Done);
+            assert_eq!(waiting.join().unwrap(), Outcome::Done);
         });
     });
 }
@@ -78,13 +78,13 @@ fn a_lock_that_was_taken_meanwhile_is_no_success_and_stays_with_the_other() {
     let stores = Stores::new();
     stores.each(|form, pair| {
         let next = RefCell::new(None);
-        let ended = form.hold(&pair.own, Wish::of("job"), || {
+        let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             pair.other.danger().force_release("job").expect("it is held");
             next.replace(Some(pair.taken_by_other("job")));
         });
-        assert_eq!(ended, Ended::Lost(LossReason::Taken));
+        assert_eq!(ended, Outcome::Lost(LossReason::Taken));
         let next = next.take().expect("it was taken");
-        assert_eq!(Ended::from(next.release()), Ended::Done, "nobody gave it back before");
+        assert_eq!(Outcome::from(next.release()), Outcome::Done, "nobody gave it back before");
     });
 }
 
@@ -92,10 +92,10 @@ fn a_lock_that_was_taken_meanwhile_is_no_success_and_stays_with_the_other() {
 fn a_lock_that_vanished_meanwhile_is_no_success() {
     let stores = Stores::new();
     stores.each(|form, pair| {
-        let ended = form.hold(&pair.own, Wish::of("job"), || {
+        let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             pair.other.danger().force_release("job").expect("it is held");
         });
-        assert!(matches!(ended, Ended::Lost(_)), "{ended:?}");
+        assert!(matches!(ended, Outcome::Lost(_)), "{ended:?}");
     });
 }
 
@@ -106,18 +106,19 @@ fn a_step_that_outlives_the_lease_is_no_success() {
     let stores = Stores::new();
     stores.each(|form, pair| {
         let ttl = Duration::from_millis(200);
-        let wish = Wish { ttl, renewal: Renew::Manual, ..Wish::of("job") };
+        let spec = LockSpec { ttl, renewal: Renew::Manual, ..LockSpec::of("job") };
         let ended = loop {
-            let ended = form.hold(&pair.own, wish, || {
-                let next = elsewhere(|| pair.other.mutex("job").lock()).expect("the lease ends");
-                assert_eq!(Ended::from(next.release()), Ended::Done);
+            let ended = form.hold(&pair.own, spec, || {
+                let next =
+                    on_another_thread(|| pair.other.mutex("job").lock()).expect("the lease ends");
+                assert_eq!(Outcome::from(next.release()), Outcome::Done);
             });
             // A machine that stalls for so long at the grant: then there was no step.
-            if ended != Ended::Failed(ErrorKind::TooLate) {
+            if ended != Outcome::Failed(ErrorKind::TooLate) {
                 break ended;
             }
         };
-        assert!(matches!(ended, Ended::Lost(_)), "{ended:?}");
+        assert!(matches!(ended, Outcome::Lost(_)), "{ended:?}");
     });
 }
 
@@ -125,10 +126,10 @@ fn a_step_that_outlives_the_lease_is_no_success() {
 fn a_step_that_panics_gives_the_lock_back() {
     let stores = Stores::new();
     stores.each(|form, pair| {
-        let panics = || form.hold(&pair.own, Wish::of("job"), || panic!("on purpose"));
+        let panics = || form.hold(&pair.own, LockSpec::of("job"), || panic!("on purpose"));
         assert!(catch_unwind(AssertUnwindSafe(panics)).is_err(), "it is not swallowed");
         until("it is free", || pair.is_free("job"));
-        assert_eq!(form.hold(&pair.own, Wish::of("job"), || {}), Ended::Done);
+        assert_eq!(form.hold(&pair.own, LockSpec::of("job"), || {}), Outcome::Done);
     });
 }
 
@@ -136,7 +137,7 @@ fn a_step_that_panics_gives_the_lock_back() {
 fn a_step_that_asks_for_what_is_held_around_it_is_told_at_once_where_that_is_known() {
     let stores = Stores::new();
     stores.each(|form, pair| {
-        let ended = form.hold(&pair.own, Wish::of("job"), || {
+        let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             // For threads, and for tasks: both look at the same list.
             let nested = pair.own.mutex("job").wait(Duration::ZERO).lock().unwrap_err();
             let mutex = pair.own.as_async().mutex("job").wait(Duration::ZERO);
@@ -149,12 +150,15 @@ fn a_step_that_asks_for_what_is_held_around_it_is_told_at_once_where_that_is_kno
                 assert!(nested.is_wait_expired(), "{nested}");
             }
             // Another name is no nesting, and nor is the same one for somebody else.
-            assert_eq!(Form::ThreadRun.hold(&pair.own, Wish::of("inner"), || {}), Ended::Done);
-            let other = elsewhere(|| pair.other.mutex("job").try_lock());
+            assert_eq!(
+                Form::ThreadRun.hold(&pair.own, LockSpec::of("inner"), || {}),
+                Outcome::Done
+            );
+            let other = on_another_thread(|| pair.other.mutex("job").try_lock());
             assert!(matches!(other, Ok(Attempt::Busy(_))));
         });
-        assert_eq!(ended, Ended::Done);
-        assert_eq!(Form::ThreadRun.hold(&pair.own, Wish::of("job"), || {}), Ended::Done);
+        assert_eq!(ended, Outcome::Done);
+        assert_eq!(Form::ThreadRun.hold(&pair.own, LockSpec::of("job"), || {}), Outcome::Done);
     });
 }
 
@@ -177,7 +181,10 @@ fn all_forms_exclude_each_other() {
                     let step = &step;
                     scope.spawn(move || {
                         for _ in 0..ROUNDS {
-                            assert_eq!(form.hold(client, Wish::of("counter"), step), Ended::Done);
+                            assert_eq!(
+                                form.hold(client, LockSpec::of("counter"), step),
+                                Outcome::Done
+                            );
                         }
                     });
                 }

@@ -153,7 +153,7 @@ fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropp
     let mutex = client.mutex("job").ttl(TTL);
     let gone = Arc::new(AtomicBool::new(false));
     let numbers = || {
-        let gone = Gone(Arc::clone(&gone));
+        let gone = DropFlag(Arc::clone(&gone));
         mutex.run_iter(move |held| {
             (1..=2).inspect(move |_| assert!(held.is_valid() && !gone.0.load(Ordering::SeqCst)))
         })
@@ -184,9 +184,9 @@ fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropp
 }
 
 /// Sets a flag when dropped.
-struct Gone(Arc<AtomicBool>);
+struct DropFlag(Arc<AtomicBool>);
 
-impl Drop for Gone {
+impl Drop for DropFlag {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }

@@ -15,27 +15,27 @@ use tracing_subscriber::{Layer, Registry, layer::Context, prelude::*, registry::
 
 /// A closed span and its fields.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ended {
+pub(crate) struct ClosedSpan {
     pub(crate) name: &'static str,
     pub(crate) parent: Option<&'static str>,
     pub(crate) fields: BTreeMap<&'static str, String>,
 }
 
 #[derive(Default)]
-struct All {
-    spans: Vec<Ended>,
+struct Captured {
+    spans: Vec<ClosedSpan>,
     text: String,
 }
 
-static ALL: Mutex<Option<All>> = Mutex::new(None);
+static CAPTURED: Mutex<Option<Captured>> = Mutex::new(None);
 
-fn with_all<T>(work: impl FnOnce(&mut All) -> T) -> T {
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+fn with_captured<T>(work: impl FnOnce(&mut Captured) -> T) -> T {
+    let mut all = CAPTURED.lock().unwrap_or_else(PoisonError::into_inner);
     work(all.get_or_insert_default())
 }
 
 /// Starts capturing `tracing` and `log` output at all levels.
-pub(crate) fn listen() {
+pub(crate) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let all = Registry::default().with(Collector);
@@ -46,14 +46,14 @@ pub(crate) fn listen() {
 }
 
 /// Returns the closed spans for `lock`.
-pub(crate) fn spans_of(lock: &str) -> Vec<Ended> {
-    let is_asked = |span: &&Ended| span.fields.get("lock").is_some_and(|name| name == lock);
-    with_all(|all| all.spans.iter().filter(is_asked).cloned().collect())
+pub(crate) fn spans_of(lock: &str) -> Vec<ClosedSpan> {
+    let is_asked = |span: &&ClosedSpan| span.fields.get("lock").is_some_and(|name| name == lock);
+    with_captured(|all| all.spans.iter().filter(is_asked).cloned().collect())
 }
 
 /// Returns all captured text.
 pub(crate) fn text() -> String {
-    with_all(|all| all.text.clone())
+    with_captured(|all| all.text.clone())
 }
 
 struct Collector;
@@ -64,13 +64,13 @@ impl log::Log for Collector {
     }
 
     fn log(&self, record: &log::Record<'_>) {
-        with_all(|all| all.text += &format!("{} {}\n", record.target(), record.args()));
+        with_captured(|all| all.text += &format!("{} {}\n", record.target(), record.args()));
     }
 
     fn flush(&self) {}
 }
 
-impl Visit for Ended {
+impl Visit for ClosedSpan {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.fields.insert(field.name(), format!("{value:?}"));
     }
@@ -84,30 +84,30 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Collector {
     fn on_new_span(&self, attributes: &span::Attributes<'_>, id: &span::Id, all: Context<'_, S>) {
         let span = all.span(id).expect("it is there");
         let parent = span.parent().map(|parent| parent.name());
-        let mut seen = Ended { name: span.name(), parent, ..Ended::default() };
+        let mut seen = ClosedSpan { name: span.name(), parent, ..ClosedSpan::default() };
         attributes.record(&mut seen);
-        with_all(|all| all.text += &format!("{seen:?}\n"));
+        with_captured(|all| all.text += &format!("{seen:?}\n"));
         span.extensions_mut().insert(seen);
     }
 
     fn on_record(&self, id: &span::Id, values: &span::Record<'_>, all: Context<'_, S>) {
         let span = all.span(id).expect("it is there");
         let mut extensions = span.extensions_mut();
-        let seen = extensions.get_mut::<Ended>().expect("it was seen");
+        let seen = extensions.get_mut::<ClosedSpan>().expect("it was seen");
         values.record(seen);
-        with_all(|all| all.text += &format!("{seen:?}\n"));
+        with_captured(|all| all.text += &format!("{seen:?}\n"));
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut seen = Ended { name: event.metadata().target(), ..Ended::default() };
+        let mut seen = ClosedSpan { name: event.metadata().target(), ..ClosedSpan::default() };
         event.record(&mut seen);
-        with_all(|all| all.text += &format!("{seen:?}\n"));
+        with_captured(|all| all.text += &format!("{seen:?}\n"));
     }
 
     fn on_close(&self, id: span::Id, all: Context<'_, S>) {
         let span = all.span(&id).expect("it is there");
-        if let Some(seen) = span.extensions_mut().remove::<Ended>() {
-            with_all(|all| all.spans.push(seen));
+        if let Some(seen) = span.extensions_mut().remove::<ClosedSpan>() {
+            with_captured(|all| all.spans.push(seen));
         }
     }
 }

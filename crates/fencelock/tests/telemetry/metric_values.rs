@@ -10,7 +10,7 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 
 use crate::{
     scrape::{self, lines_of, value},
-    skewed_store::Warped,
+    skewed_store::SkewedStore,
     world::{World, millis, now, secs, take, until},
 };
 
@@ -38,7 +38,7 @@ fn held(class: &str) -> (f64, f64) {
 
 #[tokio::test]
 async fn each_acquire_is_measured_once_by_how_it_ended() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let mutex = || world.mutex("outcomes").class("outcomes").ttl(secs(60));
     let guard = take(mutex()).await;
@@ -69,7 +69,7 @@ async fn each_acquire_is_measured_once_by_how_it_ended() {
 
 #[tokio::test]
 async fn the_wait_is_what_an_acquire_takes() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let guard = take(world.mutex("waits").ttl(secs(3_600))).await;
     let mutex = world.mutex("waits").class("waits").ttl(secs(3_600));
@@ -88,7 +88,7 @@ async fn the_wait_is_what_an_acquire_takes() {
 /// granted the lock.
 #[tokio::test]
 async fn waiters_are_counted_until_they_are_granted_or_dropped() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let mutex = || world.mutex("crowd").class("crowd").ttl(secs(3_600));
     let guard = take(mutex()).await;
@@ -123,7 +123,7 @@ async fn waiters_are_counted_until_they_are_granted_or_dropped() {
 
 #[tokio::test]
 async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let mutex = |class| world.mutex("passed").class(class).ttl(secs(3_600));
     let first = mutex("passed-first").lock().await.unwrap();
@@ -142,7 +142,7 @@ async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
 
 #[tokio::test]
 async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_hold() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let client = &world.client;
     drop(client.rwlock("kinds-rw").class("readers").read().await.unwrap());
@@ -159,7 +159,7 @@ async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_ho
 
 #[tokio::test]
 async fn a_loss_has_its_reason_and_ends_the_hold() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let guard = take(world.mutex("lost").class("lost").ttl(secs(60))).await;
     world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
@@ -179,12 +179,12 @@ async fn a_loss_has_its_reason_and_ends_the_hold() {
 
 #[tokio::test]
 async fn a_step_of_the_stores_clock_is_counted() {
-    scrape::listen();
+    scrape::install();
     let world = World::new();
-    let warped = Warped::new(world.memory.clone());
-    let client = Client::with_store(Arc::new(warped.clone()) as Arc<dyn Store>);
+    let skewed = SkewedStore::new(world.memory.clone());
+    let client = Client::with_store(Arc::new(skewed.clone()) as Arc<dyn Store>);
     client.inspect("stepped").await.unwrap();
-    warped.step_forward(secs(31));
+    skewed.step_forward(secs(31));
     client.inspect("stepped").await.unwrap();
     // No other test steps a clock.
     assert_eq!(value("fencelock_clock_steps_total", &[("direction", "forward")]), 1.0);
@@ -192,7 +192,7 @@ async fn a_step_of_the_stores_clock_is_counted() {
 
 #[tokio::test]
 async fn more_names_are_not_more_series() {
-    scrape::listen();
+    scrape::install();
     let world = World::reached().await;
     let mut lines = Vec::new();
     for number in 0..50 {
@@ -204,7 +204,7 @@ async fn more_names_are_not_more_series() {
     }
     assert!(!lines.is_empty());
     assert_eq!(lines_of("many").len(), lines.len());
-    assert!(!scrape::listen().render().contains("many:"), "a name is no label");
+    assert!(!scrape::install().render().contains("many:"), "a name is no label");
 }
 
 /// A recorder that breaks whatever it is asked.

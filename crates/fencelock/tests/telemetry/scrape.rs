@@ -5,14 +5,14 @@ use std::sync::OnceLock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 /// Installs the global recorder once. Call this before recording any metric.
-pub(crate) fn listen() -> &'static PrometheusHandle {
+pub(crate) fn install() -> &'static PrometheusHandle {
     static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
     HANDLE.get_or_init(|| PrometheusBuilder::new().install_recorder().expect("the only recorder"))
 }
 
 /// Returns the value of the single series that matches `name` and `labels`, or zero if none does.
 pub(crate) fn value(name: &str, labels: &[(&str, &str)]) -> f64 {
-    let text = listen().render();
+    let text = install().render();
     let is_asked = |line: &&str| {
         let is_named = line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'));
         is_named && labels.iter().all(|(key, label)| line.contains(&format!("{key}=\"{label}\"")))
@@ -26,6 +26,6 @@ pub(crate) fn value(name: &str, labels: &[(&str, &str)]) -> f64 {
 /// Returns the scraped lines that mention `class`.
 pub(crate) fn lines_of(class: &str) -> Vec<String> {
     let label = format!("class=\"{class}\"");
-    let text = listen().render();
+    let text = install().render();
     text.lines().filter(|line| line.contains(&label)).map(str::to_owned).collect()
 }

@@ -4,7 +4,7 @@ use fencelock::{Client, Released, Ticket, store::core::Names};
 use fencelock_testkit::RedisServer;
 
 use crate::{
-    capture::{listen, text},
+    capture::{install, text},
     world::{millis, secs, until},
 };
 
@@ -16,7 +16,7 @@ const PASSWORD: &str = "o9f2-not-to-be-seen-4411";
 /// searched for what is secret, and for whatever is as long as a token.
 #[tokio::test]
 async fn no_password_and_no_whole_token_is_traced() {
-    listen();
+    install();
     let server = RedisServer::builder().password(PASSWORD).start();
     let locks = Client::builder(server.url()).build().unwrap();
     let mut tokens = Vec::new();

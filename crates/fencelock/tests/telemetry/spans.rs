@@ -3,24 +3,24 @@
 use fencelock::store::{Fault, StoreErrorKind, Verb};
 
 use crate::{
-    capture::{Ended, listen, spans_of},
+    capture::{ClosedSpan, install, spans_of},
     world::{World, now, secs, take},
 };
 
-fn only(lock: &str, name: &str) -> Ended {
-    let mut spans: Vec<Ended> =
+fn only(lock: &str, name: &str) -> ClosedSpan {
+    let mut spans: Vec<ClosedSpan> =
         spans_of(lock).into_iter().filter(|span| span.name == name).collect();
     assert_eq!(spans.len(), 1, "{name} of {lock}: {spans:?}");
     spans.remove(0)
 }
 
-fn field<'a>(span: &'a Ended, name: &str) -> &'a str {
+fn field<'a>(span: &'a ClosedSpan, name: &str) -> &'a str {
     span.fields.get(name).map_or("", String::as_str)
 }
 
 #[tokio::test]
 async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
-    listen();
+    install();
     let world = World::reached().await;
     let guard = world.mutex("span:granted").lock().await.unwrap();
     let span = only("span:granted", "fencelock.acquire");
@@ -33,7 +33,7 @@ async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
 
 #[tokio::test]
 async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
-    listen();
+    install();
     let world = World::reached().await;
     let guard = take(world.mutex("span:held").ttl(secs(60))).await;
     let others = || world.mutex("span:held").ttl(secs(60));
@@ -55,7 +55,7 @@ async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
 
 #[tokio::test]
 async fn a_run_has_its_acquire_and_its_work_inside() {
-    listen();
+    install();
     let world = World::reached().await;
     let mutex = world.mutex("span:run");
     let inside =
@@ -70,7 +70,7 @@ async fn a_run_has_its_acquire_and_its_work_inside() {
 
 #[tokio::test]
 async fn a_run_of_every_primitive_is_a_span_and_only_a_right_to_write_is_a_fencing_token() {
-    listen();
+    install();
     let world = World::reached().await;
     let client = &world.client;
     client.rwlock("span:read").run_read(|_| async {}).await.unwrap();
@@ -93,7 +93,7 @@ async fn a_run_of_every_primitive_is_a_span_and_only_a_right_to_write_is_a_fenci
 fn a_run_by_a_thread_is_one_span_around_its_acquire_and_its_work() {
     use fencelock::blocking;
 
-    listen();
+    install();
     let client = blocking::connect("memory:").unwrap();
     let inner = client.mutex("span:inner");
     client.rwlock("span:thread").run_write(|_| drop(inner.lock().unwrap())).unwrap();
@@ -113,7 +113,7 @@ fn a_run_by_a_thread_is_one_span_around_its_acquire_and_its_work() {
 
 #[tokio::test]
 async fn a_run_that_is_lost_or_dropped_says_so() {
-    listen();
+    install();
     let world = World::reached().await;
     let endless = world.mutex("span:lost").max_hold(secs(1)).ttl(secs(9));
     let work = tokio::spawn(async move { endless.run(|_| std::future::pending::<()>()).await });
@@ -131,7 +131,7 @@ async fn a_run_that_is_lost_or_dropped_says_so() {
 
 #[tokio::test]
 async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
-    listen();
+    install();
     let world = World::reached().await;
     let set = world.client.mutexes(["span:b", "span:a"]).across_slots();
     set.run(|held| async move { assert!(held.is_valid()) }).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
 
 #[tokio::test]
 async fn a_run_of_a_composite_is_one_span_around_its_parts() {
-    listen();
+    install();
     let world = World::reached().await;
     let parts = || {
         let mutex = fencelock::Part::from(world.mutex("span:part b"));

@@ -82,13 +82,13 @@ impl Child {
         self.process.pid()
     }
 
-    pub(crate) fn say(&mut self, command: fmt::Arguments<'_>) {
+    pub(crate) fn send(&mut self, command: fmt::Arguments<'_>) {
         writeln!(self.input, "{command}").expect("the driver listens");
     }
 
     /// Starts acquiring a lock. `mode` is `default`, `strict` or `barging`.
     pub(crate) fn lock(&mut self, id: &str, name: &str, mode: &str, ttl: Duration) {
-        self.say(format_args!("lock {id} {name} {mode} {}", ttl.as_millis()));
+        self.send(format_args!("lock {id} {name} {mode} {}", ttl.as_millis()));
     }
 
     /// Waits until the lock is granted.
@@ -100,7 +100,7 @@ impl Child {
     /// Releases a lock and returns the `releasing` and `released` events.
     #[track_caller]
     pub(crate) fn release(&mut self, id: &str) -> (Event, Event) {
-        self.say(format_args!("release {id}"));
+        self.send(format_args!("release {id}"));
         let released = self.wait("released", id);
         (self.wait("releasing", id), released)
     }
@@ -135,27 +135,27 @@ impl Child {
 
     /// Sends a numbered query and waits for its reply.
     #[track_caller]
-    pub(crate) fn ask(&mut self, question: &str, what: &str) -> Event {
+    pub(crate) fn ask(&mut self, query: &str, what: &str) -> Event {
         self.asked += 1;
         let number = self.asked;
-        self.say(format_args!("{question} {number} {what}"));
-        self.wait(question, &number.to_string())
+        self.send(format_args!("{query} {number} {what}"));
+        self.wait(query, &number.to_string())
     }
 
     /// Returns the number of acquire requests that the driver has sent.
     #[track_caller]
-    pub(crate) fn questions(&mut self) -> u64 {
-        self.ask("questions", "").rest.parse().expect("a number")
+    pub(crate) fn requests(&mut self) -> u64 {
+        self.ask("requests", "").rest.parse().expect("a number")
     }
 
     /// Waits until the driver has subscribed and stopped polling. Five requests also suffice: with
     /// process-bound leases, the first waiter keeps polling for dead holders.
     #[track_caller]
-    pub(crate) fn is_told(&mut self, name: &str) {
+    pub(crate) fn until_subscribed(&mut self, name: &str) {
         eventually(LIMIT, "it asks no more", || {
-            let before = self.questions();
+            let before = self.requests();
             std::thread::sleep(SILENCE);
-            before >= 5 || (before >= 1 && self.questions() == before)
+            before >= 5 || (before >= 1 && self.requests() == before)
         });
         // Answered behind the last of them.
         self.waiting(name);

@@ -7,7 +7,7 @@ use fencelock_testkit::{RedisServer, eventually};
 use crate::{
     child::{Child, LIMIT},
     driver::now,
-    stores::{Place, subscriptions},
+    stores::{TestStore, subscriptions},
 };
 
 const TTL: Duration = Duration::from_secs(2);
@@ -25,20 +25,20 @@ fn held(url: &str, ttl: Duration) -> (Child, Child) {
     holder.granted("a");
     (holder, waiter(url, "b", 1))
 }
-
+/// Starts a process that is subscribed and waits at `position` in the queue.
 /// A process that has its place in the line, as that of this number, and can be told.
-fn waiter(url: &str, id: &str, place: u64) -> Child {
+fn waiter(url: &str, id: &str, position: u64) -> Child {
     let mut child = Child::start(url);
     child.lock(id, "job", "default", TTL);
-    child.is_told("job");
-    assert_eq!(child.waiting("job"), place);
+    child.until_subscribed("job");
+    assert_eq!(child.waiting("job"), position);
     assert!(child.seen("granted", id).is_none());
     child
 }
 
 /// Waits until a server knows of the end of a process.
-fn until_gone(place: &Place, left: usize) {
-    if let Place::Redis(server) = place {
+fn until_gone(store: &TestStore, left: usize) {
+    if let TestStore::Redis(server) = store {
         eventually(LIMIT, "the server sees the closed socket", || subscriptions(server) == left);
     }
 }
@@ -47,8 +47,8 @@ fn until_gone(place: &Place, left: usize) {
 /// frozen first, so that what is left of its lease is known when it is killed.
 #[test]
 fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
-    for place in Place::both() {
-        let (holder, mut waiter) = held(&place.url(), TTL);
+    for store in TestStore::both() {
+        let (holder, mut waiter) = held(&store.url(), TTL);
         holder.freeze();
         let asked = now();
         let left = remaining(&mut waiter);
@@ -60,12 +60,12 @@ fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
         println!(
             "{}: killed holder: followed {since_kill:?} after the kill (ttl {TTL:?}), {} us after \
              the end of its lease",
-            place.kind(),
+            store.kind(),
             late / 1_000
         );
         assert!(since_kill < TTL + SLACK, "{since_kill:?}");
         // A file knows which process is dead; a server waits for the end of the lease.
-        assert!(!place.is_redis() || late > -2_000_000, "{late} ns");
+        assert!(!store.is_redis() || late > -2_000_000, "{late} ns");
         assert_eq!(waiter.release("b").1.rest, "Held");
     }
 }
@@ -81,19 +81,19 @@ fn remaining(child: &mut Child) -> Duration {
 /// where there was one, it came before a claim could have ended.
 #[test]
 fn the_first_in_line_that_is_killed_costs_no_delay() {
-    for place in Place::both() {
-        let (mut holder, first) = held(&place.url(), LIMIT);
-        let mut second = waiter(&place.url(), "c", 2);
-        let asked = second.questions();
+    for store in TestStore::both() {
+        let (mut holder, first) = held(&store.url(), LIMIT);
+        let mut second = waiter(&store.url(), "c", 2);
+        let asked = second.requests();
         first.kill();
-        until_gone(&place, 1);
+        until_gone(&store, 1);
         let (releasing, released) = holder.release("a");
         assert_eq!(released.rest, "Held");
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
-        println!("{}: killed head of the line: {delay:?} after the release", place.kind());
-        let more = second.questions() - asked;
-        assert!(more == 0 || delay < CLAIM, "{more} questions, {delay:?}");
+        println!("{}: killed head of the line: {delay:?} after the release", store.kind());
+        let more = second.requests() - asked;
+        assert!(more == 0 || delay < CLAIM, "{more} requests, {delay:?}");
         assert!(delay < HEART_BEAT, "{delay:?}");
         second.release("c");
     }
@@ -102,9 +102,9 @@ fn the_first_in_line_that_is_killed_costs_no_delay() {
 /// Goal: the dead before it in the line do not keep anybody from seeing the end of a lease.
 #[test]
 fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
-    for place in Place::both() {
-        let (holder, first) = held(&place.url(), TTL);
-        let mut second = waiter(&place.url(), "c", 2);
+    for store in TestStore::both() {
+        let (holder, first) = held(&store.url(), TTL);
+        let mut second = waiter(&store.url(), "c", 2);
         holder.freeze();
         let asked = now();
         let left = remaining(&mut second);
@@ -112,7 +112,7 @@ fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
         holder.kill();
         let granted = second.granted("c");
         let late = i128::from(granted.at) - i128::from(asked) - left.as_nanos() as i128;
-        println!("{}: both killed: {} us after the end of the lease", place.kind(), late / 1_000);
+        println!("{}: both killed: {} us after the end of the lease", store.kind(), late / 1_000);
         assert!(late < SLACK.as_nanos() as i128, "{late} ns");
         second.release("c");
     }
@@ -122,18 +122,18 @@ fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
 /// that it is granted the lock and can do nothing, and then killed.
 #[test]
 fn who_is_killed_when_just_granted_costs_the_claim() {
-    for place in Place::both() {
-        let (mut holder, first) = held(&place.url(), LIMIT);
-        let mut second = waiter(&place.url(), "c", 2);
+    for store in TestStore::both() {
+        let (mut holder, first) = held(&store.url(), LIMIT);
+        let mut second = waiter(&store.url(), "c", 2);
         first.freeze();
         let (releasing, _) = holder.release("a");
         assert_eq!(second.waiting("job"), 1, "the frozen one was granted the lock");
         first.kill();
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
-        println!("{}: killed when granted: {delay:?} after the release", place.kind());
+        println!("{}: killed when granted: {delay:?} after the release", store.kind());
         assert!(delay < CLAIM + SLACK, "{delay:?}");
-        assert!(!place.is_redis() || delay > CLAIM - Duration::from_millis(5), "{delay:?}");
+        assert!(!store.is_redis() || delay > CLAIM - Duration::from_millis(5), "{delay:?}");
         second.release("c");
     }
 }
@@ -141,8 +141,8 @@ fn who_is_killed_when_just_granted_costs_the_claim() {
 /// Goal: who slept through the end of its lease is told, does nothing, and keeps nobody out.
 #[test]
 fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
-    for place in Place::both() {
-        let (mut holder, mut waiter) = held(&place.url(), Duration::from_secs(1));
+    for store in TestStore::both() {
+        let (mut holder, mut waiter) = held(&store.url(), Duration::from_secs(1));
         let first = holder.granted("a");
         holder.freeze();
         let second = waiter.granted("b");
@@ -150,7 +150,7 @@ fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
         holder.thaw();
         assert!(!holder.is_valid("a"));
         let lost = holder.wait("lost", "a");
-        println!("{}: thawed holder: lost, {}", place.kind(), lost.rest);
+        println!("{}: thawed holder: lost, {}", store.kind(), lost.rest);
         let (_, released) = holder.release("a");
         assert!(["Taken", "Expired"].contains(&released.rest.as_str()), "{released:?}");
         assert!(waiter.is_valid("b"), "the other's lock is its own");
@@ -161,16 +161,16 @@ fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
 /// Goal: who slept through its turn does not believe that it has the lock, and has it later.
 #[test]
 fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
-    for place in Place::both() {
-        let (mut holder, mut first) = held(&place.url(), LIMIT);
-        let mut second = waiter(&place.url(), "c", 2);
+    for store in TestStore::both() {
+        let (mut holder, mut first) = held(&store.url(), LIMIT);
+        let mut second = waiter(&store.url(), "c", 2);
         first.freeze();
         let asked = {
             let (releasing, _) = holder.release("a");
             let granted = second.granted("c");
             println!(
                 "{}: frozen waiter: the next {:?} after",
-                place.kind(),
+                store.kind(),
                 granted.after(&releasing)
             );
             first.thaw();
@@ -194,7 +194,7 @@ fn a_server_that_was_frozen_goes_on_where_it_was() {
     let server = RedisServer::start();
     let (mut holder, mut first) = held(&server.url(), LIMIT);
     server.stop_signal();
-    holder.say(format_args!("release a"));
+    holder.send(format_args!("release a"));
     holder.wait("releasing", "a");
     server.cont();
     let granted = first.granted("b");

@@ -27,7 +27,7 @@ fn patient_client(url: &str) -> Client {
 }
 
 /// A server behind a proxy. The holder connects directly.
-struct Behind {
+struct Proxied {
     _server: RedisServer,
     proxy: Proxy,
     direct: Client,
@@ -35,7 +35,7 @@ struct Behind {
     own: Client,
 }
 
-impl Behind {
+impl Proxied {
     async fn new() -> Self {
         let server = RedisServer::start();
         let proxy = Proxy::before(&server);
@@ -77,12 +77,12 @@ impl Behind {
 async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
     for executed in [false, true] {
         let what = if executed { "no confirmation" } else { "no SUBSCRIBE" };
-        let behind = Behind::new().await;
-        let guard = behind.hold().await;
-        behind.proxy.aim(&["SUBSCRIBE"]);
-        behind.proxy.hold_requests();
+        let proxied = Proxied::new().await;
+        let guard = proxied.hold().await;
+        proxied.proxy.aim(&["SUBSCRIBE"]);
+        proxied.proxy.hold_requests();
         let wait = |wait: Duration| {
-            let mutex = behind.own.mutex(NAME).ttl(TTL).strict_fifo().wait(wait);
+            let mutex = proxied.own.mutex(NAME).ttl(TTL).strict_fifo().wait(wait);
             tokio::spawn(async move {
                 let start = Instant::now();
                 let error = mutex.lock().await.map(drop).expect_err("it is held");
@@ -90,11 +90,11 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
             })
         };
         let long = wait(Duration::from_secs(600));
-        let proxy = &behind.proxy;
+        let proxy = &proxied.proxy;
         tokio::task::block_in_place(|| proxy.wait_for_held_requests(1));
         if executed {
-            behind.proxy.drop_replies();
-            behind.proxy.release_requests();
+            proxied.proxy.drop_replies();
+            proxied.proxy.release_requests();
         }
         let (error, took) = wait(Duration::from_millis(300)).await.expect("no panic");
         println!("{what}: the wait of 300 ms took {took:?}: {error}");
@@ -104,10 +104,10 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
         assert!(took < LIMIT / 2, "{what}: {took:?}");
         long.abort();
         assert!(long.await.is_err_and(|error| error.is_cancelled()), "{what}");
-        behind.proxy.heal();
-        behind.until_waiting(0, what).await;
+        proxied.proxy.heal();
+        proxied.until_waiting(0, what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
-        let next = behind.hold().await;
+        let next = proxied.hold().await;
         assert_eq!(next.release().await, Released::Held, "{what}");
     }
 }
@@ -118,21 +118,21 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
 async fn a_place_whose_answer_is_lost_on_the_way_goes_with_its_waiter() {
     for round in 0..5 {
         // A new client has no clean-up in flight whose reply could be swallowed instead.
-        let behind = Behind::new().await;
+        let proxied = Proxied::new().await;
         let what = format!("round {round}");
-        let guard = behind.hold().await;
-        behind.proxy.aim(&["EVALSHA", "EVAL"]);
-        behind.proxy.swallow_next_replies(1);
-        let mutex = behind.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(200));
+        let guard = proxied.hold().await;
+        proxied.proxy.aim(&["EVALSHA", "EVAL"]);
+        proxied.proxy.swallow_next_replies(1);
+        let mutex = proxied.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(200));
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
-        behind.until_waiting(1, &what).await;
+        proxied.until_waiting(1, &what).await;
         let error = waiter.await.expect("no panic").expect_err("it is held");
         assert_eq!(error.kind(), ErrorKind::Unknown, "{what}: {error}");
-        behind.proxy.heal();
-        behind.until_waiting(0, &what).await;
+        proxied.proxy.heal();
+        proxied.until_waiting(0, &what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
         // Free at once: nobody was handed it.
-        let next = behind.hold().await;
+        let next = proxied.hold().await;
         assert_eq!(next.release().await, Released::Held, "{what}");
     }
 }
@@ -149,7 +149,7 @@ async fn nobody_is_forgotten_whose_subscription_and_messages_are_late() {
     let server = RedisServer::start();
     let proxy = Arc::new(Proxy::before(&server));
     let direct = patient_client(&server.url());
-    let weather = Weather::begin(&proxy);
+    let jitter = Jitter::begin(&proxy);
     let lanes: Vec<_> = (0..LANES)
         .map(|lane| {
             let (direct, url) = (direct.clone(), proxy.url());
@@ -167,7 +167,7 @@ async fn nobody_is_forgotten_whose_subscription_and_messages_are_late() {
     for lane in lanes {
         longest = longest.max(lane.await.expect("no lane panics"));
     }
-    drop(weather);
+    drop(jitter);
     println!("{waits} waits: each was served within {longest:?} of the release");
     eventually(LIMIT, "nobody listens", || subscriptions(&server) == 0);
     let keys: u64 = redis::cmd("DBSIZE").query(&mut server.connect()).expect("a number");
@@ -199,12 +199,12 @@ async fn late(direct: &Client, url: &str, lane: u64, random: &mut Random) -> Dur
 }
 
 /// Varies the proxy's latency in each direction until dropped.
-struct Weather {
+struct Jitter {
     over: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Weather {
+impl Jitter {
     fn begin(proxy: &Arc<Proxy>) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let (proxy, ended) = (Arc::clone(proxy), Arc::clone(&over));
@@ -221,7 +221,7 @@ impl Weather {
     }
 }
 
-impl Drop for Weather {
+impl Drop for Jitter {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {

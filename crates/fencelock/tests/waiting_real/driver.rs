@@ -4,7 +4,7 @@
 //!   lock ID NAME MODE TTL_MS   -> @granted ID NS TOKEN, and @lost ID NS REASON
 //!   release ID                 -> @releasing ID NS, @released ID NS WHAT
 //!   valid N ID                 -> @valid N NS true|false
-//!   questions N                -> @questions N NS COUNT
+//!   requests N                 -> @requests N NS COUNT
 //!   waiting N NAME             -> @waiting N NS COUNT           length of the store queue
 //!   remaining N NAME           -> @remaining N NS MICROSECONDS  of the lease
 //!   many ID COUNT NAME MODE    -> @served ID NS COUNT           after all tasks have held it
@@ -42,11 +42,11 @@ pub(crate) fn now() -> u64 {
 }
 
 /// Emits an event in a single write.
-pub(crate) fn tell(kind: &str, id: &str, rest: impl std::fmt::Display) {
-    tell_at(now(), kind, id, rest);
+pub(crate) fn emit(kind: &str, id: &str, rest: impl std::fmt::Display) {
+    emit_at(now(), kind, id, rest);
 }
 
-fn tell_at(at: u64, kind: &str, id: &str, rest: impl std::fmt::Display) {
+fn emit_at(at: u64, kind: &str, id: &str, rest: impl std::fmt::Display) {
     eprintln!("@{kind} {id} {at} {rest}");
 }
 
@@ -59,9 +59,9 @@ fn driver() {
     let _entered = runtime.enter();
     let driver =
         Driver::new(&url, std::env::var("FENCELOCK_TEST_MANNER").as_deref() == Ok("plain"));
-    tell("ready", "driver", "");
+    emit("ready", "driver", "");
     for line in std::io::stdin().lock().lines() {
-        driver.carry_out(&line.expect("text"));
+        driver.execute(&line.expect("text"));
     }
     // At once: nothing is given back.
     std::process::exit(0);
@@ -106,7 +106,7 @@ impl Driver {
         }
     }
 
-    fn carry_out(&self, line: &str) {
+    fn execute(&self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             ["lock", id, name, mode, ttl] => self.lock(id, name, mode, millis(ttl)),
@@ -118,14 +118,14 @@ impl Driver {
                 let (send, receive) = oneshot::channel();
                 (self.guards.lock().unwrap().get(id).expect("it was held").is_valid)(send);
                 let n = n.to_owned();
-                tokio::spawn(async move { tell("valid", &n, receive.await.unwrap()) });
+                tokio::spawn(async move { emit("valid", &n, receive.await.unwrap()) });
             }
-            ["questions", n] => tell("questions", n, (self.calls)()),
+            ["requests", n] => emit("requests", n, (self.calls)()),
             ["waiting" | "remaining", n, name] => self.inspect(words[0], n, name),
             ["many", id, count, name, mode] => self.many(id, number(count), name, mode),
             ["park", id, count, names] => self.park(id, number(count), number(names)),
             ["begin", n] => self.begin(n),
-            ["rss", n] => tell("rss", n, rss()),
+            ["rss", n] => emit("rss", n, rss()),
             ["bounce", id, rounds, name, hold] => {
                 self.bounce(id, number(rounds), name, millis(hold));
             }
@@ -138,11 +138,11 @@ impl Driver {
         let (n, name) = (n.to_owned(), name.to_owned());
         tokio::spawn(async move {
             let found = client.inspect(name.as_str()).await.expect("the store answers");
-            let Inspection::Held(holder) = found else { return tell(&what, &n, 0) };
+            let Inspection::Held(holder) = found else { return emit(&what, &n, 0) };
             if what == "waiting" {
-                return tell(&what, &n, holder.waiting);
+                return emit(&what, &n, holder.waiting);
             }
-            tell(&what, &n, holder.remaining.expect("a lease that ends").as_micros());
+            emit(&what, &n, holder.remaining.expect("a lease that ends").as_micros());
         });
     }
 
@@ -152,7 +152,7 @@ impl Driver {
         tokio::spawn(async move {
             let guard = match mutex.lock().await {
                 Ok(guard) => guard,
-                Err(error) => return tell("failed", &id, error),
+                Err(error) => return emit("failed", &id, error),
             };
             let at = now();
             keep(&id, at, guard, &guards);
@@ -168,12 +168,12 @@ impl Driver {
             tokio::spawn(async move {
                 let guard = match mutex.lock().await {
                     Ok(guard) => guard,
-                    Err(error) => return tell("failed", &id, error),
+                    Err(error) => return emit("failed", &id, error),
                 };
                 guard.release().await;
                 let before = served.fetch_add(1, Ordering::Relaxed);
                 if before + 1 == count {
-                    tell("served", &id, count);
+                    emit("served", &id, count);
                 }
             });
         }
@@ -194,18 +194,18 @@ impl Driver {
                 called.fetch_add(1, Ordering::Relaxed);
                 let guard = match mutex.lock().await {
                     Ok(guard) => guard,
-                    Err(error) => return tell("failed", &id, error),
+                    Err(error) => return emit("failed", &id, error),
                 };
                 guard.release().await;
                 let before = served.fetch_add(1, Ordering::Relaxed);
                 if before + 1 == count {
-                    tell("served", &id, count);
+                    emit("served", &id, count);
                 }
             };
             bytes = size_of_val(&future);
             tokio::spawn(future);
         }
-        tell("parked", id, bytes);
+        emit("parked", id, bytes);
     }
 
     fn begin(&self, n: &str) {
@@ -216,7 +216,7 @@ impl Driver {
             while called.load(Ordering::Relaxed) < parked {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            tell("begin", &n, "");
+            emit("begin", &n, "");
         });
     }
 
@@ -234,7 +234,7 @@ impl Driver {
                 guard.release().await;
                 times.push(format!("{token}:{acquired}:{releasing}"));
             }
-            tell("bounced", &id, times.join(" "));
+            emit("bounced", &id, times.join(" "));
         });
     }
 }
@@ -246,7 +246,7 @@ fn keep(id: &str, at: u64, guard: Guard, guards: &Mutex<HashMap<String, Held>>) 
     let is_valid = Box::new(move |answer| ask.send(answer).expect("the guard is kept"));
     guards.lock().unwrap().insert(id.to_owned(), Held { release, is_valid });
     let token = guard.fencing_token().map_or(0, |token| token.as_u64());
-    tell_at(at, "granted", id, token);
+    emit_at(at, "granted", id, token);
     let id = id.to_owned();
     tokio::spawn(async move {
         let mut told = false;
@@ -258,13 +258,13 @@ fn keep(id: &str, at: u64, guard: Guard, guards: &Mutex<HashMap<String, Held>>) 
                 }
                 reason = guard.lost(), if !told => {
                     told = true;
-                    tell("lost", &id, format!("{reason:?}"));
+                    emit("lost", &id, format!("{reason:?}"));
                 }
             }
         }
-        tell("releasing", &id, "");
+        emit("releasing", &id, "");
         let what = guard.release().await;
-        tell("released", &id, format!("{what:?}"));
+        emit("released", &id, format!("{what:?}"));
     });
 }
 

@@ -28,7 +28,7 @@ fn measure(one_way: Duration, hold: Duration) -> f64 {
     proxy.delay_replies(one_way);
     let mut children = [Child::plain(&proxy.url()), Child::plain(&proxy.url())];
     for child in &mut children {
-        child.say(format_args!("bounce all {ROUNDS} job {}", hold.as_millis()));
+        child.send(format_args!("bounce all {ROUNDS} job {}", hold.as_millis()));
     }
     let round_trip = median(round_trips(&proxy));
     let mut grants = Vec::new();

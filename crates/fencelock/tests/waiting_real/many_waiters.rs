@@ -23,24 +23,24 @@ const BYTES_A_NAME: u64 = 12 * 1024;
 
 #[test]
 fn ten_thousand_tasks_wait_for_one_name() {
-    let _alone = alone();
+    let _serial = serial();
     wait_for(TASKS, 1);
 }
 
 #[test]
 fn ten_thousand_tasks_wait_for_a_thousand_names() {
-    let _alone = alone();
+    let _serial = serial();
     wait_for(TASKS, 1_000);
 }
 
 #[test]
 fn five_thousand_names_with_a_waiter_each_need_one_connection() {
-    let _alone = alone();
+    let _serial = serial();
     wait_for(5_000, 5_000);
 }
 
 /// Runs these tests one at a time, because each saturates a core.
-fn alone() -> MutexGuard<'static, ()> {
+fn serial() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -57,7 +57,7 @@ fn wait_for(tasks: u64, names: u64) {
         holder.granted(&format!("held{name}"));
     }
     let mut child = Child::plain(&server.url());
-    child.say(format_args!("park all {tasks} {names}"));
+    child.send(format_args!("park all {tasks} {names}"));
     let future: u64 = child.wait("parked", "all").rest.parse().expect("a number");
     let rss = |child: &mut Child| child.ask("rss", "").rest.parse::<u64>().expect("a number");
     let before = rss(&mut child);
@@ -89,17 +89,17 @@ fn wait_for(tasks: u64, names: u64) {
     let commands = second.commands - first.commands - 1;
     println!(
         "{tasks} tasks wait for {names} names: {each} bytes each beyond the task (its future has \
-         {future}); {} connections; {commands} commands, {scripts} of them questions, in {SILENCE:?}",
+         {future}); {} connections; {commands} commands, {scripts} of them requests, in {SILENCE:?}",
         second.clients
     );
     let most = tasks * BYTES_A_TASK + names * BYTES_A_NAME;
     assert!(after - before < most, "{} bytes", after - before);
     assert_eq!(second.clients, 3, "the holder, the waiters, and who counts");
     // The heart-beat of those who wait at the store comes every ten seconds at the most.
-    assert!(scripts <= names, "{scripts} questions");
+    assert!(scripts <= names, "{scripts} requests");
 
     for name in 0..names {
-        holder.say(format_args!("release held{name}"));
+        holder.send(format_args!("release held{name}"));
     }
     child.wait("served", "all");
     assert!(child.events().iter().all(|event| event.kind != "failed"), "{}", child.shown());
@@ -107,14 +107,14 @@ fn wait_for(tasks: u64, names: u64) {
 
 /// Starts a holder and a process with ten thousand waiters on one subscription. A tenth of them
 /// have their own entries in the store's queue, and the rest queue locally.
-fn crowd_behind_a_holder(server: &RedisServer, ttl: Duration) -> (Child, Child) {
+fn waiters_behind_a_holder(server: &RedisServer, ttl: Duration) -> (Child, Child) {
     const STRICT: u64 = TASKS / 10;
     let mut holder = Child::plain(&server.url());
     holder.lock("a", "job", "default", ttl);
     holder.granted("a");
     let mut child = Child::plain(&server.url());
-    child.say(format_args!("many strict {STRICT} job strict"));
-    child.say(format_args!("many default {} job default", TASKS - STRICT));
+    child.send(format_args!("many strict {STRICT} job strict"));
+    child.send(format_args!("many default {} job default", TASKS - STRICT));
     eventually(LIMIT, "all wait", || holder.waiting("job") == STRICT + 1);
     eventually(LIMIT, "they listen", || subscriptions(server) == 1);
     let clients = Counts::of(&mut server.connect()).clients;
@@ -133,24 +133,24 @@ fn all_are_served(child: &Child) {
 
 #[test]
 fn ten_thousand_tasks_are_served_though_their_subscription_is_killed() {
-    let _alone = alone();
+    let _serial = serial();
     let server = RedisServer::start();
-    let (mut holder, child) = crowd_behind_a_holder(&server, LIMIT);
+    let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
     for _ in 0..3 {
         server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
         eventually(LIMIT, "they listen again", || subscriptions(&server) == 1);
     }
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    holder.say(format_args!("release a"));
+    holder.send(format_args!("release a"));
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     all_are_served(&child);
 }
 
 #[test]
 fn ten_thousand_tasks_are_served_by_a_server_that_was_restarted() {
-    let _alone = alone();
+    let _serial = serial();
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let (mut holder, child) = crowd_behind_a_holder(&server, LIMIT);
+    let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
     server.restart();
     assert!(holder.is_valid("a") && child.seen("served", "strict").is_none());
     assert_eq!(holder.release("a").1.rest, "Held");
@@ -159,9 +159,9 @@ fn ten_thousand_tasks_are_served_by_a_server_that_was_restarted() {
 
 #[test]
 fn ten_thousand_tasks_are_served_when_their_holder_is_frozen() {
-    let _alone = alone();
+    let _serial = serial();
     let server = RedisServer::start();
-    let (mut holder, child) = crowd_behind_a_holder(&server, Duration::from_secs(3));
+    let (mut holder, child) = waiters_behind_a_holder(&server, Duration::from_secs(3));
     holder.freeze();
     all_are_served(&child);
     holder.thaw();

@@ -7,17 +7,17 @@ use fencelock_testkit::{RedisServer, eventually};
 use crate::{
     child::{Child, Event, LIMIT},
     many_waiters::Counts,
-    stores::{Place, subscriptions},
+    stores::{TestStore, subscriptions},
 };
 
 /// Queued waiters spread over several processes. `w0` arrives first, in the first process.
-struct Line {
+struct Queue {
     holder: Child,
     processes: Vec<Child>,
     waiters: usize,
 }
 
-impl Line {
+impl Queue {
     /// Enqueues the waiters one at a time, assigning them to processes round-robin.
     fn behind_a_holder(url: &str, processes: usize, waiters: usize) -> Self {
         let mut holder = Child::plain(url);
@@ -63,10 +63,10 @@ fn assert_in_order(grants: &[Event]) {
 /// has its place, and writes down when it was granted, by the clock of the machine.
 #[test]
 fn waiters_of_four_processes_are_served_in_the_order_in_which_they_came() {
-    for place in Place::both() {
-        let mut line = Line::behind_a_holder(&place.url(), 4, 40);
-        let grants = line.serve(|_| false);
-        assert_eq!(grants.len(), 40, "{}", place.kind());
+    for store in TestStore::both() {
+        let mut queue = Queue::behind_a_holder(&store.url(), 4, 40);
+        let grants = queue.serve(|_| false);
+        assert_eq!(grants.len(), 40, "{}", store.kind());
         assert_in_order(&grants);
     }
 }
@@ -77,13 +77,13 @@ fn waiters_of_four_processes_are_served_in_the_order_in_which_they_came() {
 fn those_behind_killed_processes_keep_their_order() {
     let many = if std::env::var_os("FENCELOCK_SOAK").is_some() { 500 } else { 30 };
     let server = RedisServer::start();
-    let mut line = Line::behind_a_holder(&server.url(), many, many);
+    let mut queue = Queue::behind_a_holder(&server.url(), many, many);
     eventually(LIMIT, "they listen", || subscriptions(&server) == many);
     let is_killed = |number: usize| number % 5 == 2;
     let killed = (0..many).filter(|number| is_killed(*number));
-    let killed = killed.map(|number| line.process(number).kill()).count();
+    let killed = killed.map(|number| queue.process(number).kill()).count();
     eventually(LIMIT, "the server sees closed sockets", || subscriptions(&server) == many - killed);
-    assert_in_order(&line.serve(is_killed));
+    assert_in_order(&queue.serve(is_killed));
 }
 
 /// Goal: a hand-over costs at most two requests, and waiting nothing but the heart-beat, however many wait.
@@ -100,7 +100,7 @@ fn a_thousand_waiters_of_ten_processes_cost_two_requests_each() {
     holder.granted("a");
     let mut processes: Vec<_> = (0..PROCESSES).map(|_| Child::plain(&server.url())).collect();
     for process in &mut processes {
-        process.say(format_args!("many all {EACH} job strict"));
+        process.send(format_args!("many all {EACH} job strict"));
     }
     eventually(LIMIT, "all wait", || holder.waiting("job") == PROCESSES * EACH);
     eventually(LIMIT, "all listen", || subscriptions(&server) as u64 == PROCESSES);

@@ -14,12 +14,12 @@ const PROCESSES: usize = 2;
 const TASKS: usize = 50;
 
 /// Two processes, each with 50 tasks in the store's queue and 50 in its local queue.
-struct Crowd {
+struct Waiters {
     holder: Child,
     children: Vec<Child>,
 }
 
-impl Crowd {
+impl Waiters {
     fn behind_a_holder(server: &RedisServer, ttl: Duration) -> Self {
         let mut holder = Child::start(&server.url());
         holder.lock("a", "job", "default", ttl);
@@ -27,8 +27,8 @@ impl Crowd {
         let mut children: Vec<Child> =
             (0..PROCESSES).map(|_| Child::start(&server.url())).collect();
         for child in &mut children {
-            child.say(format_args!("many strict {TASKS} job strict"));
-            child.say(format_args!("many default {TASKS} job default"));
+            child.send(format_args!("many strict {TASKS} job strict"));
+            child.send(format_args!("many default {TASKS} job default"));
         }
         let places = u64::try_from(PROCESSES * (TASKS + 1)).expect("few");
         eventually(LIMIT, "all wait", || holder.waiting("job") == places);
@@ -53,28 +53,28 @@ impl Crowd {
 #[test]
 fn nobody_is_forgotten_when_subscriptions_are_killed() {
     let server = RedisServer::start();
-    let mut crowd = Crowd::behind_a_holder(&server, LIMIT);
+    let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     for _ in 0..3 {
         server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
         eventually(LIMIT, "they listen again", || subscriptions(&server) == PROCESSES);
     }
     // And once more where the release finds nobody.
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    crowd.holder.say(format_args!("release a"));
+    waiters.holder.send(format_args!("release a"));
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    crowd.all_are_served("subscriptions killed");
+    waiters.all_are_served("subscriptions killed");
 }
 
 #[test]
 fn nobody_is_forgotten_by_a_server_that_forgot_everything() {
     let server = RedisServer::start();
     // Renewed every five seconds: it is told by then.
-    let crowd = Crowd::behind_a_holder(&server, Duration::from_secs(15));
+    let waiters = Waiters::behind_a_holder(&server, Duration::from_secs(15));
     server.kill();
     server.restart();
     // The lock went with the rest.
-    crowd.all_are_served("restarted empty");
-    let lost = crowd.holder.wait("lost", "a").rest;
+    waiters.all_are_served("restarted empty");
+    let lost = waiters.holder.wait("lost", "a").rest;
     // Seen by the next renewal, and perhaps by then of somebody else.
     assert!(["Disappeared", "Taken"].contains(&lost.as_str()), "{lost}");
 }
@@ -82,24 +82,24 @@ fn nobody_is_forgotten_by_a_server_that_forgot_everything() {
 #[test]
 fn nobody_is_forgotten_by_a_server_that_was_restarted() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let mut crowd = Crowd::behind_a_holder(&server, LIMIT);
+    let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.restart();
-    assert!(crowd.holder.is_valid("a"));
-    assert!(crowd.children.iter().all(|child| child.seen("served", "strict").is_none()));
-    let (_, released) = crowd.holder.release("a");
+    assert!(waiters.holder.is_valid("a"));
+    assert!(waiters.children.iter().all(|child| child.seen("served", "strict").is_none()));
+    let (_, released) = waiters.holder.release("a");
     assert_eq!(released.rest, "Held");
-    crowd.all_are_served("restarted from its log");
+    waiters.all_are_served("restarted from its log");
 }
 
 #[test]
 fn nobody_is_forgotten_when_scripts_are() {
     let server = RedisServer::start();
-    let mut crowd = Crowd::behind_a_holder(&server, LIMIT);
+    let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.cli(&["SCRIPT", "FLUSH"]);
-    let (_, released) = crowd.holder.release("a");
+    let (_, released) = waiters.holder.release("a");
     assert_eq!(released.rest, "Held");
     for _ in 0..20 {
         server.cli(&["SCRIPT", "FLUSH"]);
     }
-    crowd.all_are_served("scripts flushed");
+    waiters.all_are_served("scripts flushed");
 }

@@ -4,12 +4,12 @@ use fencelock_testkit::RedisServer;
 use tempfile::TempDir;
 
 /// A store that is private to one test.
-pub(crate) enum Place {
+pub(crate) enum TestStore {
     Redis(RedisServer),
     File(TempDir),
 }
 
-impl Place {
+impl TestStore {
     /// Creates a Redis store and a SQLite store.
     pub(crate) fn both() -> [Self; 2] {
         [Self::Redis(RedisServer::start()), Self::file()]

@@ -25,7 +25,7 @@ async fn a_node_that_is_down_is_asked_at_one_pace_whatever_is_left_on_it() {
     // 60 that came before the first failure was known, then 20, 40 ... 500 ms between two, less a
     // quarter.
     assert!(asked < 60 + 15, "asked {asked} times");
-    world.mend();
+    world.clear_faults();
     world.clock.advance(ms(500));
     // Then all of them at once.
     let nothing = || format!("{:?}", world.store).contains("sweeping: 0");

@@ -54,7 +54,7 @@ async fn without_a_majority_each_node_is_named_with_its_answer_and_nothing_is_le
     }
     assert_eq!(text.matches("injected failure").count(), 3, "{text}");
     assert_eq!(text.matches("granted and released").count(), 2, "{text}");
-    world.mend();
+    world.clear_faults();
     assert_eq!(world.held_on(token), []);
     // And the name is free for the next.
     world.hold(rt::fresh_token()).await;

@@ -63,7 +63,7 @@ async fn a_release_that_is_dropped_goes_on_by_itself() {
         let mut release = world.store.release(&request, world.by());
         assert!(poll_times(&mut release, polls).await.is_none());
         drop(release);
-        world.mend();
+        world.clear_faults();
         world.clock.advance(std::time::Duration::from_millis(250));
         world.until("it is free everywhere", || world.held_on(token).is_empty()).await;
     }

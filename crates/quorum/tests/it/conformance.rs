@@ -11,14 +11,14 @@ use fencelock_store::{
 };
 
 /// A quorum of `count` memory stores, of which `needed` must hold a lock.
-struct Several {
+struct QuorumFixture {
     count: usize,
     needed: usize,
     /// The nodes of the most recently created store.
     nodes: RefCell<Vec<MemoryStore>>,
 }
 
-impl Several {
+impl QuorumFixture {
     fn new(count: usize, needed: usize) -> Self {
         Self { count, needed, nodes: RefCell::default() }
     }
@@ -31,7 +31,7 @@ impl Several {
     }
 }
 
-impl Harness for Several {
+impl Harness for QuorumFixture {
     type Store = QuorumStore;
 
     fn timing(&self) -> Timing {
@@ -91,29 +91,29 @@ macro_rules! quorum_suite {
 mod of_three {
     use super::*;
 
-    quorum_suite!(Several::new(3, 2));
+    quorum_suite!(QuorumFixture::new(3, 2));
 }
 
 mod of_five {
     use super::*;
 
-    quorum_suite!(Several::new(5, 3));
+    quorum_suite!(QuorumFixture::new(5, 3));
 }
 
 mod of_an_even_number {
     use super::*;
 
-    quorum_suite!(Several::new(4, 3));
+    quorum_suite!(QuorumFixture::new(4, 3));
 }
 
 mod of_all_of_three {
     use super::*;
 
-    quorum_suite!(Several::new(3, 3));
+    quorum_suite!(QuorumFixture::new(3, 3));
 }
 
 mod of_one {
     use super::*;
 
-    quorum_suite!(Several::new(1, 1));
+    quorum_suite!(QuorumFixture::new(1, 1));
 }

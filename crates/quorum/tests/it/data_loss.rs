@@ -125,7 +125,7 @@ async fn a_node_that_was_restarted_is_granted_nothing_until_no_old_lease_can_run
     world.break_nodes([2], &Fault::Fail(StoreErrorKind::Unavailable));
     let a = rt::fresh_token();
     world.hold(a).await;
-    world.mend();
+    world.clear_faults();
     world.nodes[1].inner().restart();
     let by = || world.by();
     let first = request(rt::fresh_token());
@@ -138,7 +138,7 @@ async fn a_node_that_was_restarted_is_granted_nothing_until_no_old_lease_can_run
     let error = other.acquire(&request(rt::fresh_token()), by()).await.expect_err("too few");
     assert!(error.to_string().contains("restarted 0 s ago and can grant locks in 6"), "{error}");
     assert_eq!(world.nodes[1].calls(Verb::Acquire), asked);
-    world.mend();
+    world.clear_faults();
     // What it is renewed and healed for is not new.
     let renewed = world.renew(a).await.expect("all answer");
     assert!(matches!(renewed, Renewed::NotHeld(_)), "one of three was left: {renewed:?}");
@@ -155,7 +155,7 @@ async fn without_quarantine_a_restarted_node_makes_two_majorities() {
     let _ = other.connect(world.by()).await.expect("all answer");
     world.break_nodes([2], &Fault::Fail(StoreErrorKind::Unavailable));
     world.hold(rt::fresh_token()).await;
-    world.mend();
+    world.clear_faults();
     world.nodes[1].inner().restart();
     let asked = request(rt::fresh_token());
     let answer = other.acquire(&asked, world.by()).await.expect("all answer").answer;

@@ -24,7 +24,7 @@ async fn one_slow_node_each_time_does_not_make_two_equal_tokens() {
         assert!(last < Some(fence), "{last:?} {fence}");
         last = Some(fence);
         assert_eq!(world.release(token).await.expect("two answer"), Released::Held);
-        world.mend();
+        world.clear_faults();
     }
 }
 

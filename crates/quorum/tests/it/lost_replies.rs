@@ -71,7 +71,7 @@ async fn a_node_that_was_silent_when_the_lease_was_released_is_released_when_it_
     assert_eq!(world.release(token).await.expect("a majority answers"), Released::Held);
     assert_eq!(world.held_on(token), [1]);
     world.until("it was asked again", || world.nodes[1].calls(Verb::Release) > 1).await;
-    world.mend();
+    world.clear_faults();
     world.until("it is free", || world.held_on(token).is_empty()).await;
 }
 
@@ -85,7 +85,7 @@ async fn nobody_knows_whether_a_release_that_a_minority_answers_was_of_a_held_le
         world.clock.advance(ms(250));
     });
     assert_eq!(assert_no_quorum(result).outcome(), Outcome::Unknown);
-    world.mend();
+    world.clear_faults();
     // Whoever asks again hears it, since nodes remember.
     assert_eq!(world.release(token).await.expect("all answer"), Released::Held);
 }
@@ -134,7 +134,7 @@ async fn a_renewal_that_too_few_answer_is_unknown_and_ends_nothing() {
         world.clock.advance(ms(250));
     });
     assert_eq!(renewed.expect("three answer"), Renewed::Unknown);
-    world.mend();
+    world.clear_faults();
     let renewed = world.renew(token).await.expect("all answer");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }

@@ -50,7 +50,7 @@ async fn holds_share_a_fencing_token_and_the_next_owner_gets_a_larger_one() {
         world.break_nodes([down], &DOWN);
         let (inner, same) = enter(&world, "a").await.expect("a grant");
         assert_eq!(same, fence);
-        world.mend();
+        world.clear_faults();
         assert_eq!(holds(&world, &world.store).await, 2);
         for token in [outer, inner] {
             assert_eq!(world.release(token).await.expect("a reply"), Released::Held);
@@ -65,7 +65,7 @@ async fn a_node_that_missed_the_first_hold_does_not_change_the_fencing_token() {
     let world = uneven().await;
     world.break_nodes([2], &DOWN);
     let (_, fence) = enter(&world, "a").await.expect("a grant");
-    world.mend();
+    world.clear_faults();
     world.clock.advance(ms(1_000));
     world.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
     let mut inner = Box::pin(enter(&world, "a"));
@@ -108,7 +108,7 @@ async fn a_re_entry_without_a_majority_is_undone_and_leaves_the_outer_hold() {
     let (outer, _) = enter(&world, "a").await.expect("a grant");
     world.break_nodes([0, 1], &DOWN);
     assert_no_quorum(enter(&world, "a").await);
-    world.mend();
+    world.clear_faults();
     for node in &world.nodes {
         assert_eq!(holds(&world, node).await, 1);
     }

@@ -35,7 +35,7 @@ pub(crate) fn request(token: Token) -> AcquireRequest {
     AcquireRequest::new(name(), token, Ttl::new(TTL).expect("a ttl"))
 }
 
-pub(crate) type Node = FaultyStore<Forgetful>;
+pub(crate) type Node = FaultyStore<VolatileStore>;
 
 /// A set of nodes and one quorum client.
 pub(crate) struct World {
@@ -47,7 +47,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(count: usize) -> Self {
         let clock = ManualClock::new();
-        let node = |_| FaultyStore::new(Forgetful::new(&clock));
+        let node = |_| FaultyStore::new(VolatileStore::new(&clock));
         let nodes: Vec<_> = (0..count).map(node).collect();
         let store = builder(&nodes).build().expect("the settings can work");
         Self { clock, nodes, store }
@@ -62,14 +62,14 @@ impl World {
         builder(&self.nodes).build().expect("the settings can work")
     }
 
-    /// Injects `fault` into every call to `nodes` until [`Self::mend`] is called.
+    /// Injects `fault` into every call to `nodes` until [`Self::clear_faults`] is called.
     pub(crate) fn break_nodes(&self, nodes: impl IntoIterator<Item = usize>, fault: &Fault) {
         for node in nodes {
             self.nodes[node].plan_for_all(Some(fault.clone()));
         }
     }
 
-    pub(crate) fn mend(&self) {
+    pub(crate) fn clear_faults(&self) {
         for node in &self.nodes {
             node.plan_for_all(None);
         }
@@ -129,7 +129,7 @@ impl World {
     /// Waits for background work to satisfy a condition, and panics if it never does. The clock
     /// advances only enough for retries to run.
     pub(crate) async fn until(&self, what: &str, so: impl Fn() -> bool) {
-        for _ in 0..MOST_LOOKS {
+        for _ in 0..MAX_POLLS {
             if so() {
                 return;
             }
@@ -143,7 +143,7 @@ impl World {
 }
 
 /// At 50 us per poll, this advances the clock by less than half a lease.
-const MOST_LOOKS: u32 = 200_000;
+const MAX_POLLS: u32 = 200_000;
 
 pub(crate) fn builder(nodes: &[Node]) -> QuorumStoreBuilder {
     QuorumStore::builder(nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>))
@@ -190,12 +190,12 @@ pub(crate) async fn poll_times<F: Future + Unpin>(future: &mut F, times: u32) ->
 
 /// A memory store that loses its data on restart.
 #[derive(Clone, Debug)]
-pub(crate) struct Forgetful {
+pub(crate) struct VolatileStore {
     clock: ManualClock,
     now: Arc<Mutex<MemoryStore>>,
 }
 
-impl Forgetful {
+impl VolatileStore {
     pub(crate) fn new(clock: &ManualClock) -> Self {
         let store = MemoryStore::manual(clock.clone());
         Self { clock: clock.clone(), now: Arc::new(Mutex::new(store)) }
@@ -216,7 +216,7 @@ impl Forgetful {
     }
 }
 
-impl fmt::Display for Forgetful {
+impl fmt::Display for VolatileStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node-{:x}", Arc::as_ptr(&self.now).addr() >> 4)
     }
@@ -237,7 +237,7 @@ macro_rules! forward {
     };
 }
 
-impl Store for Forgetful {
+impl Store for VolatileStore {
     fn capabilities(&self) -> Capabilities {
         self.current().capabilities()
     }
