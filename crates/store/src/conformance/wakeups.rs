@@ -150,10 +150,10 @@ pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness)
     let mut req = request(name("k"), token());
     req.listener = Some(subscription.listener);
     let _ = store.take_as(&req).await;
-    let req = waiting(name("k"), token(), None);
-    other.queue(&req, 1).await;
+    let waiter = waiting(name("k"), token(), None);
+    other.queue(&waiter, 1).await;
     assert_eq!(subscriber.wait_for(waiting_behind).await, req.token);
-    other.queue(&req, 1).await;
+    other.queue(&waiter, 1).await;
     other.queue(&waiting(name("k"), token(), None), 2).await;
     // Wakeups to one listener are ordered, so none is in flight once the revocation arrives.
     let _ = other.send_revoke(&name("k")).await;
