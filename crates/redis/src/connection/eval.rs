@@ -23,7 +23,7 @@ impl Request {
         first: Option<Received>,
     ) -> Result<Response, Failure> {
         let mut response = send_with_retry(call, self, Form::Usual, first).await?;
-        if let Some(form) = self.other_form(&response, call.allowed()) {
+        if let Some(form) = self.other_form(&response) {
             let first = response;
             // Even if this copy fails, an earlier one may have executed.
             let after = |failure: Failure| match first.resent {
@@ -41,10 +41,11 @@ impl Request {
                 (Form::Hash, value) if !refuses(value, "evalsha") => {
                     call.allowed().set(EvalSupport::HASH_ONLY);
                 }
-                (Form::Text, value)
-                    if refuses(&first.value, "evalsha") && !refuses(value, "eval") =>
-                {
-                    call.allowed().set(EvalSupport::TEXT_ONLY);
+                (Form::Text, value) if !refuses(value, "eval") => {
+                    call.allowed().set(match refuses(&first.value, "evalsha") {
+                        true => EvalSupport::TEXT_ONLY,
+                        false => EvalSupport::BOTH,
+                    });
                 }
                 _ => {}
             }
@@ -66,18 +67,17 @@ impl Request {
         Err(failure)
     }
 
-    /// Returns the form to retry with if the server could not run the first one.
-    fn other_form(&self, response: &Response, allowed: &EvalSupport) -> Option<Form> {
+    /// Returns the form to retry with if the server could not run the first one. Earlier refusals
+    /// do not rule out a form, because permissions can change on an open connection.
+    fn other_form(&self, response: &Response) -> Option<Form> {
         if !self.is_script() {
             return None;
         }
         let Value::ServerError(refused) = &response.value else { return None };
         if response.by_text {
-            let open = allowed.get() == EvalSupport::BOTH;
-            return (open && refuses(&response.value, "eval")).then_some(Form::Hash);
+            return refuses(&response.value, "eval").then_some(Form::Hash);
         }
-        let unknown = refused.code() == "NOSCRIPT" && allowed.get() != EvalSupport::HASH_ONLY;
-        (unknown || refuses(&response.value, "evalsha")).then_some(Form::Text)
+        (refused.code() == "NOSCRIPT" || refuses(&response.value, "evalsha")).then_some(Form::Text)
     }
 
     fn failure(&self, value: &Value, call: &Call<'_>) -> Failure {
@@ -92,13 +92,13 @@ impl Request {
         if !self.is_script() {
             return failure;
         }
-        if refused.code() == "NOSCRIPT" && call.allowed().get() != EvalSupport::HASH_ONLY {
+        if refused.code() == "NOSCRIPT" {
             let message =
                 format!("{} reported a missing script immediately after receiving it", call.at());
             let kind = StoreErrorKind::Protocol;
             return Failure { kind, outcome: Outcome::NotDone, message, ..failure };
         }
-        if refused.code() == "NOSCRIPT" || refuses(value, "eval") || refuses(value, "evalsha") {
+        if refuses(value, "eval") || refuses(value, "evalsha") {
             return no_eval(value, call.at());
         }
         failure

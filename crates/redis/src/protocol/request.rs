@@ -236,7 +236,8 @@ impl Request {
 
     /// Returns whether the script must be modified because the subscribers are on another node.
     fn is_uncounted(&self, script: &Script, allowed: &EvalSupport, form: Form) -> bool {
-        let may = form != Form::Hash && allowed.get() != EvalSupport::HASH_ONLY;
+        let may =
+            form == Form::Text || form == Form::Usual && allowed.get() != EvalSupport::HASH_ONLY;
         self.asking && may && script.text().contains(COUNTS)
     }
 

@@ -85,7 +85,7 @@ impl LoadedScripts {
     }
 }
 
-/// Whether a server allows `EVAL`, `EVALSHA` or both, as far as is known.
+/// Whether a server last allowed `EVAL`, `EVALSHA` or both. This selects the form to try first.
 #[derive(Debug, Default)]
 pub(crate) struct EvalSupport(AtomicU8);
 

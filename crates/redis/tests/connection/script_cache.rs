@@ -29,6 +29,26 @@ async fn a_new_connection_sends_no_cached_script_and_needs_no_script_command() {
 }
 
 #[tokio::test]
+async fn an_open_connection_follows_changes_to_script_permissions() {
+    for dialect in [Dialect::Native, Dialect::Plain, Dialect::Redisson] {
+        let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
+        let store = store_at(&server.url_as("app", "p"), dialect);
+        let _ = take(&store, "k", token()).await;
+        for change in [
+            "ACL SETUSER app -evalsha",
+            "ACL SETUSER app +evalsha -eval",
+            "ACL SETUSER app +eval",
+            "SCRIPT FLUSH",
+        ] {
+            server.cli(&change.split(' ').collect::<Vec<_>>());
+            // One request learns of the change while the other is in flight.
+            let seen = tokio::join!(inspect(&store, "k"), inspect(&store, "k"));
+            assert!(matches!(seen, (Inspection::Held(_), Inspection::Held(_))), "{change}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_cancelled_acquire_leaves_no_lock_when_only_the_release_script_is_cached() {
     for is_flushed_after_connecting in [false, true] {
         let server = RedisServer::start();
