@@ -123,7 +123,7 @@ impl Lease {
 
     /// Creates a lease that was handed to a waiter, and lasts only `claim` until it is renewed.
     ///
-    /// `left` counts from `sent`, the send time of the last request that received a reply. `heard`
+    /// `left` counts from `sent`, the send time of the last request that received a reply. `received`
     /// is when the wakeup arrived.
     #[must_use]
     pub fn handed(
@@ -132,10 +132,10 @@ impl Lease {
         left: Duration,
         drift: Drift,
         sent: Moment,
-        heard: Moment,
+        received: Moment,
     ) -> Self {
         let term = claim.min(ttl.as_duration());
-        Self { term, since: heard, ..Self::granted(ttl, left, drift, sent) }
+        Self { term, since: received, ..Self::granted(ttl, left, drift, sent) }
     }
 
     /// Caps validity at `limit`, regardless of renewals. The lease is then lost with

@@ -152,10 +152,10 @@ impl HandOff {
 
     /// Returns the lease's duration, counted from `sent`.
     ///
-    /// `sent` is when the waiter sent the poll that the store executed at `seen`, and `heard` is
+    /// `sent` is when the waiter sent the poll that the store executed at `seen`, and `received` is
     /// when the wakeup arrived. The lease expires at store time `at + claim`, so its duration is
-    /// `at - seen + claim`. Because the hand-off preceded `heard`, the deadline is never later than
-    /// `heard + claim`.
+    /// `at - seen + claim`. Because the hand-off preceded `received`, the deadline is never later than
+    /// `received + claim`.
     ///
     /// Returns `None` if the wakeup does not match the last completed poll, or if more time passed
     /// in the store than locally, which indicates a clock step. The waiter must then poll.
@@ -164,11 +164,11 @@ impl HandOff {
         &self,
         seen: StoreTime,
         sent: Moment,
-        heard: Moment,
+        received: Moment,
         drift: Drift,
     ) -> Option<Duration> {
         let there = self.at.saturating_since(seen);
-        let here = drift.longest(heard.saturating_since(sent));
+        let here = drift.longest(received.saturating_since(sent));
         let is_answered = self.seen == seen && self.at >= seen;
         (is_answered && there <= here).then(|| there.saturating_add(self.claim))
     }

@@ -19,6 +19,7 @@ use crate::{
 /// [`SqliteStore`](crate::SqliteStore) reads these from the system. Tests can override them with
 /// [`Builder::surroundings`](crate::Builder::surroundings).
 #[derive(Clone)]
+#[doc(alias = "BootIdentity")]
 pub struct Surroundings {
     pub(crate) boot: [u8; 16],
     pub(crate) time_namespace: u64,

@@ -265,6 +265,7 @@ impl Mutex {
     ///
     /// If several tasks of one client wait for the same lock, only the task that contacts the store
     /// is notified.
+    #[doc(alias = "on_error")]
     pub fn on_trouble(
         mut self,
         on_trouble: impl Fn(Option<&Error>) + Send + Sync + 'static,

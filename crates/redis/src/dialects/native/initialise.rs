@@ -26,6 +26,7 @@ pub enum IfUsed {
     /// held.
     Accept,
     /// Reports the marker's state without writing, even if there is no marker.
+    #[doc(alias = "Inspect")]
     Look,
 }
 
