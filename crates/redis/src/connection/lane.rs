@@ -334,7 +334,9 @@ impl<'a> Call<'a> {
         (!silent).then_some(link)
     }
 
-    fn check(&self, link: &Link, request: &Request) -> Result<(), Failure> {
+    /// Fails if the server is known to be unusable for this request.
+    fn check(&self, link: &Arc<Link>, request: &Request) -> Result<(), Failure> {
+        link.retry_failed_info();
         let is_unusable = |server_info: &&Arc<ServerInfo>| {
             !server_info.is_enough_for(request) && !server_info.may_redirect(request)
         };

@@ -1,8 +1,9 @@
 //! An established connection and its state.
 
+mod info;
+
 use std::{
     future::poll_fn,
-    pin::pin,
     sync::{
         Arc, Once, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -12,15 +13,13 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Outcome, StoreErrorKind, rt};
-use redis::Value;
+use fencelock_store::{StoreErrorKind, rt};
 
 use super::{
     Role, Target,
     compare_and_delete::CompareAndDelete,
     handshake,
     pipe::{PendingReply, Pipe},
-    replica::Replica,
     server_info::ServerInfo,
     subscribers::Subscribers,
     upkeep,
@@ -28,7 +27,7 @@ use super::{
 use crate::{
     config::url::{Endpoint, Network},
     error::{self, Failure},
-    protocol::{command::Command, reply, script::LoadedScripts},
+    protocol::{command::Command, script::LoadedScripts},
 };
 
 /// A connection, which closes when its last reference is dropped.
@@ -40,6 +39,10 @@ pub(super) struct Link {
     /// Since when a request has gone unanswered, on the store's clock; 0 when none has.
     silent_since: AtomicU64,
     server_info: OnceLock<Arc<ServerInfo>>,
+    /// Replaces `server_info` if the first `INFO` failed and a later one succeeded.
+    retried_info: OnceLock<Arc<ServerInfo>>,
+    /// The age of a failed `server_info`, in seconds, at which `INFO` may be sent again.
+    retry_info_at: AtomicU64,
     info_loaded: rt::sync::Notify,
     known: LoadedScripts,
     compare_and_delete: Arc<CompareAndDelete>,
@@ -108,6 +111,8 @@ impl Link {
             subscribers,
             silent_since: AtomicU64::new(0),
             server_info: OnceLock::new(),
+            retried_info: OnceLock::new(),
+            retry_info_at: AtomicU64::new(1),
             info_loaded: rt::sync::Notify::new(),
             known: cached,
             compare_and_delete: Arc::clone(&target.compare_and_delete),
@@ -194,98 +199,6 @@ impl Link {
         self.needs_check.store(false, Ordering::Relaxed);
         self.mark_responsive();
         Ok(self)
-    }
-
-    /// Fetches and stores the server information. The first poll sends `INFO`, so its reply
-    /// precedes that of any later request.
-    pub(super) async fn load_info(&self) {
-        if self.known_server_info().is_some() {
-            return;
-        }
-        let server_info = self.fetch_info().await;
-        let _ = self.server_info.set(Arc::new(server_info));
-        self.info_loaded.notify_waiters();
-    }
-
-    /// Runs `INFO`. A server that gives no information is assumed to be usable.
-    async fn fetch_info(&self) -> ServerInfo {
-        let mut info = Command::with_capacity(4, 32);
-        info.arg("INFO").arg("server").arg("replication").arg("memory");
-        let mut reply = self.send(&info).await;
-        if let Ok(Value::ServerError(_)) = reply {
-            // Old servers accept only one section at a time.
-            let mut info = Command::with_capacity(2, 16);
-            info.arg("INFO").arg("server");
-            reply = self.send(&info).await;
-        }
-        if let Ok(info) = &reply {
-            self.compare_and_delete.learn(info);
-        }
-        let is_denied = matches!(&reply, Ok(Value::ServerError(no)) if no.code() == "NOPERM");
-        let server_info = reply.ok().and_then(|value| ServerInfo::read(&value)).unwrap_or_default();
-        let is_misplaced = server_info.is_misplaced && self.role == Role::Standalone;
-        ServerInfo { received_at: rt::boottime_now(), is_denied, is_misplaced, ..server_info }
-    }
-
-    /// Returns whether the server is still the same read-only replica, and so accepted no write.
-    pub(super) async fn is_still(&self, replica: &Replica) -> bool {
-        // A request rejected up front needs no check, but is too rare for a special case.
-        replica.wrote_nothing() && self.fetch_info().await.replica.as_ref() == Some(replica)
-    }
-
-    /// Verifies that the server is a primary before the connection is used.
-    async fn verify_primary(&self, at: &str) -> Result<(), Failure> {
-        self.load_info().await;
-        let server_info = self.server_info().await;
-        if let Some(refusal) = server_info.refusal(at) {
-            return Err(refusal);
-        }
-        if server_info.is_primary {
-            return Ok(());
-        }
-        // The ACL may deny `INFO`.
-        let mut role = Command::with_capacity(1, 8);
-        role.arg("ROLE");
-        match self.send(&role).await {
-            Ok(Value::ServerError(refused)) => {
-                let text = refused.details().unwrap_or_default();
-                Err(error::from_server(refused.code(), text, at))
-            }
-            Ok(value) => match reply::list(&value).ok().and_then(<[Value]>::first) {
-                Some(role) if reply::bytes(role) == Ok(b"master") => Ok(()),
-                _ => Err(error::unreachable(
-                    at,
-                    "the server reported by the sentinels is not a primary",
-                )),
-            },
-            Err(error) => Err(error::from_transport(&error, at)),
-        }
-        .map_err(|failure| Failure { outcome: Outcome::NotDone, ..failure })
-    }
-
-    /// Returns the server information. `INFO` is sent first, so after any reply this waits only for
-    /// the task that stores it.
-    pub(super) async fn server_info(&self) -> Arc<ServerInfo> {
-        // Checking first is cheaper than registering for the notification.
-        if let Some(server_info) = self.server_info.get() {
-            return Arc::clone(server_info);
-        }
-        Box::pin(self.wait_for_server_info()).await
-    }
-
-    async fn wait_for_server_info(&self) -> Arc<ServerInfo> {
-        loop {
-            let mut info_loaded = pin!(self.info_loaded.notified());
-            info_loaded.as_mut().enable();
-            if let Some(server_info) = self.server_info.get() {
-                return Arc::clone(server_info);
-            }
-            info_loaded.await;
-        }
-    }
-
-    pub(super) fn known_server_info(&self) -> Option<&Arc<ServerInfo>> {
-        self.server_info.get()
     }
 
     /// Returns whether the server has passed the restart guard.

@@ -37,6 +37,8 @@ pub(crate) struct ServerInfo {
     pub(super) max_uptime: Option<Duration>,
     /// When the reply arrived.
     pub(crate) received_at: Moment,
+    /// `INFO` failed, so nothing is known about the server.
+    pub(super) has_failed: bool,
     /// The ACL denies `INFO`.
     pub(crate) is_denied: bool,
     /// The eviction policy, if it can remove a held lock.
@@ -86,6 +88,7 @@ impl ServerInfo {
             uptime: uptime.map(Duration::from_secs),
             max_uptime,
             received_at: Moment::START,
+            has_failed: false,
             is_denied: false,
             eviction: eviction::policy(field),
             replica: Replica::read(field),

@@ -7,7 +7,7 @@ use std::{
 
 use crate::support::{
     DIALECTS, Subscriber, acquire, error_chain, every_mode, granted, inspect, key_of, name,
-    queued_request, release, renew, soon, store_at, take, token, ttl,
+    queued_request, release, renew, soon, store_at, take, take_after_allowing_info, token, ttl,
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, Inspection, LockName, Mode, Released,
@@ -244,6 +244,17 @@ async fn a_server_that_does_not_say_who_it_is_has_acknowledged_nothing() {
         assert_eq!(kind, (StoreErrorKind::Denied, Outcome::NotDone), "{}", error_chain(&error));
         assert!(error.to_string().contains("+info"), "{error}");
         assert!(is_free(primary, "k", dialect).await);
+    }
+}
+
+#[tokio::test]
+async fn grants_resume_once_info_is_allowed() {
+    let service = Replicated::without_sentinels(1);
+    let primary = &service.servers()[0];
+    for dialect in DIALECTS {
+        primary.cli(&["ACL", "SETUSER", "app", "on", ">p", "~*", "&*", "+@all", "-info"]);
+        let url = format!("{}?replicas=1&acknowledge_within=60s", primary.url_as("app", "p"));
+        take_after_allowing_info(primary, &store_at(&url, dialect)).await;
     }
 }
 

@@ -245,6 +245,15 @@ async fn a_server_that_may_not_say_its_age_is_refused_with_the_right_that_is_mis
 }
 
 #[tokio::test]
+async fn grants_resume_once_info_is_allowed() {
+    for form in [guarded, strict] {
+        let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all -info").start();
+        let _ = initialise(&form(&server.url()), IfUsed::Refuse).await;
+        crate::support::take_after_allowing_info(&server, &form(&server.url_as("app", "p"))).await;
+    }
+}
+
+#[tokio::test]
 async fn the_documented_rights_are_enough_for_both_forms() {
     let page = include_str!("../../../../docs/operating/acl.md");
     let line =

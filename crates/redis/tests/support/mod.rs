@@ -217,3 +217,19 @@ pub(crate) fn every_mode(url: &str) -> Vec<(RedisStore, Mode)> {
     }
     all
 }
+
+/// Checks that the user `app` is denied a lock without `INFO`, and gets it once `INFO` is allowed.
+pub(crate) async fn take_after_allowing_info(server: &RedisServer, store: &RedisStore) {
+    let error = acquire(store, "k", token()).await.expect_err("INFO is denied");
+    assert!(error.to_string().contains("+info"), "{error}");
+    server.cli(&["ACL", "SETUSER", "app", "+info"]);
+    let retry = async {
+        while !acquire(store, "k", token())
+            .await
+            .is_ok_and(|it| matches!(it.answer, Acquired::Granted(_)))
+        {
+            rt::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    rt::timeout(Duration::from_secs(60), retry).await.expect("grants resume");
+}

@@ -1,0 +1,136 @@
+//! Fetches and caches the `INFO` of a connection's server.
+
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+};
+
+use fencelock_store::{Outcome, rt};
+use redis::Value;
+
+use super::Link;
+use crate::{
+    connection::{Role, replica::Replica, server_info::ServerInfo},
+    error::{self, Failure},
+    protocol::{command::Command, reply},
+};
+
+/// The longest pause between retries of a failed `INFO`.
+const MAX_PAUSE_SECS: u64 = 30;
+
+impl Link {
+    /// Fetches and stores the server information. The first poll sends `INFO`, so its reply
+    /// precedes that of any later request.
+    pub(in crate::connection) async fn load_info(&self) {
+        if self.known_server_info().is_some() {
+            return;
+        }
+        let server_info = self.fetch_info().await;
+        let _ = self.server_info.set(Arc::new(server_info));
+        self.info_loaded.notify_waiters();
+    }
+
+    /// Retries a failed `INFO` in the background if that is due. The server may have been busy, or
+    /// its ACL may have been repaired.
+    pub(in crate::connection) fn retry_failed_info(self: &Arc<Self>) {
+        let Some(failed) = self.known_server_info().filter(|info| info.has_failed) else { return };
+        let age = failed.age().as_secs();
+        let postpone = |at| (age >= at).then(|| age + age.min(MAX_PAUSE_SECS));
+        if self.retry_info_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_err()
+        {
+            return;
+        }
+        let link = Arc::clone(self);
+        rt::try_spawn(async move {
+            match rt::timeout(Self::DIAL_WITHIN, link.fetch_info()).await {
+                // A refusal relies on an `INFO` that preceded the request, so reconnect.
+                Some(info) if !info.is_usable() => link.retire(),
+                Some(info) if !info.has_failed => drop(link.retried_info.set(Arc::new(info))),
+                _ => {}
+            }
+        });
+    }
+
+    /// Runs `INFO`. A server that gives no information is assumed to be usable.
+    async fn fetch_info(&self) -> ServerInfo {
+        let mut info = Command::with_capacity(4, 32);
+        info.arg("INFO").arg("server").arg("replication").arg("memory");
+        let mut reply = self.send(&info).await;
+        if let Ok(Value::ServerError(_)) = reply {
+            // Old servers accept only one section at a time.
+            let mut info = Command::with_capacity(2, 16);
+            info.arg("INFO").arg("server");
+            reply = self.send(&info).await;
+        }
+        if let Ok(info) = &reply {
+            self.compare_and_delete.learn(info);
+        }
+        let is_denied = matches!(&reply, Ok(Value::ServerError(no)) if no.code() == "NOPERM");
+        let has_failed = matches!(&reply, Ok(Value::ServerError(_)) | Err(_));
+        let server_info = reply.ok().and_then(|value| ServerInfo::read(&value)).unwrap_or_default();
+        let is_misplaced = server_info.is_misplaced && self.role == Role::Standalone;
+        let received_at = rt::boottime_now();
+        ServerInfo { received_at, has_failed, is_denied, is_misplaced, ..server_info }
+    }
+
+    /// Returns whether the server is still the same read-only replica, and so accepted no write.
+    pub(in crate::connection) async fn is_still(&self, replica: &Replica) -> bool {
+        // A request rejected up front needs no check, but is too rare for a special case.
+        replica.wrote_nothing() && self.fetch_info().await.replica.as_ref() == Some(replica)
+    }
+
+    /// Verifies that the server is a primary before the connection is used.
+    pub(super) async fn verify_primary(&self, at: &str) -> Result<(), Failure> {
+        self.load_info().await;
+        let server_info = self.server_info().await;
+        if let Some(refusal) = server_info.refusal(at) {
+            return Err(refusal);
+        }
+        if server_info.is_primary {
+            return Ok(());
+        }
+        // The ACL may deny `INFO`.
+        let mut role = Command::with_capacity(1, 8);
+        role.arg("ROLE");
+        match self.send(&role).await {
+            Ok(Value::ServerError(refused)) => {
+                let text = refused.details().unwrap_or_default();
+                Err(error::from_server(refused.code(), text, at))
+            }
+            Ok(value) => match reply::list(&value).ok().and_then(<[Value]>::first) {
+                Some(role) if reply::bytes(role) == Ok(b"master") => Ok(()),
+                _ => Err(error::unreachable(
+                    at,
+                    "the server reported by the sentinels is not a primary",
+                )),
+            },
+            Err(error) => Err(error::from_transport(&error, at)),
+        }
+        .map_err(|failure| Failure { outcome: Outcome::NotDone, ..failure })
+    }
+
+    /// Returns the server information. `INFO` is sent first, so after any reply this waits only for
+    /// the task that stores it.
+    pub(in crate::connection) async fn server_info(&self) -> Arc<ServerInfo> {
+        // Checking first is cheaper than registering for the notification.
+        if let Some(server_info) = self.known_server_info() {
+            return Arc::clone(server_info);
+        }
+        Box::pin(self.wait_for_server_info()).await
+    }
+
+    async fn wait_for_server_info(&self) -> Arc<ServerInfo> {
+        loop {
+            let mut info_loaded = pin!(self.info_loaded.notified());
+            info_loaded.as_mut().enable();
+            if let Some(server_info) = self.server_info.get() {
+                return Arc::clone(server_info);
+            }
+            info_loaded.await;
+        }
+    }
+
+    pub(in crate::connection) fn known_server_info(&self) -> Option<&Arc<ServerInfo>> {
+        self.retried_info.get().or(self.server_info.get())
+    }
+}
