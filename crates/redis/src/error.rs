@@ -188,8 +188,10 @@ enum MissingPermission<'a> {
 impl<'a> MissingPermission<'a> {
     /// Parses a server error.
     fn read(code: &str, text: &'a str) -> Self {
-        let in_a_script = text.contains("The user executing the script")
-            || text.starts_with("ACL failure in script");
+        // A script that rethrows the error puts its own position first.
+        let in_a_script = ["The user executing the script", "ACL failure in script", ": NOPERM "]
+            .iter()
+            .any(|words| text.contains(words));
         if code != "NOPERM" && !in_a_script {
             return Self::None;
         }
