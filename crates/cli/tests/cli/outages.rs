@@ -117,9 +117,18 @@ fn a_foreign_value_can_have_its_own_exit_code() {
 fn a_loss_found_at_release_names_its_cause() {
     for (dialect, key) in [("native", "fencelock:job"), ("plain", "job")] {
         let (server, primary) = (RedisServer::start(), RedisServer::start());
-        for (fault, cause) in [
-            (format!("RPUSH {key} junk"), "type list"),
-            (format!("REPLICAOF 127.0.0.1 {}", primary.port()), "replica"),
+        // A replica refuses these commands without reading the key, so the loss stays unknown.
+        let deletes_directly = dialect == "plain"
+            && [&["DELEX", key][..], &["DELIFEQ", key, ""]]
+                .iter()
+                .any(|it| server.try_cli(it).is_ok());
+        for (fault, cause, code) in [
+            (format!("RPUSH {key} junk"), "type list", 79),
+            (
+                format!("REPLICAOF 127.0.0.1 {}", primary.port()),
+                "replica",
+                if deletes_directly { 0 } else { 79 },
+            ),
         ] {
             let bench = Bench::on(&server);
             // A synchronisation would make the server reply LOADING for a moment.
@@ -131,8 +140,8 @@ fn a_loss_found_at_release_names_its_cause() {
             bench.release_holders();
             let ended = finish(&mut holder);
             // A renewal may notice the loss first.
-            let is_named = ended.stderr.contains(cause) || ended.stderr.contains("stopping");
-            assert!(ended.code == 79 && is_named, "{ended:?}");
+            let was_stopped = ended.code == 79 && ended.stderr.contains("stopping");
+            assert!(was_stopped || ended.code == code && ended.stderr.contains(cause), "{ended:?}");
         }
     }
 }
