@@ -112,9 +112,9 @@ mod tests {
         }
         for failed in [Status::Code(1), Status::Code(143), Status::Signal(9), Status::Signal(11)] {
             assert_eq!(all(&ended(failed)), [End, CampaignAfterPause, CampaignAfterPause]);
-            let mut told = ended(failed);
-            told.outcome.end_requested = true;
-            assert_eq!(all(&told), [End; 3]);
+            let mut interrupted = ended(failed);
+            interrupted.outcome.end_requested = true;
+            assert_eq!(all(&interrupted), [End; 3]);
         }
         for status in [Status::Code(0), Status::Code(1)] {
             let mut stopped: [Ended; 4] = std::array::from_fn(|_| ended(status));

@@ -11,7 +11,7 @@ use std::{
 use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{
-    operations::{Answer, NAMES, Operation, Step, cases, steps, story},
+    operations::{NAMES, Operation, Reply, Step, cases, steps, story},
     *,
 };
 use crate::{
@@ -38,17 +38,18 @@ fn live(records: &BTreeMap<LockName, Record>, at: &LockName, now: StoreNow) -> O
 }
 
 /// Returns whether the reply implies that no state changed.
-fn says_unchanged(answer: &Answer) -> bool {
-    match answer {
-        Answer::Acquired(Acquired::Granted(grant))
-        | Answer::Exchanged(Exchanged::Granted(grant)) => grant.novelty == Novelty::Repeated,
-        Answer::Renewed(Renewed::Extended { .. })
-        | Answer::Shortened(Shortened::Shortened { .. })
-        | Answer::Raised(Raised::Raised)
-        | Answer::Healed(Healed::Healed)
-        | Answer::Forced(Forced::Removed(_))
-        | Answer::Released(_)
-        | Answer::Tampered => false,
+fn says_unchanged(reply: &Reply) -> bool {
+    match reply {
+        Reply::Acquired(Acquired::Granted(grant)) | Reply::Exchanged(Exchanged::Granted(grant)) => {
+            grant.novelty == Novelty::Repeated
+        }
+        Reply::Renewed(Renewed::Extended { .. })
+        | Reply::Shortened(Shortened::Shortened { .. })
+        | Reply::Raised(Raised::Raised)
+        | Reply::Healed(Healed::Healed)
+        | Reply::Forced(Forced::Removed(_))
+        | Reply::Released(_)
+        | Reply::Tampered => false,
         _ => true,
     }
 }
@@ -92,13 +93,13 @@ impl Witness {
         }
     }
 
-    fn check_fence(&mut self, step: &Step, answer: &Answer) -> Checked {
-        let (number, token) = match (answer, &step.operation) {
-            (Answer::Acquired(Acquired::Granted(grant)), _) => match (grant.fence, grant.novelty) {
+    fn check_fence(&mut self, step: &Step, reply: &Reply) -> Checked {
+        let (number, token) = match (reply, &step.operation) {
+            (Reply::Acquired(Acquired::Granted(grant)), _) => match (grant.fence, grant.novelty) {
                 (Fence::Token(number), Novelty::Fresh) => (number, step.token),
                 _ => return Ok(()),
             },
-            (Answer::Exchanged(Exchanged::Granted(grant)), Operation::Exchange { to }) => {
+            (Reply::Exchanged(Exchanged::Granted(grant)), Operation::Exchange { to }) => {
                 match (grant.fence, grant.novelty) {
                     (Fence::Token(number), Novelty::Fresh) => (number, *to),
                     _ => return Ok(()),
@@ -134,7 +135,7 @@ impl Witness {
 /// Runs a sequence, calling `check` after each step.
 fn run(
     steps: &[Step],
-    check: impl Fn(&mut Witness, &Step, &Answer, &Seen<'_>) -> Checked,
+    check: impl Fn(&mut Witness, &Step, &Reply, &Seen<'_>) -> Checked,
 ) -> Checked {
     let mut table = table();
     let mut witness = Witness::default();
@@ -144,11 +145,11 @@ fn run(
         let now = at(micros);
         let before = visible(&table, now);
         witness.handle_time(&before, now);
-        let answer = step.apply(&mut table, now);
+        let reply = step.apply(&mut table, now);
         let after = visible(&table, now);
         let seen = Seen { table: &table, before: &before, after: &after, now };
-        check(&mut witness, step, &answer, &seen).map_err(|error| {
-            TestCaseError::fail(format!("{error}: {answer:?} after {}", story(steps, index)))
+        check(&mut witness, step, &reply, &seen).map_err(|error| {
+            TestCaseError::fail(format!("{error}: {reply:?} after {}", story(steps, index)))
         })?;
         witness.handle_change(&before, &after, now);
     }
@@ -162,8 +163,8 @@ struct Seen<'a> {
     now: StoreNow,
 }
 
-fn refusals_change_nothing(step: &Step, answer: &Answer, seen: &Seen<'_>) -> Checked {
-    if says_unchanged(answer) {
+fn refusals_change_nothing(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
+    if says_unchanged(reply) {
         prop_assert_eq!(seen.before, seen.after, "refused, and changed all the same");
     }
     for at in NAMES.map(name).iter().filter(|at| !step.touches(at)) {
@@ -197,15 +198,15 @@ fn ends_move_only_as_the_verb_says(step: &Step, seen: &Seen<'_>) -> Checked {
     Ok(())
 }
 
-fn success_means_all_names(step: &Step, answer: &Answer, seen: &Seen<'_>) -> Checked {
-    let holder = match (answer, &step.operation) {
-        (Answer::Exchanged(Exchanged::Granted(_)), Operation::Exchange { to }) => *to,
-        (Answer::Acquired(Acquired::Granted(_)), _)
-        | (Answer::Renewed(Renewed::Extended { .. }), _)
-        | (Answer::Shortened(Shortened::Shortened { .. }), _)
-        | (Answer::Raised(Raised::Raised), _)
-        | (Answer::Healed(Healed::Healed), _) => step.token,
-        (Answer::Released(Released::Held), _) => {
+fn success_means_all_names(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
+    let holder = match (reply, &step.operation) {
+        (Reply::Exchanged(Exchanged::Granted(_)), Operation::Exchange { to }) => *to,
+        (Reply::Acquired(Acquired::Granted(_)), _)
+        | (Reply::Renewed(Renewed::Extended { .. }), _)
+        | (Reply::Shortened(Shortened::Shortened { .. }), _)
+        | (Reply::Raised(Raised::Raised), _)
+        | (Reply::Healed(Healed::Healed), _) => step.token,
+        (Reply::Released(Released::Held), _) => {
             for at in &step.names {
                 prop_assert!(live(seen.after, at, seen.now).is_none(), "{} is not free", at);
             }
@@ -220,24 +221,24 @@ fn success_means_all_names(step: &Step, answer: &Answer, seen: &Seen<'_>) -> Che
     Ok(())
 }
 
-fn nothing_comes_back(witness: &Witness, step: &Step, answer: &Answer, seen: &Seen<'_>) -> Checked {
+fn nothing_comes_back(witness: &Witness, step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
     let ended = |at: &LockName| witness.ended.contains(&(at.clone(), step.token));
-    match answer {
-        Answer::Renewed(Renewed::Extended { .. })
-        | Answer::Shortened(Shortened::Shortened { .. })
-        | Answer::Raised(Raised::Raised)
-        | Answer::Exchanged(Exchanged::Granted(Grant { novelty: Novelty::Fresh, .. })) => {
+    match reply {
+        Reply::Renewed(Renewed::Extended { .. })
+        | Reply::Shortened(Shortened::Shortened { .. })
+        | Reply::Raised(Raised::Raised)
+        | Reply::Exchanged(Exchanged::Granted(Grant { novelty: Novelty::Fresh, .. })) => {
             for at in &step.names {
                 prop_assert!(!ended(at), "{} had ended at {}", step.token, at);
             }
         }
-        Answer::Acquired(Acquired::Granted(Grant { novelty: Novelty::Fresh, .. })) => {
+        Reply::Acquired(Acquired::Granted(Grant { novelty: Novelty::Fresh, .. })) => {
             for at in &step.names {
                 let remembered = seen.before.get(at).and_then(|record| record.token);
                 prop_assert_ne!(remembered, Some(step.token), "a retired token at {}", at);
             }
         }
-        Answer::Healed(Healed::Healed) => {
+        Reply::Healed(Healed::Healed) => {
             for at in &step.names {
                 let released = seen.before.get(at).is_some_and(|record| {
                     record.state == RecordState::Free && record.token == Some(step.token)
@@ -251,7 +252,7 @@ fn nothing_comes_back(witness: &Witness, step: &Step, answer: &Answer, seen: &Se
 }
 
 /// Checks that a request resent a moment later gets the same reply and has no effect.
-fn copies_are_harmless(step: &Step, answer: &Answer, seen: &Seen<'_>) -> Checked {
+fn copies_are_harmless(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
     const MOMENT: Duration = Duration::from_micros(3);
     let later = StoreNow::same(seen.now.lease.saturating_add(MOMENT));
     let mut table = seen.table.clone();
@@ -261,29 +262,25 @@ fn copies_are_harmless(step: &Step, answer: &Answer, seen: &Seen<'_>) -> Checked
         return Ok(());
     }
     let again = step.apply(&mut table, later);
-    match (answer, &again) {
-        (
-            Answer::Acquired(Acquired::Granted(first)),
-            Answer::Acquired(Acquired::Granted(second)),
-        )
+    match (reply, &again) {
+        (Reply::Acquired(Acquired::Granted(first)), Reply::Acquired(Acquired::Granted(second)))
         | (
-            Answer::Exchanged(Exchanged::Granted(first)),
-            Answer::Exchanged(Exchanged::Granted(second)),
+            Reply::Exchanged(Exchanged::Granted(first)),
+            Reply::Exchanged(Exchanged::Granted(second)),
         ) => {
             prop_assert_eq!(first.fence, second.fence);
             prop_assert_eq!(second.novelty, Novelty::Repeated);
             prop_assert_eq!(first.remaining - second.remaining, MOMENT);
         }
         (
-            Answer::Acquired(Acquired::Granted(first))
-            | Answer::Exchanged(Exchanged::Granted(first)),
+            Reply::Acquired(Acquired::Granted(first)) | Reply::Exchanged(Exchanged::Granted(first)),
             _,
         ) => {
             prop_assert!(first.remaining <= MOMENT, "a copy was answered {:?}", again);
         }
-        (Answer::Released(first), Answer::Released(second)) => prop_assert_eq!(first, second),
-        (Answer::Healed(Healed::Healed), second) => {
-            prop_assert_eq!(answer, second);
+        (Reply::Released(first), Reply::Released(second)) => prop_assert_eq!(first, second),
+        (Reply::Healed(Healed::Healed), second) => {
+            prop_assert_eq!(reply, second);
             return Ok(());
         }
         // A raise's fencing token follows the test clock, so the second request is not a copy.
@@ -319,7 +316,7 @@ proptest! {
 
     #[test]
     fn what_is_refused_changes_nothing(steps in steps(true)) {
-        run(&steps, |_, step, answer, seen| refusals_change_nothing(step, answer, seen))?;
+        run(&steps, |_, step, reply, seen| refusals_change_nothing(step, reply, seen))?;
     }
 
     #[test]
@@ -332,7 +329,7 @@ proptest! {
 
     #[test]
     fn success_is_on_all_names(steps in steps(true)) {
-        run(&steps, |_, step, answer, seen| success_means_all_names(step, answer, seen))?;
+        run(&steps, |_, step, reply, seen| success_means_all_names(step, reply, seen))?;
     }
 
     #[test]
@@ -342,13 +339,13 @@ proptest! {
 
     #[test]
     fn a_request_that_is_sent_again_is_harmless(steps in steps(true)) {
-        run(&steps, |_, step, answer, seen| copies_are_harmless(step, answer, seen))?;
+        run(&steps, |_, step, reply, seen| copies_are_harmless(step, reply, seen))?;
     }
 
     #[test]
     fn fencing_tokens_grow_and_are_unique(steps in steps(false).prop_map(records_are_kept)) {
-        run(&steps, |witness, step, answer, seen| {
-            witness.check_fence(step, answer)?;
+        run(&steps, |witness, step, reply, seen| {
+            witness.check_fence(step, reply)?;
             witness.check_writers(seen.after)
         })?;
     }
@@ -357,8 +354,8 @@ proptest! {
     fn fencing_tokens_grow_though_records_are_forgotten(
         steps in steps(false).prop_map(proposals_follow_the_clock)
     ) {
-        run(&steps, |witness, step, answer, seen| {
-            witness.check_fence(step, answer)?;
+        run(&steps, |witness, step, reply, seen| {
+            witness.check_fence(step, reply)?;
             witness.check_writers(seen.after)
         })?;
     }
@@ -367,8 +364,8 @@ proptest! {
 fn nothing_comes_back_with(
     witness: &mut Witness,
     step: &Step,
-    answer: &Answer,
+    reply: &Reply,
     seen: &Seen<'_>,
 ) -> Checked {
-    nothing_comes_back(witness, step, answer, seen)
+    nothing_comes_back(witness, step, reply, seen)
 }

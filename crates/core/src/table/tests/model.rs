@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, string::String, vec::Vec};
 use proptest::prelude::*;
 
 use super::{
-    operations::{Answer, Operation, Step, cases, steps, story},
+    operations::{Operation, Reply, Step, cases, steps, story},
     *,
 };
 use crate::{
@@ -176,13 +176,13 @@ impl History {
     fn release(&mut self, names: &Names, token: Token) -> String {
         let mut worst = 0;
         for at in names {
-            let answer = match self.last(at) {
+            let severity = match self.last(at) {
                 None => 1,
                 Some(past) if past.token != token => 2,
                 Some(past) if past.released || past.end > self.now => 0,
                 Some(_) => 1,
             };
-            worst = worst.max(answer);
+            worst = worst.max(severity);
             if self.live(at).is_some_and(|past| past.token == token) {
                 self.each_last(&Names::one(at.clone()), |past| past.released = true);
             }
@@ -192,38 +192,39 @@ impl History {
 }
 
 /// Converts the table's reply to the model's format.
-fn in_words(answer: &Answer) -> Option<String> {
+fn in_words(reply: &Reply) -> Option<String> {
     let grant = |grant: &Grant| match grant.novelty {
         Novelty::Fresh => "granted",
         Novelty::Repeated => "again",
     };
-    Some(match answer {
-        Answer::Acquired(Acquired::Granted(given))
-        | Answer::Exchanged(Exchanged::Granted(given)) => grant(given).into(),
-        Answer::Acquired(Acquired::Busy(busy)) | Answer::Healed(Healed::Busy(busy)) => {
+    Some(match reply {
+        Reply::Acquired(Acquired::Granted(given)) | Reply::Exchanged(Exchanged::Granted(given)) => {
+            grant(given).into()
+        }
+        Reply::Acquired(Acquired::Busy(busy)) | Reply::Healed(Healed::Busy(busy)) => {
             format!("busy {}", busy.name)
         }
-        Answer::Acquired(Acquired::Refused(why))
-        | Answer::Exchanged(Exchanged::Refused(why))
-        | Answer::Healed(Healed::Refused(why)) => format!("{why:?}"),
-        Answer::Renewed(Renewed::NotHeld(why))
-        | Answer::Shortened(Shortened::NotHeld(why))
-        | Answer::Exchanged(Exchanged::NotHeld(why))
-        | Answer::Raised(Raised::NotHeld(why)) => format!("{why:?}"),
-        Answer::Renewed(Renewed::Extended { remaining, .. })
-        | Answer::Shortened(Shortened::Shortened { remaining }) => {
+        Reply::Acquired(Acquired::Refused(why))
+        | Reply::Exchanged(Exchanged::Refused(why))
+        | Reply::Healed(Healed::Refused(why)) => format!("{why:?}"),
+        Reply::Renewed(Renewed::NotHeld(why))
+        | Reply::Shortened(Shortened::NotHeld(why))
+        | Reply::Exchanged(Exchanged::NotHeld(why))
+        | Reply::Raised(Raised::NotHeld(why)) => format!("{why:?}"),
+        Reply::Renewed(Renewed::Extended { remaining, .. })
+        | Reply::Shortened(Shortened::Shortened { remaining }) => {
             format!("{} us", remaining.as_micros())
         }
-        Answer::Released(released) => match released {
+        Reply::Released(released) => match released {
             Released::Withdrawn => "withdrawn".into(),
             Released::Held => "held".into(),
             Released::Expired => "expired".into(),
             Released::Taken => "taken".into(),
         },
-        Answer::Healed(Healed::Healed) => "healed".into(),
-        Answer::Forced(Forced::Removed(_)) => "removed".into(),
-        Answer::Forced(Forced::WasFree) => "free".into(),
-        Answer::Raised(_) => return None,
+        Reply::Healed(Healed::Healed) => "healed".into(),
+        Reply::Forced(Forced::Removed(_)) => "removed".into(),
+        Reply::Forced(Forced::WasFree) => "free".into(),
+        Reply::Raised(_) => return None,
         other => format!("{other:?}"),
     })
 }
@@ -240,10 +241,10 @@ proptest! {
             let step = &steps[index];
             micros += u64::try_from(step.pause.as_micros()).expect("a pause of seconds");
             let expected = history.apply(step, at(micros));
-            let answer = step.apply(&mut table, at(micros));
+            let reply = step.apply(&mut table, at(micros));
             prop_assert_eq!(
-                in_words(&answer), expected, "{} after {}",
-                describe(index, &answer), story(&steps, index)
+                in_words(&reply), expected, "{} after {}",
+                describe(index, &reply), story(&steps, index)
             );
         }
     }

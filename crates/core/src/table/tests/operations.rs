@@ -45,7 +45,7 @@ pub(super) enum Operation {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum Reply {
     Acquired(Acquired),
     Renewed(Renewed),
     Shortened(Shortened),
@@ -70,55 +70,55 @@ impl Step {
         Some(request)
     }
 
-    pub(super) fn apply(&self, table: &mut LockTable, now: StoreNow) -> Answer {
+    pub(super) fn apply(&self, table: &mut LockTable, now: StoreNow) -> Reply {
         let (names, token) = (self.names.clone(), self.token);
         match self.operation {
             Operation::Acquire { .. } => {
                 let request = self.acquire_request(now).expect("it is an acquire");
-                Answer::Acquired(table.acquire(&request, now))
+                Reply::Acquired(table.acquire(&request, now))
             }
             Operation::Renew => {
                 let mut request = RenewRequest::new(names, token, self.ttl);
                 request.retain = self.retain;
-                Answer::Renewed(table.renew(&[request], now).remove(0))
+                Reply::Renewed(table.renew(&[request], now).remove(0))
             }
             Operation::Shorten => {
                 let mut request = ShortenRequest::new(names, token, self.ttl);
                 request.retain = self.retain;
-                Answer::Shortened(table.shorten(&request, now))
+                Reply::Shortened(table.shorten(&request, now))
             }
             Operation::Release => {
                 let mut request = ReleaseRequest::new(names, token);
                 request.retain = self.retain;
-                Answer::Released(table.release(&request, now))
+                Reply::Released(table.release(&request, now))
             }
             Operation::Exchange { to } => {
                 let mut request = ExchangeRequest::new(names, token, to, self.ttl);
                 request.retain = self.retain;
-                Answer::Exchanged(table.exchange_token(&request, now))
+                Reply::Exchanged(table.exchange_token(&request, now))
             }
             Operation::Raise(offset) => {
                 let request = RaiseFenceRequest::new(names, token, near(now, offset));
-                Answer::Raised(table.raise_fence(&request, now))
+                Reply::Raised(table.raise_fence(&request, now))
             }
             Operation::Heal(offset) => {
                 let mut request = HealRequest::new(names, token, self.ttl);
                 request.retain = self.retain;
                 request.fencing_token = offset.map(|offset| near(now, offset));
-                Answer::Healed(table.heal(&request, now))
+                Reply::Healed(table.heal(&request, now))
             }
             Operation::Force => {
                 let mut request = ForceReleaseRequest::new(names.first().clone());
                 request.retain = self.retain;
-                Answer::Forced(table.force_release(&request, now))
+                Reply::Forced(table.force_release(&request, now))
             }
             Operation::Plant => {
                 table.plant_foreign(names.first().clone(), ForeignKind::String);
-                Answer::Tampered
+                Reply::Tampered
             }
             Operation::Delete => {
                 table.delete(names.first());
-                Answer::Tampered
+                Reply::Tampered
             }
         }
     }

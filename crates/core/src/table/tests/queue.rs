@@ -17,10 +17,11 @@ fn waiter(number: u8) -> AcquireRequest {
     asked
 }
 
-fn heard_at(number: u8, listener: u64) -> AcquireRequest {
-    let mut asked = waiter(number);
-    asked.listener = Some(ListenerId::from_u64(listener));
-    asked
+/// Returns a [`waiter`] request whose wakeups go to `listener`.
+fn subscribed_waiter(number: u8, listener: u64) -> AcquireRequest {
+    let mut request = waiter(number);
+    request.listener = Some(ListenerId::from_u64(listener));
+    request
 }
 
 fn queued(answer: Acquired) -> Queued {
@@ -111,11 +112,11 @@ fn a_full_line_refuses_and_changes_nothing_but_keeps_who_is_in_it() {
 fn a_place_that_nobody_hears_is_passed_over_in_the_same_step() {
     let mut table = held();
     let gone = ListenerId::from_u64(7);
-    let _ = queued(table.acquire(&heard_at(2, 7), ms(0)));
-    let _ = queued(table.acquire(&heard_at(3, 7), ms(0)));
-    let _ = queued(table.acquire(&heard_at(4, 8), ms(0)));
-    let _ = queued(table.acquire(&heard_at(5, 7), ms(0)));
-    let _ = queued(table.acquire(&heard_at(6, 9), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(2, 7), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(3, 7), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(4, 8), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(5, 7), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(6, 9), ms(0)));
     table.set_gone(gone);
     let _ = table.take_mail();
     assert_eq!(release(&mut table, 1, ms(10)), Released::Held);
@@ -139,7 +140,7 @@ fn one_step_passes_over_a_thousand_and_the_next_step_goes_on() {
         Token::from_bytes(bytes)
     };
     for index in 0..1_500 {
-        let mut asked = heard_at(0, 7);
+        let mut asked = subscribed_waiter(0, 7);
         asked.token = number(index);
         let _ = queued(table.acquire(&asked, ms(0)));
     }
@@ -168,11 +169,11 @@ fn a_line_of_lapsed_places_is_swept_and_a_line_with_one_that_is_not_stays() {
 #[test]
 fn a_shortened_lease_tells_the_first_in_line_its_end_and_goes_to_it_then() {
     let mut table = held();
-    let _ = queued(table.acquire(&heard_at(2, 7), ms(0)));
+    let _ = queued(table.acquire(&subscribed_waiter(2, 7), ms(0)));
     let _ = table.take_mail();
     let _ = table.shorten(&ShortenRequest::new(name("k"), token(1), ttl(50)), ms(10));
-    let told = (ListenerId::from_u64(7), Wakeup::Next(token(2), millis(50)));
-    assert_eq!(table.take_mail(), [told]);
+    let wakeup = (ListenerId::from_u64(7), Wakeup::Next(token(2), millis(50)));
+    assert_eq!(table.take_mail(), [wakeup]);
     let end = ms(60).lease.as_micros();
     assert_eq!(queued(table.clone().acquire(&waiter(2), at(end - 1))).position, 1);
     assert_eq!(granted(&table.acquire(&waiter(2), at(end))).novelty, Novelty::Fresh);

@@ -37,7 +37,7 @@ struct Step {
 
 #[derive(Clone, Debug)]
 enum Operation {
-    Ask {
+    Acquire {
         /// The claim period and queue entry lifetime, in milliseconds.
         place: Option<(u64, u64)>,
         listener: Option<u64>,
@@ -73,7 +73,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 fn operation() -> impl Strategy<Value = Operation> {
     let place = prop_oneof![Just((10, 20)), Just((10, 1_000)), Just((500, 60_000))];
-    let ask = (
+    let acquire = (
         prop::option::weighted(0.85, place),
         prop::option::weighted(0.5, 0..LISTENERS),
         prop_oneof![3 => Just(0u32), 1 => 1u32..50],
@@ -81,8 +81,8 @@ fn operation() -> impl Strategy<Value = Operation> {
         prop::option::weighted(0.2, prop_oneof![0u64..5_000, Just(10_000_001)]),
     );
     prop_oneof![
-        16 => ask.prop_map(|(place, listener, reserve, barging, floor)| {
-            Operation::Ask { place, listener, reserve, barging, floor }
+        16 => acquire.prop_map(|(place, listener, reserve, barging, floor)| {
+            Operation::Acquire { place, listener, reserve, barging, floor }
         }),
         3 => prop_oneof![Just(0u32), 1u32..50].prop_map(Operation::Renew),
         1 => Just(Operation::Shorten),
@@ -96,7 +96,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 }
 
 #[derive(Debug)]
-enum Answer {
+enum Reply {
     Acquired(Acquired),
     Renewed(Renewed),
     Released(Released),
@@ -160,69 +160,69 @@ impl World {
         Token::from_bytes(bytes)
     }
 
-    fn apply(&mut self, step: &Step) -> Answer {
+    fn apply(&mut self, step: &Step) -> Reply {
         let (own, token, now) = (names(CLIENTS[step.client]), self.tokens[step.client], self.now);
         let (span, retain) = (ttl(step.ttl), Retain::new(millis(step.retain)));
         match step.operation {
-            Operation::Ask { place, listener, reserve, barging, floor } => {
-                let mut asked = AcquireRequest::new(own, token, span);
-                asked.place =
+            Operation::Acquire { place, listener, reserve, barging, floor } => {
+                let mut request = AcquireRequest::new(own, token, span);
+                request.place =
                     place.map(|(claim, live)| PlaceRequest::new(ttl(claim), millis(live)));
-                asked.listener = listener.map(ListenerId::from_u64);
-                asked.floor = floor.map(|ahead| fencing_token(now.wall.as_micros() + ahead));
-                (asked.retain, asked.reserve, asked.barging) = (retain, reserve, barging);
-                Answer::Acquired(self.table.acquire(&asked, now))
+                request.listener = listener.map(ListenerId::from_u64);
+                request.floor = floor.map(|ahead| fencing_token(now.wall.as_micros() + ahead));
+                (request.retain, request.reserve, request.barging) = (retain, reserve, barging);
+                Reply::Acquired(self.table.acquire(&request, now))
             }
             Operation::Renew(reserve) => {
-                let mut asked = RenewRequest::new(own, token, span);
-                (asked.retain, asked.reserve) = (retain, reserve);
-                Answer::Renewed(self.table.renew(&[asked], now).remove(0))
+                let mut request = RenewRequest::new(own, token, span);
+                (request.retain, request.reserve) = (retain, reserve);
+                Reply::Renewed(self.table.renew(&[request], now).remove(0))
             }
             Operation::Shorten => {
                 let _ = self.table.shorten(&ShortenRequest::new(own, token, span), now);
-                Answer::Other
+                Reply::Other
             }
             Operation::Release => {
-                let mut asked = ReleaseRequest::new(own, token);
-                asked.retain = retain;
-                Answer::Released(self.table.release(&asked, now))
+                let mut request = ReleaseRequest::new(own, token);
+                request.retain = retain;
+                Reply::Released(self.table.release(&request, now))
             }
             Operation::Exchange => {
                 let to = self.fresh_token();
-                let asked = ExchangeRequest::new(own, token, to, span);
-                let answer = self.table.exchange_token(&asked, now);
-                if matches!(answer, Exchanged::Granted(_)) {
+                let request = ExchangeRequest::new(own, token, to, span);
+                let reply = self.table.exchange_token(&request, now);
+                if matches!(reply, Exchanged::Granted(_)) {
                     self.tokens[step.client] = to;
                 }
-                Answer::Exchanged(answer)
+                Reply::Exchanged(reply)
             }
             Operation::Force => {
                 let _ =
                     self.table.force_release(&ForceReleaseRequest::new(own.first().clone()), now);
-                Answer::Other
+                Reply::Other
             }
             Operation::Revoke => {
-                Answer::Revoked(self.table.revoke(&RevokeRequest::new(own.first().clone()), now))
+                Reply::Revoked(self.table.revoke(&RevokeRequest::new(own.first().clone()), now))
             }
             Operation::Gone(listener) => {
                 let listener = ListenerId::from_u64(listener);
                 self.gone.insert(listener);
                 self.table.set_gone(listener);
-                Answer::Other
+                Reply::Other
             }
             Operation::Sweep => {
                 self.table.sweep(now);
-                Answer::Other
+                Reply::Other
             }
         }
     }
 
     /// Starts a new attempt if the client's current one has ended.
-    fn go_on(&mut self, step: &Step, answer: &Answer) {
-        let over = match answer {
-            Answer::Acquired(answer) => *answer == Acquired::Refused(Refusal::TokenRetired),
-            Answer::Released(answer) => {
-                if *answer == Released::Withdrawn {
+    fn go_on(&mut self, step: &Step, reply: &Reply) {
+        let over = match reply {
+            Reply::Acquired(reply) => *reply == Acquired::Refused(Refusal::TokenRetired),
+            Reply::Released(reply) => {
+                if *reply == Released::Withdrawn {
                     self.withdrawn.insert(self.tokens[step.client]);
                 }
                 true
@@ -250,7 +250,7 @@ struct Seen<'a> {
     step: &'a Step,
     /// The caller's token.
     token: Token,
-    answer: &'a Answer,
+    reply: &'a Reply,
     before: &'a State,
     after: &'a State,
     outbox: &'a [(ListenerId, Wakeup)],
@@ -263,9 +263,9 @@ impl Seen<'_> {
 
     fn is_fresh_grant(&self) -> bool {
         matches!(
-            self.answer,
-            Answer::Acquired(Acquired::Granted(Grant { novelty: Novelty::Fresh, .. }))
-                | Answer::Exchanged(Exchanged::Granted(_))
+            self.reply,
+            Reply::Acquired(Acquired::Granted(Grant { novelty: Novelty::Fresh, .. }))
+                | Reply::Exchanged(Exchanged::Granted(_))
         )
     }
 
@@ -298,16 +298,16 @@ impl Seen<'_> {
         Ok(())
     }
 
-    fn answers_say_the_truth(&self) -> Checked {
-        match self.answer {
-            Answer::Acquired(Acquired::Queued(queued)) => {
+    fn replies_match_the_queue(&self) -> Checked {
+        match self.reply {
+            Reply::Acquired(Acquired::Queued(queued)) => {
                 let line = &self.after.lines[&queued.busy.name];
                 let at = line.iter().position(|place| place.token == self.token);
                 prop_assert_eq!(at.map(|index| index + 1), usize::try_from(queued.position).ok());
                 prop_assert_eq!(line.len(), queued.busy.holder.waiting as usize);
                 prop_assert!(self.after.live(&queued.busy.name, self.world.now).is_some());
             }
-            Answer::Acquired(Acquired::Busy(busy)) => {
+            Reply::Acquired(Acquired::Busy(busy)) => {
                 let line = &self.after.lines[&busy.name];
                 prop_assert_eq!(line.len(), busy.holder.waiting as usize);
             }
@@ -352,7 +352,7 @@ impl Seen<'_> {
             let state = if place.is_set { RecordState::Reserved } else { RecordState::Held };
             prop_assert_eq!(new.state, state);
             prop_assert_eq!(new.end, now.lease.saturating_add(place.claim.as_duration()));
-            self.is_told_once(place)?;
+            self.is_notified_once(place)?;
         }
         Ok(())
     }
@@ -360,7 +360,7 @@ impl Seen<'_> {
     fn nobody_was_overtaken(&self, at: &LockName, first: Option<&Place>) -> Checked {
         let barges = matches!(
             self.step.operation,
-            Operation::Ask { barging: true, .. } | Operation::Exchange
+            Operation::Acquire { barging: true, .. } | Operation::Exchange
         );
         let reserved = self
             .before
@@ -382,8 +382,9 @@ impl Seen<'_> {
         holds || matches!(self.step.operation, Operation::Force)
     }
 
-    fn is_told_once(&self, place: &Place) -> Checked {
-        let told = |wakeup: &Wakeup| match wakeup {
+    /// Checks that a waiter with a listener receives exactly one wakeup for its hand-off.
+    fn is_notified_once(&self, place: &Place) -> Checked {
+        let is_hand_off = |wakeup: &Wakeup| match wakeup {
             Wakeup::Granted(hand_off) => hand_off.seen == place.seen && !place.is_set,
             Wakeup::Turn(_) => place.is_set,
             _ => false,
@@ -392,7 +393,7 @@ impl Seen<'_> {
             .outbox
             .iter()
             .filter(|(to, wakeup)| Some(*to) == place.listener && wakeup.token() == place.token)
-            .filter(|(_, wakeup)| told(wakeup))
+            .filter(|(_, wakeup)| is_hand_off(wakeup))
             .count();
         prop_assert_eq!(count, usize::from(place.listener.is_some()), "{:?}", self.outbox);
         Ok(())
@@ -417,10 +418,10 @@ impl Seen<'_> {
 
     /// Checks that a step leaves its names free only if no waiter is due a hand-off.
     fn nobody_is_forgotten(&self) -> Checked {
-        let passes_on = match (&self.step.operation, self.answer) {
-            (Operation::Ask { barging: true, .. }, _)
-            | (_, Answer::Acquired(Acquired::Refused(Refusal::TokenRetired))) => return Ok(()),
-            (Operation::Ask { .. } | Operation::Release, _) => CLIENTS[self.step.client],
+        let passes_on = match (&self.step.operation, self.reply) {
+            (Operation::Acquire { barging: true, .. }, _)
+            | (_, Reply::Acquired(Acquired::Refused(Refusal::TokenRetired))) => return Ok(()),
+            (Operation::Acquire { .. } | Operation::Release, _) => CLIENTS[self.step.client],
             (Operation::Force, _) => &CLIENTS[self.step.client][..1],
             _ => return Ok(()),
         };
@@ -439,22 +440,26 @@ impl Seen<'_> {
     }
 
     fn refusals_change_nothing(&self) -> Checked {
-        let unchanged = match self.answer {
-            Answer::Acquired(Acquired::Refused(why)) => *why != Refusal::FenceAhead,
-            Answer::Renewed(answer) => matches!(answer, Renewed::NotHeld(_)),
-            Answer::Exchanged(answer) => !matches!(answer, Exchanged::Granted(_)),
-            Answer::Revoked(answer) => !matches!(answer, Revoked::Requested(_)),
+        let unchanged = match self.reply {
+            Reply::Acquired(Acquired::Refused(why)) => *why != Refusal::FenceAhead,
+            Reply::Renewed(reply) => matches!(reply, Renewed::NotHeld(_)),
+            Reply::Exchanged(reply) => !matches!(reply, Exchanged::Granted(_)),
+            Reply::Revoked(reply) => !matches!(reply, Revoked::Requested(_)),
             _ => false,
         };
         if unchanged {
             prop_assert_eq!(self.before, self.after, "refused, and changed all the same");
-            prop_assert!(self.outbox.is_empty(), "refused, and told: {:?}", self.outbox);
+            prop_assert!(
+                self.outbox.is_empty(),
+                "a refused request sent wakeups: {:?}",
+                self.outbox
+            );
         }
         // A refused, busy or repeated acquire does not change a held name either.
         let tries = matches!(
-            self.answer,
-            Answer::Acquired(Acquired::Refused(_) | Acquired::Busy(_))
-                | Answer::Acquired(Acquired::Granted(Grant { novelty: Novelty::Repeated, .. }))
+            self.reply,
+            Reply::Acquired(Acquired::Refused(_) | Acquired::Busy(_))
+                | Reply::Acquired(Acquired::Granted(Grant { novelty: Novelty::Repeated, .. }))
         );
         for at in NAMES.map(name) {
             let held = self.before.live(&at, self.world.now).is_some();
@@ -505,24 +510,24 @@ proptest! {
             let before = State::of(&world.table, world.now);
             let token = world.tokens[step.client];
             let _ = world.table.take_mail();
-            let answer = world.apply(step);
+            let reply = world.apply(step);
             let outbox = world.table.take_mail();
             let after = State::of(&world.table, world.now);
             let seen = Seen {
-                world: &world, step, token, answer: &answer, before: &before, after: &after, outbox: &outbox,
+                world: &world, step, token, reply: &reply, before: &before, after: &after, outbox: &outbox,
             };
             let checked = seen
                 .lines_keep_the_order_of_arrival()
-                .and_then(|()| seen.answers_say_the_truth())
+                .and_then(|()| seen.replies_match_the_queue())
                 .and_then(|()| seen.leases_go_to_the_first_in_line())
                 .and_then(|()| seen.a_live_lease_is_left_alone())
                 .and_then(|()| seen.nobody_is_forgotten())
                 .and_then(|()| seen.refusals_change_nothing());
             let checked = checked.and_then(|()| world.check_fences(&before, &after));
             checked.map_err(|error| TestCaseError::fail(format!(
-                "{error}: {answer:?} after {:#?}", &steps[..=index]
+                "{error}: {reply:?} after {:#?}", &steps[..=index]
             )))?;
-            world.go_on(step, &answer);
+            world.go_on(step, &reply);
         }
     }
 }

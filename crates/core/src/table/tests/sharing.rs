@@ -392,8 +392,11 @@ fn everybody_is_asked_back_and_force_frees_them_all() {
     let asked = table.revoke(&RevokeRequest::new(name("k")), ms(1));
     assert!(matches!(asked, Revoked::Requested(_)));
     assert_eq!(table.take_mail().len(), 2);
-    let told = |answer| matches!(answer, Renewed::Extended { revoked: true, .. });
-    assert!(told(renew(&mut table, 1, 1_000, ms(2))) && told(renew(&mut table, 2, 1_000, ms(2))));
+    let is_revoked = |reply| matches!(reply, Renewed::Extended { revoked: true, .. });
+    assert!(
+        is_revoked(renew(&mut table, 1, 1_000, ms(2)))
+            && is_revoked(renew(&mut table, 2, 1_000, ms(2)))
+    );
     let forced = table.force_release(&ForceReleaseRequest::new(name("k")), ms(3));
     assert!(matches!(forced, Forced::Removed(_)));
     assert_eq!(give(&mut table, 1, ms(4)), Released::Expired);

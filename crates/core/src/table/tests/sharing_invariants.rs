@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, Debug)]
 enum Step {
     Pass(u64),
-    Ask { mode: Mode, token: u8, ttl: u64, waits: bool },
+    Acquire { mode: Mode, token: u8, ttl: u64, waits: bool },
     Release(u8),
     Renew(u8),
     Downgrade(u8),
@@ -43,7 +43,7 @@ fn steps(mode: BoxedStrategy<Mode>) -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         3 => prop_oneof![Just(0u64), Just(1), Just(49), Just(50), Just(1_000)].prop_map(Step::Pass),
         9 => (mode, token(), ttl, prop::bool::weighted(0.7)).prop_map(
-            |(mode, token, ttl, waits)| Step::Ask { mode, token, ttl, waits }
+            |(mode, token, ttl, waits)| Step::Acquire { mode, token, ttl, waits }
         ),
         6 => token().prop_map(Step::Release),
         2 => token().prop_map(Step::Renew),
@@ -125,20 +125,20 @@ fn check(steps: Vec<Step>) {
                 millis += span;
                 continue;
             }
-            Step::Ask { mode, token: by, ttl: span, waits } => {
+            Step::Acquire { mode, token: by, ttl: span, waits } => {
                 // A token always requests the same mode.
                 let mode = history.modes.entry(token(by)).or_insert(mode).clone();
-                let mut asked = AcquireRequest::new(names(&["k"]), token(by), ttl(span));
-                asked.mode = mode.clone();
-                asked.place = waits.then(|| PlaceRequest::new(ttl(500), super::millis(5_000)));
-                asked.listener = Some(crate::ListenerId::from_u64(by.into()));
-                let answer = table.acquire(&asked, now);
+                let mut request = AcquireRequest::new(names(&["k"]), token(by), ttl(span));
+                request.mode = mode.clone();
+                request.place = waits.then(|| PlaceRequest::new(ttl(500), super::millis(5_000)));
+                request.listener = Some(crate::ListenerId::from_u64(by.into()));
+                let reply = table.acquire(&request, now);
                 // Repeated grants and refusals do not advance the queue.
-                moved = match &answer {
+                moved = match &reply {
                     Acquired::Granted(grant) => grant.novelty == Novelty::Fresh,
-                    answer => !matches!(answer, Acquired::Refused(_) | Acquired::Foreign(_)),
+                    reply => !matches!(reply, Acquired::Refused(_) | Acquired::Foreign(_)),
                 };
-                if let Acquired::Granted(grant) = answer {
+                if let Acquired::Granted(grant) = reply {
                     let record = table.record(&name("k")).expect("it is held");
                     if let (Mode::Permits { .. }, Novelty::Fresh) = (&mode, grant.novelty) {
                         let crowd = record.crowd.as_ref().expect("permits are shares");
@@ -164,8 +164,8 @@ fn check(steps: Vec<Step>) {
                 }
             }
             Step::Limit(limit) => {
-                let answer = table.set_limit(&SetLimitRequest::new(name("k"), limit), now);
-                moved = matches!(answer, LimitSet::Set { .. });
+                let reply = table.set_limit(&SetLimitRequest::new(name("k"), limit), now);
+                moved = matches!(reply, LimitSet::Set { .. });
             }
         }
         for (_, wakeup) in table.take_mail() {
