@@ -157,10 +157,10 @@ impl Connection {
     /// Installs a busy handler that retries for about a millisecond. That is enough to find a gap
     /// between writers, without blocking other processes behind a stalled one.
     pub(crate) fn insist(&mut self) -> rusqlite::Result<()> {
-        const LOOKS: i32 = 1_000;
-        self.sql.busy_handler(Some(|looks| {
+        const MAX_RETRIES: i32 = 1_000;
+        self.sql.busy_handler(Some(|retries| {
             std::thread::yield_now();
-            looks < LOOKS
+            retries < MAX_RETRIES
         }))
     }
 

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The maximum number of rows scanned per page, which takes a few milliseconds.
-const MAX_LOOKS: usize = 10_000;
+const MAX_SCANNED_ROWS: usize = 10_000;
 
 const SELECT: &str =
     concat!("SELECT ", columns!(), ", name FROM lock WHERE name > ?1 AND name >= ?2 ORDER BY name");
@@ -26,16 +26,16 @@ impl Transaction<'_> {
         let mut locks = Vec::new();
         let mut select = self.sql.prepare_cached(SELECT)?;
         let mut rows = select.query(params![last, request.prefix])?;
-        let mut looks = 0;
+        let mut scanned = 0;
         while let Some(row) = rows.next()? {
             let name = row.get_ref(NAME)?.as_blob()?;
             if !name.starts_with(&request.prefix) {
                 break;
             }
-            if looks == MAX_LOOKS {
+            if scanned == MAX_SCANNED_ROWS {
                 return Ok(Page::new(locks, Some(Cursor::new(last))));
             }
-            looks += 1;
+            scanned += 1;
             if let Ok(lock) = LockName::new(name) {
                 let slot = self.complete(&lock, Slot::of(row, self.here, self.now))?;
                 let seen = self.inspection(rules, &InspectRequest::new(lock.clone()), &slot);

@@ -15,7 +15,7 @@ use rusqlite::Result;
 use crate::{
     partial_load::Purpose,
     queue::WaitQueues,
-    row::{Ours, Slot},
+    row::{LockRow, Slot},
     sweep,
     transaction::{Rebind, Transaction},
 };
@@ -83,7 +83,9 @@ impl Transaction<'_> {
         let names = Names::one(request.name.clone());
         let binding = match self.load(&request.name)? {
             // Process IDs from another boot or time namespace are not valid here.
-            Slot::Ours(Ours { bound: Some(bound), written_here: true, .. }) => bound.binding(),
+            Slot::Present(LockRow { bound: Some(bound), written_here: true, .. }) => {
+                bound.binding()
+            }
             _ => Binding::Unbound,
         };
         let answer = self.apply(&names, Rebind::Keep, |records, queues| {
@@ -240,7 +242,9 @@ impl Transaction<'_> {
     /// Returns the record to pass to the rules, unless its retention period has ended.
     fn remembered<'s>(&self, slot: &'s Slot) -> Option<&'s Record> {
         match slot {
-            Slot::Ours(ours) => Some(&ours.record).filter(|record| !record.is_forgotten(self.now)),
+            Slot::Present(lock) => {
+                Some(&lock.record).filter(|record| !record.is_forgotten(self.now))
+            }
             Slot::Absent | Slot::Foreign(_) => None,
         }
     }
@@ -249,7 +253,7 @@ impl Transaction<'_> {
 /// Returns the queue length stored in the lock's row.
 fn waiting(slot: &Slot) -> u32 {
     match slot {
-        Slot::Ours(ours) => ours.waiting,
+        Slot::Present(lock) => lock.waiting,
         Slot::Absent | Slot::Foreign(_) => 0,
     }
 }

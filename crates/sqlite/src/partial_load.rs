@@ -11,7 +11,7 @@ use fencelock_core::{Crowd, Kind, LockName, Mode, Token};
 use rusqlite::{OptionalExtension as _, Result, params};
 
 use crate::{
-    row::{Ours, Slot},
+    row::{LockRow, Slot},
     share,
     transaction::Transaction,
 };
@@ -40,13 +40,13 @@ impl Transaction<'_> {
         purpose: Purpose<'_>,
     ) -> Result<Slot> {
         let mut slot = self.load_row(name)?;
-        if let Slot::Ours(ours) = &mut slot
-            && let Some(other) = self.other_holder(name, ours, token, purpose)?
+        if let Slot::Present(lock) = &mut slot
+            && let Some(other) = self.other_holder(name, lock, token, purpose)?
             && let Some(shares) = share::pair(self, name, [token, other])?
             && shares.iter().all(|share| share.end > self.now.lease)
         {
-            ours.unloaded_end = Some(ours.record.end);
-            ours.set_shares(shares, self.now);
+            lock.unloaded_end = Some(lock.record.end);
+            lock.set_shares(shares, self.now);
             return Ok(slot);
         }
         self.complete(name, slot)
@@ -56,18 +56,18 @@ impl Transaction<'_> {
     fn other_holder(
         &self,
         name: &LockName,
-        ours: &Ours,
+        lock: &LockRow,
         token: Token,
         purpose: Purpose<'_>,
     ) -> Result<Option<Token>> {
-        let (kind, name) = (ours.record.kind, name.as_bytes());
-        let Some(crowd) = &ours.record.crowd else { return Ok(None) };
+        let (kind, name) = (lock.record.kind, name.as_bytes());
+        let Some(crowd) = &lock.record.crowd else { return Ok(None) };
         // The steps of a latch share an expiry, and re-entrant holds share a fencing token.
         if !matches!(kind, Kind::Lock | Kind::Semaphore) || crowd.owner.is_some() {
             return Ok(None);
         }
         let read = |row: &rusqlite::Row<'_>| Ok(row.get(0).ok().map(Token::from_bytes));
-        let other = match (purpose, ours.waiting) {
+        let other = match (purpose, lock.waiting) {
             (Purpose::Renew, _) | (Purpose::Release, 0) => {
                 self.sql.prepare_cached(ANY_OTHER)?.query_row(params![name, token.as_bytes()], read)
             }

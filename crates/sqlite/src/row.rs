@@ -41,17 +41,17 @@ pub(crate) enum Slot {
     /// A row that this store must not modify.
     Foreign(ForeignKind),
     /// A Fencelock record, which may have expired.
-    Ours(Ours),
+    Present(LockRow),
 }
 
 /// A record with its SQLite-specific fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ours {
+pub(crate) struct LockRow {
     /// The record to pass to the rules.
     pub(crate) record: Record,
     /// The processes that the lease is bound to.
     pub(crate) bound: Option<Bound>,
-    /// Whether it was written on our boot and in our time namespace.
+    /// Whether the row was written in this process's boot and time namespace.
     pub(crate) written_here: bool,
     /// The length of the wait queue.
     pub(crate) waiting: u32,
@@ -61,7 +61,7 @@ pub(crate) struct Ours {
     pub(crate) unloaded_end: Option<StoreTime>,
 }
 
-impl Ours {
+impl LockRow {
     /// Remembers the loaded shares, and adds the live ones to the record.
     pub(crate) fn set_shares(&mut self, shares: Vec<Share>, now: StoreNow) {
         if let Some(crowd) = &mut self.record.crowd {
@@ -133,11 +133,11 @@ impl Slot {
         };
         let known = Kind::ALL.into_iter().any(|kind| kind_column(kind) == stored.kind);
         let foreign = (!known).then(|| ForeignKind::Kind(stored.kind.into()));
-        let ours = stored.into_ours(here, now);
+        let lock = stored.into_lock_row(here, now);
         match foreign {
             // A lock of an unknown kind blocks the name only until it expires.
-            Some(kind) if ours.record.is_live(now) => Self::Foreign(kind),
-            _ => Self::Ours(ours),
+            Some(kind) if lock.record.is_live(now) => Self::Foreign(kind),
+            _ => Self::Present(lock),
         }
     }
 }
@@ -197,7 +197,7 @@ impl<'r> Stored<'r> {
         })
     }
 
-    fn into_ours(self, here: &Surroundings, now: StoreNow) -> Ours {
+    fn into_lock_row(self, here: &Surroundings, now: StoreNow) -> LockRow {
         let Self { mut record, bound, waiting, .. } = self;
         let written_here = self.boot == here.boot.as_slice()
             && self.time_namespace == to_column(here.time_namespace);
@@ -211,7 +211,7 @@ impl<'r> Stored<'r> {
         } else {
             record.end = now.lease.saturating_add(self.wall_end.saturating_since(now.wall));
         }
-        Ours { record, bound, written_here, waiting, shares: Vec::new(), unloaded_end: None }
+        LockRow { record, bound, written_here, waiting, shares: Vec::new(), unloaded_end: None }
     }
 }
 

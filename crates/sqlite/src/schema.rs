@@ -310,10 +310,10 @@ impl Identity {
     }
 
     fn read(sql: &Connection) -> rusqlite::Result<Self> {
-        let ask = |question: &str| sql.query_row(question, [], |row| row.get(0));
+        let query = |pragma: &str| sql.query_row(pragma, [], |row| row.get(0));
         Ok(Self {
-            application: ask("PRAGMA application_id")?,
-            layout: ask("PRAGMA user_version")?,
+            application: query("PRAGMA application_id")?,
+            layout: query("PRAGMA user_version")?,
             objects: sql.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?,
         })
     }

@@ -37,28 +37,28 @@ pub(crate) fn next_look(forget_at: StoreTime, now: StoreNow) -> i64 {
 pub(crate) fn after_grant(transaction: &Transaction<'_>) -> rusqlite::Result<()> {
     let now = transaction.now;
     // If no row was inserted, sweep only occasionally, to remove older rows.
-    let looks = match transaction.made.get() {
+    let limit = match transaction.made.get() {
         0 if !rt::chance().is_multiple_of(ONE_GRANT_IN) => return Ok(()),
         made => made.max(1).saturating_mul(ROWS_EACH),
     };
-    let due = due(transaction, looks)?;
+    let due = due(transaction, limit)?;
     for (name, slot) in due {
         match slot {
             // Never delete a lock that has waiters.
-            Slot::Ours(ours)
-                if ours.record.is_forgotten(now)
-                    && queue_entry::clear_queue(transaction, &name, ours.waiting)? =>
+            Slot::Present(lock)
+                if lock.record.is_forgotten(now)
+                    && queue_entry::clear_queue(transaction, &name, lock.waiting)? =>
             {
                 let mut delete =
                     transaction.sql.prepare_cached("DELETE FROM lock WHERE name = ?1")?;
                 delete.execute([&name])?;
-                if ours.record.crowd.is_some() {
+                if lock.record.crowd.is_some() {
                     share::clear(transaction, &name)?;
                 }
             }
             other => {
                 let forget_at = match other {
-                    Slot::Ours(ours) => ours.record.forget_at,
+                    Slot::Present(lock) => lock.record.forget_at,
                     // Foreign rows are never deleted.
                     Slot::Foreign(_) | Slot::Absent => StoreTime::from_micros(u64::MAX),
                 };

@@ -11,7 +11,7 @@ use crate::{
     boot_identity::Surroundings,
     mode,
     outbox::{Notification, Outbox},
-    row::{Bound, Ours, Slot, columns, kind_column, listener_column, state_column, to_column},
+    row::{Bound, LockRow, Slot, columns, kind_column, listener_column, state_column, to_column},
     share, sweep,
     wake_folder::WakeFolder,
 };
@@ -72,14 +72,14 @@ impl Transaction<'_> {
 
     /// Adds all shares to a row.
     pub(crate) fn complete(&self, name: &LockName, mut slot: Slot) -> rusqlite::Result<Slot> {
-        let Slot::Ours(ours) = &mut slot else { return Ok(slot) };
-        if ours.record.crowd.is_none() {
+        let Slot::Present(lock) = &mut slot else { return Ok(slot) };
+        if lock.record.crowd.is_none() {
             return Ok(slot);
         }
         let Some(shares) = share::all(self, name)? else {
             return Ok(Slot::Foreign(ForeignKind::Unreadable));
         };
-        ours.set_shares(shares, self.now);
+        lock.set_shares(shares, self.now);
         Ok(slot)
     }
 
@@ -102,7 +102,7 @@ impl Transaction<'_> {
             (
                 RecordState::Held | RecordState::Reserved,
                 Rebind::Keep,
-                Slot::Ours(Ours { bound, written_here, .. }),
+                Slot::Present(LockRow { bound, written_here, .. }),
             ) => {
                 // Process IDs from another boot or time namespace are not valid here.
                 bound.clone().filter(|_| *written_here)
@@ -112,14 +112,14 @@ impl Transaction<'_> {
         // A free lock uses neither field. These values preserve the row's length, so that a release
         // overwrites it in place and needs no free space, even for a long row.
         let (first_fence, listener) = match (record.state, before) {
-            (RecordState::Free, Slot::Ours(before)) => {
+            (RecordState::Free, Slot::Present(before)) => {
                 (record.fencing_token, before.record.listener)
             }
             _ => (record.first_fence, record.listener),
         };
         let is_new = matches!(before, Slot::Absent);
         let known = match before {
-            Slot::Ours(ours) if ours.record.crowd.is_some() => ours.shares.as_slice(),
+            Slot::Present(lock) if lock.record.crowd.is_some() => lock.shares.as_slice(),
             _ => {
                 if record.crowd.is_some() {
                     // Remove shares orphaned by a deleted row or a version without shared locks.
@@ -132,7 +132,7 @@ impl Transaction<'_> {
         share::remove_missing(self, name, known, record.crowd.as_ref())?;
         // The sweep reads only this row, so its expiry must cover every share.
         let end = match before {
-            Slot::Ours(Ours { unloaded_end: Some(others), .. }) => record.end.max(*others),
+            Slot::Present(LockRow { unloaded_end: Some(others), .. }) => record.end.max(*others),
             _ => record.end,
         };
         let left = end.saturating_since(self.now.lease);

@@ -151,7 +151,7 @@ fn take(database: &Path) -> io::Result<(SocketFile, UnixDatagram)> {
         rustix::fs::fchmod(&folder.fd, Mode::from_raw_mode(mode))?;
     }
     check_access(&folder, &owner, is_shared)?;
-    clear_away(&folder, &wanted);
+    remove_stale_sockets(&folder, &wanted);
     let listener = rt::fresh_listener();
     let socket = UnixDatagram::bind(address(&folder, listener))?;
     let stat = rustix::fs::stat(address(&folder, listener))?;
@@ -187,19 +187,19 @@ fn check_access(folder: &OpenFolder, database: &fs::Metadata, is_shared: bool) -
     Ok(())
 }
 
-/// The number of sockets that a new subscription checks, and their minimum age. A socket that is
-/// still being created briefly appears dead.
-const LOOKS: usize = 32;
-const OLD: Duration = Duration::from_secs(60);
+/// The maximum number of sockets that a new subscription checks.
+const MAX_CHECKED_SOCKETS: usize = 32;
+/// The minimum age of a socket to remove. A socket that is still being created briefly appears dead.
+const MIN_STALE_AGE: Duration = Duration::from_secs(60);
 
 /// Removes sockets that killed processes left behind.
-fn clear_away(folder: &OpenFolder, path: &Path) {
+fn remove_stale_sockets(folder: &OpenFolder, path: &Path) {
     let Ok(entries) = fs::read_dir(path) else { return };
-    for entry in entries.flatten().take(LOOKS) {
+    for entry in entries.flatten().take(MAX_CHECKED_SOCKETS) {
         let listener = ListenerId::from_hex(entry.file_name().as_encoded_bytes());
         let modified = entry.metadata().and_then(|metadata| metadata.modified());
         let age = modified.ok().and_then(rt::wall_age);
-        let Some(listener) = listener.filter(|_| age.is_some_and(|age| age > OLD)) else {
+        let Some(listener) = listener.filter(|_| age.is_some_and(|age| age > MIN_STALE_AGE)) else {
             continue;
         };
         if connect(&address(folder, listener)).is_err_and(|error| is_listener_gone(&error)) {
