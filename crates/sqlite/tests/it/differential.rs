@@ -15,7 +15,7 @@ use fencelock_store::{
 };
 use proptest::prelude::*;
 
-/// Small alphabets, so that sequences meet themselves again.
+/// One step of a sequence. Names and tokens are few, so that steps conflict.
 #[derive(Clone, Debug)]
 enum Step {
     Advance(u64),
@@ -38,6 +38,11 @@ fn renew(mut batch: Vec<Args>, reserve: u32) -> Step {
         args.queue.reserve = reserve;
     }
     Step::Call(Call::Renew(batch))
+}
+
+fn exchange((names, from, to, ttl, retain, deadline): (Vec<u8>, u8, u8, u64, u64, i64)) -> Step {
+    let args = Args { deadline: Some(deadline), ..Args::new(names, from, ttl, retain) };
+    Step::Call(Call::Exchange(args, to.into()))
 }
 
 fn queue() -> impl Strategy<Value = Queue> {
@@ -88,89 +93,86 @@ fn deadline() -> impl Strategy<Value = i64> {
     prop_oneof![Just(-1i64), Just(0), Just(1), Just(1_000_000), Just(1_000_000)]
 }
 
+/// Generates the parameters that most calls share.
+fn args(
+    names: impl Strategy<Value = Vec<u8>>,
+    token: impl Strategy<Value = u8>,
+    ttl: impl Strategy<Value = u64>,
+) -> impl Strategy<Value = Args> {
+    (names, token, ttl, retain())
+        .prop_map(|(names, token, ttl, retain)| Args::new(names, token, ttl, retain))
+}
+
+fn call(kind: fn(Args) -> Call, args: impl Strategy<Value = Args>) -> impl Strategy<Value = Step> {
+    args.prop_map(move |args| Step::Call(kind(args)))
+}
+
+/// Generates one of the first `count` names.
+fn one_name(count: u8) -> impl Strategy<Value = Vec<u8>> {
+    (0..count).prop_map(|name| vec![name])
+}
+
 fn step() -> impl Strategy<Value = Step> {
     let token = || 0u8..5;
+    let lease = || args(names(), token(), millis());
+    let fence = || prop::option::weighted(0.2, fence_offset());
     prop_oneof![
         3 => prop_oneof![Just(10_000u64), Just(50_000), 1u64..2_000_000].prop_map(Step::Advance),
         1 => Just(Step::Advance(700_000_000)),
-        6 => (
-            names(), token(), millis(), retain(),
-            (prop::option::weighted(0.2, fence_offset()), prop::option::weighted(0.2, fence_offset())),
-            deadline(), queue(),
-        ).prop_map(|(names, token, ttl, retain, (floor, fence), deadline, queue)| {
-            let args = Args::new(names, token, ttl, retain);
-            acquire(Args { floor, fence, deadline: Some(deadline), ..args }, queue)
-        }),
-        3 => (prop::collection::vec((names(), token(), millis(), retain()), 0..4), 0u32..9)
-            .prop_map(|(batch, reserve)| {
-                let args = |(names, token, ttl, retain)| Args::new(names, token, ttl, retain);
-                renew(batch.into_iter().map(args).collect(), reserve)
-            }),
-        2 => (names(), token(), millis(), retain()).prop_map(|(names, token, ttl, retain)| {
-            Step::Call(Call::Shorten(Args::new(names, token, ttl, retain)))
-        }),
-        4 => (names(), token(), retain())
-            .prop_map(|(names, token, retain)| Step::Call(Call::Release(Args::new(names, token, 0, retain)))),
-        2 => (names(), token(), token(), millis(), retain(), deadline()).prop_map(
-            |(names, from, to, ttl, retain, deadline)| {
-                let args = Args { deadline: Some(deadline), ..Args::new(names, from, ttl, retain) };
-                Step::Call(Call::Exchange(args, to.into()))
+        6 => (lease(), fence(), fence(), deadline(), queue()).prop_map(
+            |(args, floor, fence, deadline, queue)| {
+                acquire(Args { floor, fence, deadline: Some(deadline), ..args }, queue)
             }
         ),
+        3 => (prop::collection::vec(lease(), 0..4), 0u32..9)
+            .prop_map(|(batch, reserve)| renew(batch, reserve)),
+        2 => call(Call::Shorten, lease()),
+        4 => call(Call::Release, args(names(), token(), Just(0))),
+        2 => (names(), token(), token(), millis(), retain(), deadline()).prop_map(exchange),
         2 => (names(), token(), fence_offset())
             .prop_map(|(names, token, ahead)| {
                 Step::Call(Call::Raise(Args { fence: Some(ahead), ..Args::new(names, token, 0, 0) }))
             }),
-        2 => (
-            names(), token(), millis(), retain(), prop::option::of(fence_offset()), deadline(),
-        ).prop_map(|(names, token, ttl, retain, ahead, deadline)| {
-            let args = Args::new(names, token, ttl, retain);
-            Step::Call(Call::Heal(Args { fence: ahead, deadline: Some(deadline), ..args }))
-        }),
-        2 => (0..NAMES).prop_map(|name| Step::Call(Call::Inspect(Args::name(name)))),
+        2 => (lease(), prop::option::of(fence_offset()), deadline()).prop_map(
+            |(args, fence, deadline)| {
+                Step::Call(Call::Heal(Args { fence, deadline: Some(deadline), ..args }))
+            }
+        ),
+        2 => call(Call::Inspect, (0..NAMES).prop_map(Args::name)),
         1 => (prop_oneof![Just(vec![]), Just(b"n".to_vec()), Just(b"n1".to_vec())], 1usize..4)
             .prop_map(|(prefix, limit)| Step::List { prefix, limit }),
-        1 => (0..NAMES, retain())
-            .prop_map(|(name, retain)| Step::Call(Call::Force(Args::new([name], 0, 0, retain)))),
-        1 => (0..NAMES).prop_map(|name| Step::Call(Call::Revoke(Args::name(name)))),
+        1 => call(Call::Force, args(one_name(NAMES), Just(0), Just(0))),
+        1 => call(Call::Revoke, (0..NAMES).prop_map(Args::name)),
         1 => Just(Step::Switch),
     ]
 }
 
 const GONE_LISTENER: ListenerId = ListenerId::from_u64(7);
 
+/// Generates pauses around the lengths of claims and queue entries.
+fn short_pause() -> impl Strategy<Value = Step> {
+    prop_oneof![Just(9_999u64), Just(10_000), Just(40_000), Just(500_000)].prop_map(Step::Advance)
+}
+
+fn ttl() -> impl Strategy<Value = u64> {
+    prop_oneof![Just(50u64), Just(1_000), Just(60_000)]
+}
+
 /// Generates mostly valid steps with many waiters on two names.
 fn queue_step() -> impl Strategy<Value = Step> {
     let token = || 0u8..6;
-    let names = || {
-        prop_oneof![
-            5 => (0u8..2).prop_map(|name| vec![name]),
-            1 => Just(vec![0, 1]),
-        ]
-    };
-    let ttl = || prop_oneof![Just(50u64), Just(1_000), Just(60_000)];
+    let names = || prop_oneof![5 => one_name(2), 1 => Just(vec![0, 1])];
+    let lease = || args(names(), token(), ttl());
     prop_oneof![
-        3 => prop_oneof![Just(9_999u64), Just(10_000), Just(40_000), Just(500_000)]
-            .prop_map(Step::Advance),
-        8 => (names(), token(), ttl(), retain(), queue()).prop_map(
-            |(names, token, ttl, retain, queue)| {
-                acquire(Args { deadline: Some(1_000_000), ..Args::new(names, token, ttl, retain) }, queue)
-            }
-        ),
-        6 => (names(), token(), retain())
-            .prop_map(|(names, token, retain)| Step::Call(Call::Release(Args::new(names, token, 0, retain)))),
-        2 => (names(), token(), ttl(), retain(), 0u32..9).prop_map(
-            |(names, token, ttl, retain, reserve)| {
-                renew(vec![Args::new(names, token, ttl, retain)], reserve)
-            }
-        ),
-        1 => (names(), token(), ttl(), retain()).prop_map(|(names, token, ttl, retain)| {
-            Step::Call(Call::Shorten(Args::new(names, token, ttl, retain)))
-        }),
-        1 => (0u8..2, retain())
-            .prop_map(|(name, retain)| Step::Call(Call::Force(Args::new([name], 0, 0, retain)))),
-        1 => (0u8..2).prop_map(|name| Step::Call(Call::Revoke(Args::name(name)))),
-        1 => (0u8..2).prop_map(|name| Step::Call(Call::Inspect(Args::name(name)))),
+        3 => short_pause(),
+        8 => (lease(), queue())
+            .prop_map(|(args, queue)| acquire(Args { deadline: Some(1_000_000), ..args }, queue)),
+        6 => call(Call::Release, args(names(), token(), Just(0))),
+        2 => (lease(), 0u32..9).prop_map(|(args, reserve)| renew(vec![args], reserve)),
+        1 => call(Call::Shorten, lease()),
+        1 => call(Call::Force, args(one_name(2), Just(0), Just(0))),
+        1 => call(Call::Revoke, (0u8..2).prop_map(Args::name)),
+        1 => call(Call::Inspect, (0u8..2).prop_map(Args::name)),
         1 => Just(Step::Switch),
     ]
 }
@@ -179,10 +181,9 @@ fn queue_step() -> impl Strategy<Value = Step> {
 fn shared_step() -> impl Strategy<Value = Step> {
     let token = || 0u8..6;
     let name = || 0u8..NAMES;
-    let ttl = || prop_oneof![Just(50u64), Just(1_000), Just(60_000)];
+    let lease = || args(one_name(NAMES), token(), ttl());
     prop_oneof![
-        3 => prop_oneof![Just(9_999u64), Just(10_000), Just(40_000), Just(500_000)]
-            .prop_map(Step::Advance),
+        3 => short_pause(),
         10 => (name(), 0..MODES, token(), ttl(), retain(), queue()).prop_map(
             |(name, choice, token, ttl, retain, queue)| {
                 let mode = mode(name, choice);
@@ -191,29 +192,17 @@ fn shared_step() -> impl Strategy<Value = Step> {
                 acquire(args, Queue { reserve, ..queue })
             }
         ),
-        6 => (name(), token(), retain())
-            .prop_map(|(name, token, retain)| Step::Call(Call::Release(Args::new([name], token, 0, retain)))),
-        2 => (name(), token(), ttl(), retain()).prop_map(|(name, token, ttl, retain)| {
-            renew(vec![Args::new(vec![name], token, ttl, retain)], 0)
-        }),
-        1 => (name(), token(), ttl(), retain()).prop_map(|(name, token, ttl, retain)| {
-            Step::Call(Call::Shorten(Args::new([name], token, ttl, retain)))
-        }),
-        1 => (name(), token(), token(), ttl(), retain()).prop_map(
-            |(name, from, to, ttl, retain)| {
-                let deadline = 1_000_000;
-                let args = Args { deadline: Some(deadline), ..Args::new([name], from, ttl, retain) };
-                Step::Call(Call::Exchange(args, to.into()))
-            }
-        ),
+        6 => call(Call::Release, args(one_name(NAMES), token(), Just(0))),
+        2 => lease().prop_map(|args| renew(vec![args], 0)),
+        1 => call(Call::Shorten, lease()),
+        1 => (one_name(NAMES), token(), token(), ttl(), retain(), Just(1_000_000)).prop_map(exchange),
         2 => (name(), token())
             .prop_map(|(name, token)| Step::Call(Call::Downgrade(Args::new([name], token, 0, 0)))),
         1 => (name(), 1u32..4)
             .prop_map(|(name, limit)| Step::Call(Call::Limit(Args::name(name), limit))),
-        1 => (name(), retain())
-            .prop_map(|(name, retain)| Step::Call(Call::Force(Args::new([name], 0, 0, retain)))),
-        1 => name().prop_map(|name| Step::Call(Call::Revoke(Args::name(name)))),
-        2 => name().prop_map(|name| Step::Call(Call::Inspect(Args::name(name)))),
+        1 => call(Call::Force, args(one_name(NAMES), Just(0), Just(0))),
+        1 => call(Call::Revoke, name().prop_map(Args::name)),
+        2 => call(Call::Inspect, name().prop_map(Args::name)),
         1 => Just(Step::List { prefix: vec![], limit: 2 }),
         1 => Just(Step::Switch),
     ]
