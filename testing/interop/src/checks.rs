@@ -35,7 +35,7 @@ pub enum Outcome {
     Holds,
     /// The check passed, with this median latency from release to grant.
     Woken(Duration),
-    /// The check was skipped for this reason. The tests treat this as a failure.
+    /// No check returns this variant. It remains for compatibility.
     NotApplicable(&'static str),
 }
 
@@ -83,9 +83,6 @@ impl Check {
     /// Panics if the check fails.
     #[must_use]
     pub fn make(self, fixture: &Fixture, iterations: Iterations) -> Outcome {
-        if let Some(why) = fixture.peer.why_not(self) {
-            return Outcome::NotApplicable(why);
-        }
         match self {
             Self::TheyHold => exclusion::they_hold(fixture),
             Self::WeHold => exclusion::we_hold(fixture),

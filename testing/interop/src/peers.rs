@@ -32,7 +32,7 @@ pub struct Peer {
     pub wait_ms: u64,
     /// Whether ordinary test runs include this peer. They cover each language family.
     pub in_small: bool,
-    /// The checks to skip, with reasons. The tests fail unless this is empty.
+    /// Must be empty, because every check runs for every peer. It remains for compatibility.
     pub not_checked: &'static [(Check, &'static str)],
 }
 
@@ -164,7 +164,8 @@ impl Peer {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(self.folder).join(script)
     }
 
-    /// Returns the reason for skipping `check`, if any.
+    /// Looks up `check` in `not_checked`. It remains for compatibility.
+    #[doc(hidden)]
     #[must_use]
     pub fn why_not(&self, check: Check) -> Option<&'static str> {
         self.not_checked.iter().find(|(not, _)| *not == check).map(|(_, why)| *why)
