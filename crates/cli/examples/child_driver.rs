@@ -20,8 +20,8 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use child::{
-    Child, Clock, CommandCount, Controls, Deadline, Notice, Outcome, Signals, SpawnError,
-    SpawnErrorKind, Status, Stop, StopReason, Watchdog, die_of, spawn, supervise,
+    Clock, CommandCount, Controls, Deadline, Notice, Outcome, Signals, SpawnError, Status, Stop,
+    StopReason, Watchdog, die_of, spawn, supervise,
 };
 use tokio::sync::watch;
 
@@ -92,7 +92,7 @@ async fn drive(
     command.args(arguments).env("DRIVER_SET", "1").env_remove("DRIVER_REMOVED");
     // Before the start, as a lease is: a wrapper that is frozen while it starts the command loses time.
     let (kill_at, invalid_at) = (options.kill_at.map(after), options.invalid_at.map(after));
-    let child: Child = match spawn(command, watchdog, kill_at) {
+    let child = match spawn(command, watchdog, kill_at) {
         Ok(child) => child,
         Err(error) => return Ok(End::Code(refuse(&error))),
     };
@@ -144,7 +144,7 @@ async fn lease(
 
 fn refuse(error: &SpawnError) -> u8 {
     let source = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
-    let kind: SpawnErrorKind = error.kind();
+    let kind = error.kind();
     eprintln!("refused: {kind:?}: {error} ({source})");
     error.exit_code()
 }

@@ -16,7 +16,7 @@
 //   commands   the subcommands
 mod args;
 mod base;
-#[allow(dead_code, unused_imports)] // Some items are used only by `examples/child_driver.rs`.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))] // Only Linux has a reaper.
 mod child;
 mod commands;
 mod locking;

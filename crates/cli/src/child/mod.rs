@@ -43,7 +43,7 @@ pub(crate) use clock::{Clock, Deadline};
 pub(crate) use outcome::{Notice, Outcome, Stop, StopReason};
 pub(crate) use platform::{parent_of, start_time};
 pub(crate) use signals::{Signals, die_of, suspend};
-pub(crate) use spawn::{Child, SpawnError, SpawnErrorKind, spawn};
+pub(crate) use spawn::{SpawnError, spawn};
 pub(crate) use status::Status;
 pub(crate) use supervise::{Controls, supervise};
 pub(crate) use terminal::is_in_background;

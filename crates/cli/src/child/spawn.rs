@@ -41,6 +41,7 @@ pub(crate) struct Child {
 
 impl Child {
     /// Returns the pid, which is also the id of the process group.
+    #[allow(dead_code)] // Only `examples/child_driver.rs` calls this.
     pub(crate) fn pid(&self) -> Pid {
         self.pid
     }
@@ -65,7 +66,7 @@ pub(crate) enum SpawnErrorKind {
     Internal,
 }
 
-/// Starts `command`, to be killed at `kill_at` unless the watchdog is told otherwise.
+/// Starts `command`, to be killed at `kill_at` unless the watchdog receives a new deadline.
 ///
 /// The environment is what `command` says; its standard streams are the wrapper's own. Blocks until
 /// the command is executed, which takes about a millisecond.
@@ -104,6 +105,7 @@ pub(crate) fn spawn(
 }
 
 impl SpawnError {
+    #[allow(dead_code)] // Only `examples/child_driver.rs` calls this.
     pub(crate) fn kind(&self) -> SpawnErrorKind {
         self.kind
     }
