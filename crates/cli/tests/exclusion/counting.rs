@@ -56,7 +56,7 @@ fn ten_processes_lose_no_addition_on_redis_in_the_plain_dialect() {
 
 #[test]
 #[ignore = "needs the released binary in RELEASED_FENCELOCK; testing/nightly builds it"]
-fn the_released_binary_and_this_one_exclude_each_other() {
+fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
     let programs = [released.as_str(), "$FENCELOCK"];
     count_with(&programs, &Fixture::embedded(), 8, 50, "");
