@@ -24,7 +24,7 @@ mod queue_entry;
 mod retake;
 mod wait_state;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencelock_core::{Moment, RetryStrategy};
 use fencelock_store::Hints;
@@ -110,7 +110,7 @@ pub(crate) async fn lock(
 
 async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, options, plan, .. } = *wait;
-    if options.wait.unwrap_or_default().limit() == Some(Duration::ZERO) {
+    if wait.is_single_attempt() {
         wait.trace.count_request();
         match attempt(context, plan, context.call_limit(Moment::NEVER)).await? {
             AttemptResult::Granted(guard) => return Ok(guard),

@@ -126,7 +126,15 @@ impl QueueEntry {
                 return Ok(Some(guard));
             }
         }
-        Ok(None)
+        if self.poll_at != Moment::START {
+            return Ok(None);
+        }
+        // The entry is short-lived until the store learns of a new subscription, and the caller
+        // may not wait soon. If this request fails, the next wait repeats it.
+        match self.send(wait, None).await {
+            Err(_) if self.is_queued() => Ok(None),
+            result => result,
+        }
     }
 
     /// Waits until the lock is granted. Cancelling this keeps the entry.
@@ -165,7 +173,8 @@ impl QueueEntry {
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
-        if wait.is_over() && self.last_request.is_some() {
+        let has_attempt_left = wait.is_single_attempt() && self.tried_at < wait.start;
+        if wait.is_over() && self.last_request.is_some() && !has_attempt_left {
             return Err(wait.expired());
         }
         self.send(wait, queue).await
@@ -289,8 +298,7 @@ impl QueueEntry {
         let tried_at = context.clock.now();
         self.tried_at = tried_at;
         wait.trace.count_request();
-        let response =
-            pending.send(tried_at, context.call_limit_from(tried_at, wait.limit())).await;
+        let response = pending.send(tried_at, wait.call_limit(tried_at, wait.limit())).await;
         let sent = response.sent;
         let tried = match response.result {
             Ok(reply) => {

@@ -29,7 +29,7 @@ pub(crate) struct WaitState<'a> {
     pub(super) options: &'a LockOptions,
     pub(super) plan: &'a Plan,
     pub(super) trace: &'a mut AcquireTrace,
-    start: Moment,
+    pub(super) start: Moment,
     pub(super) end: Moment,
     seen: Option<BusyView>,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
@@ -79,6 +79,18 @@ impl<'a> WaitState<'a> {
         self.end != Moment::NEVER && self.context.clock.now() >= self.end
     }
 
+    /// Returns `true` for a wait limit of zero, which allows one attempt.
+    pub(super) fn is_single_attempt(&self) -> bool {
+        self.end == self.start
+    }
+
+    /// Returns the deadline for a call that starts at `now` and should end by `limit`. A single
+    /// attempt gets the whole request timeout.
+    pub(super) fn call_limit(&self, now: Moment, limit: Moment) -> Moment {
+        let limit = if self.is_single_attempt() { Moment::NEVER } else { limit };
+        self.context.call_limit_from(now, limit)
+    }
+
     /// Returns when to make the last check, or `NEVER` if the request at `previous` is recent enough.
     pub(super) fn last_check(&self, previous: Moment) -> Moment {
         let unchecked = self.end.saturating_since(previous.max(self.start));
@@ -106,7 +118,7 @@ impl<'a> WaitState<'a> {
     /// because a waiter with a later deadline may be opening the subscription.
     pub(super) async fn subscribe(&self) -> Option<Arc<Subscriber>> {
         let context = self.context;
-        let by = context.call_limit(self.end);
+        let by = self.call_limit(context.clock.now(), self.end);
         context.clock.until(by, context.subscriptions.open(context, by)).await.flatten()
     }
 

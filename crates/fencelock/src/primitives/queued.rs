@@ -14,8 +14,9 @@ use crate::{
 /// Unlike a `lock()` future recreated in a `select!` loop, it keeps its position between waits.
 /// Dropping it leaves the queue and releases any grant.
 ///
-/// Call [`Queued::granted`] at least every 30 s to keep the entry alive. A grant passes to the next
-/// waiter unless that call accepts it within the [claim](Mutex::claim).
+/// Await [`Queued::granted`] at least every 20 s to keep the entry alive: every 2 s when barging,
+/// and every 750 ms if the store denies subscriptions. A grant passes to the next waiter unless that
+/// call accepts it within the [claim](Mutex::claim).
 #[must_use = "dropping this leaves the wait queue"]
 pub struct Queued<G = Guard> {
     mutex: Mutex,
@@ -68,7 +69,8 @@ impl<G> Queued<G> {
         Ok(Self { mutex, plan, entry, granted, wrap, trace })
     }
 
-    /// Waits until the lock is granted. The wait limit applies to each call separately.
+    /// Waits until the lock is granted. The wait limit applies to each call separately. With a
+    /// limit of zero, a call only checks for a grant and keeps the entry alive.
     ///
     /// # Errors
     ///

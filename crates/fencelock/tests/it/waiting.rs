@@ -7,7 +7,7 @@ use std::sync::{
 
 use fencelock::{
     Client, Guard, MemoryStore, Renew, Store,
-    store::{Fault, Verb},
+    store::{Fault, StoreErrorKind, Verb},
 };
 
 use crate::world::{World, millis, now, secs, take, until};
@@ -64,7 +64,7 @@ async fn a_lease_that_nobody_renews_is_whole_when_it_is_handed_over() {
 async fn who_hears_nothing_is_served_all_the_same() {
     let world = World::reached().await;
     let guard = take(world.other().mutex("job")).await;
-    let denied = Fault::Fail(fencelock::store::StoreErrorKind::Denied);
+    let denied = Fault::Fail(StoreErrorKind::Denied);
     world.faulty.plan(Verb::Listen, denied);
     let mutex = world.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
@@ -140,6 +140,48 @@ async fn an_enqueued_place_is_kept_while_the_wait_is_dropped() {
     behind.granted().await.unwrap().release().await;
     drop(queued);
     until("nothing is left", || world.keeper() == (0, 0)).await;
+}
+
+#[tokio::test]
+async fn the_first_entry_of_a_client_keeps_its_position_without_a_wait() {
+    for limit in [secs(0), secs(60)] {
+        let world = World::reached().await;
+        let other = world.other();
+        let holder = take(other.mutex("job").ttl(secs(600))).await;
+        let mut queued = world.mutex("job").wait(limit).enqueue().await.unwrap();
+        world.clock.advance(secs(20));
+        holder.release().await;
+        assert!(world.is_held("job"), "the entry lapsed with a wait limit of {limit:?}");
+        queued.granted().await.unwrap().release().await;
+    }
+}
+
+#[tokio::test]
+async fn an_entry_can_be_polled_with_a_wait_of_zero() {
+    let world = World::reached().await;
+    let mutex = world.mutex("job").ttl(secs(600)).wait(secs(0));
+    let holder = mutex.enqueue().await.unwrap().granted().await.unwrap();
+    let mut queued = mutex.enqueue().await.unwrap();
+    for _ in 0..5 {
+        world.clock.advance(secs(19));
+        assert!(queued.granted().await.unwrap_err().is_wait_expired());
+    }
+    holder.release().await;
+    assert!(world.is_held("job"), "the entry lapsed");
+    queued.granted().await.unwrap().release().await;
+}
+
+#[tokio::test]
+async fn enqueue_succeeds_if_only_the_registration_of_its_subscription_fails() {
+    let world = World::reached().await;
+    let other = world.other();
+    let holder = take(other.mutex("job")).await;
+    world.faulty.plan(Verb::Acquire, Fault::Pass);
+    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    let mut queued = world.mutex("job").enqueue().await.unwrap();
+    assert_eq!(world.faulty.calls(Verb::Acquire), 2);
+    holder.release().await;
+    queued.granted().await.unwrap().release().await;
 }
 
 /// Goal: in one process the order is that of the calls, one task waits at the store, and every
