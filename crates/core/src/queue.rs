@@ -241,3 +241,41 @@ pub trait Lines {
     #[doc(alias = "notify")]
     fn tell(&mut self, listener: ListenerId, wakeup: Wakeup);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEEN: StoreTime = StoreTime::from_micros(5_000_000);
+    const CLAIM: Duration = Duration::from_secs(3);
+
+    /// Returns the duration of a hand-off at store time `at`, announced one second after a poll.
+    fn left(at: u64, polled_at: StoreTime, drift: Drift) -> Option<Duration> {
+        let token = Token::from_bytes([1; Token::BYTES]);
+        let received = Moment::START.saturating_add(Duration::from_secs(1));
+        let hand_off = HandOff::new(token, SEEN, StoreTime::from_micros(at), CLAIM);
+        hand_off.left(polled_at, Moment::START, received, drift)
+    }
+
+    #[test]
+    fn a_hand_off_lasts_for_the_wait_in_the_store_plus_the_claim() {
+        assert_eq!(left(5_000_000, SEEN, Drift::DEFAULT), Some(CLAIM));
+        assert_eq!(left(5_400_000, SEEN, Drift::DEFAULT), Some(Duration::from_millis(3_400)));
+    }
+
+    #[test]
+    fn a_hand_off_is_rejected_after_a_clock_step() {
+        assert_eq!(left(4_999_999, SEEN, Drift::DEFAULT), None);
+        // One second locally allows 1% more in the store.
+        assert_eq!(left(6_010_000, SEEN, Drift::DEFAULT), Some(Duration::from_millis(4_010)));
+        assert_eq!(left(6_010_001, SEEN, Drift::DEFAULT), None);
+        assert!(left(6_010_001, SEEN, Drift::DEFAULT.step(Duration::from_millis(1))).is_some());
+    }
+
+    #[test]
+    fn a_hand_off_is_rejected_if_it_refers_to_another_poll() {
+        for polled_at in [4_999_999, 5_000_001] {
+            assert_eq!(left(5_400_000, StoreTime::from_micros(polled_at), Drift::DEFAULT), None);
+        }
+    }
+}

@@ -1,11 +1,11 @@
-//! Tests how the local queue advances when a lease ends without a release.
+//! Tests when a lease is passed to a local waiter, and how the queue advances otherwise.
 
 use fencelock::{
-    Renew,
-    store::{Fault, Verb},
+    Guard, LeaseState, Mutex, Renew,
+    store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::world::{World, millis, secs, until};
+use crate::world::{World, millis, now, secs, until};
 
 /// Goal: a guard whose lease is over is in nobody's way, as with a holder in another process.
 /// Method: it is kept, while another task of the same client waits.
@@ -144,4 +144,77 @@ async fn dropped_guards_pass_one_lease_through_the_local_queue() {
         assert_eq!(guard.token_hash(), lease);
     }
     assert_eq!(world.faulty.calls(Verb::Acquire), acquires);
+}
+
+/// Returns whether a release passes the lease to a local waiter. `configure` sets the waiter's
+/// options, and `prepare` runs just before the release.
+async fn is_passed(
+    configure: fn(Mutex) -> Mutex,
+    prepare: impl AsyncFnOnce(&World, &Guard),
+) -> bool {
+    let world = World::reached().await;
+    let mutex = world.mutex("job").ttl(secs(30));
+    let guard = mutex.lock().await.unwrap();
+    let lease = guard.token_hash();
+    // A first waiter with the same options reserves the fencing tokens that a pass needs.
+    let mut reserving = Box::pin(mutex.lock());
+    assert!(now(reserving.as_mut()).is_none());
+    until("a range is reserved", || world.faulty.calls(Verb::Renew) == 1).await;
+    drop(reserving);
+    let next = configure(mutex.clone());
+    let mut waiter = Box::pin(next.lock());
+    assert!(now(waiter.as_mut()).is_none());
+    prepare(&world, &guard).await;
+    guard.release().await;
+    waiter.await.unwrap().token_hash() == lease
+}
+
+#[tokio::test]
+async fn a_lease_is_passed_only_to_a_waiter_with_the_same_options() {
+    assert!(is_passed(|it| it, async |_, _| {}).await);
+    assert!(!is_passed(|it| it.ttl(secs(31)), async |_, _| {}).await);
+    assert!(!is_passed(|it| it.max_hold(secs(60)), async |_, _| {}).await);
+    assert!(!is_passed(|it| it.renewal(Renew::Manual), async |_, _| {}).await);
+}
+
+#[tokio::test]
+async fn a_lease_is_not_passed_if_its_token_was_exposed() {
+    assert!(!is_passed(|it| it, async |_, guard| _ = guard.token()).await);
+    assert!(!is_passed(|it| it, async |_, guard| _ = guard.ticket()).await);
+}
+
+#[tokio::test]
+async fn a_lease_is_not_passed_after_a_refresh() {
+    assert!(!is_passed(|it| it, async |_, guard| guard.refresh(secs(30)).await.unwrap()).await);
+}
+
+#[tokio::test]
+async fn a_suspect_lease_is_not_passed() {
+    let fail_renewal = async |world: &World, guard: &Guard| {
+        world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+        world.clock.advance(secs(12));
+        until("the renewal fails", || guard.state() == LeaseState::Suspect).await;
+    };
+    assert!(!is_passed(|it| it, fail_renewal).await);
+}
+
+#[tokio::test]
+async fn a_revoked_lease_is_not_passed() {
+    let revoke = async |world: &World, guard: &Guard| {
+        world.other().revoke("job").await.unwrap();
+        guard.renew(secs(30)).await.unwrap();
+        assert!(guard.is_revoked());
+    };
+    assert!(!is_passed(|it| it, revoke).await);
+}
+
+#[tokio::test]
+async fn a_lease_is_passed_only_during_the_first_half_of_its_ttl() {
+    for (held, expected) in [(14, true), (15, false)] {
+        let hold = async |world: &World, guard: &Guard| {
+            world.clock.advance(secs(held));
+            guard.renew(secs(30)).await.unwrap();
+        };
+        assert_eq!(is_passed(|it| it, hold).await, expected, "after {held} s");
+    }
 }

@@ -99,3 +99,15 @@ async fn settings_that_leave_no_validity_are_refused_and_name_both() {
     let late = Client::builder("memory:").request_timeout(Duration::ZERO).build().unwrap_err();
     assert!(late.is_config(), "{late}");
 }
+
+#[tokio::test]
+async fn configured_allowances_shorten_grants_and_renewals() {
+    let drift = Drift::DEFAULT.step(secs(500)).margin(secs(300));
+    let client = Client::builder("memory:").drift(drift).build().unwrap();
+    // The formula in SAFETY.md gives (1000 - 500 - 300) / 1.01 = 198 s.
+    let expected = secs(150)..millis(198_020);
+    let guard = client.mutex("job").ttl(secs(1000)).lock().await.unwrap();
+    assert!(expected.contains(&guard.validity_left()), "{guard:?}");
+    guard.renew(secs(1000)).await.unwrap();
+    assert!(expected.contains(&guard.validity_left()), "{guard:?}");
+}

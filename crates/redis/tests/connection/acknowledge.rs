@@ -10,8 +10,8 @@ use crate::support::{
     queued_request, release, renew, soon, store_at, take, take_after_allowing_info, token, ttl,
 };
 use fencelock_core::{
-    AcquireRequest, Acquired, ExchangeRequest, Exchanged, Inspection, LockName, Mode, Released,
-    RenewRequest, Renewed, Wakeup,
+    AcquireRequest, Acquired, ExchangeRequest, Exchanged, FencingToken, HealRequest, Healed,
+    Inspection, LockName, Mode, RaiseFenceRequest, Raised, Released, RenewRequest, Renewed, Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink, rt};
@@ -133,6 +133,35 @@ async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
         let _ = take(&store, "k", next).await;
         assert_eq!(release(&store, "k", next).await.expect("it answers"), Released::Held);
     }
+}
+
+#[tokio::test]
+async fn raising_a_fence_and_healing_need_acknowledgement() {
+    let service = Replicated::without_sentinels(1);
+    let primary = &service.servers()[0];
+    let acknowledged = store_with_replicas(primary, 1, "60s", Dialect::Native);
+    let unacknowledged = store_with_replicas(primary, 2, "50ms", Dialect::Native);
+    let holder = token();
+    let grant = take(&acknowledged, "held", holder).await;
+    let higher = grant.fence.token().and_then(FencingToken::next).expect("a fencing token");
+    let raise = RaiseFenceRequest::new(name("held"), holder, higher);
+    let heal = HealRequest::new(name("lost"), holder, ttl(60_000));
+    // A repeated request changes nothing, but must not pass for an acknowledged one.
+    for _ in 0..2 {
+        let by = soon(&unacknowledged);
+        let errors = [
+            unacknowledged.raise_fence(&raise, by).await.expect_err("too few replicas"),
+            unacknowledged.heal(&heal, by).await.expect_err("too few replicas"),
+        ];
+        for error in errors {
+            let kind = (error.kind(), error.outcome());
+            assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::Unknown), "{error}");
+        }
+    }
+    let by = soon(&acknowledged);
+    let raised = acknowledged.raise_fence(&raise, by).await.expect("one replica");
+    let healed = acknowledged.heal(&heal, by).await.expect("one replica");
+    assert_eq!((raised.answer, healed.answer), (Raised::Raised, Healed::Healed));
 }
 
 /// Goal: what waits for a replica stops nobody else. Method: an acquire that waits for a minute, and

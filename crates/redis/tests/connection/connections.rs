@@ -14,7 +14,7 @@ use crate::support::{
 };
 use fencelock_core::{Acquired, Novelty, Released, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
+use fencelock_store::{Clock, Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, Persistence, Proxy, RedisServer, Reply, eventually};
 
 /// Asks for `k` with little time.
@@ -25,6 +25,14 @@ async fn try_within(
 ) -> fencelock_store::StoreResult<Acquired> {
     let request = fencelock_core::AcquireRequest::new(name("k"), token, ttl(30_000));
     store.acquire(&request, within(store, millis)).await
+}
+
+#[test]
+fn validity_is_measured_by_a_clock_that_counts_suspended_time() {
+    let server = RedisServer::start();
+    for dialect in DIALECTS {
+        assert!(matches!(store_at(&server.url(), dialect).clock(), Clock::Boottime));
+    }
 }
 
 #[tokio::test]
