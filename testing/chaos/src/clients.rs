@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
-use fencelock_testkit::{Process, Proxy, ServerClock, preload};
+use fencelock_testkit::{Process, Proxy, RedisServer, ServerClock, preload};
 
 use crate::{
     command::Role,
@@ -36,6 +36,7 @@ pub(crate) struct Context<'a> {
     pub(crate) recorder: Recorder,
     /// One proxy for each data server.
     pub(crate) proxies: Vec<Proxy>,
+    pub(crate) sentinel_proxies: Vec<Proxy>,
     pub(crate) servers: Servers,
     pub(crate) client_clock: ServerClock,
     /// Roles below this number use the binary under test, and the others the released one.
@@ -60,6 +61,7 @@ impl<'a> Context<'a> {
             target,
             recorder: Recorder::open(directory),
             proxies: servers.all().iter().map(Proxy::before).collect(),
+            sentinel_proxies: servers.sentinels().iter().map(Proxy::before).collect(),
             servers,
             client_clock: ServerClock::new(directory),
             upgraded: upgraded.into(),
@@ -71,6 +73,12 @@ impl<'a> Context<'a> {
         !self.stopping.load(Ordering::Relaxed)
     }
 
+    /// Returns each data server and Sentinel with its proxy.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (&RedisServer, &Proxy)> {
+        let sentinels = self.servers.sentinels().iter().zip(&self.sentinel_proxies);
+        self.servers.all().iter().zip(&self.proxies).chain(sentinels)
+    }
+
     /// Prepares a client process that sees none of the user's configuration.
     pub(crate) fn command(&self, program: &Path, route: Route) -> Command {
         let mut command = Command::new(program);
@@ -78,7 +86,7 @@ impl<'a> Context<'a> {
         command.env("HOME", &self.target.directory).current_dir(&self.target.directory);
         self.client_clock.apply_to(&mut command);
         if route == Route::Proxied {
-            for (server, proxy) in self.servers.all().iter().zip(&self.proxies) {
+            for (server, proxy) in self.routes() {
                 preload::redirect(&mut command, server, proxy);
             }
         }

@@ -61,6 +61,7 @@ impl Run<'_> {
             }),
             Fault::CrashFailover => self.window(fault, |_| servers.crash_failover()).restart(),
             Fault::PauseFailover => self.window(fault, |_| servers.pause_failover()),
+            Fault::SplitBrain => self.split_brain(),
             Fault::PlannedFailover => {
                 servers.with_default_timers(|| self.window(fault, |_| servers.planned_failover()));
             }
@@ -178,6 +179,15 @@ impl Run<'_> {
         }
         sleep(MAX_TTL);
         self.context.proxies.iter().for_each(Proxy::heal);
+    }
+
+    fn split_brain(&mut self) {
+        let (context, servers) = (self.context, &self.context.servers);
+        let (primary, _) = servers.replicated();
+        let others = || context.routes().filter(|(server, _)| server.port() != primary.port());
+        others().for_each(|(_, proxy)| proxy.blackhole());
+        self.window(Fault::SplitBrain, |_| servers.isolated_failover(BEYOND_TTL));
+        others().for_each(|(_, proxy)| proxy.heal());
     }
 
     fn rolling_restart(&mut self) {

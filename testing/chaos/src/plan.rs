@@ -72,6 +72,8 @@ pub enum Fault {
     CrashFailover,
     /// Suspend a primary until its replica is promoted.
     PauseFailover,
+    /// Cut a primary and some clients off from the other servers, which promote its replica.
+    SplitBrain,
     /// Run SENTINEL FAILOVER or CLUSTER FAILOVER.
     PlannedFailover,
     /// Restart each server and Sentinel in turn, failing over where there is a replica.
@@ -127,11 +129,12 @@ impl Fault {
             (_, Sqlite)
             | (Self::Reshard, _)
             | (Self::CrashFailover | Self::PauseFailover | Self::PlannedFailover, Redis | Quorum)
+            | (Self::SplitBrain, Redis | Quorum)
             | (Self::EmptyRestart, Sentinel | Acknowledged | Cluster)
             | (Self::ClockSkew, Redis | Sentinel) => return None,
             (Self::EmptyRestart, Quorum) => Effect::EarlyLoss,
             (Self::EmptyRestart | Self::Flush | Self::ClockForward | Self::ClockSkew, _)
-            | (Self::CrashFailover | Self::PauseFailover, Sentinel | Cluster)
+            | (Self::CrashFailover | Self::PauseFailover | Self::SplitBrain, Sentinel | Cluster)
             | (Self::PlannedFailover | Self::RollingRestart, Sentinel) => Effect::Overlap,
             _ => Effect::Outage,
         })

@@ -1,4 +1,4 @@
-/* A full disk and redirected connections for one process. This file is appended to clock.c. */
+/* Disk and network faults for one process. This file is appended to clock.c. */
 #include <errno.h>
 #include <limits.h>
 #include <netinet/in.h>
@@ -22,8 +22,23 @@ static int is_refused(int fd) {
     return 1;
 }
 
+/* The third word, if non-zero, is the only local TCP port whose connections work. */
+static int is_cut_off(int fd) {
+    int64_t port = offset_ns == &no_offset ? 0 : __atomic_load_n(offset_ns + 2, __ATOMIC_RELAXED);
+    struct sockaddr_in local;
+    socklen_t length = sizeof local;
+    if (port == 0 || getsockname(fd, (struct sockaddr *)&local, &length) != 0) return 0;
+    if (local.sin_family != AF_INET || ntohs(local.sin_port) == port) return 0;
+    errno = ECONNRESET;
+    return 1;
+}
+
+ssize_t read(int fd, void *bytes, size_t count) {
+    return is_cut_off(fd) ? -1 : syscall(SYS_read, fd, bytes, count);
+}
+
 ssize_t write(int fd, const void *bytes, size_t count) {
-    return is_refused(fd) ? -1 : syscall(SYS_write, fd, bytes, count);
+    return is_refused(fd) || is_cut_off(fd) ? -1 : syscall(SYS_write, fd, bytes, count);
 }
 
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {

@@ -7,6 +7,14 @@ use std::process::Command;
 
 use crate::{Proxy, RedisServer, ServerClock};
 
+/// The positions of each fault's setting in the clock file.
+const FULL_DISK: u64 = 8;
+const ISOLATION: u64 = 16;
+
+fn set(clock: &ServerClock, position: u64, value: i64) {
+    clock.file.write_all_at(&value.to_ne_bytes(), position).expect("the clock file is writable");
+}
+
 /// Makes writes fail with `ENOSPC` until it is dropped.
 ///
 /// This applies to files in subdirectories of the clock's directory, such as Redis's AOF.
@@ -20,7 +28,7 @@ impl<'a> FullDisk<'a> {
         let disk = Self(clock);
         // The marker exists only if the disk was full before.
         let _ = std::fs::remove_dir(disk.marker());
-        disk.set(1);
+        set(clock, FULL_DISK, 1);
         disk
     }
 
@@ -33,15 +41,32 @@ impl<'a> FullDisk<'a> {
     fn marker(&self) -> PathBuf {
         self.0.path.with_file_name("write-refused")
     }
-
-    fn set(&self, flag: i64) {
-        self.0.file.write_all_at(&flag.to_ne_bytes(), 8).expect("the clock file is writable");
-    }
 }
 
 impl Drop for FullDisk<'_> {
     fn drop(&mut self) {
-        self.set(0);
+        set(self.0, FULL_DISK, 0);
+    }
+}
+
+/// Resets a server's cluster bus and outgoing connections until it is dropped.
+///
+/// Connections to the server's client port keep working.
+#[derive(Debug)]
+#[must_use = "the server is isolated only until this is dropped"]
+pub struct Isolation<'a>(&'a ServerClock);
+
+impl<'a> Isolation<'a> {
+    /// Isolates `server`, which must have been started with a clock.
+    pub fn new(server: &'a RedisServer) -> Self {
+        set(server.clock(), ISOLATION, server.port().into());
+        Self(server.clock())
+    }
+}
+
+impl Drop for Isolation<'_> {
+    fn drop(&mut self) {
+        set(self.0, ISOLATION, 0);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Moves locks between servers by failover or resharding.
 
-use std::thread::sleep;
+use std::{thread::sleep, time::Duration};
 
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{RedisServer, preload::Isolation};
 
 use super::{Servers, execute, reports};
 use crate::{
@@ -24,7 +24,7 @@ impl Servers {
         execute(sentinel, "SENTINEL DEBUG info-period 200 tilt-period 1000");
     }
 
-    fn replicated(&self) -> (&RedisServer, &RedisServer) {
+    pub(crate) fn replicated(&self) -> (&RedisServer, &RedisServer) {
         self.pair().expect("the topology has a replica")
     }
 
@@ -83,6 +83,24 @@ impl Servers {
         primary.stop_signal();
         self.await_automatic_failover(primary, replica);
         primary.cont();
+        wait_for("the demotion", || reports(primary, "role:slave"));
+    }
+
+    /// Cuts the primary off from the other servers until `duration` after its replica's promotion.
+    pub(crate) fn isolated_failover(&self, duration: Duration) {
+        let (primary, replica) = self.replicated();
+        // Replicas and Sentinels use the client port, but only they connect as the default user.
+        let switch_default_user = |state: &str| {
+            execute(primary, &format!("ACL SETUSER default {state}"));
+            execute(primary, "CLIENT KILL USER default");
+        };
+        let isolation = Isolation::new(primary);
+        switch_default_user("off");
+        self.await_automatic_failover(primary, replica);
+        sleep(duration);
+        assert!(reports(primary, "role:master"), "the isolated primary was demoted");
+        switch_default_user("on");
+        drop(isolation);
         wait_for("the demotion", || reports(primary, "role:slave"));
     }
 

@@ -85,7 +85,7 @@ impl Servers {
         }
     }
 
-    fn sentinels(&self) -> &[RedisServer] {
+    pub(crate) fn sentinels(&self) -> &[RedisServer] {
         if let Self::Sentinel(service) = self { service.sentinels() } else { &[] }
     }
 
