@@ -11,6 +11,8 @@ use crate::{Moment, StoreTime};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoreOffset {
     bounds: Option<Bounds>,
+    /// When the reply that revealed the latest backward step arrived.
+    stepped_back: Option<Moment>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +39,7 @@ impl StoreOffset {
     /// Creates an estimate with no samples.
     #[must_use]
     pub const fn new() -> Self {
-        Self { bounds: None }
+        Self { bounds: None, stepped_back: None }
     }
 
     /// Adds a reply's timestamp, and returns the clock step if only a step can explain it.
@@ -47,6 +49,10 @@ impl StoreOffset {
         sent: Moment,
         received: Moment,
     ) -> Option<ClockStep> {
+        // A delayed reply can show the clock before a backward step, which resembles a forward one.
+        if self.stepped_back.is_some_and(|seen| sent < seen) {
+            return None;
+        }
         let at = i128::from(at.as_micros());
         let seen = Bounds {
             least: at - micros_up(received),
@@ -64,6 +70,7 @@ impl StoreOffset {
         }
         if seen.most < known.least.saturating_sub(step) {
             self.bounds = Some(seen);
+            self.stepped_back = Some(received);
             return Some(ClockStep::Back(span(known.least - seen.most)));
         }
         let both = Bounds { least: known.least.max(seen.least), most: known.most.min(seen.most) };
@@ -118,6 +125,20 @@ mod tests {
         assert!(matches!(forward, Some(ClockStep::Forward(by)) if by > Duration::from_secs(30)));
         let back = offset.handle_answer(store(1_030), at(40), at(42));
         assert!(matches!(back, Some(ClockStep::Back(by)) if by > Duration::from_secs(30)));
+    }
+
+    #[test]
+    fn a_reply_from_before_a_backward_step_is_not_a_forward_step() {
+        // Requests on different connections need not execute in the order that they were sent.
+        for sent in [19, 21] {
+            let mut offset = StoreOffset::new();
+            assert_eq!(offset.handle_answer(store(9_011), at(10), at(12)), None);
+            let back = offset.handle_answer(store(1_023), at(20), at(24));
+            assert!(matches!(back, Some(ClockStep::Back(_))), "{back:?}");
+            assert_eq!(offset.handle_answer(store(9_022), at(sent), at(25)), None);
+            let forward = offset.handle_answer(store(9_025), at(24), at(26));
+            assert!(matches!(forward, Some(ClockStep::Forward(_))), "{forward:?}");
+        }
     }
 
     proptest! {

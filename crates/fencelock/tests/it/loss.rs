@@ -95,6 +95,27 @@ async fn a_step_of_the_stores_clock_past_the_rest_of_a_lease_is_a_loss() {
     assert!(long.validity_left() > left - secs(33));
 }
 
+#[tokio::test]
+async fn a_reply_from_before_a_backward_step_does_not_shorten_leases() {
+    let world = World::new();
+    let skewed = SkewedStore::new(world.memory.clone());
+    let faulty = FaultyStore::new(skewed.clone());
+    let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
+    skewed.step_forward(secs(60));
+    let guard = take(client.mutex("job").ttl(secs(30))).await;
+    let deadline = guard.deadline();
+    world.clock.advance(millis(10));
+    faulty.plan(Verb::Inspect, Fault::HoldReply);
+    let mut delayed = Box::pin(client.inspect("other"));
+    assert!(now(delayed.as_mut()).is_none());
+    world.clock.advance(millis(10));
+    skewed.step_back();
+    client.inspect("other").await.unwrap();
+    faulty.let_go();
+    delayed.await.unwrap();
+    assert_eq!((guard.state(), guard.deadline()), (LeaseState::Held, deadline));
+}
+
 /// Goal: a renewal that was carried out before a step of the store's clock, and is answered after
 /// the step was noticed, does not count as if it had been carried out after it. Method: its answer
 /// is held while another one tells the step.

@@ -63,6 +63,11 @@ impl SkewedStore {
         self.state.ahead_micros.fetch_add(micros, Ordering::SeqCst);
     }
 
+    /// Undoes all forward steps.
+    pub(crate) fn step_back(&self) {
+        self.state.ahead_micros.store(0, Ordering::SeqCst);
+    }
+
     /// Holds back subsequent acquire requests without replying.
     pub(crate) fn delay_acquires(&self) {
         *self.state.late.lock().unwrap_or_else(PoisonError::into_inner) = Some(Vec::new());
