@@ -95,13 +95,13 @@ async fn choose_fence(
     if !request.mode.is_exclusive() {
         return reentrant::agree(quorum, request, round, by).await;
     }
-    match fence::agree(quorum, request, proposal, round.results(), by).await {
+    match round.follow_up(|votes| fence::agree(quorum, request, proposal, votes, by)).await {
         // One of the first nodes to reply may have a clock that is far ahead. The rest outvote it.
         Err(Disagreement::Refused(Refusal::FenceAhead))
             if round.results().iter().any(Option::is_none) =>
         {
             round.until(|_| false).await;
-            fence::agree(quorum, request, proposal, round.results(), by).await
+            round.follow_up(|votes| fence::agree(quorum, request, proposal, votes, by)).await
         }
         result => result,
     }

@@ -58,7 +58,7 @@ pub(crate) async fn exchange_token(
         let durations = grants(results).map(|grant| grant.remaining).collect();
         let repeated = grants(results).filter(|grant| grant.novelty == Novelty::Repeated).count();
         let novelty = if repeated >= quorum.needed { Novelty::Repeated } else { Novelty::Fresh };
-        let fence = fence_of(quorum, request, results, by).await;
+        let fence = round.follow_up(|results| fence_of(quorum, request, results, by)).await;
         return match fence {
             Ok(fence) => {
                 let grant = Grant::new(fence, majority(durations, quorum.needed), novelty);

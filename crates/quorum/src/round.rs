@@ -4,7 +4,12 @@
 //! of the store contract). When the caller returns early or is dropped, the remaining calls move to
 //! a task on the same runtime. [`Late`] gets their results, or an error if the runtime ends first.
 
-use std::{future::poll_fn, sync::Arc, task::Poll};
+use std::{
+    future::{poll_fn, ready},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+};
 
 use fencelock_store::{BoxFuture, Reply, StoreError, rt};
 
@@ -80,6 +85,29 @@ impl<A: Send + 'static> Round<A> {
             Poll::Pending
         })
         .await;
+    }
+
+    /// Runs further requests that depend on the results so far.
+    ///
+    /// This keeps polling the pending calls, because a node that is still connecting queues the new
+    /// request behind them. Their results count only from the next [`Round::until`].
+    pub(crate) async fn follow_up<'a, F: Future>(
+        &'a mut self,
+        start: impl FnOnce(&'a [Option<NodeResult<A>>]) -> F,
+    ) -> F::Output {
+        let (calls, mut requests) = (&mut self.calls, pin!(start(&self.results)));
+        poll_fn(|context| {
+            let output = requests.as_mut().poll(context);
+            if output.is_pending() {
+                for call in calls.iter_mut().flatten() {
+                    if let Poll::Ready(ended) = call.as_mut().poll(context) {
+                        *call = Box::pin(ready(ended));
+                    }
+                }
+            }
+            output
+        })
+        .await
     }
 
     /// Sends the requests without waiting. All results go to [`Late`].

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use fencelock::{Client, ErrorKind, QuorumBuilder, Released, RestartGuard};
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{Proxy, RedisServer};
 use tokio::time::sleep;
 
-use crate::support::{builder, servers};
+use crate::support::{builder, builder_at, servers};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -39,6 +39,17 @@ async fn one_server_whose_clock_is_ahead_is_outvoted() {
     let (outer, inner) = (lock.lock().await.unwrap(), lock.lock().await.unwrap());
     assert_eq!(outer.fencing_token(), inner.fencing_token());
     assert!(mutex.is_valid());
+}
+
+#[tokio::test]
+async fn a_server_that_is_still_connecting_can_complete_the_majority_for_a_fencing_token() {
+    let servers = servers(QuorumBuilder::MAX_TTL).await;
+    // The first two servers grant the lock, but cannot agree on a token without the third.
+    servers[0].clock().advance(HOUR);
+    let slow = Proxy::before(&servers[2]);
+    slow.delay_replies(Duration::from_millis(300));
+    let client = builder_at([servers[0].url(), servers[1].url(), slow.url()]).build().unwrap();
+    assert!(is_granted(&client).await);
 }
 
 #[tokio::test]

@@ -18,9 +18,11 @@ pub(crate) async fn servers(max_ttl: Duration) -> [RedisServer; 3] {
 }
 
 pub(crate) fn builder(servers: &[RedisServer]) -> QuorumBuilder {
-    Client::quorum_builder(servers.iter().map(RedisServer::url))
-        .node_timeout(PATIENCE)
-        .request_timeout(PATIENCE)
+    builder_at(servers.iter().map(RedisServer::url))
+}
+
+pub(crate) fn builder_at(urls: impl IntoIterator<Item = String>) -> QuorumBuilder {
+    Client::quorum_builder(urls).node_timeout(PATIENCE).request_timeout(PATIENCE)
 }
 
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
