@@ -3,8 +3,9 @@
 //! A call waits for its turn within its runtime, then attempts a transaction. It retries
 //! immediately at first, then with pauses of 0.1 to 5 ms, until the deadline `by`.
 //!
-//! An attempt never waits inside SQLite. The connection's mutex is only taken with `try_lock` and
-//! is never held across an await.
+//! An attempt does not wait for the write lock. SQLite itself retries for up to ten seconds if
+//! another process is stopped while it sets up the log's index. The connection's mutex is only taken
+//! with `try_lock` and is never held across an await.
 
 use std::{
     path::PathBuf,
