@@ -285,6 +285,25 @@ impl RedisServer {
         redis::cmd(name).arg(rest).query(&mut self.try_connect()?)
     }
 
+    /// Waits until `replicas` replicas have every write so far. `WAIT` covers only the writes of its
+    /// own connection.
+    ///
+    /// # Panics
+    ///
+    /// Panics if that takes more than a minute.
+    pub fn await_replication(&self, replicas: usize) {
+        let offsets = |label: &str| -> Vec<u64> {
+            let info: String =
+                redis::from_redis_value(self.cli(&["INFO", "replication"])).expect("text");
+            let fields = info.lines().flat_map(|line| line.split(','));
+            fields.filter_map(|field| field.strip_prefix(label)?.parse().ok()).collect()
+        };
+        let written = offsets("master_repl_offset:")[0];
+        eventually(Duration::from_secs(60), "the replicas acknowledge every write", || {
+            offsets("offset=").iter().filter(|offset| **offset >= written).count() >= replicas
+        });
+    }
+
     /// Records what the server executes from now on.
     ///
     /// # Panics

@@ -23,7 +23,7 @@ fn a_holder_and_its_waiters_get_through_a_fail_over() {
         wait_for_stderr(waiter, "waiting for lock `job`");
     }
     let old = service.primary();
-    old.cli(&["WAIT", "1", "10000"]);
+    old.await_replication(1);
     old.kill();
     service.await_failover_from(old.port());
     let renewals = holder.stderr().matches("renewed").count();

@@ -439,7 +439,7 @@ fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
     let replica = cluster.servers().iter().find(is_its).expect("it has a replica");
     let is_primary = || role(replica).contains("master") && role(old).contains("slave");
     eventually(FAILOVER_WITHIN, "the replica is connected", || role(replica).contains("connected"));
-    old.cli(&["WAIT", "1", "10000"]);
+    old.await_replication(1);
     replica.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
     eventually(FAILOVER_WITHIN, "the replica is the primary", is_primary);
 }

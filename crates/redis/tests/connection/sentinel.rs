@@ -115,7 +115,7 @@ async fn a_replica_is_never_believed() {
     for dialect in DIALECTS {
         let (at, holder) = (dialect.name(), token());
         let _ = take(&store_at(&primary.url(), dialect), at, holder).await;
-        primary.cli(&["WAIT", "1", "10000"]);
+        primary.await_replication(1);
         // Each a store of its own: what the connection has learned must not help.
         let store = || store_at(&replica.url(), dialect);
         let busy = acquire(&store(), at, token()).await.expect_err("an acquire");
@@ -181,7 +181,7 @@ async fn a_demoted_primary_is_left_with_its_connections_open() {
     let _ = take(&listening, "k", holder).await;
     let sink = Arc::clone(&subscriber);
     let _subscription = listening.listen(sink, soon(&listening)).await.expect("it listens");
-    first.cli(&["WAIT", "1", "10000"]);
+    first.await_replication(1);
     second.cli(&["REPLICAOF", "NO", "ONE"]);
     first.cli(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]);
     // Syncing changes the replication ID, which would leave the request's outcome unknown.
@@ -206,7 +206,7 @@ async fn a_killed_primary_is_followed() {
     let holder = token();
     let grant = take(&store, "k", holder).await;
     let old = service.primary();
-    old.cli(&["WAIT", "1", "10000"]);
+    old.await_replication(1);
     old.kill();
     // In one call: it is sent again until a primary answers.
     let renewed = renew_long(&store, "k", holder).await;

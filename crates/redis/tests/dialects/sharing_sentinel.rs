@@ -60,7 +60,7 @@ async fn every_hold_of_several_outlives_a_fail_over() {
         }
     }
     let old = service.primary();
-    old.cli(&["WAIT", "1", "10000"]);
+    old.await_replication(1);
     old.kill();
 
     for (at, holder, _) in &holds {

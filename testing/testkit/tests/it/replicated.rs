@@ -8,7 +8,7 @@ fn a_killed_primary_is_replaced_and_comes_back_as_a_replica() {
     let service = Replicated::start(2);
     let old = service.primary().port();
     service.primary().cli(&["SET", "k", "v"]);
-    service.primary().cli(&["WAIT", "2", "5000"]);
+    service.primary().await_replication(2);
     service.primary().kill();
     service.await_failover_from(old);
     let new = service.primary();
