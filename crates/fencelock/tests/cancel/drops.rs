@@ -18,8 +18,6 @@ use crate::stores::{
 async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subject<'_>) {
     let stores = Stores::new();
     for (own, other) in &stores.pairs {
-        // The first round connects all that is needed, and subscribes.
-        let mut connections = None;
         for release_at in (0..6).chain([usize::MAX]) {
             for polls in 0..MOST_POLLS {
                 let what = format!("{} release {release_at} polls {polls}", own.store_display());
@@ -39,8 +37,9 @@ async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subje
                     break;
                 }
             }
-            let now = stores.connections();
-            assert!(now <= *connections.get_or_insert(now), "connections stay");
+            // Both clients connect from this runtime, and from their keepers once those have work.
+            let connections = stores.connections();
+            assert!(connections <= 4, "{connections} connections are open");
         }
         own.clone().close().await;
         other.clone().close().await;

@@ -50,9 +50,10 @@ impl Stores {
         Self { server, _folder: folder, pairs }
     }
 
+    /// Counts the clients' connections. The testkit's own have another user.
     pub(crate) fn connections(&self) -> usize {
         let list = format!("{:?}", self.server.cli(&["CLIENT", "LIST"]));
-        list.matches(" cmd=").count()
+        list.matches(" user=default ").count()
     }
 
     pub(crate) fn channels(&self) -> String {
