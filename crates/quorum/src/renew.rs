@@ -101,7 +101,8 @@ async fn ask(
     let stands = |verdict: &Renewed| in_time && matches!(verdict, Renewed::Extended { .. });
     let _first = renewal.standing.set(verdicts.iter().map(stands).collect());
     for (lease, verdict) in verdicts.iter().enumerate() {
-        if matches!(verdict, Renewed::NotHeld(_)) {
+        // A second release could overtake the holder's, which would then report a lost lease.
+        if matches!(verdict, Renewed::NotHeld(_)) && !renewal.in_flight[lease].is_releasing() {
             renewal.release_remains(lease, results).await;
         }
     }

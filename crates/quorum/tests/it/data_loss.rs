@@ -114,6 +114,22 @@ async fn no_heal_begins_once_the_release_has_begun() {
     assert_eq!(world.held_on(token), []);
 }
 
+#[tokio::test]
+async fn a_renewal_that_a_release_overtakes_sends_no_release_of_its_own() {
+    let world = World::new(3);
+    let token = rt::fresh_token();
+    world.hold(token).await;
+    let late = &world.nodes[..2];
+    late.iter().for_each(|node| node.plan(Verb::Renew, Fault::HoldRequest));
+    let (renewed, ()) = tokio::join!(biased; world.renew(token), async {
+        let _ = world.release(token).await.expect("all answer");
+        late.iter().for_each(|node| node.let_go());
+    });
+    assert!(matches!(renewed, Ok(Renewed::NotHeld(_))), "{renewed:?}");
+    assert_eq!(world.nodes[2].calls(Verb::Release), 1);
+    assert_eq!(world.held_on(token), []);
+}
+
 /// `a` holds two of three. One of these restarts empty: were it counted for `b` at once, `b` would
 /// have two of three while `a` still counts on its lease.
 #[tokio::test]
