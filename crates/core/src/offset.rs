@@ -43,6 +43,8 @@ impl StoreOffset {
     }
 
     /// Adds a reply's timestamp, and returns the clock step if only a step can explain it.
+    ///
+    /// Ignores the reply if its request was in flight when a backward step was detected.
     pub fn handle_answer(
         &mut self,
         at: StoreTime,

@@ -173,8 +173,9 @@ impl QueueEntry {
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
-        let has_attempt_left = wait.is_single_attempt() && self.tried_at < wait.start;
-        if wait.is_over() && self.last_request.is_some() && !has_attempt_left {
+        // A single attempt may need a second request to register a new subscription.
+        let has_request_left = wait.is_single_attempt() && wait.requests < 2;
+        if wait.is_over() && self.last_request.is_some() && !has_request_left {
             return Err(wait.expired());
         }
         self.send(wait, queue).await
@@ -297,6 +298,7 @@ impl QueueEntry {
         }
         let tried_at = context.clock.now();
         self.tried_at = tried_at;
+        wait.requests = wait.requests.saturating_add(1);
         wait.trace.count_request();
         let response = pending.send(tried_at, wait.call_limit(tried_at, wait.limit())).await;
         let sent = response.sent;

@@ -29,7 +29,7 @@ pub(crate) struct WaitState<'a> {
     pub(super) options: &'a LockOptions,
     pub(super) plan: &'a Plan,
     pub(super) trace: &'a mut AcquireTrace,
-    pub(super) start: Moment,
+    start: Moment,
     pub(super) end: Moment,
     seen: Option<BusyView>,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
@@ -42,6 +42,8 @@ pub(crate) struct WaitState<'a> {
     rejected: Option<(Moment, Moment)>,
     /// The attempts that were too late or unacknowledged. Each can cost the queue position.
     missed_turns: u32,
+    /// The number of requests that a queue entry has sent during this wait.
+    pub(super) requests: u32,
 }
 
 impl<'a> WaitState<'a> {
@@ -67,6 +69,7 @@ impl<'a> WaitState<'a> {
             last_error: None,
             rejected: None,
             missed_turns: 0,
+            requests: 0,
         }
     }
 

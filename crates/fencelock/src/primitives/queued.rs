@@ -14,8 +14,8 @@ use crate::{
 /// Unlike a `lock()` future recreated in a `select!` loop, it keeps its position between waits.
 /// Dropping it leaves the queue and releases any grant.
 ///
-/// Await [`Queued::granted`] at least every 20 s to keep the entry alive: every 2 s when barging,
-/// and every 750 ms if the store denies subscriptions. A grant passes to the next waiter unless that
+/// Await [`Queued::granted`] at least every 15 s to keep the entry alive: every second when barging,
+/// and every 500 ms while subscribing fails. A grant passes to the next waiter unless that
 /// call accepts it within the [claim](Mutex::claim).
 #[must_use = "dropping this leaves the wait queue"]
 pub struct Queued<G = Guard> {
@@ -70,7 +70,8 @@ impl<G> Queued<G> {
     }
 
     /// Waits until the lock is granted. The wait limit applies to each call separately. With a
-    /// limit of zero, a call only checks for a grant and keeps the entry alive.
+    /// limit of zero, a call checks for a grant and sends any request that is due, which can take
+    /// the request timeout.
     ///
     /// # Errors
     ///

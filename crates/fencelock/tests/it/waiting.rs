@@ -172,6 +172,20 @@ async fn an_entry_can_be_polled_with_a_wait_of_zero() {
 }
 
 #[tokio::test]
+async fn a_wait_of_zero_registers_a_new_subscription() {
+    let world = World::reached().await;
+    let other = world.other();
+    let holder = take(other.mutex("job").ttl(secs(600))).await;
+    world.faulty.plan(Verb::Listen, Fault::Fail(StoreErrorKind::Unavailable));
+    let mut queued = world.mutex("job").wait(secs(0)).enqueue().await.unwrap();
+    world.clock.advance(secs(60));
+    assert!(queued.granted().await.unwrap_err().is_wait_expired());
+    world.clock.advance(secs(20));
+    holder.release().await;
+    assert!(world.is_held("job"), "the entry lapsed");
+}
+
+#[tokio::test]
 async fn enqueue_succeeds_if_only_the_registration_of_its_subscription_fails() {
     let world = World::reached().await;
     let other = world.other();
