@@ -59,7 +59,10 @@ async fn three_candidates_and_an_observer(clients: [Client; 4]) {
             // On a busy machine a look may fail: that is an item of its own, and the stream goes on.
             let item = observation.next().await.expect("a stream");
             if let Ok(Observed::Leader(leader)) = item {
-                assert!(leader.since.is_some(), "{what}: a term tells its time");
+                // A new quorum client proposes the term 1, and raises it before it leads.
+                let is_proposal = what.starts_with("quorum")
+                    && leader.term.is_some_and(|term| term.as_u64() == 1);
+                assert!(leader.since.is_some() || is_proposal, "{what}: {leader:?} has no start");
                 tell.send_modify(|told| told.push((leader.term, leader.info)));
             }
         }

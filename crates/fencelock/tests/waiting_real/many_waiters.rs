@@ -1,6 +1,7 @@
 //! Tests ten thousand waiting tasks in one process.
 
 use std::{
+    ops::RangeInclusive,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -20,6 +21,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 const BYTES_A_TASK: u64 = 1024;
 /// And a name, which has a place at the store, and a line in the process.
 const BYTES_A_NAME: u64 = 12 * 1024;
+/// The holder, the waiters and the test have one each. A client's keeper opens another once it has to
+/// renew a lease or clean up after a request that timed out.
+const CONNECTIONS: RangeInclusive<u64> = 3..=5;
 
 #[test]
 fn ten_thousand_tasks_wait_for_one_name() {
@@ -94,7 +98,8 @@ fn wait_for(tasks: u64, names: u64) {
     );
     let most = tasks * BYTES_A_TASK + names * BYTES_A_NAME;
     assert!(after - before < most, "{} bytes", after - before);
-    assert_eq!(second.clients, 3, "the holder, the waiters, and who counts");
+    assert!(CONNECTIONS.contains(&second.clients), "{} connections", second.clients);
+    assert_eq!(subscriptions(&server), 1);
     // The heart-beat of those who wait at the store comes every ten seconds at the most.
     assert!(scripts <= names, "{scripts} requests");
 
@@ -118,8 +123,7 @@ fn waiters_behind_a_holder(server: &RedisServer, ttl: Duration) -> (Child, Child
     eventually(LIMIT, "all wait", || holder.waiting("job") == STRICT + 1);
     eventually(LIMIT, "they listen", || subscriptions(server) == 1);
     let clients = Counts::of(&mut server.connect()).clients;
-    // The holder, the waiters, this test, and the holder's keeper if it has renewed already.
-    assert!((3..=4).contains(&clients), "{clients} connections");
+    assert!(CONNECTIONS.contains(&clients), "{clients} connections");
     (holder, child)
 }
 
