@@ -53,7 +53,9 @@ fn campaign(options: &Options) -> ExitCode {
     let scenarios = scenarios(options);
     let reject = |message| Options::command().error(ErrorKind::InvalidValue, message).exit();
     if scenarios.is_empty() {
-        reject("none of these faults applies to these stores and dialects");
+        reject(
+            "this selects nothing: SAFETY.md lists each fault's stores, and SQLite is only native",
+        );
     }
     if !options.binary().is_file() {
         reject("no fencelock binary: run `cargo build -p fencelock-cli`, or pass --binary");
@@ -150,7 +152,10 @@ fn describe_recovery(events: &[Event]) -> String {
     }
     let times =
         longest.iter().map(|(fault, time)| format!("{} {:.1}s", name(fault), time.as_secs_f64()));
-    format!("recovery from {count} faults: {}", times.collect::<Vec<_>>().join(", "))
+    format!(
+        "faults: {count}; clients served after the repair within: {}",
+        times.collect::<Vec<_>>().join(", ")
+    )
 }
 
 fn describe_findings(findings: &[Finding]) -> Vec<String> {
