@@ -352,8 +352,7 @@ async fn a_waker_that_panics_disturbs_no_lease_and_no_clean_up() {
     assert!(waits.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     // Past the deadline on the holder's clock, before the end of the lease at the store.
     world.clock.advance(millis(2_980));
-    until("the loss is noticed and given back", || world.keeper() == (1, 0)).await;
-    assert!(!world.is_held("job"));
+    until("the lost lease is released", || world.keeper() == (1, 0) && !world.is_held("job")).await;
     drop(waits);
     let before = other.deadline();
     world.clock.advance(secs(3));
