@@ -66,7 +66,8 @@ pub enum Observed {
 /// after an error is always yielded, even if unchanged. The stream ends after a permanent error,
 /// such as an invalid name or a closed client.
 ///
-/// Terms appear in increasing order as long as the store loses no records.
+/// Terms appear in increasing order as long as the store loses no records. A quorum can also show
+/// a term that only a minority has, which may be lower or higher than the leader's own.
 ///
 /// # Examples
 ///
