@@ -160,6 +160,7 @@ async fn is_passed(
     let mut reserving = Box::pin(mutex.lock());
     assert!(now(reserving.as_mut()).is_none());
     until("a range is reserved", || world.faulty.calls(Verb::Renew) == 1).await;
+    tokio::task::yield_now().await;
     drop(reserving);
     let next = configure(mutex.clone());
     let mut waiter = Box::pin(next.lock());
