@@ -2,6 +2,8 @@
 //!
 //! If the token cannot be printed, the lock is released, because the caller could not do so.
 
+use std::time::Instant;
+
 use fencelock::{Binding, Client, Names, Released};
 
 use crate::args::{Acquire, IdentityArgs};
@@ -38,7 +40,7 @@ async fn acquire(
     // The lease outlives this process, which renews nothing.
     let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
     let mutex = mutex.bind(Binding::Unbound).unattended();
-    let guard = waiting::acquire(context, mutex, mode, names, &store, signals).await?;
+    let guard = waiting::acquire(context, mutex, mode, names, Instant::now(), signals).await?;
     let what = names::shown(names);
     let records = guard.records(&context.settings, client, names, mode, context.ttl());
     let token = guard.detach().await.map_err(|error| context.failure(&error))?;

@@ -16,7 +16,7 @@ use crate::locking::guard::{self, AnyGuard};
 use crate::settings::LockMode;
 use crate::view;
 
-/// Waits for the lock within the configured limit. It is exclusive if `mode` is `None`.
+/// Waits for the lock, which is exclusive if `mode` is `None`. The limit counts from `began`.
 ///
 /// # Errors
 /// Fails if the acquire fails or a signal arrives, and releases any late grant. After a signal or a
@@ -26,9 +26,11 @@ pub(crate) async fn acquire(
     mut mutex: fencelock::Mutex,
     mode: Option<LockMode>,
     names: &Names,
-    store: &str,
+    began: Instant,
     signals: &Signals,
 ) -> Result<AnyGuard, Failure> {
+    let client = mutex.client().clone();
+    let store = &client.store_display();
     if context.store.is_memory() {
         context.console.notice(&format!(
             "warning: {store} is private to this process, so {} does not exclude other processes",
@@ -39,7 +41,7 @@ pub(crate) async fn acquire(
         console: Arc::clone(&context.console),
         what: names::shown(names),
         store: store.to_owned(),
-        since: SystemTime::now(),
+        began,
         status: Mutex::default(),
         outage: Mutex::default(),
     });
@@ -57,11 +59,10 @@ pub(crate) async fn acquire(
             Some(timeout) => mutex.wait(timeout).retry(RetryStrategy::None),
             None => mutex.wait(Wait::Never),
         },
-        Some(wait) => mutex.wait(Wait::For(wait.value)),
+        Some(wait) => mutex.wait(Wait::For(wait.value.saturating_sub(began.elapsed()))),
     };
     let never = context.settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
     let mutex = if never { mutex } else { waiting.attach_to(mutex) };
-    let client = mutex.client().clone();
     let mut is_over = context.settings.wait.is_some();
     let take = async {
         // A wait, or an explicit connect timeout, has its own retries.
@@ -150,7 +151,7 @@ struct Waiting {
     console: Arc<Console>,
     what: String,
     store: String,
-    since: SystemTime,
+    began: Instant,
     /// Status lines about the current holder, from longest to shortest.
     status: Mutex<Vec<String>>,
     outage: Mutex<Outage>,
@@ -209,7 +210,7 @@ impl Waiting {
 
     /// Draws the longest status line that fits the terminal, so that the holder stays visible.
     fn show(&self) {
-        let waited = duration::show(self.since.elapsed().unwrap_or_default());
+        let waited = duration::show(self.began.elapsed());
         let prefix = format!("fencelock: [{waited}] ");
         let room = self.console.columns().saturating_sub(prefix.len());
         let Ok(status) = self.status.lock() else { return };

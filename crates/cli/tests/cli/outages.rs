@@ -1,6 +1,8 @@
 //! Waits ride out outages, and errors name their cause.
 
-use fencelock_testkit::{RedisServer, Replicated, eventually};
+use std::time::Duration;
+
+use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::faults::{break_disk, redis, reloadable, start_loading};
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
@@ -214,11 +216,63 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
             let mut waiter = acquire("1.5s");
             eventually(LIMIT, "a first reply", || !waiter.stderr().is_empty());
             // Let the waiter subscribe and fall asleep.
-            std::thread::sleep(std::time::Duration::from_millis(300));
+            std::thread::sleep(Duration::from_millis(300));
             require_replicas("1");
             let ended = finish(&mut waiter);
             require_replicas("0");
             ended.code == 69 && ended.stderr.contains("too few replicas")
         });
     }
+}
+
+/// Starts a waiter and hands it the lock while its requests are held, so that its claim expires.
+/// Returns once the waiter has exited or reported the loss. The requests are still held.
+fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, Process) {
+    for _ in 0..5 {
+        proxy.heal();
+        redis(server, "FLUSHALL");
+        let (direct, bench) =
+            (Bench::on(server), Bench::new().set("FENCELOCK_STORE", &proxy.url()));
+        let token = direct.acquire(&["job", "--ttl", "5m"]);
+        let mut waiter = bench.start(format!("{command} -- echo ran").split(' '));
+        wait_for_stderr(&mut waiter, "waiting for");
+        std::thread::sleep(Duration::from_millis(500));
+        proxy.hold_requests();
+        assert_eq!(direct.run(["release", "job", "--token", &token]).code, 0);
+        let mut stderr = String::new();
+        eventually(LIMIT, "a reaction to the outage", || {
+            let exited = waiter.exited().is_some();
+            stderr = waiter.stderr();
+            exited || stderr.lines().count() > 1
+        });
+        // On a loaded machine, the outage can begin before the waiter has subscribed.
+        if !stderr.contains("still waiting") && !stderr.contains("busy") {
+            return (bench, waiter);
+        }
+    }
+    panic!("`{command}` never received a claim");
+}
+
+#[test]
+fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    for command in ["run job", "run job --wait 2m --min-hold 1h", "run job --shared", "elect job"] {
+        let (_bench, mut waiter) = lose_a_claim(&server, &proxy, &format!("{command} --claim 1s"));
+        assert_eq!(waiter.stdout(), "", "{command}");
+        proxy.heal();
+        let ended = finish(&mut waiter);
+        assert_eq!((ended.code, &*ended.stdout), (0, "ran\n"), "{command}: {ended:?}");
+        assert!(ended.stderr.contains("waiting again"), "{command}: {ended:?}");
+    }
+}
+
+#[test]
+fn a_lost_claim_does_not_restart_an_expired_wait() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    let (_bench, mut waiter) = lose_a_claim(&server, &proxy, "run job --wait 3s --claim 4s");
+    let ended = finish(&mut waiter);
+    assert_eq!((ended.code, &*ended.stdout), (69, ""), "{ended:?}");
+    assert!(!ended.stderr.contains("waiting again"), "{ended:?}");
 }
