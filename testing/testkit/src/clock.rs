@@ -128,9 +128,9 @@ fn seen(url: &str, offset: i64, step: i64) -> redis::RedisResult<bool> {
     let before = now();
     let (seconds, micros): (i128, i128) = redis::cmd("TIME").query(&mut connection)?;
     let after = now();
-    let told = seconds * 1_000_000_000 + micros * 1_000;
+    let reported = seconds * 1_000_000_000 + micros * 1_000;
     let half = i128::from(step.abs()) / 2;
-    let is_there = if step > 0 { told > before - half } else { told < after + half };
+    let is_there = if step > 0 { reported > before - half } else { reported < after + half };
     Ok(is_there && after - before < half)
 }
 

@@ -293,8 +293,7 @@ impl RedisServer {
     /// Panics if that takes more than a minute.
     pub fn await_replication(&self, replicas: usize) {
         let offsets = |label: &str| -> Vec<u64> {
-            let info: String =
-                redis::from_redis_value(self.cli(&["INFO", "replication"])).expect("text");
+            let info = self.replication_info();
             let fields = info.lines().flat_map(|line| line.split(','));
             fields.filter_map(|field| field.strip_prefix(label)?.parse().ok()).collect()
         };
@@ -302,6 +301,12 @@ impl RedisServer {
         eventually(Duration::from_secs(60), "the replicas acknowledge every write", || {
             offsets("offset=").iter().filter(|offset| **offset >= written).count() >= replicas
         });
+    }
+
+    /// Returns the text of `INFO replication`, which is empty if the server does not reply.
+    fn replication_info(&self) -> String {
+        let reply = self.try_cli(&["INFO", "replication"]);
+        reply.ok().and_then(|value| redis::from_redis_value(value).ok()).unwrap_or_default()
     }
 
     /// Records what the server executes from now on.

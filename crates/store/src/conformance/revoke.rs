@@ -86,11 +86,11 @@ pub async fn the_holder_is_told_that_its_lease_is_wanted(harness: &impl Harness)
     req.listener = Some(subscription.listener);
     let _ = other.take_as(&req).await;
     let _ = requested(store.send_revoke(&name("k")).await);
-    let told = |wakeup: &Wakeup| match wakeup {
+    let revoked_token = |wakeup: &Wakeup| match wakeup {
         Wakeup::Revoked(token) => Some(*token),
         _ => None,
     };
-    assert_eq!(subscriber.wait_for(told).await, req.token);
+    assert_eq!(subscriber.wait_for(revoked_token).await, req.token);
 }
 
 pub async fn the_next_grant_is_not_revoked(harness: &impl Harness) {

@@ -356,8 +356,8 @@ pub async fn the_limit_is_changed_for_those_who_come_and_those_who_hold(harness:
     let waiter = queue(&store, &permits(1, 1), 1).await;
     assert_eq!(limit(&store, 2).await, LimitSet::Set { before: Some(1), used: 1 });
     // The waiter enqueued with limit 1, so it must retry with the new limit.
-    let told = Acquired::Refused(Refusal::LimitDiffers { limit: 2 });
-    assert_eq!(store.send_acquire(&waiter).await, told);
+    let refused = Acquired::Refused(Refusal::LimitDiffers { limit: 2 });
+    assert_eq!(store.send_acquire(&waiter).await, refused);
     release(&store, third).await;
     let writer = {
         acquire_new(&store, &permits(2, 2)).await;

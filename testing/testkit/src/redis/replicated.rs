@@ -167,9 +167,7 @@ impl Replicated {
     pub fn settle(&self) {
         let count = self.servers.len() - 1;
         eventually(SETTLED_WITHIN, "the replicas follow the primary", || {
-            let primary = self.primary();
-            let text: String = info(primary);
-            text.matches("state=online").count() == count
+            self.primary().replication_info().matches("state=online").count() == count
         });
         eventually(SETTLED_WITHIN, "the sentinels know everybody", || {
             let primary = self.primary().port();
@@ -216,9 +214,4 @@ impl Drop for Replicated {
             eprintln!("the sentinel at {}:\n{}", sentinel.addr(), tail.join("\n"));
         }
     }
-}
-
-fn info(server: &RedisServer) -> String {
-    let answer = server.try_cli(&["INFO", "replication"]);
-    answer.ok().and_then(|value| redis::from_redis_value(value).ok()).unwrap_or_default()
 }
