@@ -80,6 +80,11 @@ impl Failure {
         self.code
     }
 
+    /// Returns whether the cause is a store outage or a lost lease, which a later attempt may avoid.
+    pub(crate) fn may_be_transient(&self) -> bool {
+        [Exit::Unavailable.code(), Exit::Lost.code()].contains(&self.code)
+    }
+
     pub(crate) fn message(&self) -> Option<&str> {
         self.message.as_deref()
     }

@@ -2,8 +2,6 @@
 //!
 //! If the token cannot be printed, the lock is released, because the caller could not do so.
 
-use std::time::Instant;
-
 use fencelock::{Binding, Client, Names, Released};
 
 use crate::args::{Acquire, IdentityArgs};
@@ -11,7 +9,8 @@ use crate::base::failure::Failure;
 use crate::base::{duration, names};
 use crate::child::Signals;
 use crate::locking::context::Context;
-use crate::locking::{guard, waiting};
+use crate::locking::guard::{self, AnyGuard};
+use crate::locking::waiting::{self, Request};
 use crate::settings::LockMode;
 use crate::view::{self, Record};
 
@@ -40,10 +39,13 @@ async fn acquire(
     // The lease outlives this process, which renews nothing.
     let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
     let mutex = mutex.bind(Binding::Unbound).unattended();
-    let guard = waiting::acquire(context, mutex, mode, names, Instant::now(), signals).await?;
+    let request = Request { mutex, names, mode, has_chosen_token: identity.has_chosen_token() };
+    let detach = async |guard: AnyGuard| {
+        let records = guard.records(&context.settings, client, names, mode, context.ttl());
+        Ok((records, guard.detach().await.map_err(|error| context.failure(&error))?))
+    };
+    let (records, token) = waiting::acquire(context, &request, signals, detach).await?;
     let what = names::shown(names);
-    let records = guard.records(&context.settings, client, names, mode, context.ttl());
-    let token = guard.detach().await.map_err(|error| context.failure(&error))?;
     let output = if context.settings.json {
         let with_token = |record| Record {
             token: Some(token.reveal()),

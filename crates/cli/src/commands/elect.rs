@@ -11,7 +11,6 @@ use fencelock::{Client, Mutex};
 
 use self::restart::{Backoff, Next};
 use crate::args::Elect;
-use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::{duration, names};
 use crate::child::{CommandCount, Signals, Watchdog};
@@ -27,7 +26,13 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
     let encoding = arguments.name.encoding();
     let names = context.names(std::slice::from_ref(&arguments.election), encoding)?;
     let restart = context.settings.restart;
-    let job = Job { names: &names, encoding, mode: None, command: &arguments.command };
+    let job = Job {
+        names: &names,
+        encoding,
+        mode: None,
+        has_chosen_token: false,
+        command: &arguments.command,
+    };
     runner::with_runner(&context, job, CommandCount::Many, async |runner, watchdog, signals| {
         let mut election = runner.client.election(names.first().clone());
         if context.settings.allow_unfenced {
@@ -100,7 +105,7 @@ impl Candidate<'_> {
                     }
                 }
                 // The store worked before, so the outage may be transient.
-                Err(failure) if has_led && failure.code() == Exit::Unavailable.code() => {
+                Err(failure) if has_led && failure.may_be_transient() => {
                     console.error(failure.message().unwrap_or_default());
                     pauses.after(Duration::ZERO)
                 }

@@ -13,9 +13,10 @@ pub(super) fn execute(arguments: &Run) -> Result<u8, Failure> {
     let encoding = arguments.name.encoding();
     let names = context.names(&arguments.names, encoding)?;
     let mode = guard::mode_of(&context.settings, &names)?;
+    let has_chosen_token = arguments.identity.has_chosen_token();
     if let Some(min_hold) = &context.settings.min_hold
         && !min_hold.value.is_zero()
-        && arguments.identity.has_chosen_token()
+        && has_chosen_token
     {
         context.console.warning(&format!(
             "{} does not stop a call with the same --chosen-token, which takes the lock over; \
@@ -23,7 +24,7 @@ pub(super) fn execute(arguments: &Run) -> Result<u8, Failure> {
             min_hold.origin
         ));
     }
-    let job = Job { names: &names, encoding, mode, command: &arguments.command };
+    let job = Job { names: &names, encoding, mode, has_chosen_token, command: &arguments.command };
     runner::with_runner(&context, job, CommandCount::One, async |runner, watchdog, signals| {
         let mutex = arguments.identity.apply(runner.client.mutexes(&names))?;
         let ended = runner.run(mutex, watchdog, signals).await?;

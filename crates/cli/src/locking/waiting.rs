@@ -16,19 +16,57 @@ use crate::locking::guard::{self, AnyGuard};
 use crate::settings::LockMode;
 use crate::view;
 
-/// Waits for the lock, which is exclusive if `mode` is `None`. The limit counts from `began`.
+/// How often a wait may resume. Without a limit, a store that is too slow for the TTL would keep it
+/// going forever.
+const MAX_RESUMES: u32 = 2;
+
+/// The lock to wait for.
+pub(crate) struct Request<'a> {
+    pub(crate) mutex: fencelock::Mutex,
+    pub(crate) names: &'a Names,
+    /// `None` for an exclusive lock.
+    pub(crate) mode: Option<LockMode>,
+    pub(crate) has_chosen_token: bool,
+}
+
+/// Waits for the lock within the configured limit, and passes the grant to `accept`.
+///
+/// `accept` confirms the grant with the store, and must release it on failure. If an outage or a
+/// loss makes it fail, nothing has used the lock yet, so the wait resumes.
 ///
 /// # Errors
 /// Fails if the acquire fails or a signal arrives, and releases any late grant. After a signal or a
 /// limited wait, the client is also closed.
-pub(crate) async fn acquire(
+pub(crate) async fn acquire<T>(
     context: &Context,
-    mut mutex: fencelock::Mutex,
-    mode: Option<LockMode>,
-    names: &Names,
+    request: &Request<'_>,
+    signals: &Signals,
+    accept: impl AsyncFn(AnyGuard) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let began = Instant::now();
+    // A new wait starts with a re-take, which could displace this process's replacement.
+    let resumes = if request.has_chosen_token { 0 } else { MAX_RESUMES };
+    let has_time = || context.settings.wait.as_ref().is_none_or(|it| began.elapsed() < it.value);
+    for _ in 0..resumes {
+        match accept(wait_once(context, request, began, signals).await?).await {
+            Err(failure) if failure.may_be_transient() && has_time() => {
+                let cause = failure.message().unwrap_or_default();
+                context.console.notice(&format!("waiting again after an unusable grant: {cause}"));
+            }
+            result => return result,
+        }
+    }
+    accept(wait_once(context, request, began, signals).await?).await
+}
+
+/// Waits for one grant. The configured limit counts from `began`.
+async fn wait_once(
+    context: &Context,
+    request: &Request<'_>,
     began: Instant,
     signals: &Signals,
 ) -> Result<AnyGuard, Failure> {
+    let (mut mutex, names, mode) = (request.mutex.clone(), request.names, request.mode);
     let client = mutex.client().clone();
     let store = &client.store_display();
     if context.store.is_memory() {

@@ -6,7 +6,7 @@ use std::error::Error as _;
 use std::ffi::OsString;
 use std::io;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::{Binding, Client, Mutex, Names, ProcessId, Released, RetryAdvice};
 use rustix::process::{Pid, Signal};
@@ -25,14 +25,12 @@ use crate::child::{
 };
 use crate::locking::context::Context;
 use crate::locking::guard::AnyGuard;
-use crate::locking::{loss, waiting};
+use crate::locking::loss;
+use crate::locking::waiting::{self, Request};
 use crate::settings::{LockMode, OnLost, Parent};
 
 /// The pause between attempts to extend a claim.
 const RENEW_PAUSE: Duration = Duration::from_millis(100);
-/// How many grants may be lost before the command starts. Without a limit, a store that is too slow
-/// for the TTL would keep the wait going forever.
-const MAX_LOST_GRANTS: u32 = 3;
 
 /// The locks to take and the command to run.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +39,7 @@ pub(crate) struct Job<'a> {
     pub(crate) encoding: NameEncoding,
     /// `None` for an exclusive lock.
     pub(crate) mode: Option<LockMode>,
+    pub(crate) has_chosen_token: bool,
     /// The program and its arguments.
     pub(crate) command: &'a [OsString],
 }
@@ -88,37 +87,18 @@ impl Runner<'_> {
         signals: &Signals,
     ) -> Result<Ended, Failure> {
         let mutex = self.configure(mutex).bind(binding(watchdog));
-        let guard = self.acquire(&mutex, signals).await?;
+        let accept = async |guard| match self.may_start(&guard, signals).await {
+            Ok(()) => Ok(guard),
+            Err(failure) => {
+                self.release_now(guard).await;
+                Err(failure)
+            }
+        };
+        let Job { names, mode, has_chosen_token, .. } = self.job;
+        let request = Request { mutex, names, mode, has_chosen_token };
+        let guard = waiting::acquire(self.context, &request, signals, accept).await?;
         self.report_grant(&guard);
         self.run_command(guard, watchdog, signals).await
-    }
-
-    /// Waits for a grant that lasts long enough to start the command.
-    ///
-    /// An outage can outlast the claim of a hand-off. Nothing has run by then, so the wait resumes.
-    async fn acquire(&self, mutex: &Mutex, signals: &Signals) -> Result<AnyGuard, Failure> {
-        let (context, Job { names, mode, .. }) = (self.context, self.job);
-        let (began, mut lost_grants) = (Instant::now(), 0);
-        loop {
-            let guard =
-                waiting::acquire(context, mutex.clone(), mode, names, began, signals).await?;
-            let Err(failure) = self.may_start(&guard, signals).await else { return Ok(guard) };
-            lost_grants += 1;
-            let resumes = !guard.is_valid()
-                && [Exit::Unavailable.code(), Exit::Lost.code()].contains(&failure.code())
-                && lost_grants < MAX_LOST_GRANTS
-                && context.settings.wait.as_ref().is_none_or(|wait| began.elapsed() < wait.value);
-            if resumes {
-                let cause = failure.message().unwrap_or_default();
-                context
-                    .console
-                    .notice(&format!("{cause}; the command has not started, waiting again"));
-            }
-            self.release_now(guard).await;
-            if !resumes {
-                return Err(failure);
-            }
-        }
     }
 
     /// Applies the lease settings.
@@ -158,6 +138,7 @@ impl Runner<'_> {
             tokio::time::sleep(RENEW_PAUSE).await;
             self.check_signals(signals)?;
         }
+        self.check_signals(signals)?;
         if self.timing.term_at(guard.deadline()) > clock.now() {
             return Ok(());
         }

@@ -246,7 +246,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, P
             exited || stderr.lines().count() > 1
         });
         // On a loaded machine, the outage can begin before the waiter has subscribed.
-        if !stderr.contains("still waiting") && !stderr.contains("busy") {
+        if !stderr.contains("still waiting") && !stderr.contains("is busy") {
             return (bench, waiter);
         }
     }
@@ -268,11 +268,44 @@ fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
 }
 
 #[test]
-fn a_lost_claim_does_not_restart_an_expired_wait() {
+fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let (_bench, mut waiter) = lose_a_claim(&server, &proxy, "run job --wait 3s --claim 4s");
-    let ended = finish(&mut waiter);
-    assert_eq!((ended.code, &*ended.stdout), (69, ""), "{ended:?}");
-    assert!(!ended.stderr.contains("waiting again"), "{ended:?}");
+    for command in ["run job --wait 3s --claim 4s", "run job --chosen-token me --claim 1s"] {
+        let (_bench, mut waiter) = lose_a_claim(&server, &proxy, command);
+        let ended = finish(&mut waiter);
+        assert!([69, 79].contains(&ended.code) && ended.stdout.is_empty(), "{command}: {ended:?}");
+        assert!(!ended.stderr.contains("waiting again"), "{command}: {ended:?}");
+    }
+}
+
+#[test]
+fn acquire_waits_again_if_its_grant_vanishes_before_the_token_is_printed() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());
+    for (mode, dialect, key) in [
+        ("", "native", "fencelock:job"),
+        ("--shared", "native", "fencelock:job"),
+        ("", "plain", "job"),
+    ] {
+        let words = format!("acquire job --ttl 5m --dialect {dialect} {mode}");
+        let absent = server.cli(&["EXISTS", "absent"]);
+        let mut token = String::new();
+        // A loaded machine can miss the interval between the grant and its confirmation.
+        eventually(LIMIT, "a second wait", || {
+            redis(&server, "FLUSHALL");
+            proxy.delay_replies(Duration::from_millis(300));
+            let mut acquire = bench.start(words.split_whitespace());
+            eventually(LIMIT, "the grant", || server.cli(&["EXISTS", key]) != absent);
+            redis(&server, "FLUSHALL");
+            proxy.heal();
+            let ended = finish(&mut acquire);
+            assert_eq!(ended.code, 0, "{words}: {ended:?}");
+            token = ended.stdout;
+            ended.stderr.contains("waiting again")
+        });
+        let released = bench.run(["release", "job", "--dialect", dialect, "--token", token.trim()]);
+        assert_eq!(released.code, 0, "{words}: {released:?}");
+    }
 }
