@@ -246,6 +246,38 @@ pub fn stop(pid: u32) {
     });
 }
 
+/// Stops a process at a moment when it holds no SQLite write lock, which would block every other
+/// client of the file.
+///
+/// # Panics
+///
+/// Panics if the process is gone, or holds the lock for a minute.
+#[track_caller]
+pub fn stop_between_transactions(pid: u32) {
+    let entries = |folder: &str| {
+        std::fs::read_dir(format!("/proc/{pid}/{folder}")).expect("a live process").flatten()
+    };
+    eventually(Duration::from_secs(60), "the process stops between transactions", || {
+        stop(pid);
+        let is_running = entries("task")
+            .filter_map(|thread| stat(thread.file_name().to_str()?.parse().ok()?))
+            .any(|thread| thread.state != 'T');
+        if is_running {
+            return false;
+        }
+        // In WAL mode, a writer locks byte 120 of the `-shm` file.
+        let is_writing = entries("fdinfo").any(|file| {
+            let info = std::fs::read_to_string(file.path()).unwrap_or_default();
+            info.lines()
+                .any(|line| line.contains(" WRITE ") && line.rsplit(' ').nth(1) == Some("120"))
+        });
+        if is_writing {
+            cont(pid);
+        }
+        !is_writing
+    });
+}
+
 /// SIGCONT.
 ///
 /// # Panics

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use fencelock_testkit::process::{Signal, send};
+use fencelock_testkit::process::{Signal, send, stop_between_transactions};
 use fencelock_testkit::{Process, eventually, process_exists};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
@@ -60,7 +60,7 @@ fn every_stop_ends(script: &str) {
     assert!(!process_exists(worker));
 
     let (_bench, run, worker) = start(&["run", "--ttl=3s"], script);
-    run.stop();
+    stop_between_transactions(run.pid());
     eventually(LIMIT, "the watchdog kills the worker", || !process_exists(worker));
 }
 

@@ -1,6 +1,6 @@
 //! Tests how `elect` ends a term and what it does next.
 
-use fencelock_testkit::process::{Signal, cont, group_members, send};
+use fencelock_testkit::process::{Signal, cont, group_members, send, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer, eventually, process_exists};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
@@ -152,7 +152,7 @@ fn a_wrapper_that_was_frozen_leads_again_under_the_same_watchdog() {
     for round in 1..4 {
         terms(&bench, round);
         let command = pid(&bench);
-        elector.stop();
+        stop_between_transactions(elector.pid());
         eventually(LIMIT, "the watchdog kills", || !is_alive(command));
         cont(elector.pid());
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::process::group_members;
+use fencelock_testkit::process::{group_members, stop_between_transactions};
 use fencelock_testkit::{RedisServer, eventually};
 
 use crate::support::{Bench, Finished, LIMIT, finish};
@@ -172,7 +172,7 @@ fn a_frozen_wrapper_does_not_stretch_the_hold_limit() {
     let mut run = bench.start(words);
     run.wait_for_stdout(LIMIT, "inside");
     let group = bench.read("pid").trim().parse().unwrap();
-    run.stop();
+    stop_between_transactions(run.pid());
     eventually(LIMIT, "the watchdog has killed the group", || group_members(group).is_empty());
     fencelock_testkit::process::cont(run.pid());
     let ended = finish(&mut run);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::process::{Signal, cont, group_members, send};
+use fencelock_testkit::process::{Signal, cont, group_members, send, stop_between_transactions};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
@@ -203,7 +203,7 @@ fn a_wrapper_that_is_frozen_does_not_save_its_command() {
     let bench = Bench::new();
     let mut run = start(&bench, &["--ttl", "1s"], STUBBORN);
     let group = pid(&bench);
-    run.stop();
+    stop_between_transactions(run.pid());
     let frozen = Instant::now();
     let took = lived_on(group, frozen);
     assert!(took < Duration::from_secs(1), "{took:?}");

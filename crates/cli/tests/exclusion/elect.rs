@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::process::{Signal, cont};
+use fencelock_testkit::process::{Signal, cont, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer, Witness, eventually};
 
 use crate::support::{Fixture, LIMIT, check_tokens, finish, serial, wait_for_stderr};
@@ -109,7 +109,7 @@ fn leaders_are_followed(fixture: &Fixture) {
     }
     for _ in 0..2 {
         let frozen = electors.electors[leader].0.pid();
-        electors.electors[leader].0.stop();
+        stop_between_transactions(frozen);
         let (next, _) = electors.next_term();
         assert_ne!(next, leader);
         // It comes back as a candidate.

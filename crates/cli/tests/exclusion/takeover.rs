@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::process::{Signal, cont, group_members};
+use fencelock_testkit::process::{Signal, cont, group_members, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer, Witness, eventually, witness};
 
 use crate::support::{Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
@@ -81,7 +81,7 @@ fn a_frozen_holder_is_followed(fixture: &Fixture) {
     let witness = fixture.witness("job");
     let ttl = Duration::from_secs(3);
     let (mut holder, group, mut waiter) = holder_and_waiter(fixture, &witness, "3s");
-    holder.stop();
+    stop_between_transactions(holder.pid());
     let frozen = Instant::now();
     let took = time_to_enter(&mut waiter, frozen);
     println!("free after {took:?} of {ttl:?}");

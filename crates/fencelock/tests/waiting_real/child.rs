@@ -178,7 +178,7 @@ impl Child {
     }
 
     pub(crate) fn freeze(&self) {
-        process::stop(self.pid());
+        process::stop_between_transactions(self.pid());
     }
 
     pub(crate) fn thaw(&self) {

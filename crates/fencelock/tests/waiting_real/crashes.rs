@@ -18,15 +18,15 @@ const CLAIM: Duration = TTL;
 /// What a starved machine may add.
 const SLACK: Duration = Duration::from_millis(1_500);
 
-/// A holder, and a waiter that is told.
+/// Starts a holder and a subscribed waiter.
 fn held(url: &str, ttl: Duration) -> (Child, Child) {
     let mut holder = Child::start(url);
     holder.lock("a", "job", "default", ttl);
     holder.granted("a");
     (holder, waiter(url, "b", 1))
 }
+
 /// Starts a process that is subscribed and waits at `position` in the queue.
-/// A process that has its place in the line, as that of this number, and can be told.
 fn waiter(url: &str, id: &str, position: u64) -> Child {
     let mut child = Child::start(url);
     child.lock(id, "job", "default", TTL);
