@@ -12,12 +12,14 @@ use crate::base::exit::{self, Exit};
 pub(crate) struct Failure {
     code: u8,
     message: Option<String>,
+    /// Stored separately, because the user can give any code to a conflict.
+    may_be_transient: bool,
 }
 
 impl Failure {
     /// Creates a failure. Name the lock, the store and a remedy, in lower case with no full stop.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { code: exit.code(), message: Some(message.into()) }
+        Self::silent(0).with_code(exit).with_message(message.into())
     }
 
     /// Reports invalid input on the command line.
@@ -32,7 +34,7 @@ impl Failure {
 
     /// Creates a failure that has already been reported.
     pub(crate) fn silent(code: u8) -> Self {
-        Self { code, message: None }
+        Self { code, message: None, may_be_transient: false }
     }
 
     /// Converts a library error, including its causes.
@@ -73,7 +75,8 @@ impl Failure {
     }
 
     pub(crate) fn with_code(self, exit: Exit) -> Self {
-        Self { code: exit.code(), ..self }
+        let may_be_transient = matches!(exit, Exit::Unavailable | Exit::Lost);
+        Self { code: exit.code(), may_be_transient, ..self }
     }
 
     pub(crate) fn code(&self) -> u8 {
@@ -82,7 +85,7 @@ impl Failure {
 
     /// Returns whether the cause is a store outage or a lost lease, which a later attempt may avoid.
     pub(crate) fn may_be_transient(&self) -> bool {
-        [Exit::Unavailable.code(), Exit::Lost.code()].contains(&self.code)
+        self.may_be_transient
     }
 
     pub(crate) fn message(&self) -> Option<&str> {

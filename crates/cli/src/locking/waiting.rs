@@ -16,8 +16,8 @@ use crate::locking::guard::{self, AnyGuard};
 use crate::settings::LockMode;
 use crate::view;
 
-/// How often a wait may resume. Without a limit, a store that is too slow for the TTL would keep it
-/// going forever.
+/// The maximum number of times that a wait resumes. Without a limit, a store that is too slow for
+/// the TTL would keep it going forever.
 const MAX_RESUMES: u32 = 2;
 
 /// The lock to wait for.
@@ -44,7 +44,7 @@ pub(crate) async fn acquire<T>(
     accept: impl AsyncFn(AnyGuard) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let began = Instant::now();
-    // A new wait starts with a re-take, which could displace this process's replacement.
+    // A new wait could take the lock from a newer process that uses the same chosen token.
     let resumes = if request.has_chosen_token { 0 } else { MAX_RESUMES };
     let has_time = || context.settings.wait.as_ref().is_none_or(|it| began.elapsed() < it.value);
     for _ in 0..resumes {

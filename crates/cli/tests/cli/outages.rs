@@ -309,3 +309,23 @@ fn acquire_waits_again_if_its_grant_vanishes_before_the_token_is_printed() {
         assert_eq!(released.code, 0, "{words}: {released:?}");
     }
 }
+
+#[test]
+fn the_third_unusable_grant_ends_the_wait() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    proxy.delay_replies(Duration::from_millis(200));
+    let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());
+    // On a loaded machine, one of the grants can survive until it is confirmed.
+    eventually(LIMIT, "three lost grants", || {
+        let mut acquire = bench.start(["acquire", "job", "--ttl", "5m"]);
+        eventually(LIMIT, "the wait ends", || {
+            redis(&server, "FLUSHALL");
+            acquire.exited().is_some()
+        });
+        let ended = finish(&mut acquire);
+        let resumes = ended.stderr.matches("waiting again").count();
+        assert!(ended.code == 0 || (ended.code, resumes) == (79, 2), "{ended:?}");
+        ended.code == 79
+    });
+}
