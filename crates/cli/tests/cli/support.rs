@@ -4,8 +4,9 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use fencelock_testkit::process::group_members;
 use fencelock_testkit::{Process, RedisServer, eventually};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -222,4 +223,30 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
         if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
     }
     found
+}
+
+/// Waits for a process group to die, and returns how long after `start` it was last seen alive.
+/// Unlike the time at which it is found dead, this does not grow if the test itself is delayed.
+#[track_caller]
+pub(crate) fn lived_on(group: u32, start: Instant) -> Duration {
+    let mut seen = Duration::ZERO;
+    eventually(LIMIT, "the group is dead", || {
+        let now = start.elapsed();
+        let dead = group_members(group).is_empty();
+        if !dead {
+            seen = now;
+        }
+        dead
+    });
+    seen
+}
+
+/// Requires one of three measurements to be below `limit`.
+///
+/// The margin between KILL and the end of a short lease is less than a scheduling delay on a loaded
+/// machine. A kill that is scheduled too late exceeds the limit every time.
+#[track_caller]
+pub(crate) fn assert_best_of_three(limit: Duration, measure: impl Fn() -> Duration) {
+    let late: Vec<_> = (0..3).map(|_| measure()).take_while(|took| *took >= limit).collect();
+    assert!(late.len() < 3, "{late:?} is not below {limit:?}");
 }

@@ -88,8 +88,8 @@ fn a_renewal_says_how_the_lease_ended() {
 #[test]
 fn a_lease_that_ran_out_is_not_renewed() {
     let bench = Bench::new();
-    let token = bench.acquire(&["k", "--ttl", "10ms"]);
-    // Whoever waits for the lock gets it at its end.
+    let token = bench.acquire(&["k", "--ttl", "500ms"]);
+    // This waits until the lease has expired.
     assert_eq!(bench.run(["run", "k", "--", "true"]).code, 0);
     bench.run(["renew", "k", "--token", &token]).assert_refused(79, &["lock"]);
     assert_eq!(bench.run(["show", "k"]).code, 1);

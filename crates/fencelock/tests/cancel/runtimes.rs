@@ -71,10 +71,13 @@ fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() 
             let mutex = own.mutex("job").ttl(TTL);
             Box::pin(async move { mutex.lock().await })
         };
-        // Until it has a place, and listens.
+        // Poll the wait until it is queued, and a little longer so that it subscribes.
         first.block_on(async {
+            tokio::select! {
+                _ = wait.as_mut() => panic!("{what}: the wait ended early"),
+                () = until_waiting(other, "job", 1, &what) => {}
+            }
             let _waits = tokio::time::timeout(8 * QUIET, wait.as_mut()).await.unwrap_err();
-            until_waiting(other, "job", 1, &what).await;
         });
         let next = waits(&second, own.mutex("job"));
         drop(wait);

@@ -12,11 +12,10 @@ use fencelock_store::{Store, WakeupSink, rt};
 use fencelock_testkit::RedisServer;
 use tokio::sync::mpsc;
 
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, builder};
 
 fn client(servers: &[RedisServer]) -> Client {
-    let urls = servers.iter().map(RedisServer::url);
-    Client::quorum_builder(urls).dialect("redisson").build().unwrap()
+    builder(servers).dialect("redisson").build().unwrap()
 }
 
 /// Writes the record that Redisson's `RLock.lock` creates.

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use fencelock::{Attempt, Client, ErrorKind, Guard, IfUsed, Initialised, Inspection, Released};
 use fencelock_testkit::{Proxy, RedisServer};
 
+use crate::support;
+
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn millis(n: u64) -> Duration {
@@ -61,8 +63,10 @@ async fn within<F: Future>(future: F) -> F::Output {
 #[tokio::test]
 async fn two_of_five_servers_may_die_before_during_and_after() {
     let fixture = Fixture::start().await;
+    // Every remaining server must reply, so a stall must not exceed the node timeout.
+    let [client, other] = [(); 2].map(|()| support::builder(&fixture.servers).build().unwrap());
     fixture.kill([0]);
-    let guard = within(take(&fixture.client, millis(900))).await;
+    let guard = within(take(&client, millis(900))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
     fixture.kill([3]);
     // Past its ttl: the keeper renews it on the three that are left.
@@ -72,7 +76,6 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
         within(guard.deadline_changed(seen)).await;
         assert!(guard.is_valid(), "{guard:?}");
     }
-    let other = connect(&fixture.servers);
     let busy = within(other.mutex("job").try_lock()).await.expect("a majority answers");
     assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
     assert_eq!(within(guard.release()).await, Released::Held);

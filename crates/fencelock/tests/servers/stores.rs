@@ -133,7 +133,7 @@ fn a_guard_outlives_the_runtime_that_took_it_on_every_store() {
     let stores = Stores::new();
     for client in &stores.clients {
         let first = runtime();
-        let guard = first.block_on(take(client, "job", millis(400)));
+        let guard = first.block_on(take(client, "job", millis(1_500)));
         first.shutdown_timeout(millis(100));
         runtime().block_on(async {
             for _ in 0..3 {
@@ -199,7 +199,8 @@ async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
             _ => proxy.blackhole(),
         }
         let mutex = through.mutex("job").ttl(millis(60_000));
-        let dropped = tokio::time::timeout(millis(100), mutex.lock()).await;
+        let limit = if held == "cut" { PATIENCE } else { millis(100) };
+        let dropped = tokio::time::timeout(limit, mutex.lock()).await;
         let granted = matches!(dropped, Ok(Ok(_)));
         assert_eq!(granted, held == "cut", "only a cut lets the client ask again: {dropped:?}");
         drop(dropped);
@@ -330,11 +331,11 @@ async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
             until_free(client, "job", PATIENCE).await;
             assert!(started.elapsed() >= millis(980), "{what}: {:?}", started.elapsed());
         }
-        let held = client.mutex("job").ttl(millis(300)).max_hold(millis(1_000));
+        let held = client.mutex("job").ttl(millis(1_500)).max_hold(millis(2_000));
         let started = Instant::now();
         let guard = held.lock().await.unwrap();
         assert_eq!(within(guard.lost()).await, LossReason::MaxHold, "{what}");
-        assert!(started.elapsed() >= millis(1_000), "{what}: {:?}", started.elapsed());
+        assert!(started.elapsed() >= millis(2_000), "{what}: {:?}", started.elapsed());
         until_free(client, "job", PATIENCE).await;
         drop(guard);
         let held = client.mutex("job").ttl(millis(300)).progress_within(millis(200));

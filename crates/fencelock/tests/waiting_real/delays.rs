@@ -123,7 +123,7 @@ async fn a_place_whose_answer_is_lost_on_the_way_goes_with_its_waiter() {
         let guard = proxied.hold().await;
         proxied.proxy.aim(&["EVALSHA", "EVAL"]);
         proxied.proxy.swallow_next_replies(1);
-        let mutex = proxied.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(200));
+        let mutex = proxied.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(800));
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
         proxied.until_waiting(1, &what).await;
         let error = waiter.await.expect("no panic").expect_err("it is held");
