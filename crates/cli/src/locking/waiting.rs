@@ -45,18 +45,21 @@ pub(crate) async fn acquire<T>(
 ) -> Result<T, Failure> {
     let began = Instant::now();
     // A new wait could take the lock from a newer process that uses the same chosen token.
-    let resumes = if request.has_chosen_token { 0 } else { MAX_RESUMES };
+    let mut resumes_left = if request.has_chosen_token { 0 } else { MAX_RESUMES };
     let has_time = || context.settings.wait.as_ref().is_none_or(|it| began.elapsed() < it.value);
-    for _ in 0..resumes {
-        match accept(wait_once(context, request, began, signals).await?).await {
-            Err(failure) if failure.may_be_transient() && has_time() => {
-                let cause = failure.message().unwrap_or_default();
-                context.console.notice(&format!("waiting again after an unusable grant: {cause}"));
-            }
+    loop {
+        let failure = match accept(wait_once(context, request, began, signals).await?).await {
+            Err(failure) if failure.may_be_transient() => failure,
             result => return result,
+        };
+        let cause = failure.message().unwrap_or_default();
+        if resumes_left == 0 || !has_time() {
+            let message = format!("cannot confirm the grant, so it was not used: {cause}");
+            return Err(failure.with_message(message));
         }
+        resumes_left -= 1;
+        context.console.notice(&format!("cannot confirm the grant, waiting again: {cause}"));
     }
-    accept(wait_once(context, request, began, signals).await?).await
 }
 
 /// Waits for one grant. The configured limit counts from `began`.
