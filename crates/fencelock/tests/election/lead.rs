@@ -101,10 +101,10 @@ async fn work_that_continues_lets_others_lead_and_comes_again() {
                 .await
                 .unwrap();
         }));
-        // The order of the first two is known.
-        let first = candidate == "a";
-        until("it takes part", || world.is_held("job") && (first || world.waiting("job") == 1))
-            .await;
+        // Once "b" has joined, all terms can pass between two polls, so wait only for "a".
+        if candidate == "a" {
+            until("the first candidate leads", || world.is_held("job")).await;
+        }
     }
     for task in tasks {
         task.await.unwrap();
