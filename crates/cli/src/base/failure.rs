@@ -19,7 +19,11 @@ pub(crate) struct Failure {
 impl Failure {
     /// Creates a failure. Name the lock, the store and a remedy, in lower case with no full stop.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self::silent(0).with_code(exit).with_message(message.into())
+        Self {
+            code: exit.code(),
+            message: Some(message.into()),
+            may_be_transient: may_be_transient(exit),
+        }
     }
 
     /// Reports invalid input on the command line.
@@ -75,8 +79,7 @@ impl Failure {
     }
 
     pub(crate) fn with_code(self, exit: Exit) -> Self {
-        let may_be_transient = matches!(exit, Exit::Unavailable | Exit::Lost);
-        Self { code: exit.code(), may_be_transient, ..self }
+        Self { code: exit.code(), may_be_transient: may_be_transient(exit), ..self }
     }
 
     pub(crate) fn code(&self) -> u8 {
@@ -91,6 +94,10 @@ impl Failure {
     pub(crate) fn message(&self) -> Option<&str> {
         self.message.as_deref()
     }
+}
+
+fn may_be_transient(exit: Exit) -> bool {
+    matches!(exit, Exit::Unavailable | Exit::Lost)
 }
 
 /// Describes the store's failure in `error`, without the lock's name or the library's advice.

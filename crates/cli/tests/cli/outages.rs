@@ -226,7 +226,7 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
 }
 
 /// Starts a waiter and hands it the lock while its requests are held, so that its claim expires.
-/// Returns once the waiter has exited or reported the loss. The requests are still held.
+/// Returns once the waiter has reported the loss. The requests are still held.
 fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, Process) {
     for _ in 0..5 {
         proxy.heal();
@@ -236,6 +236,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, P
         let token = direct.acquire(&["job", "--ttl", "5m"]);
         let mut waiter = bench.start(format!("{command} -- echo ran").split(' '));
         wait_for_stderr(&mut waiter, "waiting for");
+        // Let the waiter subscribe. If it is slower, the check below repeats the attempt.
         std::thread::sleep(Duration::from_millis(500));
         proxy.hold_requests();
         assert_eq!(direct.run(["release", "job", "--token", &token]).code, 0);
@@ -245,8 +246,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, P
             stderr = waiter.stderr();
             exited || stderr.lines().count() > 1
         });
-        // On a loaded machine, the outage can begin before the waiter has subscribed.
-        if !stderr.contains("still waiting") && !stderr.contains("is busy") {
+        if stderr.contains("cannot confirm the grant") {
             return (bench, waiter);
         }
     }
@@ -288,6 +288,8 @@ fn acquire_waits_again_if_its_grant_vanishes_before_the_token_is_printed() {
         ("", "native", "fencelock:job"),
         ("--shared", "native", "fencelock:job"),
         ("", "plain", "job"),
+        ("", "redislock", "job"),
+        ("", "redisson", "job"),
     ] {
         let words = format!("acquire job --ttl 5m --dialect {dialect} {mode}");
         let absent = server.cli(&["EXISTS", "absent"]);
@@ -311,7 +313,7 @@ fn acquire_waits_again_if_its_grant_vanishes_before_the_token_is_printed() {
 }
 
 #[test]
-fn the_third_unusable_grant_ends_the_wait() {
+fn the_third_unconfirmed_grant_ends_the_wait() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     proxy.delay_replies(Duration::from_millis(200));

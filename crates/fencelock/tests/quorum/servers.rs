@@ -63,7 +63,7 @@ async fn within<F: Future>(future: F) -> F::Output {
 #[tokio::test]
 async fn two_of_five_servers_may_die_before_during_and_after() {
     let fixture = Fixture::start().await;
-    // Every remaining server must reply, so a stall must not exceed the node timeout.
+    // Every remaining server must reply, so these clients use a long node timeout.
     let [client, other] = [(); 2].map(|()| support::builder(&fixture.servers).build().unwrap());
     fixture.kill([0]);
     let guard = within(take(&client, millis(900))).await;
