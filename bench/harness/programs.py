@@ -25,12 +25,10 @@ FENCELOCK = rust("Fencelock", "mutex")
 STRICT = rust("Fencelock, strict FIFO", "strict")
 BARGING = rust("Fencelock, barging", "barging")
 PLAIN = rust("Fencelock, plain", "plain")
-RELEASED = Library("Fencelock 0.1.0", [f"{BUILD}/release/worker-released", "mutex"])
 READER = rust("Read lock", "reader")
 PERMIT = rust("Semaphore", "permit")
 
 RAW = rust("Raw client", "raw")
-RAW_BLOCKING = rust("Blocking raw client", "raw-blocking")
 MINIMAL_FENCED = rust("Minimal fenced script", "minimal-fenced")
 MINIMAL_QUEUE = rust("Minimal queue script", "minimal-queue")
 

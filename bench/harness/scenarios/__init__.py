@@ -14,13 +14,13 @@ class Scenario(NamedTuple):
     """The arguments for bench/build."""
 
 
-ALL_WORKERS = ["rust", "released", "go", "java"]
+ALL_WORKERS = ["rust", "go", "java"]
 
 SCENARIOS = {
     "latency": Scenario(uncontended.latency, ALL_WORKERS),
     "throughput": Scenario(uncontended.throughput, ALL_WORKERS),
-    "quorum": Scenario(uncontended.quorum, ["rust", "released", "cli"]),
-    "sqlite": Scenario(uncontended.sqlite, ["rust", "released"]),
+    "quorum": Scenario(uncontended.quorum, ["rust", "cli"]),
+    "sqlite": Scenario(uncontended.sqlite, ["rust"]),
     "contention": Scenario(contended.contention, ALL_WORKERS),
     "local-pass": Scenario(contended.local_pass, ["rust"]),
     "wakeup": Scenario(contended.wakeup, ["rust"]),
@@ -29,5 +29,4 @@ SCENARIOS = {
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),
     "acknowledged": Scenario(costs.acknowledged, ["rust"]),
-    "sensitivity": Scenario(uncontended.sensitivity, ["rust", "released"]),
 }

@@ -17,7 +17,7 @@ from ..measure import (
 )
 from ..page import Section
 from ..plots import bars
-from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, RELEASED, STRICT, rust
+from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, STRICT, rust
 from ..tables import add_ratio, markdown, ratio_row, table
 from ..testbed import Testbed, Worker
 
@@ -25,14 +25,13 @@ WAKEUP = "Release to grant, µs"
 
 
 def contention(testbed: Testbed) -> Section:
-    libraries = [FENCELOCK, STRICT, BARGING, RELEASED, *PEERS]
+    libraries = [FENCELOCK, STRICT, BARGING, *PEERS]
     groups = [testbed.start(library, testbed.redis(), processes=4) for library in libraries]
     queue = testbed.start(MINIMAL_QUEUE, testbed.redis(), processes=4)
     warm_up(testbed, [*groups, queue], ["job"])
     few = compare(testbed, [*groups, queue], ["job"], rounds=9, seconds=0.25)
     many = compare(testbed, groups, ["job"] * 16, rounds=5, seconds=0.4)
     ratios = [
-        ratio_row(few, HAND_OFF_CPU, FENCELOCK, RELEASED),
         ratio_row(few, HAND_OFF_CPU, FENCELOCK, MINIMAL_QUEUE),
         ratio_row(few, CYCLES, BARGING, STRICT),
         ratio_row(few, SERVER_CPU, BARGING, STRICT),

@@ -1,36 +1,13 @@
 """Cycles on names that no other task requests."""
 
-from functools import partial
-
-from ..measure import (
-    CLIENT_CPU,
-    CYCLE_TIME,
-    CYCLES,
-    SERVER_CPU,
-    Sample,
-    compare,
-    cycle,
-    divide,
-    interleave,
-    warm_up,
-)
+from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, SERVER_CPU, compare, warm_up
 from ..page import Section
 from ..plots import bars
-from ..programs import (
-    FENCELOCK,
-    MINIMAL_FENCED,
-    PEERS,
-    PLAIN,
-    RAW,
-    RAW_BLOCKING,
-    RELEASED,
-    RSLOCK,
-    rust,
-)
-from ..tables import add_ratio, column, markdown, number, summary, table
-from ..testbed import Group, Testbed
+from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, RSLOCK, rust
+from ..tables import add_ratio, table
+from ..testbed import Testbed
 
-LIBRARIES = [FENCELOCK, PLAIN, RELEASED, RAW, MINIMAL_FENCED, *PEERS]
+LIBRARIES = [FENCELOCK, PLAIN, RAW, MINIMAL_FENCED, *PEERS]
 MANY_NAMES = [f"job:{index}" for index in range(64)]
 
 
@@ -58,7 +35,7 @@ def throughput(testbed: Testbed) -> Section:
 
 
 def quorum(testbed: Testbed) -> Section:
-    libraries = [FENCELOCK, PLAIN, RELEASED, RSLOCK]
+    libraries = [FENCELOCK, PLAIN, RSLOCK]
     groups = [testbed.start(library, *testbed.quorum()) for library in libraries]
     warm_up(testbed, groups, MANY_NAMES)
     tables = []
@@ -71,33 +48,8 @@ def quorum(testbed: Testbed) -> Section:
 
 def sqlite(testbed: Testbed) -> Section:
     bare = rust("Two bare commits", "commits")
-    groups = [testbed.start(library, testbed.sqlite()) for library in (FENCELOCK, RELEASED, bare)]
+    groups = [testbed.start(library, testbed.sqlite()) for library in (FENCELOCK, bare)]
     warm_up(testbed, groups, ["job"])
     results = compare(testbed, groups, ["job"], rounds=7, seconds=0.2)
     ratio = add_ratio(results, CYCLE_TIME, bare.label)
     return Section([table("One task", results, CYCLE_TIME, ratio, CLIENT_CPU)])
-
-
-def sensitivity(testbed: Testbed) -> Section:
-    """Varies the method of `latency`, to show which choices change the ratio."""
-    testbed.use_one_core()
-    released = testbed.start(RELEASED, testbed.redis())
-    raw = testbed.start(RAW, testbed.redis())
-    variants = {
-        "As in the latency table": (raw, "cycle"),
-        "Loops in `block_on`, without spawning": (raw, "block-on"),
-        "One server for both": (testbed.start(RAW, *released.stores), "cycle"),
-        "Blocking raw client": (testbed.start(RAW_BLOCKING, testbed.redis()), "cycle"),
-    }
-
-    def pair(baseline: Group, command: str) -> Sample:
-        ours, theirs = (cycle(group, ["job"], 0.08, command) for group in (released, baseline))
-        return {"ratio": divide(ours[CYCLE_TIME], theirs[CYCLE_TIME])}
-
-    cases = {label: partial(pair, *variant) for label, variant in variants.items()}
-    rows = []
-    for label, samples in interleave(testbed, cases, rounds=19).items():
-        ratios = column(samples, "ratio")
-        rows.append([label, summary(ratios), number(min(ratios)), number(max(ratios))])
-    headings = ["Method", f"{RELEASED.label} ÷ {RAW.label}", "Lowest round", "Highest round"]
-    return Section([markdown(headings, rows)])

@@ -93,35 +93,6 @@ impl Lock for RawClient {
     }
 }
 
-/// The commands of [`RawClient`] on a blocking connection. Supports one task.
-pub struct BlockingClient {
-    connection: Mutex<redis::Connection>,
-    digest: String,
-}
-
-impl BlockingClient {
-    pub fn connect(url: &str) -> Result<Self> {
-        let mut connection = redis::Client::open(url)?.get_connection()?;
-        let text = include_str!("scripts/raw_release.lua");
-        let digest = redis::cmd("SCRIPT").arg("LOAD").arg(text).query(&mut connection)?;
-        Ok(Self { connection: Mutex::new(connection), digest })
-    }
-}
-
-impl Lock for BlockingClient {
-    type Guard = String;
-
-    async fn acquire(&self, name: &str) -> Result<String> {
-        let token = new_token();
-        check(set_nx(name, &token).query(&mut *self.connection.try_lock()?)?)?;
-        Ok(token)
-    }
-
-    async fn release(&self, name: &str, token: String) -> Result {
-        check(evalsha(&self.digest, name, &token).query(&mut *self.connection.try_lock()?)?)
-    }
-}
-
 /// Issues a fencing token from the server's clock, and retains it after the release.
 pub struct MinimalFenced {
     acquire: Script,

@@ -1,6 +1,4 @@
 //! The benchmark worker for Fencelock, rslock and the baselines: `worker KIND URL...`.
-//!
-//! It is also built against the released Fencelock, so it may use only that version's API.
 
 mod baselines;
 mod libraries;
@@ -11,7 +9,7 @@ use std::time::Duration;
 use fencelock::Client;
 
 use crate::{
-    baselines::{BareCommits, BlockingClient, MinimalFenced, MinimalQueue, RawClient, TokioMutex},
+    baselines::{BareCommits, MinimalFenced, MinimalQueue, RawClient, TokioMutex},
     libraries::{Mutex, Permit, Reader, Rslock, Yielding},
     protocol::serve,
 };
@@ -53,7 +51,6 @@ async fn main() -> Result {
         "permit" => serve(Permit(client()?)).await,
         "rslock" => serve(Rslock::new(urls)).await,
         "raw" => serve(RawClient::connect(url).await?).await,
-        "raw-blocking" => serve(BlockingClient::connect(url)?).await,
         "minimal-fenced" => serve(MinimalFenced::connect(url).await?).await,
         "minimal-queue" => serve(MinimalQueue::connect(url).await?).await,
         "commits" => serve(BareCommits::open(url)?).await,

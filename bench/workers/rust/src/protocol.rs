@@ -28,7 +28,6 @@ pub async fn serve<L: Lock>(lock: L) -> Result {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["cycle", end, ref names @ ..] => spawn(lock, names, end.parse()?, 1).await?,
             ["repeat", count, name] => spawn(lock, &[name], 0, count.parse()?).await?,
-            ["block-on", end, name] => reply(&cycle(lock, name.into(), end.parse()?, 1).await?),
             ["hold", ref names @ ..] => {
                 hold(lock, names, &mut held).await?;
                 reply(&[]);
