@@ -1,8 +1,12 @@
-//! Reads the stores, tickets, configuration and JSON output of release 0.1.0 (commit e989aa7).
+//! Reads the stores, tickets, configuration and JSON output of releases 0.1.0 and 0.1.1.
 //!
-//! That release wrote the files in `testing/fixtures/0.1.0`; never regenerate them. With the
+//! Each release wrote its folder in `testing/fixtures`; never regenerate them. With the
 //! `fencelock.toml` there, it ran the commands in [`ACQUIRED`], detached a guard of `detached`, and
 //! ran `show` and `ls`. On Redis, one process was also waiting for each of `mutex` and `readers`.
+//!
+//! Release 0.1.1 also left a latch and a detached lease with a chosen token. On Redis it added a
+//! re-entrant lock, a waiter for `permits`, and a chosen token in each redislock dialect. Its `json`
+//! folder has the output of the other commands.
 
 use std::{
     fs,
@@ -10,11 +14,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fencelock::{Released, Ticket};
+use fencelock::{Client, Released, Ticket};
 use fencelock_testkit::RedisServer;
 use serde_json::Value;
 
-use crate::support::{Bench, objects};
+use crate::support::{Bench, LIMIT, objects};
 
 const ACQUIRED: [&[&str]; 4] = [
     &["mutex"],
@@ -23,18 +27,71 @@ const ACQUIRED: [&[&str]; 4] = [
     &["permits", "--limit", "3", "--permits", "2"],
 ];
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures/0.1.0").join(name)
-}
+/// A released version, which names its folder of fixtures.
+#[derive(Clone, Copy)]
+struct Release(&'static str);
 
-fn read(name: &str) -> String {
-    fs::read_to_string(fixture(name)).unwrap()
-}
+const V0_1_0: Release = Release("0.1.0");
+const V0_1_1: Release = Release("0.1.1");
 
-/// Returns the time since the fixtures were written, in microseconds.
-fn age_us() -> i64 {
-    let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros()).unwrap();
-    now - (read("written-at").trim().parse::<i64>().unwrap() + 1) * 1_000_000
+impl Release {
+    fn path(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures").join(self.0).join(name)
+    }
+
+    fn read(self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Returns the time since the fixtures were written, in microseconds.
+    fn age_us(self) -> i64 {
+        let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros()).unwrap();
+        now - (self.read("written-at").trim().parse::<i64>().unwrap() + 1) * 1_000_000
+    }
+
+    /// Prepares a command line with the release's configuration file.
+    fn bench(self, url: &str) -> Bench {
+        let bench = Bench::new().set("FENCELOCK_STORE", url);
+        bench.write("fencelock.toml", &self.read("fencelock.toml"));
+        bench
+    }
+
+    /// Starts a server on the release's snapshot, with its clock at the time of the snapshot.
+    fn redis(self) -> RedisServer {
+        let server = RedisServer::builder().clock().start();
+        server.kill();
+        fs::copy(self.path("redis/dump.rdb"), server.directory().join("dump.rdb")).unwrap();
+        match self.age_us() {
+            age @ 0.. => server.clock().step_back(Duration::from_micros(age.unsigned_abs())),
+            age => server.clock().advance(Duration::from_micros(age.unsigned_abs())),
+        }
+        server.restart();
+        server
+    }
+
+    /// Copies the release's database into `folder` and returns its URL.
+    fn sqlite(self, folder: &Path) -> String {
+        let path = folder.join("locks.db");
+        fs::copy(self.path("sqlite/locks.db"), &path).unwrap();
+        // Move the leases to the present, as if the machine had just rebooted.
+        let age = self.age_us();
+        let lease = format!("wall_end_us = wall_end_us + {age}, boot_id = randomblob(16)");
+        let shift = format!(
+            "UPDATE lock SET {lease}, forget_at_us = forget_at_us + {age}; UPDATE share SET {lease};"
+        );
+        rusqlite::Connection::open(&path).unwrap().execute_batch(&shift).unwrap();
+        format!("sqlite:{}", path.display())
+    }
+
+    /// Reads a ticket, and asserts that its text and JSON forms are still written the same way.
+    fn ticket(self, name: &str) -> Ticket {
+        let forms = self.read(&format!("{name}.txt"));
+        let (text, json) = forms.trim().split_once('\n').unwrap();
+        assert_eq!(serde_json::from_str::<Ticket>(json).unwrap().to_text(), text);
+        let ticket: Ticket = text.parse().unwrap();
+        assert_eq!(serde_json::to_string(&ticket).unwrap(), json);
+        ticket
+    }
 }
 
 /// Asserts that `new` has every field of `old`. Fields in `varying` need only the same type.
@@ -58,10 +115,10 @@ fn assert_covers(new: &Value, old: &Value, varying: &[&str]) {
     }
 }
 
-async fn check(store: &str, url: &str) {
-    let bench = Bench::new().set("FENCELOCK_STORE", url);
-    bench.write("fencelock.toml", &read("fencelock.toml"));
-    let recorded = |command| objects(&read(&format!("{store}/{command}.jsonl")));
+/// Asserts that the restored locks are shown as before, exclude others, and can be released.
+async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
+    let bench = release.bench(url);
+    let recorded = |command| objects(&release.read(&format!("{store}/{command}.jsonl")));
     // The start of a hold is derived from the times that the tests shift.
     let varying = ["ttl_ms", "since"];
     assert_covers(&bench.run(["ls", "--json"]).objects().into(), &recorded("ls").into(), &varying);
@@ -92,39 +149,80 @@ async fn check(store: &str, url: &str) {
         }
     }
 
-    let tickets = read(&format!("{store}/ticket.txt"));
-    let (text, json) = tickets.trim().split_once('\n').unwrap();
-    assert_eq!(serde_json::from_str::<Ticket>(json).unwrap().to_text(), text);
-    let ticket: Ticket = text.parse().unwrap();
-    assert_eq!(serde_json::to_string(&ticket).unwrap(), json);
     let client = fencelock::connect(url).await.unwrap();
-    assert_eq!(client.adopt(ticket).await.unwrap().release().await, Released::Held);
-}
-
-#[tokio::test]
-async fn redis_records_of_the_release_open_whole() {
-    let server = RedisServer::builder().clock().start();
-    server.kill();
-    fs::copy(fixture("redis/dump.rdb"), server.directory().join("dump.rdb")).unwrap();
-    match age_us() {
-        age @ 0.. => server.clock().step_back(Duration::from_micros(age.unsigned_abs())),
-        age => server.clock().advance(Duration::from_micros(age.unsigned_abs())),
+    for name in tickets {
+        let guard = client.adopt(release.ticket(&format!("{store}/{name}"))).await.unwrap();
+        assert_eq!(guard.release().await, Released::Held, "{name}");
     }
-    server.restart();
-    check("redis", &server.url()).await;
 }
 
 #[tokio::test]
-async fn a_sqlite_file_of_the_release_opens_whole() {
+async fn redis_records_of_0_1_0_open_whole() {
+    let server = V0_1_0.redis();
+    check(V0_1_0, "redis", &server.url(), &["ticket"]).await;
+}
+
+#[tokio::test]
+async fn redis_records_of_0_1_1_open_whole() {
+    let server = V0_1_1.redis();
+    check(V0_1_1, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
+async fn sqlite_file_of_0_1_0_opens_whole() {
     let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("locks.db");
-    fs::copy(fixture("sqlite/locks.db"), &path).unwrap();
-    // Move the leases to the present, as if the machine had just rebooted.
-    let age = age_us();
-    let lease = format!("wall_end_us = wall_end_us + {age}, boot_id = randomblob(16)");
-    let shift = format!(
-        "UPDATE lock SET {lease}, forget_at_us = forget_at_us + {age}; UPDATE share SET {lease};"
-    );
-    rusqlite::Connection::open(&path).unwrap().execute_batch(&shift).unwrap();
-    check("sqlite", &format!("sqlite:{}", path.display())).await;
+    check(V0_1_0, "sqlite", &V0_1_0.sqlite(folder.path()), &["ticket"]).await;
+}
+
+#[tokio::test]
+async fn sqlite_file_of_0_1_1_opens_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_1, "sqlite", &V0_1_1.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
+async fn version_2_tickets_of_0_1_1_are_adopted() {
+    let server = V0_1_1.redis();
+    for dialect in ["redislock", "redislock-fenced"] {
+        let ticket = V0_1_1.ticket(&format!("redis/ticket-{dialect}"));
+        assert_eq!(ticket.version(), 2);
+        let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+        let guard = client.adopt(ticket).await.unwrap();
+        assert_eq!(guard.release().await, Released::Held, "{dialect}");
+        assert!(!client.is_locked(dialect).await.unwrap(), "{dialect}");
+    }
+}
+
+#[test]
+fn json_keeps_the_fields_of_0_1_1() {
+    let server = RedisServer::start();
+    let bench = V0_1_1.bench(&server.url());
+    let recorded = |command: &str| objects(&V0_1_1.read(&format!("json/{command}.jsonl")));
+    let check = |command: &str, output: &str| {
+        let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
+        let varying = [&grant[..], &["host", "pid", "since", "at", "store"]].concat();
+        assert_covers(&objects(output).into(), &recorded(command).into(), &varying);
+    };
+
+    let token = bench.acquire(&["job"]);
+    check("renew", &bench.run(["renew", "job", "--json", "--token", &token]).stdout);
+    let mut watch = bench.start(["watch", "job", "--json"]);
+    watch.wait_for_stdout(LIMIT, "}\n");
+    check("watch", &watch.stdout());
+    drop(watch);
+    check("release", &bench.run(["release", "job", "--json", "--token", &token]).stdout);
+    check("run", &bench.run(["run", "job", "--json", "--", "true"]).stderr);
+    check("revoke", &bench.run(["revoke", "job", "--json"]).stdout);
+    check("init", &bench.run(["init", "--yes", "--json"]).stdout);
+
+    // New checks may appear between the old ones.
+    let report = bench.run(["doctor", "--json"]).objects();
+    for old in recorded("doctor") {
+        let new = report.iter().find(|new| new["check"] == old["check"]);
+        let new = new.unwrap_or_else(|| panic!("{} is missing", old["check"]));
+        // The values depend on the machine.
+        for key in old.as_object().unwrap().keys() {
+            assert!(new.get(key).is_some(), "`{key}` is missing from {new}");
+        }
+    }
 }
