@@ -11,8 +11,9 @@ use std::{
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened,
+    ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
+    Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
+    Shortened,
 };
 
 use crate::{
@@ -180,6 +181,10 @@ impl<S: Store> Store for FaultyStore<S> {
 
     fn parts(&self, names: &Names) -> Vec<Names> {
         self.store.parts(names)
+    }
+
+    fn shard(&self, name: &LockName) -> u64 {
+        self.store.shard(name)
     }
 
     fn failovers(&self) -> Option<Arc<Failovers>> {

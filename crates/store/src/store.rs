@@ -5,8 +5,9 @@ use std::{fmt, future::Future, pin::Pin, sync::Arc};
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened,
+    ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
+    Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
+    Shortened,
 };
 
 use crate::{
@@ -86,6 +87,15 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
     /// any store that is not sharded.
     fn parts(&self, names: &Names) -> Vec<Names> {
         vec![names.clone()]
+    }
+
+    /// Identifies the server that currently serves `name`, without I/O, so that a client can limit
+    /// its requests to each server separately.
+    ///
+    /// The default returns 0, which suits any store that is not sharded. A store that wraps another
+    /// should forward this method.
+    fn shard(&self, _name: &LockName) -> u64 {
+        0
     }
 
     /// Returns the record of this store's failovers, or `None` if it has no primary that can change.

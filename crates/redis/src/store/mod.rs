@@ -8,8 +8,9 @@ use std::{fmt, sync::Arc};
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened, Ttl,
+    ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
+    Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
+    Shortened, Ttl,
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, RestartState,
@@ -32,6 +33,8 @@ use crate::{
         acknowledge::Acknowledgement,
         detect::{self, foreign_in},
     },
+    keys::slot::slot_of,
+    topology::Topology,
 };
 
 /// A lock store backed by Redis 7.0 or Valkey 7.2, or newer.
@@ -161,6 +164,13 @@ impl Store for RedisStore {
             .by_slot(all.iter())
             .and_then(|groups| groups.into_iter().map(part).collect());
         parts.unwrap_or_else(|| vec![names.clone()])
+    }
+
+    fn shard(&self, name: &LockName) -> u64 {
+        match &self.executor.connections {
+            Topology::One(_) => 0,
+            Topology::Cluster(cluster) => cluster.shard(slot_of(&self.executor.key(name))),
+        }
     }
 
     fn failovers(&self) -> Option<Arc<Failovers>> {

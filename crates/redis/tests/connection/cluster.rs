@@ -585,3 +585,18 @@ async fn a_replica_tells_where_the_primaries_are() {
         let _ = take(&store, &at, token()).await;
     }
 }
+
+#[tokio::test]
+async fn names_share_a_shard_if_they_share_a_primary() {
+    let cluster = RedisCluster::start();
+    let store = store_at(&cluster.url(), Dialect::Plain);
+    assert_eq!(store.shard(&name("k")), 0, "there is no slot map yet");
+    let _ = take(&store, "k", token()).await;
+    let pair = |number: u32| {
+        let key = number.to_string();
+        (store.shard(&name(&key)), cluster.primary(cluster.slot(key.as_bytes())))
+    };
+    let pairs: BTreeSet<_> = (0..20).map(pair).collect();
+    let shards: BTreeSet<_> = pairs.iter().map(|(shard, _)| *shard).collect();
+    assert_eq!((pairs.len(), shards.len()), (3, 3));
+}

@@ -25,6 +25,7 @@ mod refresh;
 use std::{
     collections::HashSet,
     fmt,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
         Arc, Mutex, PoisonError, RwLock,
         atomic::{AtomicBool, Ordering},
@@ -104,6 +105,12 @@ impl Cluster {
 
     pub(crate) fn failovers(&self) -> &Arc<Failovers> {
         &self.shared.failovers
+    }
+
+    /// Identifies the primary of a slot, or returns 0 if it is unknown.
+    pub(crate) fn shard(&self, slot: u16) -> u64 {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        self.shared.map().primary(slot).map_or(0, |address| hasher.hash_one(address))
     }
 
     /// Fails if the store is closed.
