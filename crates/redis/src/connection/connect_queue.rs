@@ -1,21 +1,33 @@
-//! A FIFO queue of callers waiting for a connection.
+//! A FIFO queue of callers waiting for a connection or a slot map.
 //!
-//! All callers are woken together once a connection exists, and are not woken needlessly before
-//! then. Waking them one by one would add a delay per caller while new callers kept joining, so the
-//! queue would never drain under load.
+//! All callers are woken together once a connection exists. Waking them one by one would add a
+//! delay per caller while new callers kept joining, so the queue would never drain under load.
+//!
+//! An application may keep a future without polling it. The callers behind such an entry remove it
+//! once it has ignored a wakeup for a whole [`SWEEP`]. An entry that is merely waiting for the
+//! server keeps its position.
 
 use std::{
     collections::VecDeque,
     future::poll_fn,
+    pin::pin,
     sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU8, AtomicUsize, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
 };
 
+use fencelock_core::Moment;
+use fencelock_store::rt;
+use futures_util::task::AtomicWaker;
+
+/// How often waiting callers look for entries that are no longer polled.
+const SWEEP: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Default)]
-pub(super) struct ConnectQueue {
+pub(crate) struct ConnectQueue {
     state: Mutex<State>,
     /// The queue's length, readable without the lock.
     count: AtomicUsize,
@@ -23,40 +35,108 @@ pub(super) struct ConnectQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each waiter's sequence number and waker, in ascending order.
-    waiters: VecDeque<(u64, Option<Waker>)>,
+    /// The waiters, in ascending order of their numbers.
+    waiters: VecDeque<Waiter>,
     last: u64,
+    next_sweep: Moment,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    number: u64,
+    relay: Arc<Relay>,
+    /// Whether the caller has looked for its turn since it was last woken for it.
+    is_parked: bool,
+}
+
+/// Forwards wakeups to a caller, and records whether it has been polled since.
+#[derive(Debug, Default)]
+struct Relay {
+    caller: AtomicWaker,
+    stage: AtomicU8,
+}
+
+impl Relay {
+    const POLLED: u8 = 0;
+    const WOKEN: u8 = 1;
+    /// A sweep found the caller woken. Requiring two sweeps tolerates a pause of the whole process.
+    const LATE: u8 = 2;
+
+    /// Moves on from the stage `from`, and returns the previous stage.
+    fn advance(&self, from: u8) -> u8 {
+        let (Ok(stage) | Err(stage)) =
+            self.stage.compare_exchange(from, from + 1, Ordering::AcqRel, Ordering::Acquire);
+        stage
+    }
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.advance(Self::POLLED);
+        self.caller.wake();
+    }
 }
 
 /// A queue entry. Dropping it wakes the next waiter.
 #[derive(Debug)]
-pub(super) struct Entry<'a> {
+pub(crate) struct Entry<'a> {
     queue: &'a ConnectQueue,
     number: u64,
+    relay: Arc<Relay>,
     /// Whether to wake all waiters on drop.
     is_open: bool,
 }
 
 impl ConnectQueue {
     /// Returns whether no caller is queued.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count.load(Ordering::Acquire) == 0
     }
 
     /// Joins the queue on the first poll and waits to reach its head.
-    pub(super) async fn enter(&self) -> Entry<'_> {
+    pub(crate) async fn enter(&self) -> Entry<'_> {
         let entry = self.join();
-        poll_fn(|context| entry.poll(context)).await;
+        let turn = async {
+            while rt::first(poll_fn(|_| entry.poll_turn()), rt::sleep(SWEEP)).await.is_none() {
+                self.sweep(rt::boottime_now());
+            }
+        };
+        entry.hold(turn).await;
         entry
     }
 
     fn join(&self) -> Entry<'_> {
-        self.count.fetch_add(1, Ordering::AcqRel);
+        self.change(false, |state| {
+            state.last += 1;
+            let (number, relay) = (state.last, Arc::<Relay>::default());
+            state.waiters.push_back(Waiter { number, relay: Arc::clone(&relay), is_parked: false });
+            Entry { queue: self, number, relay, is_open: false }
+        })
+    }
+
+    /// Removes the entries that have ignored a wakeup since the previous sweep.
+    fn sweep(&self, now: Moment) {
+        self.change(false, |state| {
+            if now >= state.next_sweep {
+                state.next_sweep = now.saturating_add(SWEEP);
+                state.waiters.retain(|waiter| waiter.relay.advance(Relay::WOKEN) != Relay::LATE);
+            }
+        });
+    }
+
+    /// Changes the queue, and then wakes its head, or all waiters if `is_open`.
+    fn change<T>(&self, is_open: bool, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
-        state.last += 1;
-        let number = state.last;
-        state.waiters.push_back((number, None));
-        Entry { queue: self, number, is_open: false }
+        let result = change(&mut state);
+        self.count.store(state.waiters.len(), Ordering::Release);
+        let next = state.waiters.iter_mut().take(if is_open { usize::MAX } else { 1 });
+        let unpark = |waiter: &mut Waiter| {
+            std::mem::take(&mut waiter.is_parked).then(|| Arc::clone(&waiter.relay))
+        };
+        let next: Vec<_> = next.filter_map(unpark).collect();
+        drop(state);
+        next.into_iter().for_each(Wake::wake);
+        result
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -65,17 +145,36 @@ impl ConnectQueue {
     }
 }
 
+impl State {
+    fn position(&self, number: u64) -> Option<usize> {
+        self.waiters.binary_search_by_key(&number, |waiter| waiter.number).ok()
+    }
+}
+
 impl Entry<'_> {
-    /// Leaves the queue and wakes all waiters, because a connection now exists.
-    pub(super) fn open(mut self) {
+    /// Awaits `future` while the queue watches that the caller is still polled. The owner of an
+    /// entry must await everything through this method.
+    pub(crate) async fn hold<F: Future>(&self, future: F) -> F::Output {
+        let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&self.relay)));
+        poll_fn(|context| {
+            self.relay.caller.register(context.waker());
+            self.relay.stage.store(Relay::POLLED, Ordering::Release);
+            future.as_mut().poll(&mut Context::from_waker(&waker))
+        })
+        .await
+    }
+
+    /// Leaves the queue and wakes all waiters, because they can now proceed.
+    pub(crate) fn open(mut self) {
         self.is_open = true;
     }
 
-    fn poll(&self, context: &Context<'_>) -> Poll<()> {
+    /// Completes at the head of the queue, or once a sweep has removed this entry.
+    fn poll_turn(&self) -> Poll<()> {
         let mut state = self.queue.state();
-        match state.waiters.binary_search_by_key(&self.number, |(number, _)| *number) {
-            Ok(index) if index > 0 => {
-                state.waiters[index].1 = Some(context.waker().clone());
+        match state.position(self.number) {
+            Some(index @ 1..) => {
+                state.waiters[index].is_parked = true;
                 Poll::Pending
             }
             _ => Poll::Ready(()),
@@ -85,28 +184,14 @@ impl Entry<'_> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        let mut state = self.queue.state();
-        let found = state.waiters.binary_search_by_key(&self.number, |(number, _)| *number);
-        if let Ok(index) = found {
-            state.waiters.remove(index);
-        }
-        let count = match found {
-            Ok(0) if self.is_open => state.waiters.len(),
-            Ok(0) => 1,
-            _ => 0,
-        };
-        let next = state.waiters.iter_mut().take(count);
-        let next: Vec<_> = next.filter_map(|(_, waker)| waker.take()).collect();
-        drop(state);
-        self.queue.count.fetch_sub(1, Ordering::AcqRel);
-        next.into_iter().for_each(Waker::wake);
+        self.queue.change(self.is_open, |state| {
+            state.position(self.number).and_then(|index| state.waiters.remove(index))
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::pin, sync::Arc, task::Wake};
-
     use super::*;
 
     #[derive(Default)]
@@ -118,8 +203,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn all_are_woken_once_it_is_open_and_go_in_their_order() {
+    #[tokio::test]
+    async fn all_are_woken_once_it_is_open_and_go_in_their_order() {
         let queue = ConnectQueue::default();
         let woken: [Arc<Count>; 4] = Default::default();
         let wakers = woken.clone().map(Waker::from);
@@ -147,8 +232,8 @@ mod tests {
         assert!(queue.is_empty());
     }
 
-    #[test]
-    fn who_gives_up_is_in_nobodys_way() {
+    #[tokio::test]
+    async fn who_gives_up_is_in_nobodys_way() {
         let queue = ConnectQueue::default();
         let woken = Arc::<Count>::default();
         let waker = Waker::from(Arc::clone(&woken));
@@ -168,5 +253,23 @@ mod tests {
         drop(first);
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
         assert!(last.as_mut().poll(context).is_ready());
+    }
+
+    #[tokio::test]
+    async fn only_a_head_that_ignores_a_wakeup_is_removed() {
+        let queue = ConnectQueue::default();
+        let (reply, received) = rt::sync::oneshot::channel();
+        let head = queue.enter().await;
+        let (mut waiting, mut next) = (pin!(head.hold(received)), pin!(queue.enter()));
+        assert!(rt::once(waiting.as_mut()).await.is_none());
+        let mut rounds = 0;
+        let mut is_next = || {
+            rounds += 1;
+            queue.sweep(Moment::START.saturating_add(SWEEP * rounds));
+            next.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        assert_eq!([is_next(), is_next(), is_next()], [false; 3]);
+        reply.send(()).expect("the head is waiting");
+        assert_eq!([is_next(), is_next()], [false, true]);
     }
 }

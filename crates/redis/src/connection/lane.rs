@@ -306,7 +306,7 @@ impl<'a> Call<'a> {
         let entry = self.lane.queue.enter().await;
         let link = match self.usable(request.order) {
             Some(link) => link,
-            None => self.lane.connect(self.target).await?,
+            None => entry.hold(self.lane.connect(self.target)).await?,
         };
         if link.has_ended() {
             // The new connection ended before the request was sent.
@@ -314,7 +314,7 @@ impl<'a> Call<'a> {
             return Err(Failure { retire: true, ..failure });
         }
         self.check(&link, request)?;
-        self.admit(&link, request).await?;
+        entry.hold(self.admit(&link, request)).await?;
         self.mark_sent(&link);
         let (command, by_text) = request.on(link.known(), self.allowed(), form);
         let asking = match request.asking {

@@ -46,6 +46,7 @@ use redis::Value;
 
 pub(crate) use self::{
     compare_and_delete::CompareAndDelete,
+    connect_queue::ConnectQueue,
     lane::{Call, Received},
     probe::Probe,
     response::{NoResponse, Response},

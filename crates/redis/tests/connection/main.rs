@@ -19,3 +19,4 @@ mod script_cache;
 mod sentinel;
 mod tls;
 mod tls_topologies;
+mod unpolled;

@@ -82,6 +82,10 @@ pub(crate) struct Notifications {
     subscribing: rt::sync::Mutex<()>,
 }
 
+/// How long an acquire waits for other callers to subscribe before it is sent without wakeups. One
+/// of them may no longer be polled.
+const TURN_WITHIN: Duration = Duration::from_millis(250);
+
 /// How long to stop subscribing after the server denies it.
 const SUSPEND_FOR: Duration = Duration::from_secs(10);
 
@@ -190,8 +194,8 @@ impl Notifications {
         names: &[(Vec<u8>, Vec<Source>)],
         by: Moment,
     ) -> bool {
-        // Concurrent subscriptions to one channel would cancel each other.
-        let Some(_guard) = executor.clock.until(by, self.subscribing.lock()).await else {
+        let patience = TURN_WITHIN.min(by.saturating_since(executor.clock.now()) / 2);
+        let Some(_guard) = rt::timeout(patience, self.subscribing.lock()).await else {
             return false;
         };
         for (key, all) in names {

@@ -268,24 +268,23 @@ impl Shared {
             request.asking = false;
             return Ok((node, result));
         }
-        if self.is_known.load(Ordering::Acquire) && !self.gates.is_busy() {
+        let Some(queue) = self.gates.queue(self.is_known.load(Ordering::Acquire)) else {
             let node = self.node(&request.route)?;
             let result = Box::pin(node.connections.execute(request, clock, by)).await;
             return Ok((node, result));
-        }
-        let (pass, turn) = match Box::pin(clock.until(by, self.gates.enter())).await {
-            Some(turn) => turn,
-            None => return Err(error::overdue(&self.at, false)),
+        };
+        let Some(entry) = Box::pin(clock.until(by, queue.enter())).await else {
+            return Err(error::overdue(&self.at, false));
         };
         if !self.is_known.load(Ordering::Acquire) {
-            Box::pin(self.load(clock, by)).await?;
+            Box::pin(entry.hold(self.load(clock, by))).await?;
         }
         let node = self.node(&request.route)?;
         let result = {
             let mut asking = Box::pin(node.connections.execute(request, clock, by));
             // Submit to the connection or its queue before releasing the gate.
             let early = rt::once(asking.as_mut()).await;
-            drop((turn, pass));
+            entry.open();
             match early {
                 Some(result) => result,
                 None => asking.await,
