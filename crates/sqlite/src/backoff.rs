@@ -2,45 +2,37 @@
 
 use std::time::Duration;
 
-use fencelock_core::Moment;
-use fencelock_store::{Clock, rt};
+use fencelock_store::rt;
 
-use crate::connection::Access;
+use crate::call::Call;
 
-/// The pauses of one call while the file is busy.
-#[derive(Debug)]
+/// The pauses between attempts while the file is busy.
+#[derive(Debug, Default)]
 pub(crate) struct Backoff {
     tries: u32,
-    tries_at_once: u32,
-    longest: Duration,
 }
 
 impl Backoff {
     pub(crate) const SHORTEST: Duration = Duration::from_micros(100);
 
-    /// Retries at once at first, because a transaction takes tens of microseconds.
+    /// Yields or sleeps after a failed attempt.
     ///
-    /// Infrequent retries can miss every gap between other transactions. A late renewal loses its
-    /// lease, so renewals retry in longer bursts and more often.
-    pub(crate) fn of(access: Access) -> Self {
-        let (tries_at_once, longest) = match access {
-            Access::Renew => (16, Duration::from_millis(1)),
-            Access::Read | Access::Write => (4, Duration::from_millis(5)),
+    /// A transaction takes tens of microseconds, so retries come in bursts. Infrequent retries can
+    /// miss every gap between other transactions, so holders retry in longer bursts and more often.
+    pub(crate) async fn wait(&mut self, call: &Call) {
+        let (burst, longest) = match call {
+            Call::Renew(_) => (16, Duration::from_millis(1)),
+            _ if call.is_from_holder() => (8, Duration::from_millis(2)),
+            _ => (4, Duration::from_millis(5)),
         };
-        Self { tries: 0, tries_at_once, longest }
-    }
-
-    /// Yields or sleeps before the next attempt.
-    pub(crate) async fn wait(&mut self, clock: &Clock, by: Moment) {
         self.tries = self.tries.saturating_add(1);
-        if !self.tries.is_multiple_of(self.tries_at_once) {
+        if !self.tries.is_multiple_of(burst) {
             return std::thread::yield_now();
         }
-        let step = self.tries / self.tries_at_once - 1;
-        let span = Self::SHORTEST.saturating_mul(1 << step.min(6)).min(self.longest);
+        let step = self.tries / burst - 1;
+        let span = Self::SHORTEST.saturating_mul(1 << step.min(6)).min(longest);
         // Sleep for 50 to 100% of the delay, so that contenders spread out.
         let jittered = span / 2 + (span / 2).mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX));
-        let left = by.saturating_since(clock.now());
-        rt::sleep(jittered.min(left)).await;
+        rt::sleep(jittered).await;
     }
 }

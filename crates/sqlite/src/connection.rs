@@ -52,8 +52,6 @@ pub(crate) enum Access {
     Read,
     /// Excludes other writers.
     Write,
-    /// Like `Write`, but more urgent.
-    Renew,
 }
 
 /// A transaction's result, with the store's time and incarnation.
@@ -238,7 +236,7 @@ impl Connection {
     /// transactions.
     fn begin(&self, access: Access, clock: &Clock) -> rusqlite::Result<StoreNow> {
         match access {
-            Access::Write | Access::Renew => self.run("BEGIN IMMEDIATE")?,
+            Access::Write => self.run("BEGIN IMMEDIATE")?,
             Access::Read => {
                 self.run("BEGIN")?;
                 // SQLite takes the snapshot at the first read, not at `BEGIN`.

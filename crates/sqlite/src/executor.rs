@@ -1,7 +1,6 @@
-//! Runs transactions, and retries them while the file is busy.
+//! Owns the connection, and executes one attempt of a request at a time.
 //!
-//! A call waits for its turn within its runtime, then attempts a transaction. It retries
-//! immediately at first, then with pauses of 0.1 to 5 ms, until the deadline `by`.
+//! A request that cannot run at once goes to the [scheduler](crate::scheduler).
 //!
 //! An attempt does not wait for the write lock. SQLite itself retries for up to ten seconds if
 //! another process is stopped while it sets up the log's index. The connection's mutex is only taken
@@ -20,16 +19,19 @@ use fencelock_core::{Moment, Rules};
 use fencelock_store::{BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, rt};
 
 use crate::{
-    access_queue::AccessQueue,
     backlog::Backlog,
     backoff::Backoff,
     builder::Options,
+    call::Call,
     checkpoint::Checkpointer,
     connection::{Access, Connection, Done, store_now},
-    failure::Failure,
+    failure::{Failure, shutting_down},
+    hard_links::{self, Search},
     log_watcher,
     outbox::Outbox,
     path::{self, FileId, Present},
+    reservation::Reservation,
+    scheduler::{self, Scheduler, Step},
     transaction::Transaction,
 };
 
@@ -40,7 +42,8 @@ pub(crate) struct Executor {
     pub(crate) options: Options,
     pub(crate) rules: Rules,
     connection: Mutex<Option<Connection>>,
-    access_queue: AccessQueue,
+    reservation: Reservation,
+    pub(crate) scheduler: Scheduler,
     backlog: Backlog,
     pub(crate) checkpointer: Checkpointer,
     closed: AtomicBool,
@@ -53,24 +56,26 @@ impl Executor {
             options,
             rules: Rules::default(),
             connection: Mutex::new(None),
-            access_queue: AccessQueue::default(),
+            reservation: Reservation::default(),
+            scheduler: Scheduler::default(),
             backlog: Backlog::default(),
             checkpointer: Checkpointer::default(),
             closed: AtomicBool::new(false),
         }
     }
 
-    /// Runs a step. If the file does not exist, replies `empty` instead of creating it.
-    pub(crate) fn run_or<'a, A: Send + 'a>(
+    /// Runs a request. If the file does not exist, replies `empty` instead of creating it.
+    pub(crate) fn run_or<'a, R: Clone + Send + Sync + 'static, A: Send + 'static>(
         self: &'a Arc<Self>,
-        access: Access,
         empty: A,
+        call: Call,
         by: Moment,
-        step: impl Fn(&Transaction<'_>, Rules) -> rusqlite::Result<A> + Send + Sync + 'a,
+        request: &'a R,
+        step: Step<R, A>,
     ) -> BoxFuture<'a, StoreResult<A>> {
         Box::pin(async move {
             if !matches!(path::inspect(&self.path), Ok(Present::Nothing)) {
-                return self.run(access, by, step).await;
+                return self.run(call, by, request, step).await;
             }
             self.check(by)?;
             path::check_file_system(&self.path)?;
@@ -78,69 +83,53 @@ impl Executor {
         })
     }
 
-    pub(crate) fn run<'a, A: Send + 'a>(
+    /// Runs a request, retrying until `by` while the file is busy.
+    pub(crate) fn run<'a, R, A>(
         self: &'a Arc<Self>,
-        access: Access,
+        call: Call,
         by: Moment,
-        step: impl Fn(&Transaction<'_>, Rules) -> rusqlite::Result<A> + Send + Sync + 'a,
-    ) -> BoxFuture<'a, StoreResult<A>> {
-        self.run_checked(access, by, || Ok(()), step)
-    }
-
-    /// Runs a step. If the file has several hard links, calls `check_links` before each attempt.
-    pub(crate) fn run_checked<'a, A: Send + 'a>(
-        self: &'a Arc<Self>,
-        access: Access,
-        by: Moment,
-        check_links: impl Fn() -> Result<(), StoreError> + Send + 'a,
-        step: impl Fn(&Transaction<'_>, Rules) -> rusqlite::Result<A> + Send + Sync + 'a,
-    ) -> BoxFuture<'a, StoreResult<A>> {
+        request: &'a R,
+        step: Step<R, A>,
+    ) -> BoxFuture<'a, StoreResult<A>>
+    where
+        R: ToOwned<Owned: Send> + Sync + ?Sized + 'static,
+        A: Send + 'static,
+    {
         Box::pin(async move {
-            let clock = &self.options.clock;
             self.check(by)?;
-            if rt::runtime_id().is_none() {
+            let Some(runtime) = rt::runtime_id() else {
                 let message =
                     format!("sqlite:{} was used outside a tokio runtime", self.path.display());
                 return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
-            }
-            let Some(_turn) = self.access_queue.wait(clock, by).await else {
-                return Err(self.fail(Failure::Busy));
             };
-            let step = |transaction: &Transaction<'_>| step(transaction, self.rules);
-            let mut pause = Backoff::of(access);
-            loop {
-                self.check(by)?;
-                // Normally, one `stat` rules out both a hard link and a replaced file.
-                let attempted = match rustix::fs::stat(&self.path) {
-                    Ok(stat) if stat.st_nlink == 1 => {
-                        self.attempt_on(Some(FileId::of(&stat)), access, &step)
-                    }
-                    _ => {
-                        check_links()?;
-                        self.attempt(access, &step)
-                    }
-                };
-                let failure = match attempted {
-                    Ok(done) => {
-                        self.deliver(done.outbox);
-                        let reply = Reply::new(done.answer).at(done.now.lease);
-                        return Ok(reply.of(Some(done.incarnation)).once(true));
-                    }
-                    Err(Failure::NotOpen) => match self.reopen(by).await {
-                        Ok(()) => continue,
-                        Err(failure) => failure,
-                    },
-                    Err(failure) => failure,
-                };
-                if !matches!(failure, Failure::Busy | Failure::LogMissing) {
-                    return Err(self.fail(failure));
-                }
-                pause.wait(clock, by).await;
-                if clock.now() >= by {
-                    return Err(self.fail(failure));
+            if !self.scheduler.has_queue(runtime) {
+                match self.execute(&call, &|transaction| step(transaction, self.rules, request)) {
+                    Err(failure) if failure.delay().is_some() => {}
+                    result => return result.map_err(|failure| self.fail(failure)),
                 }
             }
+            scheduler::submit(self, runtime, call, by, request, step).await
         })
+    }
+
+    /// Makes one attempt and sends its notifications.
+    ///
+    /// Opens the file inline if it exists and needs no recovery, because a blocking thread would
+    /// cost a short-lived process more than the file. Otherwise fails with `NotOpen`.
+    pub(crate) fn execute<A>(
+        self: &Arc<Self>,
+        call: &Call,
+        step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
+    ) -> Result<Reply<A>, Failure> {
+        let done = match self.attempt(call, step) {
+            Err(Failure::NotOpen) if Connection::opens_at_once(&self.path) => {
+                self.open()?;
+                self.attempt(call, step)?
+            }
+            other => other?,
+        };
+        self.deliver(done.outbox);
+        Ok(Reply::new(done.answer).at(done.now.lease).of(Some(done.incarnation)).once(true))
     }
 
     /// Sends the notifications of a committed transaction.
@@ -152,7 +141,7 @@ impl Executor {
         for _ in 0..PASSED_ON_AT_ONCE {
             let Some(request) = dead.pop() else { return };
             let step = |transaction: &Transaction<'_>| transaction.release(self.rules, &request);
-            match self.attempt(Access::Write, &step) {
+            match self.attempt(&Call::Release(request.token), &step) {
                 Ok(done) => dead.extend(done.outbox.send(&self.path, &self.backlog)),
                 Err(_) => {
                     dead.push(request);
@@ -169,31 +158,21 @@ impl Executor {
             for request in dead {
                 // This in turn notifies the next waiter.
                 let _ = inner
-                    .run(Access::Write, by, |transaction, rules| {
-                        transaction.release(rules, &request)
-                    })
+                    .run(
+                        Call::Release(request.token),
+                        by,
+                        &request,
+                        |transaction, rules, request| transaction.release(rules, request),
+                    )
                     .await;
             }
         });
     }
 
-    /// Opens the file inline if it exists and needs no recovery, and otherwise on a blocking
-    /// thread. For a short-lived process, that thread would cost more than the file.
-    async fn reopen(self: &Arc<Self>, by: Moment) -> Result<(), Failure> {
-        if Connection::opens_at_once(&self.path) {
-            match self.open() {
-                // The file was removed just now.
-                Err(Failure::NotOpen) => {}
-                other => return other,
-            }
-        }
+    /// Creates or recovers the file on a blocking thread.
+    pub(crate) async fn open_in_background(self: &Arc<Self>) -> Result<(), Failure> {
         let inner = Arc::clone(self);
-        let opening = rt::blocking(move || inner.open());
-        match self.options.clock.until(by, opening).await {
-            Some(Some(result)) => result,
-            Some(None) => Err(StoreError::unavailable("the runtime is shutting down").into()),
-            None => Err(Failure::Busy),
-        }
+        rt::blocking(move || inner.open()).await.ok_or_else(shutting_down)?
     }
 
     pub(crate) fn close(&self) -> BoxFuture<'_, ()> {
@@ -220,11 +199,16 @@ impl Executor {
         })
     }
 
-    fn check(&self, by: Moment) -> Result<(), StoreError> {
+    pub(crate) fn check_open(&self) -> Result<(), StoreError> {
         if self.closed.load(Ordering::Acquire) {
             let message = format!("sqlite:{}: the store was closed", self.path.display());
             return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, message));
         }
+        Ok(())
+    }
+
+    fn check(&self, by: Moment) -> Result<(), StoreError> {
+        self.check_open()?;
         if self.options.clock.now() >= by {
             return Err(StoreError::unavailable(format!(
                 "sqlite:{}: the deadline passed before the request could start",
@@ -253,22 +237,22 @@ impl Executor {
         }
     }
 
+    /// Runs one transaction on the open connection.
     pub(crate) fn attempt<A>(
         &self,
-        access: Access,
+        call: &Call,
         step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
     ) -> Result<Done<A>, Failure> {
-        self.attempt_on(FileId::at(&self.path), access, step)
-    }
-
-    /// Makes one attempt, given the file that is at the path now.
-    fn attempt_on<A>(
-        &self,
-        file: Option<FileId>,
-        access: Access,
-        step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
-    ) -> Result<Done<A>, Failure> {
-        let Some(mut guard) = self.try_connection() else { return Err(Failure::Busy) };
+        // Normally, one `stat` rules out both a hard link and a replaced file.
+        let stat = rustix::fs::stat(&self.path).ok();
+        if call.grants() && stat.is_some_and(|stat| stat.st_nlink > 1) {
+            hard_links::check(&self.path, Search::Folder)?;
+        }
+        let (file, access) = (stat.as_ref().map(FileId::of), call.access());
+        let mut guard = self
+            .reservation
+            .lock(call, rt::runtime_id(), rt::monotonic_now, || self.try_connection())
+            .ok_or(Failure::Busy)?;
         // `close` sets this flag before it takes the connection.
         if self.closed.load(Ordering::Acquire) {
             return Err(Failure::NotOpen);

@@ -26,6 +26,27 @@ pub(crate) enum Failure {
     Store(StoreError),
 }
 
+/// A failure that is retried until the request's deadline.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Delay {
+    #[default]
+    Busy,
+    LogMissing,
+}
+
+impl From<Delay> for Failure {
+    fn from(delay: Delay) -> Self {
+        match delay {
+            Delay::Busy => Self::Busy,
+            Delay::LogMissing => Self::LogMissing,
+        }
+    }
+}
+
+pub(crate) fn shutting_down() -> StoreError {
+    StoreError::unavailable("the runtime is shutting down")
+}
+
 /// The phase in which an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -61,6 +82,15 @@ impl Failure {
         }
     }
 
+    /// Returns the cause if the attempt should be repeated.
+    pub(crate) fn delay(&self) -> Option<Delay> {
+        match self {
+            Self::Busy | Self::NotOpen => Some(Delay::Busy),
+            Self::LogMissing => Some(Delay::LogMissing),
+            Self::Sql { .. } | Self::Store(_) => None,
+        }
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         match self {
             Self::Sql { phase, .. } => *phase,
@@ -83,6 +113,9 @@ impl Failure {
     }
 
     /// Converts this into the error returned to the caller.
+    ///
+    /// A file that another process is using proves that the path is right. Such errors count as
+    /// answered, so that an explicit wait continues.
     pub(crate) fn into_store_error(self, path: &Path) -> StoreError {
         let path = path.display();
         match self {
@@ -90,11 +123,13 @@ impl Failure {
             Self::Busy | Self::NotOpen => StoreError::unavailable(format!(
                 "sqlite:{path}: the file is busy: other processes kept it locked until the \
                  request timed out (is one of them stopped?)"
-            )),
+            ))
+            .answered(),
             Self::LogMissing => StoreError::unavailable(format!(
                 "sqlite:{path}: another process has the file open, but its -wal or -shm file was \
                  removed: restart that process"
-            )),
+            ))
+            .answered(),
             Self::Sql { error, phase } => {
                 let (kind, what) = describe(&error);
                 let outcome = match (phase, kind) {

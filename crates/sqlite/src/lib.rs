@@ -12,11 +12,11 @@
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod access_queue;
 mod backlog;
 mod backoff;
 mod boot_identity;
 mod builder;
+mod call;
 mod checkpoint;
 mod connection;
 mod doctor;
@@ -37,7 +37,10 @@ mod platform;
 pub mod process;
 mod queue;
 mod queue_entry;
+mod request_queue;
+mod reservation;
 mod row;
+mod scheduler;
 mod schema;
 mod share;
 mod store;

@@ -148,12 +148,15 @@ impl LogGuard {
     }
 
     fn conflict(&self) -> Failure {
-        Failure::Store(StoreError::unavailable(format!(
-            "sqlite:{}: another client uses this file with different -wal and -shm files (they \
+        Failure::Store(
+            StoreError::unavailable(format!(
+                "sqlite:{}: another client uses this file with different -wal and -shm files (they \
              were removed, or the file has a second name): use one path, and retry or restart \
              that client",
-            self.paths.database.display()
-        )))
+                self.paths.database.display()
+            ))
+            .answered(),
+        )
     }
 }
 

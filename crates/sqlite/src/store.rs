@@ -3,7 +3,7 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use fencelock_core::{
@@ -23,10 +23,11 @@ use fencelock_store::{
 use crate::{
     Builder,
     builder::Options,
-    connection::{Access, store_now},
+    call::Call,
+    connection::store_now,
     doctor,
     executor::Executor,
-    failure::Failure,
+    failure::{Failure, shutting_down},
     hard_links::{self, Search},
     row::MAX_PROCESSES,
     subscriber,
@@ -112,7 +113,7 @@ impl Store for SqliteStore {
     }
 
     fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        self.inner.run(Access::Read, by, |_, _| Ok(()))
+        self.inner.run(Call::Read, by, &(), |_, _, ()| Ok(()))
     }
 
     fn acquire<'a>(
@@ -123,10 +124,8 @@ impl Store for SqliteStore {
         if let Err(error) = check_binding(&request.binding) {
             return Box::pin(async { Err(error) });
         }
-        let check_links = || hard_links::check(self.path(), Search::Folder);
-        self.inner.run_checked(Access::Write, by, check_links, |transaction, rules| {
-            transaction.acquire(rules, request)
-        })
+        let call = Call::Acquire(request.token);
+        self.inner.run(call, by, request, |it, rules, request| it.acquire(rules, request))
     }
 
     fn renew<'a>(
@@ -140,15 +139,15 @@ impl Store for SqliteStore {
             });
         }
         if hard_links::void_leases(self.path(), Search::Processes) {
-            let lost = Renewed::NotHeld(NotHeld::Absent);
-            return self
-                .inner
-                .run(Access::Read, by, move |_, _| Ok(vec![lost.clone(); batch.len()]));
+            return self.inner.run(Call::Read, by, batch, |_, _, batch| {
+                Ok(vec![Renewed::NotHeld(NotHeld::Absent); batch.len()])
+            });
         }
         if batch.iter().any(|request| request.unattended) {
             self.inner.checkpointer.require_on_close();
         }
-        self.inner.run(Access::Renew, by, |transaction, rules| transaction.renew(rules, batch))
+        let call = Call::Renew(batch.iter().map(|request| request.token).collect());
+        self.inner.run(call, by, batch, |it, rules, batch| it.renew(rules, batch))
     }
 
     fn shorten<'a>(
@@ -156,7 +155,8 @@ impl Store for SqliteStore {
         request: &'a ShortenRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Shortened>> {
-        self.inner.run(Access::Write, by, |transaction, rules| transaction.shorten(rules, request))
+        let call = Call::Update(request.token);
+        self.inner.run(call, by, request, |it, rules, request| it.shorten(rules, request))
     }
 
     fn release<'a>(
@@ -165,17 +165,14 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
         Box::pin(async move {
-            let is_void = OnceLock::new();
-            let check_links = || {
-                is_void.get_or_init(|| hard_links::void_leases(self.path(), Search::Folder));
-                Ok(())
-            };
             let release =
-                self.inner.run_checked(Access::Write, by, check_links, |transaction, rules| {
-                    transaction.release(rules, request)
+                self.inner.run(Call::Release(request.token), by, request, |it, rules, request| {
+                    it.release(rules, request)
                 });
             let mut reply = release.await?;
-            if is_void.get() == Some(&true) && reply.answer == Released::Held {
+            if reply.answer == Released::Held
+                && hard_links::void_leases(self.path(), Search::Folder)
+            {
                 reply.answer = Released::Expired;
             }
             Ok(reply)
@@ -190,10 +187,8 @@ impl Store for SqliteStore {
         if let Err(error) = check_binding(&request.binding) {
             return Box::pin(async { Err(error) });
         }
-        let check_links = || hard_links::check(self.path(), Search::Folder);
-        self.inner.run_checked(Access::Write, by, check_links, |transaction, rules| {
-            transaction.exchange(rules, request)
-        })
+        let call = Call::Exchange([request.from, request.to]);
+        self.inner.run(call, by, request, |it, rules, request| it.exchange(rules, request))
     }
 
     fn downgrade<'a>(
@@ -201,8 +196,8 @@ impl Store for SqliteStore {
         request: &'a DowngradeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Downgraded>> {
-        self.inner
-            .run(Access::Write, by, |transaction, rules| transaction.downgrade(rules, request))
+        let call = Call::Update(request.token);
+        self.inner.run(call, by, request, |it, rules, request| it.downgrade(rules, request))
     }
 
     fn set_limit<'a>(
@@ -210,8 +205,7 @@ impl Store for SqliteStore {
         request: &'a SetLimitRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<LimitSet>> {
-        self.inner
-            .run(Access::Write, by, |transaction, rules| transaction.set_limit(rules, request))
+        self.inner.run(Call::Admin, by, request, |it, rules, request| it.set_limit(rules, request))
     }
 
     fn raise_fence<'a>(
@@ -219,7 +213,8 @@ impl Store for SqliteStore {
         request: &'a RaiseFenceRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Raised>> {
-        self.inner.run(Access::Write, by, |transaction, rules| transaction.raise(rules, request))
+        let call = Call::Update(request.token);
+        self.inner.run(call, by, request, |it, rules, request| it.raise(rules, request))
     }
 
     fn heal<'a>(
@@ -227,7 +222,8 @@ impl Store for SqliteStore {
         request: &'a HealRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
-        self.inner.run(Access::Write, by, |transaction, rules| transaction.heal(rules, request))
+        let call = Call::Update(request.token);
+        self.inner.run(call, by, request, |it, rules, request| it.heal(rules, request))
     }
 
     fn inspect<'a>(
@@ -236,9 +232,8 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
         let free = Inspection::Free { fencing_token: None };
-        self.inner.run_or(Access::Read, free, by, |transaction, rules| {
-            transaction.inspect(rules, request)
-        })
+        self.inner
+            .run_or(free, Call::Read, by, request, |it, rules, request| it.inspect(rules, request))
     }
 
     fn list<'a>(
@@ -246,9 +241,13 @@ impl Store for SqliteStore {
         request: &'a ListRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Page>> {
-        self.inner.run_or(Access::Read, Page::new(Vec::new(), None), by, |transaction, rules| {
-            transaction.list(rules, request)
-        })
+        self.inner.run_or(
+            Page::new(Vec::new(), None),
+            Call::Read,
+            by,
+            request,
+            |it, rules, request| it.list(rules, request),
+        )
     }
 
     fn force_release<'a>(
@@ -256,8 +255,8 @@ impl Store for SqliteStore {
         request: &'a ForceReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Forced>> {
-        self.inner.run_or(Access::Write, Forced::WasFree, by, |transaction, rules| {
-            transaction.force(rules, request)
+        self.inner.run_or(Forced::WasFree, Call::Admin, by, request, |it, rules, request| {
+            it.force(rules, request)
         })
     }
 
@@ -266,8 +265,8 @@ impl Store for SqliteStore {
         request: &'a RevokeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Revoked>> {
-        self.inner.run_or(Access::Write, Revoked::WasFree, by, |transaction, rules| {
-            transaction.revoke(rules, request)
+        self.inner.run_or(Revoked::WasFree, Call::Admin, by, request, |it, rules, request| {
+            it.revoke(rules, request)
         })
     }
 
@@ -276,7 +275,7 @@ impl Store for SqliteStore {
         request: &'a ConditionalRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
-        self.inner.run(Access::Write, by, |transaction, rules| transaction.if_held(rules, request))
+        self.inner.run(Call::Admin, by, request, |it, rules, request| it.if_held(rules, request))
     }
 
     fn diagnose<'a>(&'a self, _: &'a DiagnoseRequest, by: Moment) -> BoxFuture<'a, Diagnosis> {
@@ -298,7 +297,7 @@ impl Store for SqliteStore {
                     let (socket_file, socket) = taken?;
                     subscriber::listen(socket_file, socket, sink)
                 }
-                Some(None) => Err(StoreError::unavailable("the runtime is shutting down")),
+                Some(None) => Err(shutting_down()),
                 None => Err(self.inner.fail(Failure::Busy)),
             }
         })
@@ -371,7 +370,8 @@ mod tests {
                 let step = |transaction: &Transaction<'_>| {
                     transaction.release(store.inner.rules, &release)
                 };
-                let done = store.inner.attempt(Access::Write, &step).expect("nobody is in it");
+                let done =
+                    store.inner.attempt(&Call::Release(first), &step).expect("nobody is in it");
                 assert_eq!(holder(&store).await, Some(tokens[0]));
                 subscribers.drain(..2);
                 let other = rusqlite::Connection::open(&path).expect("it opens");

@@ -9,5 +9,6 @@ mod growth;
 mod permissions;
 mod processes;
 mod queue;
+mod scheduling;
 mod subscriptions;
 mod wal;

@@ -1,0 +1,91 @@
+//! Orders the waiting requests of one runtime.
+//!
+//! Holders' requests come first, and each of the two lanes is FIFO. A holder's request moves earlier
+//! acquires with the same token into its lane, so that requests for one token keep their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fencelock_core::Token;
+
+use crate::call::Call;
+
+/// Identifies a request. Later requests have higher numbers.
+pub(crate) type Number = u64;
+
+#[derive(Debug)]
+pub(crate) struct RequestQueue<T> {
+    holders: BTreeMap<Number, T>,
+    /// Each acquire is stored with its token.
+    others: BTreeMap<Number, (Option<Token>, T)>,
+    /// The acquires in `others`.
+    acquires: BTreeSet<(Token, Number)>,
+}
+
+impl<T> RequestQueue<T> {
+    pub(crate) const fn new() -> Self {
+        Self { holders: BTreeMap::new(), others: BTreeMap::new(), acquires: BTreeSet::new() }
+    }
+
+    pub(crate) fn push(&mut self, number: Number, call: &Call, request: T) {
+        if !call.is_from_holder() {
+            let token = call.tokens().first().copied();
+            self.acquires.extend(token.map(|token| (token, number)));
+            self.others.insert(number, (token, request));
+            return;
+        }
+        for &token in call.tokens() {
+            while let Some(&(_, earlier)) = self.acquires.range((token, 0)..(token, number)).next()
+                && let Some(acquire) = self.remove(earlier)
+            {
+                self.holders.insert(earlier, acquire);
+            }
+        }
+        self.holders.insert(number, request);
+    }
+
+    /// Returns the request to run next.
+    pub(crate) fn first(&self) -> Option<Number> {
+        self.holders.keys().chain(self.others.keys()).next().copied()
+    }
+
+    pub(crate) fn get_mut(&mut self, number: Number) -> Option<&mut T> {
+        let other = self.others.get_mut(&number).map(|(_, request)| request);
+        other.or_else(|| self.holders.get_mut(&number))
+    }
+
+    pub(crate) fn remove(&mut self, number: Number) -> Option<T> {
+        let Some((token, request)) = self.others.remove(&number) else {
+            return self.holders.remove(&number);
+        };
+        if let Some(token) = token {
+            self.acquires.remove(&(token, number));
+        }
+        Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(calls: &[Call]) -> Vec<Number> {
+        let mut queue = RequestQueue::new();
+        (0..).zip(calls).for_each(|(number, call)| queue.push(number, call, number));
+        let order = std::iter::from_fn(|| queue.remove(queue.first()?)).collect();
+        assert!(queue.acquires.is_empty());
+        order
+    }
+
+    #[test]
+    fn holders_overtake_everything_but_their_own_acquires() {
+        let [a, b, c, d] = [1, 2, 3, 4].map(|byte| Token::from_bytes([byte; Token::BYTES]));
+        for holder in
+            [Call::Release(b), Call::Update(b), Call::Renew(vec![d, b]), Call::Exchange([d, b])]
+        {
+            let [first, second, third] = [a, b, b].map(Call::Acquire);
+            let calls =
+                [first, Call::Read, second, Call::Release(c), third, holder, Call::Acquire(b)];
+            assert_eq!(order(&calls), [2, 3, 4, 5, 0, 1, 6]);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Tests the order and progress of requests that have to wait for the file.
+
+use std::{path::Path, task::Poll, time::Duration};
+
+use fencelock_core::{
+    AcquireRequest, Acquired, Moment, ReleaseRequest, Released, RenewRequest, Renewed,
+};
+use fencelock_sqlite::SqliteStore;
+use fencelock_store::{BoxFuture, Clock, Store, StoreErrorKind, rt};
+
+use crate::common::{is_free, name, open_raw, soon, take, ttl};
+
+fn request(lock: &str) -> AcquireRequest {
+    AcquireRequest::new(name(lock), rt::fresh_token(), ttl(600_000))
+}
+
+/// Polls a request once, which queues it.
+async fn start<T>(mut call: BoxFuture<'_, T>) -> BoxFuture<'_, T> {
+    let polled = std::future::poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await;
+    assert!(polled.is_pending());
+    call
+}
+
+/// Keeps the file busy until the result is dropped.
+fn block(path: &Path) -> rusqlite::Connection {
+    let blocker = open_raw(path);
+    blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
+    blocker
+}
+
+#[tokio::test]
+async fn renewal_and_release_overtake_waiting_acquires() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("db")).unwrap();
+    let (renewed, released) =
+        (take(&store, "a", 60_000).await.0, take(&store, "b", 60_000).await.0);
+    let blocker = block(store.path());
+    let burst: Vec<_> = ["a", "b"].into_iter().cycle().take(2_000).map(request).collect();
+    let mut acquires = Vec::new();
+    for request in &burst {
+        acquires.push(start(store.acquire(request, Moment::NEVER)).await);
+    }
+    let batch = [RenewRequest::new(name("a"), renewed, ttl(600_000))];
+    let release = ReleaseRequest::new(name("b"), released);
+    let renewal = start(store.renew(&batch, Moment::NEVER)).await;
+    let release = start(store.release(&release, Moment::NEVER)).await;
+    drop(blocker);
+
+    let Acquired::Busy(busy) = acquires.remove(0).await.unwrap().answer else { panic!("granted") };
+    assert!(busy.holder.remaining > Some(Duration::from_secs(60)), "{busy:?}");
+    assert!(matches!(acquires.remove(0).await.unwrap().answer, Acquired::Granted(_)));
+    assert!(matches!(renewal.await.unwrap().answer[..], [Renewed::Extended { .. }]));
+    assert_eq!(release.await.unwrap().answer, Released::Held);
+}
+
+#[tokio::test]
+async fn unpolled_requests_do_not_delay_later_ones() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("db")).unwrap();
+    let (first, second) = (request("a"), request("b"));
+    let _creating_the_file = start(store.acquire(&first, Moment::NEVER)).await;
+    let _ = store.connect(soon()).await.unwrap();
+
+    let blocker = block(store.path());
+    let _waiting_for_the_file = start(store.acquire(&second, Moment::NEVER)).await;
+    drop(blocker);
+    assert!(matches!(
+        store.acquire(&request("c"), soon()).await.unwrap().answer,
+        Acquired::Granted(_)
+    ));
+}
+
+#[tokio::test]
+async fn dropped_acquire_is_withdrawn_and_dropped_release_is_executed() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("db")).unwrap();
+    let release = ReleaseRequest::new(name("held"), take(&store, "held", 600_000).await.0);
+    let blocker = block(store.path());
+    drop(start(store.acquire(&request("cancelled"), Moment::NEVER)).await);
+    drop(start(store.release(&release, Moment::NEVER)).await);
+    drop(blocker);
+    assert!(is_free(&store, "cancelled").await && is_free(&store, "held").await);
+}
+
+#[tokio::test]
+async fn request_that_timed_out_in_the_queue_is_never_executed() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("db")).unwrap();
+    let _ = store.connect(soon()).await.unwrap();
+    let blocker = block(store.path());
+    let (first, late) = (request("first"), request("late"));
+    let first = start(store.acquire(&first, Moment::NEVER)).await;
+    let by = Clock::Monotonic.now().saturating_add(Duration::from_millis(20));
+    store.acquire(&late, by).await.unwrap_err();
+    drop(blocker);
+    assert!(matches!(first.await.unwrap().answer, Acquired::Granted(_)));
+    assert!(is_free(&store, "late").await);
+}
+
+#[tokio::test]
+async fn close_fails_waiting_requests() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("db")).unwrap();
+    let _ = store.connect(soon()).await.unwrap();
+    let (_blocker, request) = (block(store.path()), request("a"));
+    let waiting = start(store.acquire(&request, Moment::NEVER)).await;
+    store.close().await;
+    assert_eq!(waiting.await.unwrap_err().kind(), StoreErrorKind::Closed);
+}
+
+#[tokio::test]
+async fn busy_file_counts_as_answered_also_when_opening() {
+    for (exists, lock) in [
+        (true, "BEGIN IMMEDIATE"),
+        (true, "PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE"),
+        (false, "BEGIN EXCLUSIVE"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("db");
+        if exists {
+            let creator = SqliteStore::open(&path).unwrap();
+            let _ = creator.connect(soon()).await.unwrap();
+            creator.close().await;
+        }
+        let blocker = open_raw(&path);
+        blocker.execute_batch(lock).unwrap();
+        let (store, request) = (SqliteStore::open(&path).unwrap(), request("a"));
+        let by = Clock::Monotonic.now().saturating_add(Duration::from_millis(300));
+        let error = store.acquire(&request, by).await.unwrap_err();
+        assert!(error.is_answered() && error.is_passing(), "{lock}: {error}");
+        drop(blocker);
+        assert!(is_free(&store, "a").await);
+    }
+}
