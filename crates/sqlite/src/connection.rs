@@ -102,8 +102,13 @@ impl Connection {
         let log = LogGuard::new(path, file)?;
         let mut sql = Sql::open_with_flags(path, schema::open_flags())?;
         sql.busy_timeout(Duration::ZERO)?;
-        schema::claim(&sql, path)?;
-        settle(&sql, options)?;
+        // After a change of journal mode, SQLite opens the log only at the next read.
+        let opened = schema::claim(&sql, path).and_then(|()| {
+            settle(&sql, options)?;
+            Ok(sql.query_row("PRAGMA schema_version", [], |_| Ok(()))?)
+        });
+        // A log that was removed meanwhile makes a sound file look damaged.
+        opened.map_err(|failure| if log.was_replaced() { Failure::Busy } else { failure })?;
         let log_frames = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&log_frames);
         sql.wal_hook(Some(move |_: &mut Wal, frames| {
@@ -114,8 +119,6 @@ impl Connection {
         if !path::is_still(path, file) {
             return Err(Failure::Busy);
         }
-        // After a change of journal mode, SQLite opens the log only at the next read.
-        sql.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
         let log_in_use = Arc::new(log.engage()?);
         let incarnation = Incarnation::new(&file.incarnation(path));
         let (opened_by, folder) = (rt::process_id(), WakeFolder::new(path));
@@ -137,12 +140,14 @@ impl Connection {
         Arc::downgrade(&self.log_in_use)
     }
 
-    /// Ensures that closing loses no commit. Returns `false` if that is impossible.
+    /// Ensures that closing loses no commit. Returns `false` if that is impossible, and fails with a
+    /// [delay](Failure::delay) if another connection is in the way.
     pub(crate) fn preserve_commits(&self) -> Result<bool, Failure> {
-        if !self.log.needs_recovery() {
+        if self.opened_by != rt::process_id() || !self.log.needs_recovery()? {
             return Ok(self.log_in_use.has_wal());
         }
-        if self.move_log("FULL")?.all { Ok(true) } else { Err(Failure::Busy) }
+        // Truncating also empties the index, which may outlive this log.
+        if self.move_log("TRUNCATE")?.all { Ok(true) } else { Err(Failure::Busy) }
     }
 
     /// Returns the log's length in frames after this connection's last commit, and resets the
@@ -259,9 +264,8 @@ impl Connection {
 impl Drop for Connection {
     /// Saves the commits of a removed `-wal` file, which disappear with its last descriptor.
     fn drop(&mut self) {
-        if self.opened_by == rt::process_id() && self.log.needs_recovery() {
-            let moved = self.insist().and_then(|()| self.move_log("FULL"));
-            let recovered = moved.is_ok_and(|moved| moved.all);
+        if self.opened_by == rt::process_id() && !matches!(self.log.needs_recovery(), Ok(false)) {
+            let recovered = self.insist().is_ok() && matches!(self.preserve_commits(), Ok(true));
             tracing::warn!(recovered, "the -wal file of the SQLite store was removed while in use");
         }
     }

@@ -259,8 +259,13 @@ impl Executor {
         }
         let connection = match guard.as_ref() {
             Some(connection) if connection.is_usable_for(file) => connection,
-            Some(_) => {
-                // The file was replaced, or this is a forked child. No transaction is open, so
+            Some(connection) => {
+                if let Err(failure @ (Failure::Busy | Failure::LogMissing)) =
+                    connection.preserve_commits()
+                {
+                    return Err(failure);
+                }
+                // The file or its log was replaced, or this is a forked child. No transaction is open, so
                 // closing in a child affects only its own descriptors.
                 *guard = None;
                 return Err(Failure::NotOpen);

@@ -15,6 +15,7 @@ use std::{
     fs::File,
     io,
     ops::Range,
+    os::unix::fs::MetadataExt as _,
     path::Path,
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -121,23 +122,44 @@ impl LogGuard {
         self.paths.current() == self.log
     }
 
-    /// Returns whether the `-wal` file was removed and no other log has been started since. Only
-    /// then is it both necessary and safe to copy its commits into the database.
-    pub(crate) fn needs_recovery(&self) -> bool {
-        // With process-owned locks, another log could have come and gone unnoticed.
-        platform().range_locks() != RangeLocks::Process
-            && FileId::at(&self.paths.wal).is_none()
-            && path::is_still(&self.paths.database, self.file)
-            && FileId::at(&self.paths.shm)
-                .is_none_or(|shm| self.log.is_some_and(|log| log.shm == shm))
+    /// Returns whether the database had a log when the guard was created, and no longer has that one.
+    pub(crate) fn was_replaced(&self) -> bool {
+        self.log.is_some() && !self.is_current()
     }
 
-    fn find_lock(
-        &self,
-        database: &File,
-        bytes: Range<i32>,
-    ) -> Result<Option<libc::off_t>, Failure> {
-        platform().range_locks().find(database, bytes).map_err(|error| self.lock_failure(error))
+    /// Returns whether the `-wal` file was removed and nothing has been written to another log since.
+    /// Only then is it both necessary and safe to copy its commits into the database.
+    ///
+    /// A client that is opening the database during the removal creates empty files before it can
+    /// notice. They do not count as another log.
+    pub(crate) fn needs_recovery(&self) -> Result<bool, Failure> {
+        let Some(log) = self.log else { return Ok(false) };
+        // With process-owned locks, another log could have come and gone unnoticed.
+        if platform().range_locks() == RangeLocks::Process
+            || !path::is_still(&self.paths.database, self.file)
+        {
+            return Ok(false);
+        }
+        let shares_index = path::is_still(&self.paths.shm, log.shm);
+        if let Ok(wal) = self.paths.wal.metadata() {
+            // A log is also empty after it was copied into the database.
+            let is_new = wal.created().is_ok_and(|born| wal.modified().is_ok_and(|at| at == born));
+            if wal.ino() == log.wal.inode || wal.len() > 0 || !(shares_index || is_new) {
+                return Ok(false);
+            }
+        }
+        // A connection with another index would not notice the copy, and would keep stale pages.
+        if !shares_index
+            && let Ok(shm) = File::open(&self.paths.shm)
+            && self.find_lock(&shm, SQLITE_SHM_IN_USE)?.is_some()
+        {
+            return Err(Failure::LogMissing);
+        }
+        Ok(true)
+    }
+
+    fn find_lock(&self, file: &File, bytes: Range<i32>) -> Result<Option<libc::off_t>, Failure> {
+        platform().range_locks().find(file, bytes).map_err(|error| self.lock_failure(error))
     }
 
     fn lock_failure(&self, error: io::Error) -> Failure {

@@ -3,9 +3,10 @@
 
 use std::{
     env, fs,
+    io::{self, BufRead as _, BufReader, Read as _},
     path::{Path, PathBuf},
-    process::Command,
-    time::Duration,
+    process::{Child, Command, Stdio},
+    time::{Duration, SystemTime},
 };
 
 use fencelock_core::{AcquireRequest, Released, RenewRequest, Renewed, Token};
@@ -16,6 +17,9 @@ use tempfile::TempDir;
 use crate::common::{acquire, name, open_raw, release, soon, take, ttl};
 
 const REMOVALS: [&[&str]; 3] = [&["-wal"], &["-shm"], &["-wal", "-shm"]];
+
+const CHILD: [&str; 4] = ["--exact", "wal::child", "--ignored", "--nocapture"];
+const OPENED: &str = "the file is open";
 
 struct Holder {
     store: SqliteStore,
@@ -41,10 +45,11 @@ impl Holder {
         }
     }
 
-    /// Replaces the log with an empty one, as opening the file after a removal does.
+    /// Replaces the log with one that another program has written to and then emptied.
     fn replace_log(&self) {
         for suffix in ["-wal", "-shm"] {
-            fs::write(self.path("-new"), "").unwrap();
+            let file = fs::File::create(self.path("-new")).unwrap();
+            file.set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
             fs::rename(self.path("-new"), self.path(suffix)).unwrap();
         }
     }
@@ -78,6 +83,14 @@ async fn child() {
         open_raw(&path).query_row("SELECT count(*) FROM lock", [], |_| Ok(())).unwrap();
         return;
     }
+    if env::var_os("LATE_OPENER").is_some() {
+        // The read creates the missing files, and fails if the index refers to the removed log.
+        let sql = open_raw(&path);
+        let _ = sql.query_row("SELECT count(*) FROM lock", [], |_| Ok(()));
+        println!("{OPENED}");
+        io::stdin().read_to_end(&mut Vec::new()).unwrap();
+        return;
+    }
     let request = AcquireRequest::new(name("job"), rt::fresh_token(), ttl(600_000));
     match acquire(&SqliteStore::open(path).unwrap(), &request).await {
         Ok(reply) => println!("{reply:?}"),
@@ -87,10 +100,21 @@ async fn child() {
 
 fn in_child(launcher: &mut Command, path: &Path) -> String {
     launcher.arg(env::current_exe().unwrap()).env("DATABASE", path);
-    launcher.args(["--exact", "wal::child", "--ignored", "--nocapture"]);
+    launcher.args(CHILD);
     let output = launcher.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Opens the file with plain SQLite, as a client does that checked the log just before its removal.
+/// The child exits when it is waited for.
+fn open_late(path: &Path) -> Child {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(CHILD).env("DATABASE", path).env("LATE_OPENER", "1");
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains(OPENED)));
+    child
 }
 
 #[track_caller]
@@ -118,6 +142,46 @@ async fn on_linux_the_holder_recovers_a_removed_log() {
         holder.remove(removed);
         assert!(holder.still_holds().await, "{removed:?}");
     }
+}
+
+#[tokio::test]
+async fn on_linux_a_client_that_opens_during_the_removal_costs_no_lease() {
+    for removed in REMOVALS {
+        let holder = Holder::new().await;
+        holder.remove(removed);
+        assert!(open_late(&holder.path("")).wait().unwrap().success());
+        assert!(holder.still_holds().await, "{removed:?}");
+        assert_contender_sees(&holder.path(""), "Busy");
+    }
+}
+
+#[tokio::test]
+async fn on_linux_recovery_waits_for_a_connection_to_the_empty_log() {
+    let holder = Holder::new().await;
+    // This blocks the recovery until the other process has opened the file.
+    let blocker = open_raw(&holder.path(""));
+    blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
+    holder.remove(&["-wal", "-shm"]);
+    let shortly = || Clock::Monotonic.now().saturating_add(Duration::from_millis(50));
+    holder.store.connect(shortly()).await.unwrap_err();
+    let mut opener = open_late(&holder.path(""));
+    drop(blocker);
+    holder.store.connect(shortly()).await.unwrap_err();
+    assert!(opener.wait().unwrap().success());
+    assert!(holder.still_holds().await);
+}
+
+#[tokio::test]
+async fn on_linux_commits_after_a_recovery_are_durable_while_the_old_index_is_open() {
+    let holder = Holder::new().await;
+    holder.remove(&["-wal"]);
+    let mut opener = open_late(&holder.path(""));
+    assert!(holder.still_holds().await);
+    let _ = release(&holder.store, "job", holder.token).await;
+    holder.store.close().await;
+    opener.kill().unwrap();
+    opener.wait().unwrap();
+    assert_contender_sees(&holder.path(""), "Granted");
 }
 
 #[tokio::test]
