@@ -11,10 +11,24 @@ use fencelock_store::{
 };
 use rustix::{fs::Access, io::Errno};
 
-use crate::path::{self, Present};
+use crate::{
+    ownership,
+    path::{self, Present},
+};
+
+const CONDITION: &str = "among this machine's processes that use this file, unless it is deleted";
 
 pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diagnosis {
     let mut checks = vec![location(file)];
+    if matches!(path::inspect(file), Ok(Present::Nothing)) && ownership::would_exclude_others(file)
+    {
+        checks.push(Check::unknown(
+            Check::CONNECTION,
+            "the file was not created, because it would belong to root and shut other users out",
+            "run this as the user that will use the store, or after its first lock",
+        ));
+        return Diagnosis::new(checks, CONDITION);
+    }
     let opened = store.connect(by).await;
     // SQLite keeps its log beside the target of a symbolic link.
     let file = &file.canonicalize().unwrap_or_else(|_| file.to_owned());
@@ -30,10 +44,7 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
             checks.push(Check::fail(Check::CONNECTION, error.to_string(), fix));
         }
     }
-    Diagnosis::new(
-        checks,
-        "among this machine's processes that use this file, unless it is deleted",
-    )
+    Diagnosis::new(checks, CONDITION)
 }
 
 fn location(file: &Path) -> Check {

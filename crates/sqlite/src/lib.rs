@@ -31,6 +31,7 @@ mod message;
 mod mode;
 mod operations;
 mod outbox;
+mod ownership;
 mod partial_load;
 mod path;
 mod platform;

@@ -118,17 +118,6 @@ pub(crate) fn check_file_system(path: &Path) -> Result<(), StoreError> {
     )))
 }
 
-/// Creates the folder, readable by its owner only, where it is missing.
-pub(crate) fn create_folder(path: &Path) -> Result<(), StoreError> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    let folder = folder(path);
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)
-        .map_err(|error| io_failure(path, "cannot create the folder", error))
-}
-
 /// Appends a suffix such as `-wal` to the file name.
 pub(crate) fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();

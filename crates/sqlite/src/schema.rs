@@ -4,17 +4,14 @@
 //! Concurrent processes therefore never see a partial file, and a crash leaves nothing at `PATH`.
 //! An empty file is initialised, and layout 1 or 2 is migrated, in a single transaction.
 
-use std::{
-    fs, io,
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use rusqlite::{Connection, OpenFlags};
 use rustix::fs::FlockOperation;
 
 use crate::{
     failure::Failure,
+    ownership,
     path::{self, FileId, Present},
 };
 
@@ -130,10 +127,10 @@ pub(crate) fn open_flags() -> OpenFlags {
 
 /// Atomically creates an initialised file, unless one exists.
 pub(crate) fn create(at: &Path) -> Result<(), Failure> {
-    path::create_folder(at)?;
     let failed = |what: &'static str| {
         move |error: io::Error| Failure::Store(path::io_failure(at, what, error))
     };
+    ownership::create_folder(path::folder(at)).map_err(failed("cannot create the folder"))?;
     // Serialise creators. The lock is released when the descriptor closes, including on exit.
     let folder = fs::File::open(path::folder(at)).map_err(failed("cannot open the folder"))?;
     match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
@@ -154,7 +151,7 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
     // Create the log too: SQLite would expose it to other users before setting its permissions.
     let parent = folder.metadata().map_err(&cannot_create)?;
     for file in [&new, &path::beside(at, "-wal"), &path::beside(at, "-shm")] {
-        create_empty(file, &parent).map_err(&cannot_create)?;
+        ownership::create_file(file, &parent).map_err(&cannot_create)?;
     }
     let made = initialise_new(&new);
     if made.is_ok() {
@@ -187,19 +184,6 @@ fn initialise_new(new: &Path) -> Result<(), Failure> {
     initialise(&sql)?;
     // Closing checkpoints the log and removes it.
     sql.close().map_err(|(_, error)| Failure::from(error))
-}
-
-/// Creates a file that is private or, in a group folder, shared with the group. Ignores the umask.
-///
-/// A group folder is writable by its group but not by everyone, and either has the setgid bit or
-/// belongs to another user. Group write permission alone is often just the result of umask 002.
-fn create_empty(path: &Path, folder: &fs::Metadata) -> io::Result<()> {
-    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let created = file.metadata()?;
-    let is_shared = folder.mode() & 0o022 == 0o020
-        && created.gid() == folder.gid()
-        && (folder.mode() & 0o2000 != 0 || created.uid() != folder.uid());
-    file.set_permissions(fs::Permissions::from_mode(if is_shared { 0o660 } else { 0o600 }))
 }
 
 fn remove(path: &Path) -> io::Result<()> {

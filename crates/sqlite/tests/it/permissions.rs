@@ -1,10 +1,16 @@
 //! Tests which files the store creates, and which users may access them.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
+};
 
 use fencelock_core::{InspectRequest, Inspection, ListRequest};
 use fencelock_sqlite::SqliteStore;
-use fencelock_store::Store;
+use fencelock_store::{
+    Store,
+    doctor::{DiagnoseRequest, Status},
+};
 
 use crate::common::{Subscriber, name, soon, take};
 
@@ -41,4 +47,42 @@ async fn inspect_and_list_create_nothing() {
 
     let _ = take(&SqliteStore::open(store.path()).unwrap(), "job", 600_000).await;
     assert_eq!(store.list(&list, soon()).await.unwrap().answer.locks.len(), 1);
+}
+
+const SERVICE: u32 = 65_534;
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn what_root_creates_belongs_to_the_users_of_the_folder_needs_root() {
+    for (user, group, folder_mode, file, mode) in [
+        (SERVICE, SERVICE, 0o755, "db", 0o600),
+        (SERVICE, SERVICE, 0o700, "state/fencelock/db", 0o600),
+        (0, SERVICE, 0o775, "db", 0o660),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        chown(&folder, Some(user), Some(group)).unwrap();
+        fs::set_permissions(&folder, fs::Permissions::from_mode(folder_mode)).unwrap();
+        let path = folder.path().join(file);
+        let _subscription = Subscriber::listen(&SqliteStore::open(&path).unwrap()).await;
+        let beside = ["db-wal", "db-shm", "db.wake"].map(|name| path.with_file_name(name));
+        let ancestors = path.ancestors().take_while(|it| *it != folder.path());
+        for created in ancestors.chain(beside.iter().map(|it| it.as_path())) {
+            let created = created.metadata().unwrap();
+            assert_eq!((created.uid(), created.gid()), (user, group), "{file}");
+            assert_eq!(created.mode() & 0o666, mode, "{file}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn diagnosis_creates_nothing_in_a_public_folder_needs_root() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o1777)).unwrap();
+    for file in ["db", "app/db"] {
+        let store = SqliteStore::open(folder.path().join(file)).unwrap();
+        let checks = store.diagnose(&DiagnoseRequest::new(name("x")), soon()).await.checks;
+        assert_eq!(checks.iter().map(|check| check.status).max(), Some(Status::Unknown));
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    }
 }
