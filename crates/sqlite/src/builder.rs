@@ -79,7 +79,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// Fails if the path is not a valid file path.
+    /// Fails if the path is not a valid file path, or if it does not exist and has a stray character,
+    /// such as a trailing space or carriage return.
     pub fn build(self) -> Result<SqliteStore, StoreError> {
         let path = path::parse(&self.path)?;
         Ok(SqliteStore::made(path, self.options))

@@ -12,7 +12,10 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
 use crate::platform::platform;
 
-/// Validates a path's syntax and makes it absolute, without disk access.
+/// Validates a path's syntax and makes it absolute.
+///
+/// A stray character silently selects another file, and with it other locks. Such a path is
+/// accepted with a warning only if it exists, because locks may be held there.
 pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     let bytes = path.as_os_str().as_encoded_bytes();
     let wrong =
@@ -31,9 +34,36 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     if bytes.ends_with(b"/") || path.file_name().is_none() {
         return wrong("it refers to a folder");
     }
+    if let Some((part, stray)) = find_stray(path) {
+        let cause = format!("it has a stray {stray:?}, as left by a CRLF or quoted setting");
+        if !part.exists() {
+            return wrong(&format!("{cause}; remove it, or create {:?} first", part.display()));
+        }
+        tracing::warn!(
+            target: "fencelock_sqlite::path",
+            "the lock file path {:?} may be wrong: {cause}; clients that omit it use other locks",
+            path.display()
+        );
+    }
     // The process may change its working directory later.
     std::path::absolute(path)
         .map_err(|error| config("cannot determine the current directory").with_source(error))
+}
+
+/// Finds a character that is unlikely to be intended: an invisible one, white space around a
+/// component, or a quote around the path. Returns it with the path up to its component.
+fn find_stray(path: &Path) -> Option<(&Path, char)> {
+    let ends = |text: &str| [text.chars().next(), text.chars().next_back()].into_iter().flatten();
+    let is_invisible =
+        |it: &char| it.is_control() || matches!(it, '\u{200b}' | '\u{2060}' | '\u{feff}');
+    if let Some(quote) = ends(&path.to_string_lossy()).find(|it| matches!(it, '"' | '\'')) {
+        return Some((path, quote));
+    }
+    path.ancestors().find_map(|part| {
+        let name = part.file_name()?.to_string_lossy();
+        let space = ends(&name).find(|it| it.is_whitespace());
+        Some((part, space.or_else(|| name.chars().find(is_invisible))?))
+    })
 }
 
 /// Whether a file exists at a path.
@@ -174,6 +204,29 @@ mod tests {
             assert_eq!(error.kind(), StoreErrorKind::Config);
             assert!(error.to_string().contains("invalid lock file path"), "{error}");
         }
+    }
+
+    #[test]
+    fn stray_characters_are_refused_unless_the_path_exists() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for file in ["db\r", "db ", "db\n", "db\t", " db", "db\u{a0}", "\u{feff}db", "db\"", "db'"]
+        {
+            let path = folder.path().join(file);
+            let error = parse(&path).expect_err(file).to_string();
+            assert!(error.contains("stray") && !error.contains(char::is_control), "{error}");
+            fs::write(&path, "").expect("a file");
+            assert_eq!(parse(&path).expect(file), path);
+        }
+        for parent in ["state\r", "state "] {
+            let path = folder.path().join(parent).join("app/db");
+            parse(&path).expect_err(parent);
+            fs::create_dir(folder.path().join(parent)).expect("a folder");
+            parse(&path).expect(parent);
+        }
+        for path in [" /var/db", "\"/var/db\"", "'/var/db"] {
+            parse(Path::new(path)).expect_err(path);
+        }
+        parse(Path::new("/Application Support/it's/lock file.db")).expect("a usual path");
     }
 
     #[test]

@@ -50,7 +50,8 @@ impl SqliteStore {
     ///
     /// # Errors
     ///
-    /// Fails if the path is not a valid file path.
+    /// Fails if the path is not a valid file path, or if it does not exist and has a stray character,
+    /// such as a trailing space or carriage return.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         Self::builder(path).build()
     }
