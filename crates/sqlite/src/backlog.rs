@@ -6,6 +6,7 @@
 
 use std::{
     collections::HashMap,
+    io,
     os::unix::net::UnixDatagram,
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -19,6 +20,8 @@ const MAX_SOCKETS: usize = 32;
 const MAX_MESSAGES: usize = 2 * Crowd::MAX_SHARES;
 /// A listener that reads nothing for this long loses its backlog.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Includes the runtime, so that an idle one cannot delay the messages of another.
 type Key = (Option<rt::RuntimeId>, ListenerId);
@@ -55,10 +58,28 @@ impl Backlog {
 async fn drain(socket: UnixDatagram, mut messages: mpsc::Receiver<Vec<u8>>) {
     let Ok(socket) = rt::datagram(socket) else { return };
     while let Some(message) = messages.recv().await {
-        let Some(Ok(_)) = rt::timeout(SEND_TIMEOUT, socket.send(&message)).await else { return };
+        let sent = rt::timeout(SEND_TIMEOUT, retry_while_full(|| socket.send(&message))).await;
+        let Some(Ok(_)) = sent else { return };
         if messages.is_empty() {
             // A message that was pushed in the meantime is still received.
             messages.close();
+        }
+    }
+}
+
+/// Returns whether the listener's socket has no room. macOS reports that as `ENOBUFS`.
+pub(crate) fn is_socket_full(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::WouldBlock || error.raw_os_error() == Some(libc::ENOBUFS)
+}
+
+/// Retries on a timer, because no readiness event follows `ENOBUFS`.
+async fn retry_while_full<F: Future<Output = io::Result<usize>>>(
+    mut send: impl FnMut() -> F,
+) -> io::Result<usize> {
+    loop {
+        match send().await {
+            Err(error) if is_socket_full(&error) => rt::sleep(RETRY_INTERVAL).await,
+            other => return other,
         }
     }
 }
@@ -95,6 +116,17 @@ mod tests {
         }
         backlog.push(ListenerId::from_u64(1), &socket, vec![0]);
         assert_eq!(sockets(), 1);
+    }
+
+    /// Scripted errors stand in for a macOS socket.
+    #[tokio::test]
+    async fn enobufs_is_retried_and_a_closed_socket_is_not() {
+        let mut errors = [libc::ENOBUFS, libc::ENOBUFS, libc::ECONNREFUSED].into_iter();
+        let send = || {
+            std::future::ready(errors.next().map(io::Error::from_raw_os_error).map_or(Ok(1), Err))
+        };
+        let error = retry_while_full(send).await.expect_err("the socket is closed");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test]

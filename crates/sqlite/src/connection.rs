@@ -286,13 +286,14 @@ fn settle(sql: &Sql, options: &Options) -> rusqlite::Result<()> {
     // Otherwise SQLite parses and plans a range query again each time its parameters are bound.
     sql.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     sql.set_prepared_statement_cache_capacity(48);
-    let synchronous = match options.durability {
-        Durability::Process => "NORMAL",
-        Durability::Power => "FULL",
+    // On macOS, only a full sync flushes the disk's cache. Every checkpoint needs one, because it
+    // may move the commits of a client that has asked for `Power`.
+    let durability = match options.durability {
+        Durability::Process => "PRAGMA synchronous = NORMAL; PRAGMA checkpoint_fullfsync = ON",
+        Durability::Power => "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON",
     };
     sql.execute_batch(&format!(
-        "PRAGMA synchronous = {synchronous}; PRAGMA temp_store = MEMORY; \
-         PRAGMA trusted_schema = OFF"
+        "{durability}; PRAGMA temp_store = MEMORY; PRAGMA trusted_schema = OFF"
     ))?;
     if let Some(pages) = options.pages_max {
         sql.query_row(&format!("PRAGMA max_page_count = {pages}"), [], |_| Ok(()))?;
@@ -354,6 +355,19 @@ mod tests {
             let done = connection.attempt(Access::Write, &Clock::Monotonic, &step);
             done.expect("it commits");
             assert_eq!(connection.take_log_frames() > 0, writes, "{sql}");
+        }
+    }
+
+    #[test]
+    fn each_durability_requests_full_syncs() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for (durability, pragma) in
+            [(Durability::Power, "fullfsync"), (Durability::Process, "checkpoint_fullfsync")]
+        {
+            let options = Options { durability, ..options() };
+            let connection =
+                Connection::open(&folder.path().join("db"), &options).expect("it opens");
+            assert_eq!(connection.sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
         }
     }
 

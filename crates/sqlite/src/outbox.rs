@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, io, os::unix::net::UnixDatagram, path::Path};
 use fencelock_core::{ListenerId, LockName, ReleaseRequest, Retain, Token, Told, Wakeup};
 
 use crate::{
-    backlog::Backlog,
+    backlog::{self, Backlog},
     message,
     wake_folder::{ListenerState, WakeFolder, is_listener_gone},
 };
@@ -94,7 +94,7 @@ impl Notification {
     fn send(self, socket: &UnixDatagram, backlog: &Backlog) -> Option<PassOn> {
         let bytes = message::encode(&self.wakeup)?;
         match socket.send(&bytes) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Err(error) if backlog::is_socket_full(&error) => {
                 // The other process is slow or suspended.
                 backlog.push(self.listener, socket, bytes);
                 None
