@@ -1,5 +1,6 @@
 //! A command and its descendants, including those that left its process group.
 
+use std::collections::HashMap;
 use std::thread;
 use std::time::Duration;
 
@@ -90,10 +91,14 @@ pub(super) fn with_descendants(
     table: &[Process],
     is_root: impl Fn(&Process) -> bool,
 ) -> Vec<Process> {
-    let (mut found, mut rest): (Vec<_>, Vec<_>) = table.iter().copied().partition(is_root);
+    let (mut found, rest): (Vec<_>, Vec<_>) = table.iter().copied().partition(is_root);
+    let mut children: HashMap<_, Vec<_>> = HashMap::new();
+    for process in rest {
+        children.entry(process.parent).or_default().push(process);
+    }
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|process| process.pid) {
-        found.extend(rest.extract_if(.., |process| process.parent == Some(parent)));
+        found.extend(children.remove(&Some(parent)).unwrap_or_default());
         next += 1;
     }
     found

@@ -2,6 +2,7 @@
 
 mod monitor;
 mod reaper;
+mod sweep;
 mod sys;
 mod tree;
 

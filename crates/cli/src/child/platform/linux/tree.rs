@@ -2,12 +2,12 @@
 
 use std::ffi::CStr;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::{fs, io};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open};
 
+use super::sweep::Sweep;
 use super::{WATCHDOG_NAME, reaper, sys};
 use crate::child::tree::{
     Lineage, NotPermitted, Process, Scope, Tree, parse_pid, with_descendants,
@@ -39,6 +39,12 @@ impl ProcTree {
 
     fn is_in_group(&self, process: &Process) -> bool {
         self.group.is_some() && process.group == self.group
+    }
+
+    /// Kills the descendants. Returns `None` if only the process table can find them.
+    fn sweep(&self) -> Option<Result<(), NotPermitted>> {
+        let swept = Sweep::new(self.live_reaper()?.pid, self.group).run();
+        swept.filter(|_| self.live_reaper().is_some())
     }
 
     /// Lists the command and its descendants, zombies included.
@@ -74,7 +80,12 @@ impl Tree for ProcTree {
             self.group = None;
         }
         let mut denied = sent == Some(Err(Errno::PERM));
-        if scope != Scope::Group {
+        if scope == Scope::All
+            && signal == Signal::KILL
+            && let Some(swept) = self.sweep()
+        {
+            denied |= swept.is_err();
+        } else if scope != Scope::Group {
             let mut members = self.members().unwrap_or_default();
             if signal != Signal::KILL {
                 // Deliver the signal only once: a nested `run` forwards it to its own command.
@@ -82,11 +93,7 @@ impl Tree for ProcTree {
                 members.retain(|process| !self.is_in_group(process) && !nested.contains(process));
             }
             for process in members.iter().filter_map(refresh).filter(|process| process.is_alive) {
-                // The helpers of a nested `run` keep its lock until its command is gone, and then
-                // exit on their own.
-                let is_helper =
-                    is_named(&process, WATCHDOG_NAME) || is_named(&process, reaper::NAME);
-                let signal = if is_helper { Signal::CONT } else { signal };
+                let signal = if is_helper(&process) { Signal::CONT } else { signal };
                 denied |= kill_process(process.pid, signal) == Err(Errno::PERM);
             }
         }
@@ -118,22 +125,30 @@ impl Tree for ProcTree {
 /// Lists descendants without reading the whole process table, which would delay a TERM on a busy
 /// host. Returns `None` if the kernel does not list children.
 fn walk(reaper: Pid) -> Option<Vec<Process>> {
-    let children = |thread: &Path| {
-        let list = fs::read_to_string(thread.join("children")).ok()?;
-        Some(list.split_ascii_whitespace().filter_map(parse_pid).filter_map(read).collect())
-    };
-    let mut pending: Vec<Process> = children(Path::new(&format!("/proc/{reaper}/task/{reaper}")))?;
-    let mut found = Vec::new();
-    while let Some(process) = pending.pop() {
-        if process.is_alive
-            && let Ok(threads) = fs::read_dir(format!("/proc/{}/task", process.pid))
-        {
-            let listed = threads.flatten().filter_map(|thread| children(&thread.path())).flatten();
-            pending.extend(listed);
+    let (mut pending, mut found) = (children(reaper)?, Vec::new());
+    while let Some(pid) = pending.pop() {
+        let Some(process) = read(pid) else { continue };
+        if process.is_alive {
+            pending.extend(children(pid).unwrap_or_default());
         }
         found.push(process);
     }
     Some(found)
+}
+
+/// Lists the children of a process. Returns `None` if it is gone or the kernel does not list them.
+pub(super) fn children(parent: Pid) -> Option<Vec<Pid>> {
+    let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?.flatten();
+    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    let list = lists.reduce(|all, list| format!("{all} {list}"))?;
+    Some(list.split_ascii_whitespace().filter_map(parse_pid).collect())
+}
+
+/// Returns whether this is the watchdog or reaper of a nested `run`. These must not be killed: they
+/// keep its lock until its command is gone, and then exit on their own.
+pub(super) fn is_helper(process: &Process) -> bool {
+    process.group == Some(process.pid)
+        && (is_named(process, WATCHDOG_NAME) || is_named(process, reaper::NAME))
 }
 
 fn is_named(process: &Process, wanted: &CStr) -> bool {
