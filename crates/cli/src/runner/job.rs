@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use super::environment::{self, LeaseVariables};
-use super::lease::{Lease, instant};
+use super::lease::{Lease, kill_deadline};
 use super::timing::Timing;
 use crate::base::exit::Exit;
 use crate::base::failure::{Failure, cause_of};
@@ -86,7 +86,7 @@ impl Runner<'_> {
         watchdog: &mut Watchdog,
         signals: &Signals,
     ) -> Result<Ended, Failure> {
-        let mutex = self.configure(mutex).bind(binding(watchdog));
+        let mutex = self.timing.apply(mutex).bind(binding(watchdog));
         let accept = async |guard| match self.may_start(&guard, signals).await {
             Ok(()) => Ok(guard),
             Err(failure) => {
@@ -99,15 +99,6 @@ impl Runner<'_> {
         let guard = waiting::acquire(self.context, &request, signals, accept).await?;
         self.report_grant(&guard);
         self.run_command(guard, watchdog, signals).await
-    }
-
-    /// Applies the lease settings.
-    fn configure(&self, mutex: Mutex) -> Mutex {
-        let mut mutex = mutex.ttl(self.timing.ttl).min_hold(self.timing.min_hold);
-        if let Some(max_hold) = self.timing.max_hold {
-            mutex = mutex.max_hold(max_hold);
-        }
-        mutex
     }
 
     /// Fails if a signal is pending.
@@ -162,10 +153,7 @@ impl Runner<'_> {
         let what = names::shown(self.job.names);
         let clock = self.client.clock();
         let on_lost = self.context.settings.on_lost;
-        let first = match on_lost {
-            OnLost::Term => Some(instant(&clock, self.timing.kill_at(guard.deadline()))),
-            OnLost::Ignore => None,
-        };
+        let first = kill_deadline(&clock, self.timing, on_lost, guard.deadline());
         let child = match spawn(self.command(&guard), watchdog, first) {
             Ok(child) => child,
             Err(error) => {

@@ -83,10 +83,7 @@ impl Lease<'_> {
     }
 
     fn renewed(&self, deadline: Moment) {
-        if self.on_lost == OnLost::Term {
-            let kill_at = self.instant(self.timing.kill_at(deadline));
-            self.kill_at.send_replace(Some(kill_at));
-        }
+        self.kill_at.send_replace(kill_deadline(&self.clock, self.timing, self.on_lost, deadline));
         self.console.detail(|| {
             let left = deadline.saturating_since(self.clock.now());
             format!("renewed {}: valid for {} [{}]", self.what, duration::show(left), self.store)
@@ -210,8 +207,18 @@ impl Lease<'_> {
 /// Short for a user, but long compared with starting a command.
 const SUBSCRIBE_AFTER: Duration = Duration::from_millis(100);
 
+/// Returns when the watchdog kills the command of a lease that is valid until `deadline`.
+pub(super) fn kill_deadline(
+    clock: &Clock,
+    timing: Timing,
+    on_lost: OnLost,
+    deadline: Moment,
+) -> Option<Deadline> {
+    (on_lost == OnLost::Term).then(|| instant(clock, timing.kill_at(deadline)))
+}
+
 /// Converts a moment on the library's clock to a deadline for the supervisor.
-pub(super) fn instant(clock: &Clock, moment: Moment) -> Deadline {
+fn instant(clock: &Clock, moment: Moment) -> Deadline {
     let clock = match clock {
         Clock::Monotonic => child::Clock::Monotonic,
         // A clock that counts suspended time cannot fire late.
@@ -219,3 +226,6 @@ pub(super) fn instant(clock: &Clock, moment: Moment) -> Deadline {
     };
     Deadline::new(clock, moment.as_nanos())
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use fencelock::Moment;
+use fencelock::{Moment, Mutex};
 
 use crate::base::duration;
 use crate::base::failure::Failure;
@@ -61,6 +61,15 @@ impl Timing {
             Some(explicit) => explicit.value,
         };
         Ok(Self { ttl, grace, kill_margin, min_hold, max_hold })
+    }
+
+    /// Applies the TTL and the hold limits to `mutex`.
+    pub(super) fn apply(&self, mutex: Mutex) -> Mutex {
+        let mutex = mutex.ttl(self.ttl).min_hold(self.min_hold);
+        match self.max_hold {
+            Some(max_hold) => mutex.max_hold(max_hold),
+            None => mutex,
+        }
     }
 
     /// Returns how long the lease lasts without a renewal.

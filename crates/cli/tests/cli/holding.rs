@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{group_members, stop_between_transactions};
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Bench, Finished, LIMIT, assert_best_of_three, finish, lived_on};
+use crate::support::{Bench, Finished, LIMIT, finish};
 
 /// Homes with each kind of store that two processes share, and what they need to live.
 fn benches() -> (RedisServer, Vec<Bench>) {
@@ -115,29 +115,6 @@ fn at_the_hold_limit_the_command_gets_term_and_the_code_is_79_whatever_it_says()
         ended.assert_one_own_line(&["lock `job`", "2s", "--max-hold", "stopping the command"]);
         assert!(started.elapsed() >= Duration::from_secs(1), "{:?}", started.elapsed());
         assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0, "it was given back");
-    }
-}
-
-#[test]
-fn at_the_hold_limit_what_does_not_listen_is_killed_before_the_end() {
-    let bench = Bench::new();
-    let script = "trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & \
-                  echo $$ > pid; echo inside; while :; do sleep 1; done";
-    // A loss could be ignored; a limit is what was asked for.
-    for ignore in [&[][..], &["--on-lost", "ignore"]] {
-        let words = [
-            &["run", "job", "--max-hold", "2s", "--grace", "100ms"],
-            ignore,
-            &["--", "sh", "-c", script],
-        ];
-        assert_best_of_three(Duration::from_secs(2), || {
-            let mut run = bench.start(words.concat());
-            run.wait_for_stdout(LIMIT, "inside");
-            let took = lived_on(bench.read("pid").trim().parse().unwrap(), Instant::now());
-            let ended = finish(&mut run);
-            assert_eq!(ended.code, 79, "{ended:?}");
-            took
-        });
     }
 }
 

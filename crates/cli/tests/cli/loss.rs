@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::process::{Signal, cont, group_members, send, stop_between_transactions};
+use fencelock_testkit::process::{Signal, group_members, send};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Bench, LIMIT, assert_best_of_three, finish, lived_on, wait_for_stderr};
+use crate::support::{Bench, LIMIT, finish, lived_on, wait_for_stderr};
 
 /// A command that notes TERM and ends by itself.
 const POLITE: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
@@ -153,25 +153,6 @@ fn a_command_that_ends_before_the_loss_is_noticed_gives_79_only_for_success() {
 }
 
 #[test]
-fn a_store_that_falls_silent_costs_the_command_its_life_before_the_lease_ends() {
-    // The lease runs for at most 2 s from its last renewal, which precedes the freeze.
-    assert_best_of_three(Duration::from_secs(2), || {
-        let server = RedisServer::start();
-        let bench = Bench::on(&server);
-        let mut run = start(&bench, &["--ttl", "2s", "--grace", "200ms"], STUBBORN);
-        let group = pid(&bench);
-        server.stop_signal();
-        let frozen = Instant::now();
-        wait_for_stderr(&mut run, "cannot renew");
-        let took = lived_on(group, frozen);
-        server.cont();
-        let ended = finish(&mut run);
-        assert_eq!(ended.code, 79, "{ended:?}");
-        took
-    });
-}
-
-#[test]
 fn on_linux_a_wrapper_that_is_killed_takes_its_command_along() {
     let bench = Bench::new();
     let mut run = start(&bench, &["--ttl", "30s"], STUBBORN);
@@ -182,22 +163,6 @@ fn on_linux_a_wrapper_that_is_killed_takes_its_command_along() {
     assert!(took < Duration::from_secs(5), "{took:?}");
     // Bound to processes that are gone, the lock of the embedded store is free long before its ttl.
     assert_eq!(bench.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
-}
-
-#[test]
-fn a_wrapper_that_is_frozen_does_not_save_its_command() {
-    assert_best_of_three(Duration::from_secs(1), || {
-        let bench = Bench::new();
-        let mut run = start(&bench, &["--ttl", "1s"], STUBBORN);
-        let group = pid(&bench);
-        stop_between_transactions(run.pid());
-        let took = lived_on(group, Instant::now());
-        assert_eq!(bench.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
-        cont(run.pid());
-        let ended = finish(&mut run);
-        assert_eq!(ended.code, 79, "{ended:?}");
-        took
-    });
 }
 
 #[test]

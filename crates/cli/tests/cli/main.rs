@@ -21,6 +21,7 @@ mod help;
 mod holding;
 mod init;
 mod json;
+mod kill_deadline;
 mod lock_selection;
 mod loss;
 mod mistakes;

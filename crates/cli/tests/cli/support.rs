@@ -240,13 +240,3 @@ pub(crate) fn lived_on(group: u32, start: Instant) -> Duration {
     });
     seen
 }
-
-/// Requires one of three measurements to be below `limit`.
-///
-/// The margin between KILL and the end of a short lease is less than a scheduling delay on a loaded
-/// machine. A miscalculated deadline exceeds the limit every time.
-#[track_caller]
-pub(crate) fn assert_best_of_three(limit: Duration, measure: impl Fn() -> Duration) {
-    let late: Vec<_> = (0..3).map(|_| measure()).take_while(|took| *took >= limit).collect();
-    assert!(late.len() < 3, "{late:?} is not below {limit:?}");
-}

@@ -1,0 +1,127 @@
+//! Checks the times of TERM and KILL on a manual clock.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+
+use fencelock::store::{ManualClock, MemoryStore};
+use fencelock::{Client, Renew};
+
+use super::*;
+use crate::base::console::Level;
+use crate::settings::{Key, Layer, Settings};
+
+const TICK: Duration = Duration::from_nanos(1);
+
+/// A lease that only the test renews, and the future that follows it.
+struct Schedule<'a> {
+    clock: ManualClock,
+    client: Client,
+    lease: &'a Lease<'a>,
+    follow: Pin<&'a mut dyn Future<Output = ()>>,
+}
+
+impl Schedule<'_> {
+    /// Advances the clock, and returns the stop request that is then in effect.
+    async fn stop_at(&mut self, moment: Moment) -> Option<Stop> {
+        self.clock.advance(moment.saturating_since(self.clock.now()));
+        tokio::select! {
+            biased;
+            () = &mut self.follow => unreachable!("a lease is followed for ever"),
+            () = tokio::task::yield_now() => *self.lease.stop.borrow(),
+        }
+    }
+
+    /// Asserts the exact times of TERM and KILL, in milliseconds before the end of validity.
+    async fn assert_stops(&mut self, reason: StopReason, term_ms: u64, kill_ms: u64) {
+        let (term_at, kill_at) = (self.before_end(term_ms), self.before_end(kill_ms));
+        assert_eq!(self.stop_at(term_at.saturating_sub(TICK)).await, None);
+        let kill_at = Some(self.lease.instant(kill_at));
+        assert_eq!(self.stop_at(term_at).await, Some(Stop { reason, kill_at }));
+    }
+
+    fn before_end(&self, ms: u64) -> Moment {
+        self.lease.guard.deadline().saturating_sub(Duration::from_millis(ms))
+    }
+
+    fn watchdog(&self) -> Option<Deadline> {
+        *self.lease.kill_at.borrow()
+    }
+}
+
+async fn with_schedule(flags: &[(Key, &str)], test: impl AsyncFnOnce(&mut Schedule<'_>)) {
+    let mut layer = Layer::default();
+    for (key, text) in flags {
+        layer.flag(*key, Some(&(*text).to_owned()));
+    }
+    let settings = Settings::of_flags(layer).expect("valid flags");
+    let (timing, on_lost) = (Timing::of(&settings).expect("valid times"), settings.on_lost);
+    let clock = ManualClock::new();
+    let client = Client::with_store(Arc::new(MemoryStore::manual(clock.clone())));
+    let mutex = timing.apply(client.mutex("job")).renewal(Renew::Manual);
+    let guard = AnyGuard::Exclusive(mutex.lock().await.expect("a free lock"));
+    let first = kill_deadline(&client.clock(), timing, on_lost, guard.deadline());
+    let lease = Lease {
+        guard: &guard,
+        clock: client.clock(),
+        timing,
+        on_lost,
+        kill: false,
+        console: &Console::new(Level::Quiet),
+        what: "lock `job`",
+        store: "memory:",
+        kill_at: watch::Sender::new(first),
+        stop: watch::Sender::new(None),
+        command_may_release: false,
+        released_by_command: Cell::new(false),
+        lost: Cell::new(false),
+    };
+    test(&mut Schedule { clock, client, lease: &lease, follow: pin!(lease.follow()) }).await;
+}
+
+#[tokio::test]
+async fn without_renewals_term_and_kill_precede_the_end() {
+    for (ttl, term_ms, kill_ms) in [("100ms", 45, 20), ("2s", 540, 40), ("30s", 2_600, 600)] {
+        with_schedule(&[(Key::Ttl, ttl)], async |it| {
+            assert_eq!(it.watchdog(), Some(it.lease.instant(it.before_end(kill_ms))));
+            it.assert_stops(StopReason::Lost, term_ms, kill_ms).await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn renewal_postpones_term_kill_and_the_watchdog() {
+    with_schedule(&[], async |it| {
+        let first = it.watchdog();
+        assert_eq!(it.stop_at(it.before_end(10_000)).await, None);
+        it.lease.guard.renew(it.lease.timing.ttl).await.expect("a valid lease");
+        it.assert_stops(StopReason::Lost, 2_600, 600).await;
+        assert_ne!(it.watchdog(), first);
+        assert_eq!(it.watchdog(), Some(it.lease.instant(it.before_end(600))));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn max_hold_stops_the_command_even_if_a_loss_is_ignored() {
+    for on_lost in ["term", "ignore"] {
+        with_schedule(&[(Key::MaxHold, "2s"), (Key::OnLost, on_lost)], async |it| {
+            assert!(it.before_end(0) <= it.clock.now().saturating_add(Duration::from_secs(2)));
+            it.assert_stops(StopReason::MaxHold, 540, 40).await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn reported_loss_allows_one_grace_period() {
+    with_schedule(&[], async |it| {
+        let now = it.clock.now();
+        assert_eq!(it.stop_at(now).await, None);
+        let _ = it.client.danger().force_release("job").await.expect("a release");
+        it.lease.guard.renew(it.lease.timing.ttl).await.expect_err("a lost lease");
+        let kill_at = Some(it.lease.instant(now.saturating_add(Duration::from_secs(2))));
+        assert_eq!(it.stop_at(now).await, Some(Stop { reason: StopReason::Lost, kill_at }));
+    })
+    .await;
+}
