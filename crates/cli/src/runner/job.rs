@@ -16,16 +16,15 @@ use super::environment::{self, LeaseVariables};
 use super::lease::{Lease, kill_deadline};
 use super::timing::Timing;
 use crate::base::exit::Exit;
-use crate::base::failure::{Failure, cause_of};
+use crate::base::failure::Failure;
 use crate::base::names::{self, NameEncoding};
 use crate::base::{duration, nesting};
 use crate::child::{
-    CommandCount, Controls, Notice, Outcome, Signals, SpawnError, Status, StopReason, Watchdog,
-    spawn, start_time, supervise,
+    CommandCount, Controls, Notice, Outcome, Signals, SpawnError, Watchdog, spawn, start_time,
+    supervise,
 };
 use crate::locking::context::Context;
 use crate::locking::guard::AnyGuard;
-use crate::locking::loss;
 use crate::locking::waiting::{self, Request};
 use crate::settings::{LockMode, OnLost, Parent};
 
@@ -260,100 +259,6 @@ impl Runner<'_> {
         for record in guard.records(&self.context.settings, self.client, names, mode, ttl) {
             console.raw_line(record.to_line().trim_end());
         }
-    }
-
-    /// Releases the lock, or leaves it to expire after `--min-hold`.
-    async fn release(&self, guard: AnyGuard) -> Released {
-        let now = self.client.clock().now();
-        let rest = guard.kept_until().map(|until| until.saturating_since(now)).unwrap_or_default();
-        let was_valid = guard.is_valid();
-        let result = guard.try_release().await;
-        let released = *result.as_ref().unwrap_or(&Released::Unknown);
-        self.unconfirmed.set(released == Released::Unknown);
-        self.release_problem.set(match result {
-            Ok(Released::Expired | Released::Taken) if was_valid => {
-                loss::cause(self.client, self.job.names).await
-            }
-            result => result.err().as_ref().map(cause_of),
-        });
-        self.context.console.detail(|| {
-            let (what, store) = (names::shown(self.job.names), &self.store);
-            if rest.is_zero() || released != Released::Held {
-                format!("{} [{store}]", describe_release(&what, released))
-            } else {
-                let rest = duration::show(rest);
-                format!("{what} stays held for another {rest} (--min-hold) [{store}]")
-            }
-        });
-        released
-    }
-
-    /// Releases an unused lock, ignoring `--min-hold`.
-    async fn release_now(&self, guard: AnyGuard) {
-        let released = guard.release_now().await;
-        self.unconfirmed.set(released == Released::Unknown);
-        self.context.console.detail(|| {
-            let what = names::shown(self.job.names);
-            format!("{} [{}]", describe_release(&what, released), self.store)
-        });
-    }
-
-    /// Returns the exit code, and reports a lost lock or an unconfirmed release.
-    ///
-    /// # Errors
-    /// The command was stopped, or may have run without the lock.
-    pub(crate) fn conclude(&self, ended: &Ended) -> Result<u8, Failure> {
-        let Ended { outcome, lost, released, .. } = ended;
-        let what = names::shown(self.job.names);
-        let store = &self.store;
-        match outcome.stopped_by_us {
-            // Neither the lock nor the command is at fault.
-            Some(StopReason::WatchdogDied) => return Err(Failure::silent(Exit::Internal.code())),
-            Some(_) => return Err(Failure::silent(Exit::Lost.code())),
-            None => {}
-        }
-        let own = outcome.status.exit_code();
-        if *lost {
-            let code = if outcome.status == Status::Code(0) { Exit::Lost.code() } else { own };
-            return Err(Failure::silent(code));
-        }
-        let cause = self.release_problem.take();
-        let why = match released {
-            Released::Held => return Ok(own),
-            Released::Expired => "the lease ended before the command did",
-            Released::Taken => "another client acquired it before the command ended",
-            _ => {
-                let problem = match cause {
-                    Some(cause) => format!("cannot release {what}: {cause}"),
-                    None => format!("{store} did not confirm the release of {what}"),
-                };
-                self.context.console.notice(&format!(
-                    "{problem}; the lock expires within {}",
-                    duration::show(self.timing.lease().max(self.timing.min_hold))
-                ));
-                return Ok(own);
-            }
-        };
-        let why = cause.as_deref().unwrap_or(why);
-        let so = match self.job.mode {
-            None => "another holder may have run at the same time",
-            Some(LockMode::Shared) => "an exclusive holder may have run at the same time",
-            Some(LockMode::Permits { .. }) => "the limit may have been exceeded",
-        };
-        let message = format!("{what} in {store} was lost: {why}; {so}");
-        self.context.console.error(&message);
-        let code = if outcome.status == Status::Code(0) { Exit::Lost.code() } else { own };
-        Err(Failure::silent(code))
-    }
-}
-
-/// Describes the result of a release.
-fn describe_release(what: &str, released: Released) -> String {
-    match released {
-        Released::Held => format!("released {what}"),
-        Released::Expired => format!("{what} expired before it was released"),
-        Released::Taken => format!("{what} already had another holder or a foreign value"),
-        _ => format!("the release of {what} was not confirmed"),
     }
 }
 

@@ -12,6 +12,7 @@ mod environment;
 mod job;
 mod lease;
 mod lookup;
+mod release;
 mod timing;
 
 pub(crate) use job::{Ended, Job, Runner};
