@@ -35,7 +35,6 @@ impl Flags for OutageArgs {
 
 impl Flags for ModeArgs {
     fn add_to(&self, layer: &mut Layer) {
-        layer.takes_mode = true;
         layer.flag(Key::Shared, self.exclusive.then(|| "false".to_owned()).as_ref());
         layer.flag(Key::Shared, self.shared.as_ref());
         layer.flag(Key::Permits, self.permits.as_ref());
@@ -87,6 +86,7 @@ impl Flags for Run {
         layer.flag(Key::MinHold, self.min_hold.as_ref());
         layer.flag(Key::MaxHold, self.max_hold.as_ref());
         layer.flag_switch(Key::Kill, self.kill);
+        layer.flag(Key::ForwardTo, self.signals.forward_to.as_ref());
         layer.flag_switch(Key::ExportToken, self.export_token);
     }
 }
@@ -99,6 +99,7 @@ impl Flags for Elect {
         layer.flag_switch(Key::AllowUnfenced, self.allow_unfenced);
         layer.flag(Key::Grace, self.grace.as_ref());
         layer.flag_switch(Key::Kill, self.kill);
+        layer.flag(Key::ForwardTo, self.signals.forward_to.as_ref());
         layer.flag_switch(Key::ExportToken, self.export_token);
     }
 }

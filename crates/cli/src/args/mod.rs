@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use self::options::{
-    MetaArgs, ModeArgs, NameArgs, OutageArgs, OutputArgs, StoreArgs, TtlArgs, WaitArgs,
+    MetaArgs, ModeArgs, NameArgs, OutageArgs, OutputArgs, SignalArgs, StoreArgs, TtlArgs, WaitArgs,
 };
 
 /// Run any command under a distributed lock
@@ -144,6 +144,8 @@ pub(crate) struct Run {
     /// On revoke, follow TERM with KILL
     #[arg(long)]
     pub(crate) kill: bool,
+    #[command(flatten)]
+    signals: SignalArgs,
     /// Pass FENCELOCK_TOKEN to the command
     ///
     /// The command can then renew or release the lock. An early release usually counts as a lost
@@ -210,6 +212,8 @@ pub(crate) struct Elect {
     /// On revoke, follow TERM with KILL
     #[arg(long)]
     pub(crate) kill: bool,
+    #[command(flatten)]
+    signals: SignalArgs,
     /// Pass FENCELOCK_TOKEN to the command
     ///
     /// The command can then renew the lock, or release it to end the term.

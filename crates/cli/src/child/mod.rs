@@ -42,7 +42,7 @@ pub(crate) use capture::capture;
 pub(crate) use clock::{Clock, Deadline};
 pub(crate) use outcome::{Notice, Outcome, Stop, StopReason};
 pub(crate) use platform::{parent_of, start_time};
-pub(crate) use signals::{Signals, die_of, suspend};
+pub(crate) use signals::{ForwardTo, Signals, defer_reloads, die_of, suspend};
 pub(crate) use spawn::{SpawnError, spawn};
 pub(crate) use status::Status;
 pub(crate) use supervise::{Controls, supervise};

@@ -16,11 +16,25 @@ use tokio::io::unix::AsyncFd;
 use super::platform::platform;
 use super::sys::{self, FORWARDED};
 
+/// The signals that ask a service to reload its configuration or reopen its logs.
+const RELOADS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
+
+/// The receivers of the signals that are sent to the wrapper.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ForwardTo {
+    /// The command's process group.
+    #[default]
+    Group,
+    /// Only the command, which manages its own workers. Reloads are ignored while none is running.
+    Command,
+}
+
 /// The signals of this process, from [`Signals::install`] on.
 #[derive(Debug)]
 pub(crate) struct Signals {
     fd: Arc<OwnedFd>,
     watched: OnceLock<AsyncFd<Arc<OwnedFd>>>,
+    pub(super) forward_to: ForwardTo,
 }
 
 impl Signals {
@@ -37,19 +51,25 @@ impl Signals {
         listened.extend(FORWARDED.iter().filter(|signal| !sys::stays_ignored(signal.as_raw())));
         // Otherwise, reclaiming the terminal from the background would suspend this process.
         sys::block(&[Signal::TTOU])?;
-        Ok(Self { fd: Arc::new(platform().catch_signals(&listened)?), watched: OnceLock::new() })
+        let fd = Arc::new(platform().catch_signals(&listened)?);
+        Ok(Self { fd, watched: OnceLock::new(), forward_to: ForwardTo::Group })
+    }
+
+    /// Selects the receivers of forwarded signals.
+    pub(crate) fn forward_to(self, forward_to: ForwardTo) -> Self {
+        Self { forward_to, ..self }
     }
 
     /// Waits for a signal that interrupts the wait for a lock. `run` then exits with 128 + n.
     ///
     /// These are the signals that terminate by default. `^Z` suspends this process as usual, and
-    /// WINCH and CONT are ignored.
+    /// WINCH and CONT are ignored, as are reloads under [`ForwardTo::Command`].
     ///
     /// # Cancel safety
     /// Safe: a signal is taken only when it is returned.
     pub(crate) async fn interrupted(&self) -> io::Result<Signal> {
         loop {
-            if let Some(signal) = ends_waiting(self.next().await?) {
+            if let Some(signal) = self.ends_waiting(self.next().await?) {
                 return Ok(signal);
             }
         }
@@ -58,7 +78,7 @@ impl Signals {
     /// Checks for such a signal without waiting. Call it between the grant and the spawn.
     pub(crate) fn pending(&self) -> io::Result<Option<Signal>> {
         while let Some(signal) = self.read()? {
-            if let Some(signal) = ends_waiting(signal) {
+            if let Some(signal) = self.ends_waiting(signal) {
                 return Ok(Some(signal));
             }
         }
@@ -89,6 +109,25 @@ impl Signals {
     fn read(&self) -> io::Result<Option<Signal>> {
         platform().read_signal(self.fd.as_fd())
     }
+
+    fn ends_waiting(&self, signal: Signal) -> Option<Signal> {
+        match signal {
+            Signal::WINCH | Signal::CONT | Signal::CHILD => None,
+            Signal::TSTP => {
+                // This fails only for a process that does not exist.
+                let _ = suspend();
+                None
+            }
+            _ if self.forward_to == ForwardTo::Command && RELOADS.contains(&signal) => None,
+            _ => Some(signal),
+        }
+    }
+}
+
+/// Keeps reload signals pending until [`Signals::install`], so that they cannot end a slow start-up.
+pub(crate) fn defer_reloads() {
+    // This fails only for an invalid argument.
+    let _ = sys::block(&RELOADS);
 }
 
 /// Terminates this process with `signal`, which a shell distinguishes from exit code 128 + n. No
@@ -131,16 +170,4 @@ pub(super) fn stop_own_job() -> io::Result<()> {
         rustix::process::kill_process_group(group, Signal::TSTP)?;
     }
     stop_self()
-}
-
-fn ends_waiting(signal: Signal) -> Option<Signal> {
-    match signal {
-        Signal::WINCH | Signal::CONT | Signal::CHILD => None,
-        Signal::TSTP => {
-            // This fails only for a process that does not exist.
-            let _ = suspend();
-            None
-        }
-        _ => Some(signal),
-    }
 }

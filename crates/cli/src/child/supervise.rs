@@ -4,6 +4,7 @@
 //! watchdog's death and the time to kill. It does no I/O to any store.
 
 mod drain;
+mod forward;
 mod job;
 mod terminate;
 
@@ -14,8 +15,9 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 
 use self::drain::Drain;
+use self::forward::Receiver;
 use self::terminate::PendingTerm;
-use super::clock::{Clock, Deadline};
+use super::clock::Deadline;
 use super::outcome::{Notice, Outcome, Stop, StopReason};
 use super::platform::{Change, platform};
 use super::signals::Signals;
@@ -44,8 +46,7 @@ pub(crate) struct Controls<'a> {
 
 /// Waits for `child` to end, and then for the processes that it left running (see `drain.rs`).
 ///
-/// Signals are forwarded to the command's group, and TERM later reaches every descendant (see
-/// `terminate.rs`). A second TERM, or an INT after a TERM, kills.
+/// Signals are forwarded meanwhile (see `forward.rs`).
 ///
 /// # Errors
 /// A system call failed unexpectedly. The command and its descendants have been killed.
@@ -119,13 +120,6 @@ struct Supervisor<'a> {
     end_requested: bool,
     hung_up: bool,
     warned_not_permitted: bool,
-}
-
-/// The process that a signal was sent to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Receiver {
-    Wrapper,
-    Reaper,
 }
 
 /// What the loop woke up for.
@@ -203,43 +197,6 @@ impl Supervisor<'_> {
         match stopped_by {
             Some(signal) if !self.killed => self.command_stopped(signal),
             _ => Ok(()),
-        }
-    }
-
-    /// Forwards a signal to the command.
-    fn forward(&mut self, signal: Signal, receiver: Receiver) {
-        // A service manager signals every process at once. That must not count as a second TERM.
-        if let Some((last, other, until)) = self.last_signal
-            && last == signal
-            && (other != receiver || (self.controls.is_nested && signal == Signal::TERM))
-            && !until.is_past()
-        {
-            return;
-        }
-        // CONT is harmless to repeat, and systemd sends it right after TERM.
-        if signal != Signal::CONT {
-            let until = Deadline::after(Clock::Monotonic, DUPLICATE_WITHIN);
-            self.last_signal = Some((signal, receiver, until));
-        }
-        self.saw_signal = true;
-        self.end_requested |= matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT);
-        self.hung_up |= signal == Signal::HUP;
-        match signal {
-            Signal::CONT => self.on_continue(),
-            Signal::TERM | Signal::INT => {
-                let ending = self.kill_at.is_some() || self.end_requests > 0;
-                self.end_requests += u32::from(ending || signal == Signal::TERM);
-                match signal {
-                    _ if self.end_requests > 1 => self.kill(),
-                    Signal::TERM => self.terminate(),
-                    _ => self.signal(signal),
-                }
-            }
-            Signal::TSTP => {
-                self.stop_with_child = true;
-                self.signal(Signal::TSTP);
-            }
-            other => self.signal(other),
         }
     }
 
@@ -344,12 +301,14 @@ impl Supervisor<'_> {
     }
 
     fn signal_in(&mut self, scope: Scope, signal: Signal) {
-        if self.tree.signal(scope, signal).is_err() && !self.warned_not_permitted {
-            self.warned_not_permitted = true;
+        if self.tree.signal(scope, signal).is_err() {
+            self.warn_not_permitted();
+        }
+    }
+
+    fn warn_not_permitted(&mut self) {
+        if !std::mem::replace(&mut self.warned_not_permitted, true) {
             (self.controls.notice)(Notice::NotPermitted);
         }
     }
 }
-
-/// A signal that arrives by several routes within this time is forwarded once.
-const DUPLICATE_WITHIN: Duration = Duration::from_secs(2);

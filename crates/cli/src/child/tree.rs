@@ -49,6 +49,9 @@ pub(super) trait Tree {
     /// Counts the processes in `scope` that have not exited. Returns at least 1 when unsure.
     fn living(&mut self, scope: Scope) -> usize;
 
+    /// Records the current descendants, if they could not be found after their parents exit.
+    fn remember(&mut self) {}
+
     /// Returns whether a kill suspends the processes while it searches for descendants.
     fn suspends(&self) -> bool {
         false

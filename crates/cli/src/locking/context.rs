@@ -12,8 +12,9 @@ use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::names::NameEncoding;
 use crate::base::{names, notices};
+use crate::child::{self, ForwardTo};
 use crate::locking::store::Store;
-use crate::settings::{Layer, LockMode, Origin, Settings, Sourced, is_store_url};
+use crate::settings::{Key, Layer, LockMode, Origin, Settings, Sourced, is_store_url};
 
 /// The state shared by the steps of one subcommand.
 #[derive(Debug)]
@@ -37,7 +38,12 @@ impl Context {
     pub(crate) fn load_for(flags: &dyn Flags, token: Option<Token>) -> Result<Self, Failure> {
         let mut layer = Layer::default();
         flags.add_to(&mut layer);
+        let used = layer.used.clone();
         let mut settings = Settings::load(layer, token)?;
+        if used.contains(&Key::ForwardTo) && settings.forward_to == ForwardTo::Command {
+            // Choosing the store may run a slow password command.
+            child::defer_reloads();
+        }
         let console = Arc::new(Console::new(settings.level));
         notices::show_on(&console);
         let store = Store::choose(&settings)?;

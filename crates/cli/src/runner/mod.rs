@@ -42,6 +42,7 @@ pub(crate) fn with_runner(
     // Both require a single thread. The client starts its threads on first use.
     let mut watchdog = Watchdog::fork(commands).map_err(|error| supervision_failure(&error))?;
     let signals = Signals::install().map_err(|error| supervision_failure(&error))?;
+    let signals = signals.forward_to(context.settings.forward_to);
     let mut keyboard_signal = None;
     let end = context::block_on(async {
         let unconfirmed = Cell::new(false);

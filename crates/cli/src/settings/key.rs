@@ -22,6 +22,7 @@ pub(crate) enum Key {
     MinHold,
     MaxHold,
     Kill,
+    ForwardTo,
     Shared,
     Permits,
     Limit,
@@ -35,7 +36,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    pub(crate) const ALL: [Key; 29] = [
+    pub(crate) const ALL: [Key; 30] = [
         Key::Store,
         Key::StorePasswordFile,
         Key::StorePasswordCommand,
@@ -55,6 +56,7 @@ impl Key {
         Key::MinHold,
         Key::MaxHold,
         Key::Kill,
+        Key::ForwardTo,
         Key::Shared,
         Key::Permits,
         Key::Limit,
@@ -89,6 +91,7 @@ impl Key {
             Key::MinHold => "min-hold",
             Key::MaxHold => "max-hold",
             Key::Kill => "kill",
+            Key::ForwardTo => "forward-to",
             Key::Shared => "shared",
             Key::Permits => "permits",
             Key::Limit => "limit",

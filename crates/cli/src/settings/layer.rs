@@ -1,6 +1,6 @@
 //! Unparsed settings from one source, each with its origin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,8 +92,8 @@ pub(crate) struct Layer {
     meta: Vec<Sourced<String>>,
     /// Which files to read. Only the command line sets this.
     pub(crate) config: Config,
-    /// Whether the command uses `shared`, `permits` and `limit`. Only the command line sets this.
-    pub(crate) takes_mode: bool,
+    /// The settings that the command uses. Only the command line sets this.
+    pub(crate) used: BTreeSet<Key>,
     /// Whether the command prints the source of each setting. Only the command line sets this.
     pub(crate) lists_sources: bool,
 }
@@ -118,14 +118,15 @@ impl Layer {
         }
     }
 
-    /// Records a flag's value, if it was given.
+    /// Records that the command has this flag, and its value if it was given.
     pub(crate) fn flag(&mut self, key: Key, value: Option<&String>) {
+        self.used.insert(key);
         self.set(Origin::Flag(key), key, value.cloned());
     }
 
     /// Records a flag that takes no value.
     pub(crate) fn flag_switch(&mut self, key: Key, given: bool) {
-        self.set(Origin::Flag(key), key, given.then(|| "true".to_owned()));
+        self.flag(key, given.then(|| "true".to_owned()).as_ref());
     }
 
     /// Adds one store URL, or several separated by spaces.

@@ -29,6 +29,7 @@ use crate::base::console::Level;
 use crate::base::duration;
 use crate::base::failure::Failure;
 use crate::base::redact::without_password;
+use crate::child::ForwardTo;
 
 /// The settings of one call of this program.
 #[derive(Debug)]
@@ -63,6 +64,7 @@ pub(crate) struct Settings {
     pub(crate) max_hold: Option<Sourced<Duration>>,
     /// After a revoke, KILL follows the grace.
     pub(crate) kill: bool,
+    pub(crate) forward_to: ForwardTo,
     /// The lock mode, or `None` for an exclusive lock.
     pub(crate) mode: Option<Sourced<LockMode>>,
     /// The holder's metadata.
@@ -144,6 +146,9 @@ impl Settings {
             min_hold: effective(layers, Key::MinHold, value::min_hold)?,
             max_hold: effective(layers, Key::MaxHold, duration::parse)?,
             kill: switch(layers, Key::Kill)?,
+            forward_to: effective(layers, Key::ForwardTo, value::forward_to)?
+                .map(|it| it.value)
+                .unwrap_or_default(),
             mode: mode::merge(layers)?,
             meta: meta(layers)?,
             export_token: switch(layers, Key::ExportToken)?,

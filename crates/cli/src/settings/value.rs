@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::key::suggest;
 use crate::base::duration;
+use crate::child::ForwardTo;
 
 /// A Redis key format, identified by its name in the library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,6 +184,14 @@ pub(super) fn on_lost(text: &str) -> Result<OnLost, String> {
         "term" => Ok(OnLost::Term),
         "ignore" => Ok(OnLost::Ignore),
         other => Err(unknown(other, &["term", "ignore"])),
+    }
+}
+
+pub(super) fn forward_to(text: &str) -> Result<ForwardTo, String> {
+    match text {
+        "group" => Ok(ForwardTo::Group),
+        "command" => Ok(ForwardTo::Command),
+        other => Err(unknown(other, &["group", "command"])),
     }
 }
 

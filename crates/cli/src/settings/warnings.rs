@@ -115,7 +115,7 @@ pub(super) fn local_overrides(
         warn("key prefix", Key::Prefix, prefix.as_ref().map(|it| &it.origin).or(format_chooser));
     }
     // The other layers alone may be incomplete: `--permits` with the limit in the local file.
-    if others.iter().any(|layer| layer.takes_mode)
+    if others.iter().any(|layer| layer.used.contains(&Key::Shared))
         && let Ok(mode) = mode::merge(others)
         && mode.map(|mode| mode.value) != settings.mode.as_ref().map(|mode| mode.value)
     {

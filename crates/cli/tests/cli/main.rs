@@ -17,6 +17,7 @@ mod embedded;
 mod environment;
 mod exit_codes;
 mod faults;
+mod forward_to;
 mod help;
 mod holding;
 mod init;

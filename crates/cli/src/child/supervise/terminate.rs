@@ -20,7 +20,11 @@ pub(super) struct PendingTerm {
 impl Supervisor<'_> {
     /// Sends TERM to the group, and schedules it for the other descendants.
     pub(super) fn terminate(&mut self) {
-        self.signal(Signal::TERM);
+        match self.kill_at {
+            // Every process needs its notice before the KILL.
+            Some(_) => self.signal(Signal::TERM),
+            None => self.deliver(Signal::TERM),
+        }
         let halfway = self.kill_at.map(|at| Deadline::after(at.clock(), at.left() / 2));
         let due = halfway.into_iter().chain(self.term_due()).reduce(Deadline::earliest);
         self.pending_term = Some(PendingTerm { due });

@@ -58,7 +58,7 @@ impl Tree for GroupTree {
                     let _ = kill_process_group(group, Signal::STOP);
                 }
             }
-            self.scan(Scope::All);
+            self.remember();
         }
         let mut result = Ok(());
         for group in self.groups(scope) {
@@ -70,6 +70,10 @@ impl Tree for GroupTree {
             }
         }
         result
+    }
+
+    fn remember(&mut self) {
+        self.scan(Scope::All);
     }
 
     fn suspends(&self) -> bool {
