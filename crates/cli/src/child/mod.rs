@@ -23,6 +23,7 @@
 //! lock (racing [`Signals::interrupted`]), [`Signals::pending`], [`spawn()`], [`supervise()`],
 //! release the lock, drop the watchdog, and [`die_of`] if [`Outcome::keyboard_signal`] is set.
 
+mod activation;
 mod capture;
 mod clock;
 mod message;
@@ -38,6 +39,7 @@ mod timer;
 mod tree;
 mod watchdog;
 
+pub(crate) use activation::is_own_pid;
 pub(crate) use capture::capture;
 pub(crate) use clock::{Clock, Deadline};
 pub(crate) use outcome::{Notice, Outcome, Stop, StopReason};

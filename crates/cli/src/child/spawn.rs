@@ -24,6 +24,7 @@ use std::process::Command;
 use rustix::io::Errno;
 use rustix::process::Pid;
 
+use super::activation;
 use super::clock::Deadline;
 use super::platform::{Monitor, platform};
 use super::sys::{self, ChildSetup};
@@ -75,7 +76,7 @@ pub(crate) enum SpawnErrorKind {
 /// [`SpawnError`] says whether there is no such command (127), it can't be executed (126), or it
 /// could not be protected (70). Nothing runs then.
 pub(crate) fn spawn(
-    command: Command,
+    mut command: Command,
     watchdog: &mut Watchdog,
     kill_at: Option<Deadline>,
 ) -> Result<Child, SpawnError> {
@@ -89,6 +90,7 @@ pub(crate) fn spawn(
         control_socket: watchdog.control().as_raw_fd(),
         hello_socket: watchdog.hello_socket().map_err(internal)?.as_raw_fd(),
         terminal: terminal.as_mut().and_then(Terminal::lend_at_start),
+        environ: activation::redirect(&mut command),
     };
     let started = platform().spawn(command, setup);
     watchdog.finish_registration();

@@ -4,6 +4,8 @@
 //! may have other threads.
 #![allow(unsafe_code)]
 
+mod environ;
+
 use std::io;
 use std::mem::{self, MaybeUninit};
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
@@ -17,6 +19,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Resource, Signal, getpid, getppid, getrlimit};
 use tokio::io::unix::AsyncFd;
 
+pub(super) use self::environ::Environ;
 use super::message::Message;
 
 /// The signals that the wrapper forwards to the command's group.
@@ -47,7 +50,7 @@ pub(super) enum Fork {
 pub(super) struct Mask(libc::sigset_t);
 
 /// What the child needs to know between fork and exec.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct ChildSetup {
     /// The wrapper's socket to the watchdog, which the child must close.
     pub(super) control_socket: RawFd,
@@ -55,6 +58,8 @@ pub(super) struct ChildSetup {
     pub(super) hello_socket: RawFd,
     /// The terminal to take, if the child is to start in the foreground.
     pub(super) terminal: Option<RawFd>,
+    /// The environment, if it has to contain the child's pid.
+    pub(super) environ: Option<Environ>,
 }
 
 /// Forks. Unless this process never had other threads, the child must not allocate or take a lock.
@@ -162,23 +167,26 @@ pub(super) fn watch_fd(fd: Arc<OwnedFd>) -> io::Result<AsyncFd<Arc<OwnedFd>>> {
 /// blocked. `first` must be async-signal-safe.
 pub(super) fn prepare_child(
     command: &mut Command,
-    setup: ChildSetup,
+    mut setup: ChildSetup,
     first: impl Fn() -> io::Result<()> + Send + Sync + 'static,
 ) {
     let steps = move || {
         block_all()?;
         first()?;
-        prepare(setup)
+        prepare(&mut setup)
     };
     // SAFETY: the steps only make system calls. They do not allocate, take a lock or unwind.
     unsafe { command.pre_exec(steps) };
 }
 
 /// Prepares the child for exec. A failed registration returns one of [`HANDSHAKE_ERRORS`].
-fn prepare(setup: ChildSetup) -> io::Result<()> {
+fn prepare(setup: &mut ChildSetup) -> io::Result<()> {
     // SAFETY: each call takes integers only, or pointers to values on this stack. The descriptors
-    // in `setup` were open at the fork.
+    // in `setup` were open at the fork. The child has one thread, and `setup` outlives its exec.
     unsafe {
+        if let Some(environ) = &mut setup.environ {
+            environ.install()?;
+        }
         check(libc::setpgid(0, 0))?;
         libc::close(setup.control_socket);
         register(BorrowedFd::borrow_raw(setup.hello_socket))?;

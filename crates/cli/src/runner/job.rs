@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use super::environment::{self, LeaseVariables};
+use super::heartbeat::Heartbeat;
 use super::lease::{Lease, kill_deadline};
 use super::timing::Timing;
 use crate::base::exit::Exit;
@@ -71,6 +72,7 @@ pub(crate) struct Runner<'a> {
     pub(super) unconfirmed: &'a Cell<bool>,
     /// Why the release after the last command failed or found the lock gone.
     pub(super) release_problem: Cell<Option<String>>,
+    pub(super) heartbeat: Heartbeat,
 }
 
 impl Runner<'_> {
@@ -189,8 +191,9 @@ impl Runner<'_> {
             left_behind_grace: self.timing.grace,
             is_nested: nesting::is_nested(),
         };
+        let supervised = self.heartbeat.pause_for(supervise(child, watchdog, signals, controls));
         let outcome = tokio::select! {
-            outcome = supervise(child, watchdog, signals, controls) => outcome,
+            outcome = supervised => outcome,
             () = lease.follow() => unreachable!("a lease is followed until the command ends"),
         };
         let (lost, revoked) = (lease.lost.get(), lease.is_revoked());

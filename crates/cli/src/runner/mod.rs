@@ -9,6 +9,7 @@
 //! The command starts only when the lock is held, and is stopped before the lease ends.
 
 mod environment;
+mod heartbeat;
 mod job;
 mod lease;
 mod lookup;
@@ -20,6 +21,7 @@ pub(crate) use job::{Ended, Job, Runner};
 use std::cell::Cell;
 use std::time::Duration;
 
+use self::heartbeat::Heartbeat;
 use self::job::supervision_failure;
 use self::timing::Timing;
 use crate::base::failure::Failure;
@@ -56,8 +58,13 @@ pub(crate) fn with_runner(
             keyboard_signal: Cell::new(None),
             unconfirmed: &unconfirmed,
             release_problem: Cell::new(None),
+            heartbeat: Heartbeat::from_environment(),
         };
-        let end = execute(&runner, &mut watchdog, &signals).await;
+        let end = tokio::select! {
+            biased;
+            () = runner.heartbeat.run() => unreachable!("the heartbeat has no end"),
+            end = execute(&runner, &mut watchdog, &signals) => end,
+        };
         keyboard_signal = runner.keyboard_signal.get();
         // Do not wait again for a store that did not confirm the release.
         let limit = if unconfirmed.get() { Duration::ZERO } else { CLOSE_WITHIN };

@@ -37,6 +37,7 @@ mod settings;
 mod sharing;
 mod sharing_display;
 mod support;
+mod systemd;
 mod tls;
 mod tokens;
 mod top;

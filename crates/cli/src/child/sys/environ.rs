@@ -1,0 +1,68 @@
+//! An environment that a child can complete with its pid between fork and exec.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsString, c_char};
+use std::io::{self, Write as _};
+use std::sync::atomic::AtomicPtr;
+
+/// Room for the digits of any pid, and the terminating NUL.
+const PID_BYTES: usize = 11;
+
+/// A prepared replacement for the C library's `environ`.
+#[derive(Debug)]
+pub(in crate::child) struct Environ {
+    /// `NAME=value` strings, each ending in NUL.
+    entries: Vec<Vec<u8>>,
+    /// How many of the last entries end in [`PID_BYTES`] zeros.
+    pid_entries: usize,
+    /// One slot per entry and a final null. `AtomicPtr` has a pointer's layout, and is `Send`.
+    pointers: Vec<AtomicPtr<c_char>>,
+}
+
+impl Environ {
+    /// Prepares `variables`, plus `pid_variables` with the child's pid as their value.
+    pub(in crate::child) fn new(
+        variables: &BTreeMap<OsString, OsString>,
+        pid_variables: &[&str],
+    ) -> Self {
+        let fixed = variables.iter().map(|(name, value)| {
+            [name.as_encoded_bytes(), b"=", value.as_encoded_bytes(), b"\0"].concat()
+        });
+        let pids = pid_variables.iter().map(|it| [it.as_bytes(), b"=", &[0; PID_BYTES]].concat());
+        let entries: Vec<_> = fixed.chain(pids).collect();
+        let pointers = (0..=entries.len()).map(|_| AtomicPtr::default()).collect();
+        Self { entries, pid_entries: pid_variables.len(), pointers }
+    }
+
+    /// Makes this the environment of the process, without allocating.
+    ///
+    /// # Safety
+    /// The process must have one thread, and exec or exit before `self` is dropped.
+    pub(super) unsafe fn install(&mut self) -> io::Result<()> {
+        for entry in self.entries.iter_mut().rev().take(self.pid_entries) {
+            if let Some(room) = entry.last_chunk_mut::<PID_BYTES>() {
+                write!(room.as_mut_slice(), "{}", std::process::id())?;
+            }
+        }
+        for (pointer, entry) in self.pointers.iter_mut().zip(&mut self.entries) {
+            *pointer.get_mut() = entry.as_mut_ptr().cast();
+        }
+        // SAFETY: the array ends in null, and the caller keeps it alive and excludes other readers.
+        unsafe { *location() = self.pointers.as_mut_ptr().cast() };
+        Ok(())
+    }
+}
+
+#[cfg(target_os = "macos")]
+fn location() -> *mut *mut *mut c_char {
+    // SAFETY: the function has no precondition.
+    unsafe { libc::_NSGetEnviron() }
+}
+
+#[cfg(not(target_os = "macos"))]
+fn location() -> *mut *mut *mut c_char {
+    unsafe extern "C" {
+        static mut environ: *mut *mut c_char;
+    }
+    &raw mut environ
+}

@@ -1,0 +1,74 @@
+//! Feeds systemd's watchdog while no command is running, so that a standby is not restarted.
+//!
+//! A running command sends its own notifications, so that systemd still detects when it hangs.
+
+use std::cell::Cell;
+use std::env;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
+use crate::child::is_own_pid;
+
+/// A command may exit half a timeout after its last notification, so a half would be too late.
+const BEATS_PER_TIMEOUT: u32 = 4;
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+
+/// The wrapper's notifications to the service manager.
+pub(super) struct Heartbeat {
+    /// The socket and interval, if the unit has a watchdog for this process.
+    target: Option<(SocketAddr, Duration)>,
+    is_paused: Cell<bool>,
+}
+
+impl Heartbeat {
+    pub(super) fn from_environment() -> Self {
+        let target = || {
+            let timeout = Duration::from_micros(env::var("WATCHDOG_USEC").ok()?.parse().ok()?);
+            let address = address(&env::var_os("NOTIFY_SOCKET")?).ok()?;
+            Some((address, INTERVAL_MIN.max(timeout / BEATS_PER_TIMEOUT)))
+        };
+        Self { target: is_own_pid("WATCHDOG_PID").then(target).flatten(), is_paused: false.into() }
+    }
+
+    /// Sends notifications for as long as it is polled. Never returns.
+    pub(super) async fn run(&self) {
+        let Some((_, interval)) = &self.target else { return std::future::pending().await };
+        loop {
+            self.beat();
+            tokio::time::sleep(*interval).await;
+        }
+    }
+
+    /// Leaves the watchdog to the command, with a whole timeout to start in, until `command` ends.
+    pub(super) async fn pause_for<T>(&self, command: impl Future<Output = T>) -> T {
+        self.beat();
+        self.is_paused.set(true);
+        let end = command.await;
+        self.is_paused.set(false);
+        end
+    }
+
+    fn beat(&self) {
+        if let Some((address, _)) = self.target.as_ref().filter(|_| !self.is_paused.get()) {
+            // The service manager reports a missed notification itself.
+            let _ = notify(address);
+        }
+    }
+}
+
+fn notify(address: &SocketAddr) -> io::Result<usize> {
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to_addr(b"WATCHDOG=1", address)
+}
+
+fn address(text: &OsStr) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = text.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(text)
+}
