@@ -53,6 +53,9 @@ fn main() -> ExitCode {
             if let Some(message) = failure.message() {
                 Console::new(Level::Quiet).error(message);
             }
+            if let Some(signal) = failure.signal() {
+                child::die_of(signal);
+            }
             ExitCode::from(failure.code())
         }
     }

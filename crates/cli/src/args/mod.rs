@@ -141,6 +141,12 @@ pub(crate) struct Run {
     /// Stop the command by this time (exit code 79)
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) max_hold: Option<String>,
+    /// Write the outcome to FILE as JSON
+    ///
+    /// FILE is replaced atomically when fencelock exits. The outcome is `ran`, `skipped`, `lost` or
+    /// `unavailable`, with the exit code, the wait and hold times, and the fencing token.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
     /// On revoke, follow TERM with KILL
     #[arg(long)]
     pub(crate) kill: bool,

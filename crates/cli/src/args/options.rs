@@ -53,6 +53,8 @@ pub(crate) struct WaitArgs {
     #[arg(short = 'n', long, aliases = ["nonblock", "nonblocking", "nb"], conflicts_with = "wait")]
     pub(super) no_wait: bool,
     /// Exit code if the lock is busy [default: 75]
+    ///
+    /// With -E 0 and --quiet, a busy lock prints nothing.
     #[arg(short = 'E', long, value_name = "N", allow_hyphen_values = true)]
     pub(super) conflict_exit_code: Option<String>,
     /// Exit code if the lock's key contains other data [default: as -E]

@@ -4,8 +4,10 @@ use std::error::Error as _;
 use std::fmt;
 
 use fencelock::store::StoreError;
+use rustix::process::Signal;
 
 use crate::base::exit::{self, Exit};
+use crate::child::Status;
 
 /// An exit code, and a message unless it has already been printed.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,15 +16,19 @@ pub(crate) struct Failure {
     message: Option<String>,
     /// Stored separately, because the user can give any code to a conflict.
     may_be_transient: bool,
+    /// Whether the only problem is that the lock has another holder.
+    is_skip: bool,
+    /// The signal to end this process with, in place of the code.
+    signal: Option<Signal>,
 }
 
 impl Failure {
     /// Creates a failure. Name the lock, the store and a remedy, in lower case with no full stop.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
-            code: exit.code(),
             message: Some(message.into()),
             may_be_transient: may_be_transient(exit),
+            ..Self::silent(exit.code())
         }
     }
 
@@ -38,7 +44,19 @@ impl Failure {
 
     /// Creates a failure that has already been reported.
     pub(crate) fn silent(code: u8) -> Self {
-        Self { code, message: None, may_be_transient: false }
+        Self { code, message: None, may_be_transient: false, is_skip: false, signal: None }
+    }
+
+    /// Creates a failure that `main` raises as `signal`, so that an enclosing script ends too.
+    pub(crate) fn killed_by(signal: Signal) -> Self {
+        let code = Status::Signal(signal.as_raw()).exit_code();
+        Self { signal: Some(signal), ..Self::silent(code) }
+    }
+
+    /// Marks an ordinary conflict. With `quiet`, one that counts as a success prints nothing.
+    pub(crate) fn into_skip(self, quiet: bool) -> Self {
+        let message = self.message.filter(|_| !(quiet && self.code == 0));
+        Self { message, is_skip: true, ..self }
     }
 
     /// Converts a library error, including its causes.
@@ -89,6 +107,14 @@ impl Failure {
     /// Returns whether the cause is a store outage or a lost lease, which a later attempt may avoid.
     pub(crate) fn may_be_transient(&self) -> bool {
         self.may_be_transient
+    }
+
+    pub(crate) fn is_skip(&self) -> bool {
+        self.is_skip
+    }
+
+    pub(crate) fn signal(&self) -> Option<Signal> {
+        self.signal
     }
 
     pub(crate) fn message(&self) -> Option<&str> {

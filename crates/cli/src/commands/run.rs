@@ -1,5 +1,10 @@
 //! `run`: runs a command while holding a lock.
 
+mod report;
+
+use std::time::Instant;
+
+use self::report::{Progress, Report};
 use crate::args::Run;
 use crate::base::failure::Failure;
 use crate::child::CommandCount;
@@ -9,6 +14,16 @@ use crate::runner::{self, Job};
 
 /// Returns the command's exit code. Fails if it did not start, was stopped or lost the lock.
 pub(super) fn execute(arguments: &Run) -> Result<u8, Failure> {
+    let report = Report::prepare(arguments)?;
+    let mut progress = Progress::default();
+    let end = run(arguments, &mut progress);
+    if let Some(report) = report {
+        report.write(&progress, &end);
+    }
+    end
+}
+
+fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let encoding = arguments.name.encoding();
     let names = context.names(&arguments.names, encoding)?;
@@ -27,7 +42,9 @@ pub(super) fn execute(arguments: &Run) -> Result<u8, Failure> {
     let job = Job { names: &names, encoding, mode, has_chosen_token, command: &arguments.command };
     runner::with_runner(&context, job, CommandCount::One, async |runner, watchdog, signals| {
         let mutex = arguments.identity.apply(runner.client.mutexes(&names))?;
-        let ended = runner.run(mutex, watchdog, signals).await?;
-        runner.conclude(&ended)
+        let began = Instant::now();
+        let end = runner.run(mutex, watchdog, signals).await.and_then(|it| runner.conclude(&it));
+        *progress = Progress::new(began, runner.grant.get(), &end);
+        end
     })
 }

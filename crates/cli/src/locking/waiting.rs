@@ -180,7 +180,11 @@ fn refused(context: &Context, names: &Names, store: &str, error: &fencelock::Err
     };
     let foreign =
         context.settings.foreign_exit_code.filter(|_| error.kind() == ErrorKind::ForeignValue);
-    failure.with_conflict_code(foreign.or(context.settings.conflict_exit_code))
+    let failure = failure.with_conflict_code(foreign.or(context.settings.conflict_exit_code));
+    if error.is_wait_expired() && !nesting::would_deadlock(error) {
+        return failure.into_skip(!context.console.wants_notices());
+    }
+    failure
 }
 
 fn since(since: Option<SystemTime>) -> String {

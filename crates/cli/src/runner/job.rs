@@ -6,7 +6,7 @@ use std::error::Error as _;
 use std::ffi::OsString;
 use std::io;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::{Binding, Client, Mutex, Names, ProcessId, Released, RetryAdvice};
 use rustix::process::{Pid, Signal};
@@ -57,6 +57,13 @@ pub(crate) struct Ended {
     pub(crate) released: Released,
 }
 
+/// The grant under which a command was started.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grant {
+    pub(crate) at: Instant,
+    pub(crate) fencing_token: Option<u64>,
+}
+
 /// Runs a job under its lock.
 pub(crate) struct Runner<'a> {
     pub(crate) context: &'a Context,
@@ -73,6 +80,8 @@ pub(crate) struct Runner<'a> {
     /// Why the release after the last command failed or found the lock gone.
     pub(super) release_problem: Cell<Option<String>>,
     pub(super) heartbeat: Heartbeat,
+    /// The grant of the last command that started.
+    pub(crate) grant: Cell<Option<Grant>>,
 }
 
 impl Runner<'_> {
@@ -154,6 +163,7 @@ impl Runner<'_> {
         let what = names::shown(self.job.names);
         let clock = self.client.clock();
         let on_lost = self.context.settings.on_lost;
+        let grant = Grant { at: Instant::now(), fencing_token: guard.fencing_token() };
         let first = kill_deadline(&clock, self.timing, on_lost, guard.deadline());
         let child = match spawn(self.command(&guard), watchdog, first) {
             Ok(child) => child,
@@ -162,6 +172,7 @@ impl Runner<'_> {
                 return Err(not_started(&error));
             }
         };
+        self.grant.set(Some(grant));
         let (kill_at, kill_at_seen) = watch::channel(first);
         let (stop, stop_seen) = watch::channel(None);
         let console = &self.context.console;

@@ -16,7 +16,7 @@ mod lookup;
 mod release;
 mod timing;
 
-pub(crate) use job::{Ended, Job, Runner};
+pub(crate) use job::{Ended, Grant, Job, Runner};
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use self::heartbeat::Heartbeat;
 use self::job::supervision_failure;
 use self::timing::Timing;
 use crate::base::failure::Failure;
-use crate::child::{CommandCount, Signals, Watchdog, die_of};
+use crate::child::{CommandCount, Signals, Watchdog};
 use crate::locking::context::{self, CLOSE_WITHIN, Context};
 
 /// Validates the job, sets up supervision and calls `execute`. Returns the exit code.
@@ -59,6 +59,7 @@ pub(crate) fn with_runner(
             unconfirmed: &unconfirmed,
             release_problem: Cell::new(None),
             heartbeat: Heartbeat::from_environment(),
+            grant: Cell::new(None),
         };
         let end = tokio::select! {
             biased;
@@ -74,7 +75,7 @@ pub(crate) fn with_runner(
     drop(watchdog);
     if let Some(signal) = keyboard_signal {
         // `Runner::conclude` has already printed any message.
-        die_of(signal);
+        return Err(Failure::killed_by(signal));
     }
     end
 }

@@ -8,6 +8,7 @@ mod chosen_tokens;
 mod cluster;
 mod connections;
 mod conventions;
+mod cron;
 #[path = "../child_process/default_signals.rs"]
 mod default_signals;
 mod descendants;
