@@ -44,6 +44,7 @@ impl Flags for ModeArgs {
 
 impl Flags for MetaArgs {
     fn add_to(&self, layer: &mut Layer) {
+        layer.flag(Key::Label, self.label.as_ref());
         for pair in &self.meta {
             layer.add_meta(Origin::Flag(Key::Meta), pair.clone());
         }

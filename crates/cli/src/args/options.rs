@@ -97,6 +97,9 @@ pub(crate) struct MetaArgs {
     /// Attach metadata for `show` (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     pub(super) meta: Vec<String>,
+    /// Name the holder in `show`, `ls` and `top`
+    #[arg(long, value_name = "TEXT")]
+    pub(super) label: Option<String>,
 }
 
 #[derive(Debug, Args)]

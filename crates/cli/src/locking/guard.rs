@@ -82,7 +82,7 @@ impl AnyGuard {
         let holder = HolderRecord {
             host: Some(rustix::system::uname().nodename().to_string_lossy().into_owned()),
             pid: Some(std::process::id()),
-            label: None,
+            label: settings.label.clone(),
             since: Some(rfc3339(SystemTime::now())),
         };
         let validity_ms = Some(millis(self.validity_left()));

@@ -90,6 +90,9 @@ async fn wait_once(
         let (key, value) = &pair.value;
         mutex = mutex.metadata(key, value);
     }
+    if let Some(label) = &context.settings.label {
+        mutex = mutex.label(label);
+    }
     if let Some(claim) = context.settings.claim {
         mutex = mutex.claim(claim);
     }

@@ -27,6 +27,7 @@ pub(crate) enum Key {
     Permits,
     Limit,
     Meta,
+    Label,
     ExportToken,
     Restart,
     AllowUnfenced,
@@ -36,7 +37,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    pub(crate) const ALL: [Key; 30] = [
+    pub(crate) const ALL: [Key; 31] = [
         Key::Store,
         Key::StorePasswordFile,
         Key::StorePasswordCommand,
@@ -61,6 +62,7 @@ impl Key {
         Key::Permits,
         Key::Limit,
         Key::Meta,
+        Key::Label,
         Key::ExportToken,
         Key::Restart,
         Key::AllowUnfenced,
@@ -96,6 +98,7 @@ impl Key {
             Key::Permits => "permits",
             Key::Limit => "limit",
             Key::Meta => "meta",
+            Key::Label => "label",
             Key::ExportToken => "export-token",
             Key::Restart => "restart",
             Key::AllowUnfenced => "allow-unfenced",

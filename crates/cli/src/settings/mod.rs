@@ -69,6 +69,7 @@ pub(crate) struct Settings {
     pub(crate) mode: Option<Sourced<LockMode>>,
     /// The holder's metadata.
     pub(crate) meta: Vec<Sourced<(String, String)>>,
+    pub(crate) label: Option<String>,
     pub(crate) export_token: bool,
     pub(crate) json: bool,
     pub(crate) level: Level,
@@ -151,6 +152,7 @@ impl Settings {
                 .unwrap_or_default(),
             mode: mode::merge(layers)?,
             meta: meta(layers)?,
+            label: effective(layers, Key::Label, value::label)?.map(|it| it.value),
             export_token: switch(layers, Key::ExportToken)?,
             json: switch(layers, Key::Json)?,
             level: level(layers)?,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::key::suggest;
 use crate::base::duration;
+use crate::base::redact::redact;
 use crate::child::ForwardTo;
 
 /// A Redis key format, identified by its name in the library.
@@ -258,6 +259,17 @@ pub(super) fn min_hold(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
+/// Parses a holder's label. Every client can read it, so a password in a URL is masked.
+pub(super) fn label(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.len() > LABEL_BYTES_MAX {
+        return Err(format!("must be 1 to {LABEL_BYTES_MAX} bytes long, not {}", text.len()));
+    }
+    if text.chars().any(char::is_control) {
+        return Err(format!("`{}` contains a control character", text.escape_debug()));
+    }
+    Ok(redact(text).into_owned())
+}
+
 /// Parses a `KEY=VALUE` pair.
 pub(super) fn meta(text: &str) -> Result<(String, String), String> {
     let shown = text.escape_debug();
@@ -281,6 +293,9 @@ fn unknown(text: &str, known: &[&str]) -> String {
     let hint = suggest(text, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
     format!("must be one of `{list}`, not `{}`{}", text.escape_debug(), hint.unwrap_or_default())
 }
+
+/// Fits in the holder's metadata even if every byte has to be percent-encoded.
+const LABEL_BYTES_MAX: usize = 256;
 
 const SCHEMES: &[&str] = &[
     "redis",

@@ -24,6 +24,7 @@ mod holding;
 mod init;
 mod json;
 mod kill_deadline;
+mod label;
 mod lock_selection;
 mod loss;
 mod mistakes;

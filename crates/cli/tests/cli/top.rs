@@ -88,6 +88,20 @@ fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
 
 #[test]
 #[ignore = "needs tmux"]
+fn long_names_keep_their_end_and_labels_use_spare_room_needs_tmux() {
+    let bench = Bench::new();
+    for number in [123, 124] {
+        let name = format!("billing/eu-west-1/customers/invoice:{number}");
+        bench.acquire(&[&name, "--ttl=1h", "--label=invoicer"]);
+    }
+    bench.acquire(&["job", "--ttl=1h", "--label=nightly-billing-export"]);
+    let top = Terminal::start(&bench, "$F top");
+    assert!(top.expect("invoice:123 invoicer").contains("invoice:124 invoicer"));
+    top.press(&["/job", "Enter"]).expect("nightly-billing-export");
+}
+
+#[test]
+#[ignore = "needs tmux"]
 fn names_and_metadata_are_printed_as_text_needs_tmux() {
     let bench = Bench::new();
     let store = format!("sqlite:{}", bench.path("locks.db").display());

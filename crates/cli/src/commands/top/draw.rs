@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock::{HolderView, LockName, display_safe};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
-use ratatui::layout::{Layout, Rect};
+use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize as _};
 use ratatui::text::{Line, Text};
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
@@ -17,6 +17,9 @@ use super::locks::{Entry, summary};
 use crate::base::duration;
 use crate::view;
 
+const HEADER: [&str; 7] = ["", "NAME", "HOLDER", "AGE", "TTL", "FENCING TOKEN", "WAIT"];
+const NAME: usize = 1;
+const HOLDER: usize = 2;
 const BAR_WIDTH: u32 = 6;
 /// A row is marked once it has missed two refreshes.
 const STALE_AFTER: Duration = Duration::from_secs(3);
@@ -96,17 +99,36 @@ fn table(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     let rows = rows.into_iter().enumerate().skip(app.offset).take(height);
     app.visible = rows.clone().map(|(_, (name, _))| name.clone()).collect();
 
-    let widths = [Length(1), Fill(5), Fill(4), Length(6), Length(13), Length(16), Length(4)];
+    let rows: Vec<_> = rows
+        .map(|(index, (name, entry))| (index == app.cursor, name, entry))
+        .map(|(is_selected, name, entry)| (is_selected, cells(name, entry, is_selected)))
+        .collect();
+    let longest = |column: usize| {
+        rows.iter().map(|(_, cells)| cells[column].width()).fold(HEADER[column].len(), usize::max)
+    };
+    let widths = widths(area.width, longest(NAME), longest(HOLDER));
     let columns = Layout::horizontal(widths).spacing(1).split(area);
-    let rows = rows.map(|(index, (name, entry))| {
-        let is_selected = index == app.cursor;
-        let cells = cells(name, entry, is_selected);
+    let rows = rows.into_iter().map(|(is_selected, cells)| {
         let row =
-            Row::new(cells.iter().zip(&*columns).map(|(text, it)| fit(text, it.width.into())));
+            Row::new(cells.iter().zip(&*columns).enumerate().map(|(column, (text, area))| {
+                // Related names usually differ at the end, as in `invoice:123`.
+                let width = usize::from(area.width);
+                fit(text, width, if column == NAME { width * 2 / 3 } else { 0 })
+            }));
         if is_selected { row.style(Style::new().reversed()) } else { row }
     });
-    let header = Row::new(["", "NAME", "HOLDER", "AGE", "TTL", "FENCING TOKEN", "WAIT"]).bold();
+    let header = Row::new(HEADER).bold();
     frame.render_widget(Table::new(rows, columns.iter().map(|it| it.width)).header(header), area);
+}
+
+/// Divides the width. The name and holder columns each get the room that the other does not need.
+fn widths(total: u16, longest_name: usize, longest_holder: usize) -> [Constraint; 7] {
+    let mut widths = [1, 0, 0, 6, 13, 16, 4];
+    let room = total.saturating_sub(widths.iter().map(|width| width + 1).sum::<u16>() - 1);
+    let [name, holder] = [longest_name, longest_holder].map(|it| it.try_into().unwrap_or(room));
+    widths[NAME] = name.min(room.saturating_sub(holder).max(room / 2 + room / 16));
+    widths[HOLDER] = room - widths[NAME];
+    widths.map(Length)
 }
 
 fn cells(name: &LockName, entry: &Entry, is_selected: bool) -> [String; 7] {
@@ -131,19 +153,39 @@ fn cells(name: &LockName, entry: &Entry, is_selected: bool) -> [String; 7] {
     ]
 }
 
-/// Cuts text to `width` columns, marking the cut with `~`.
-fn fit(text: &str, width: usize) -> String {
-    let (text, mut used) = (display_safe(text), 0);
+/// Cuts text to `width` columns, keeping up to `tail` columns of its end. `~` marks the cut.
+fn fit(text: &str, width: usize, tail: usize) -> String {
+    let text = display_safe(text);
     if text.width() <= width {
         return text;
     }
-    let fits = |character: &char| {
+    let start = take_columns(text.chars(), width.saturating_sub(tail + 1));
+    let end: Vec<char> = take_columns(text.chars().rev(), tail).collect();
+    start.chain(['~']).chain(end.into_iter().rev()).collect()
+}
+
+fn take_columns(text: impl Iterator<Item = char>, width: usize) -> impl Iterator<Item = char> {
+    let mut used = 0;
+    text.take_while(move |character| {
         used += character.width().unwrap_or(0);
-        used < width
-    };
-    text.chars().take_while(fits).chain(['~']).collect()
+        used <= width
+    })
 }
 
 fn line(text: &str) -> Line<'static> {
     Line::raw(display_safe(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cut_text_keeps_its_end_and_fits() {
+        assert_eq!(fit("billing/invoice:123", 12, 8), "bil~oice:123");
+        assert_eq!(fit("billing", 4, 0), "bil~");
+        for width in 1..20 {
+            assert!(fit("請求書/日本/東京:123", width, width * 2 / 3).width() <= width);
+        }
+    }
 }
