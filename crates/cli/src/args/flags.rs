@@ -44,6 +44,7 @@ impl Flags for ModeArgs {
 
 impl Flags for MetaArgs {
     fn add_to(&self, layer: &mut Layer) {
+        layer.used.insert(Key::Meta);
         layer.flag(Key::Label, self.label.as_ref());
         for pair in &self.meta {
             layer.add_meta(Origin::Flag(Key::Meta), pair.clone());
@@ -56,6 +57,8 @@ impl Flags for StoreArgs {
         for url in &self.store {
             layer.add_store(Origin::Flag(Key::Store), url.clone());
         }
+        // The timeout applies to every connection, although only some commands have its flag.
+        layer.used.insert(Key::ConnectTimeout);
         layer.flag(Key::StorePasswordFile, self.store_password_file.as_ref());
         layer.flag(Key::StorePasswordCommand, self.store_password_command.as_ref());
         layer.flag(Key::Dialect, self.dialect.as_ref());
@@ -96,6 +99,8 @@ impl Flags for Elect {
     fn add_to(&self, layer: &mut Layer) {
         add_all(layer, &[&self.ttl, &self.meta, &self.store, &self.output]);
         self.outage.add_to(layer);
+        // This has no flag here, but applies if it is set.
+        layer.used.insert(Key::ForeignExitCode);
         layer.flag(Key::Restart, self.restart.as_ref());
         layer.flag_switch(Key::AllowUnfenced, self.allow_unfenced);
         layer.flag(Key::Grace, self.grace.as_ref());
@@ -133,7 +138,10 @@ impl Flags for Show {
 impl Flags for Revoke {
     fn add_to(&self, layer: &mut Layer) {
         add_all(layer, &[&self.store, &self.output]);
-        layer.flag(Key::Wait, self.wait.as_deref().map(duration::default_to_seconds).as_ref());
+        // A wait from any other source is meant for acquiring.
+        if let Some(wait) = &self.wait {
+            layer.flag(Key::Wait, Some(&duration::default_to_seconds(wait)));
+        }
     }
 }
 
@@ -145,6 +153,7 @@ impl Flags for Ls {
 
 impl Flags for Init {
     fn add_to(&self, layer: &mut Layer) {
+        layer.is_for_quorum = true;
         add_all(layer, &[&self.store, &self.output]);
     }
 }

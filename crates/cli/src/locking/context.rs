@@ -14,7 +14,9 @@ use crate::base::names::NameEncoding;
 use crate::base::{names, notices};
 use crate::child::{self, ForwardTo};
 use crate::locking::store::Store;
-use crate::settings::{Key, Layer, LockMode, Origin, Settings, Sourced, is_store_url};
+use crate::settings::{
+    Key, Layer, LockMode, Origin, Settings, Sourced, is_store_url, mark_ignored,
+};
 
 /// The state shared by the steps of one subcommand.
 #[derive(Debug)]
@@ -38,7 +40,7 @@ impl Context {
     pub(crate) fn load_for(flags: &dyn Flags, token: Option<Token>) -> Result<Self, Failure> {
         let mut layer = Layer::default();
         flags.add_to(&mut layer);
-        let used = layer.used.clone();
+        let (used, is_for_quorum) = (layer.used.clone(), layer.is_for_quorum);
         let mut settings = Settings::load(layer, token)?;
         if used.contains(&Key::ForwardTo) && settings.forward_to == ForwardTo::Command {
             // Choosing the store may run a slow password command.
@@ -58,8 +60,13 @@ impl Context {
         if let Some(origin) = store.password_override() {
             console.warning(&format!("{origin} replaces the password in the store URL"));
         }
+        let why_ignored = |key| match key {
+            _ if !used.contains(&key) => Some("this command does not use it"),
+            Key::MaxTtl if is_for_quorum => None,
+            _ => store.why_ignored(key),
+        };
         for line in &settings.sources {
-            console.detail(|| line.clone());
+            console.detail(|| mark_ignored(line, why_ignored));
         }
         Ok(Self { settings, console, store })
     }

@@ -3,6 +3,7 @@
 //! Several URLs form a quorum. Passwords go only to the client, and no store is contacted here.
 
 mod flags;
+mod ignored;
 mod password;
 
 use std::env;

@@ -94,6 +94,8 @@ pub(crate) struct Layer {
     pub(crate) config: Config,
     /// The settings that the command uses. Only the command line sets this.
     pub(crate) used: BTreeSet<Key>,
+    /// Whether even a single store is part of a quorum. Only the command line sets this.
+    pub(crate) is_for_quorum: bool,
     /// Whether the command prints the source of each setting. Only the command line sets this.
     pub(crate) lists_sources: bool,
 }

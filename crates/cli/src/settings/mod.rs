@@ -21,6 +21,7 @@ pub(crate) use key::{Key, suggest};
 pub(crate) use layer::{Config, Layer, Origin, Sourced};
 pub(crate) use mode::LockMode;
 pub(crate) use parent::Parent;
+pub(crate) use sources::mark_ignored;
 pub(crate) use value::{Dialect, OnLost, Restart, is_store_url};
 
 use std::time::Duration;

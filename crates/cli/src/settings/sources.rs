@@ -34,3 +34,15 @@ pub(super) fn describe(settings: &Settings, layers: &[Layer]) -> Vec<String> {
     }
     lines
 }
+
+/// Rewrites a line from [`describe`] if `why_ignored` gives a reason for its setting.
+pub(crate) fn mark_ignored(
+    line: &str,
+    why_ignored: impl Fn(Key) -> Option<&'static str>,
+) -> String {
+    let setting = line.trim_start_matches("setting ");
+    match setting.split([' ', '.']).next().and_then(Key::of_name).and_then(why_ignored) {
+        Some(why) => format!("ignoring {setting}: {why}"),
+        None => line.to_owned(),
+    }
+}

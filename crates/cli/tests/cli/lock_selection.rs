@@ -169,6 +169,32 @@ fn verbose_shows_the_source_of_each_effective_setting() {
 }
 
 #[test]
+fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
+    let server = RedisServer::start();
+    let (bench, store) = (Bench::new(), format!("--store={}", server.url()));
+    let settings = "ttl='1m'\nwait='1m'\nmax-hold='1h'\nlimit=2\nrestart='never'\nmax-ttl='1m'\n\
+                    forward-to='command'\nlabel='a'\n[meta]\nteam='b'";
+    bench.write("fencelock.toml", settings);
+    for (words, in_effect) in [
+        (&["run", "a", "--", "true"][..], "ttl wait max-hold forward-to limit label meta.team"),
+        (&["elect", "b", "--", "true"], "ttl forward-to label restart meta.team"),
+        (&["acquire", "c"], "ttl wait limit label meta.team"),
+        (&["acquire", "d", "-x", "--dialect=plain", &store], "dialect ttl wait shared"),
+        (&["revoke", "e"], ""),
+        (&["revoke", "e", "-w1"], "wait"),
+        (&["ls"], ""),
+        (&["init", &store], "max-ttl"),
+    ] {
+        let stderr = bench.run([&words[..1], &["-v"], &words[1..]].concat()).stderr;
+        let listed = stderr.lines().filter_map(|line| line.strip_prefix("fencelock: setting "));
+        let keys = listed.filter_map(|setting| setting.split(' ').next());
+        let keys: Vec<_> = keys.filter(|key| !["store", "verbose"].contains(key)).collect();
+        assert_eq!(keys.join(" "), in_effect, "{words:?}: {stderr}");
+        assert!(stderr.contains("ignoring "), "{words:?}: {stderr}");
+    }
+}
+
+#[test]
 fn elect_warns_about_the_default_store_and_reads_its_file_keys() {
     let bench = Bench::new();
     assert_warns(&bench.run(["elect", "e", "--", "true"]), &["locks.db", "--store"]);
