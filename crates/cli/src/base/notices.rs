@@ -2,8 +2,9 @@
 //!
 //! Warnings that affect safety are shown by default, and the other notices with `-v`.
 
+use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -14,34 +15,35 @@ use crate::base::console::Console;
 /// Forwards the notices to the console, unless it is quiet.
 pub(crate) fn show_on(console: &Arc<Console>) {
     if console.wants_notices() {
+        let printer = NoticePrinter { console: Arc::clone(console), warned: Mutex::default() };
         // This fails only if a subscriber is already installed.
-        let _ = tracing::subscriber::set_global_default(NoticePrinter(Arc::clone(console)));
+        let _ = tracing::subscriber::set_global_default(printer);
     }
 }
 
-struct NoticePrinter(Arc<Console>);
+struct NoticePrinter {
+    console: Arc<Console>,
+    /// A command may open several stores, one for each dialect or quorum server, which all warn.
+    warned: Mutex<BTreeSet<String>>,
+}
 
 impl Subscriber for NoticePrinter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        [EVICTION, TLS, MAX_TTL, HARD_LINKS].contains(&metadata.target())
-            || NOTICES.contains(&metadata.target())
+        WARNINGS.contains(&metadata.target()) || NOTICES.contains(&metadata.target())
     }
 
     fn event(&self, event: &Event<'_>) {
         let mut note = Note::default();
         event.record(&mut note);
-        let line = format!("{}: {}", note.store, note.message);
-        if event.metadata().target() == EVICTION {
-            // A command may open several stores: one for each dialect or quorum server.
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| self.0.warning(&line));
-        } else if [MAX_TTL, TLS].contains(&event.metadata().target()) {
-            self.0.warning(&line);
-        } else if event.metadata().target() == HARD_LINKS {
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| self.0.warning(&note.message));
-        } else {
-            self.0.detail(|| line);
+        let Note { store, message } = note;
+        let line = if store.is_empty() { message } else { format!("{store}: {message}") };
+        let target = event.metadata().target();
+        if NOTICES.contains(&target) {
+            return self.console.detail(|| line);
+        }
+        let key = if ONCE_PER_PROCESS.contains(&target) { target } else { &line };
+        if self.warned.lock().is_ok_and(|mut warned| warned.insert(key.to_owned())) {
+            self.console.warning(&line);
         }
     }
 
@@ -77,17 +79,19 @@ impl Visit for Note {
     }
 }
 
-/// The `tracing` target of the eviction warning.
-const EVICTION: &str = "fencelock_redis::eviction";
+/// The `tracing` targets of the warnings that are shown by default.
+const WARNINGS: &[&str] = &[
+    "fencelock_quorum::max_ttl",
+    "fencelock_redis::eviction",
+    "fencelock_redis::prefix",
+    "fencelock_redis::server",
+    "fencelock_redis::tls",
+    "fencelock_sqlite::hard_links",
+    "fencelock_sqlite::path",
+];
 
-/// The `tracing` target of the warning that a quorum has another maximum ttl recorded.
-const MAX_TTL: &str = "fencelock_quorum::max_ttl";
+/// The warnings of which only the first is shown, even if a later one has another text.
+const ONCE_PER_PROCESS: [&str; 2] = ["fencelock_redis::eviction", "fencelock_sqlite::hard_links"];
 
-/// The `tracing` target of the warning that a SQLite file was written through another link.
-const HARD_LINKS: &str = "fencelock_sqlite::hard_links";
-
-/// The `tracing` targets of the other notices.
+/// The `tracing` targets of the notices that are shown with `-v`.
 const NOTICES: [&str; 2] = ["fencelock_redis::notice", "fencelock_quorum::notice"];
-
-/// The `tracing` target of the warning that certificates are not verified.
-const TLS: &str = "fencelock_redis::tls";

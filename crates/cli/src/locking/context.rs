@@ -11,7 +11,7 @@ use crate::base::console::Console;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::names::NameEncoding;
-use crate::base::{names, notices};
+use crate::base::{names, notices, stray};
 use crate::child::{self, ForwardTo};
 use crate::locking::store::Store;
 use crate::settings::{
@@ -48,7 +48,7 @@ impl Context {
         }
         let console = Arc::new(Console::new(settings.level));
         notices::show_on(&console);
-        let store = Store::choose(&settings)?;
+        let store = Store::choose(&settings, &console)?;
         if store.is_quorum() && settings.ttl.is_none() {
             // The default ttl must not exceed the maximum.
             settings.ttl = settings.max_ttl.clone().filter(|max| max.value < TTL_DEFAULT);
@@ -71,7 +71,7 @@ impl Context {
         Ok(Self { settings, console, store })
     }
 
-    /// Parses lock names, and warns if one was probably meant for `--store`.
+    /// Parses lock names, and warns if one has stray characters or was meant for `--store`.
     pub(crate) fn names(
         &self,
         arguments: &[OsString],
@@ -79,6 +79,14 @@ impl Context {
     ) -> Result<Names, Failure> {
         let names = names::parse_all(arguments, encoding)?;
         self.warn_of_store_urls(arguments);
+        for name in arguments.iter().filter_map(|name| name.to_str()) {
+            if let Some(problem) = stray::describe(name) {
+                let intended = stray::trim(name);
+                self.console.warning(&format!(
+                    "lock name `{name}` {problem}, so it does not exclude `{intended}`"
+                ));
+            }
+        }
         Ok(names)
     }
 

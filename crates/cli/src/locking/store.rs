@@ -2,19 +2,16 @@
 //!
 //! Several URLs form a quorum. Passwords go only to the client, and no store is contacted here.
 
+mod default;
 mod flags;
 mod ignored;
 mod password;
 
-use std::env;
-use std::fs;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fencelock::{Client, ClientBuilder, CredentialsProvider, ErrorKind};
 
-use crate::base::exit::Exit;
+use crate::base::console::Console;
 use crate::base::failure::Failure;
 use crate::base::redact::{without_lone_user, without_password};
 use crate::settings::{Config, Dialect, Origin, Settings, Sourced, sqlite_path};
@@ -48,10 +45,14 @@ impl Store {
     /// # Errors
     /// Fails if settings conflict, the default store has no path or the password file is
     /// unreadable.
-    pub(crate) fn choose(settings: &Settings) -> Result<Self, Failure> {
+    pub(crate) fn choose(settings: &Settings, console: &Console) -> Result<Self, Failure> {
+        let is_default = settings.stores.is_none() && settings.distributed.is_none();
+        if is_default && let Some(warning) = default::check_path()? {
+            console.warning(&warning);
+        }
         let (urls, origin) = match &settings.stores {
             Some(Sourced { value, origin }) => (value.clone(), Some(origin.clone())),
-            None => (vec![default_url(settings.distributed.is_some())?], None),
+            None => (vec![default::url(settings.distributed.is_some())?], None),
         };
         let nodes = urls.into_iter().map(|url| Node { url, password: None }).collect();
         let mut store = Self {
@@ -121,7 +122,7 @@ impl Store {
     /// Builds a client for `dialect`. Fails if a URL is invalid.
     pub(crate) fn open_in(&self, dialect: Dialect) -> Result<Client, Failure> {
         if self.origin.is_none() {
-            self.make_folder()?;
+            default::make_folder()?;
         }
         match self.build(dialect, self.prefix_in(dialect)) {
             Ok(client) => Ok(client),
@@ -302,24 +303,6 @@ impl Store {
         self.password_file.clone_from(&settings.store_password_file);
         Ok(())
     }
-
-    /// Creates the default store's directory, accessible only to its owner.
-    fn make_folder(&self) -> Result<(), Failure> {
-        let Some(folder) = default_path().as_deref().and_then(Path::parent).map(Path::to_owned)
-        else {
-            return Ok(());
-        };
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
-            Failure::new(
-                Exit::Unavailable,
-                format!(
-                    "can't create directory {} for the default store: {error}; set XDG_STATE_HOME \
-                     or pass --store",
-                    folder.display()
-                ),
-            )
-        })
-    }
 }
 
 impl Node {
@@ -350,39 +333,6 @@ impl std::fmt::Debug for Store {
 
 fn starts_with(url: &str, scheme: &str) -> bool {
     url.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme))
-}
-
-fn default_url(distributed: bool) -> Result<String, Failure> {
-    match default_path() {
-        Some(path) => match path.to_str() {
-            Some(path) => Ok(format!("{SQLITE}{path}")),
-            None => Err(Failure::new(
-                Exit::Config,
-                format!(
-                    "the default store's path {} is not valid UTF-8; set XDG_STATE_HOME or \
-                     FENCELOCK_STORE, or pass --store",
-                    path.display()
-                ),
-            )),
-        },
-        // The caller rejects this with a more useful message.
-        None if distributed => Ok(SQLITE.to_owned()),
-        None => Err(Failure::new(
-            Exit::Config,
-            "can't locate the default store: neither XDG_STATE_HOME nor HOME is an absolute path; \
-             set one of them or FENCELOCK_STORE, or pass --store",
-        )),
-    }
-}
-
-/// Returns `$XDG_STATE_HOME/fencelock/locks.db`, by default under `~/.local/state`. Relative paths
-/// are ignored, because each directory would have its own store.
-fn default_path() -> Option<PathBuf> {
-    let absolute =
-        |variable: &str| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state =
-        absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
-    Some(state.join("fencelock").join("locks.db"))
 }
 
 const SQLITE: &str = "sqlite:";

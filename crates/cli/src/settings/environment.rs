@@ -8,6 +8,7 @@ use std::env;
 use super::key::{Key, PREFIX, suggest};
 use super::layer::{Layer, Origin};
 use crate::base::failure::Failure;
+use crate::base::stray;
 
 /// The variables of an enclosing `run` that a command must not inherit.
 pub(crate) const LEASE_VARIABLES: [&str; 4] =
@@ -21,10 +22,9 @@ pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
     let mut layer = Layer::default();
     let mut unknown = Vec::new();
     for (variable, value) in env::vars_os() {
-        let Some(variable) = variable.to_str().filter(|variable| variable.starts_with(PREFIX))
-        else {
-            continue;
-        };
+        // An environment file can leave a byte order mark or a space before the name.
+        let is_ours = |variable: &&str| stray::trim(variable).starts_with(PREFIX);
+        let Some(variable) = variable.to_str().filter(is_ours) else { continue };
         if LEASE_VARIABLES.contains(&variable) {
             continue;
         }
@@ -59,15 +59,20 @@ fn warning(mut unknown: Vec<String>) -> Option<String> {
     let named: Vec<String> = unknown
         .iter()
         .map(|variable| match suggest(bare(variable), known).and_then(Key::of_name) {
-            Some(key) => format!("{variable} (did you mean {}?)", key.variable()),
-            None => variable.clone(),
+            Some(key) => format!("{} (did you mean {}?)", shown(variable), key.variable()),
+            None => shown(variable),
         })
         .collect();
     Some(format!("ignoring unknown environment variables: {}", named.join(", ")))
 }
 
 fn bare(variable: &str) -> &str {
-    variable.strip_prefix(PREFIX).unwrap_or(variable)
+    stray::trim(variable).trim_start_matches(PREFIX)
+}
+
+/// Quotes a name if that is needed to see its stray characters.
+fn shown(variable: &str) -> String {
+    if stray::trim(variable) == variable { variable.to_owned() } else { format!("{variable:?}") }
 }
 
 #[cfg(test)]

@@ -3,11 +3,10 @@
 //! An unknown key is an error, because ignoring a misspelt `store` or `distributed` would select
 //! the wrong lock.
 
-use std::env;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use toml::Spanned;
@@ -15,6 +14,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::key::{Key, suggest};
 use super::layer::{Config, Layer, Origin};
+use super::xdg::{Mistake, UserPath};
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::redact::shown_path;
@@ -27,7 +27,7 @@ pub(super) struct Files {
     /// The user-wide file, or the one named by `--config`.
     pub(super) global: Layer,
     pub(super) warnings: Vec<String>,
-    /// One message per file whose directory cannot be entered, so that it may or may not exist.
+    /// One message per file that may exist but cannot be reached, as behind a broken link.
     pub(super) inaccessible: Vec<String>,
 }
 
@@ -40,9 +40,7 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
     match config {
         Config::Search => {
             files.local = files.read_optional(Path::new(FILE_NAME))?;
-            if let Some(path) = user_file() {
-                files.global = files.read_optional(&path)?;
-            }
+            files.global = files.read_user_file()?;
         }
         Config::File(path) => files.global = parse(path, &text_of(path)?, &mut files.warnings)?,
         Config::Disabled => {}
@@ -51,10 +49,32 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
 }
 
 impl Files {
+    fn read_user_file(&mut self) -> Result<Layer, Failure> {
+        let UserPath { path, mistake } = UserPath::config(FILE_NAME);
+        if let Some(Mistake { cause, intended }) = mistake.filter(|it| it.intended.exists()) {
+            let problem = format!("{} is not read because {cause}", intended.display());
+            // Existing calls may depend on the file that is found instead.
+            match path.as_deref().is_some_and(Path::exists) {
+                true => self.warnings.push(problem),
+                false => self.inaccessible.push(problem),
+            }
+        }
+        path.map_or(Ok(Layer::default()), |path| self.read_optional(&path))
+    }
+
     fn read_optional(&mut self, path: &Path) -> Result<Layer, Failure> {
         let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         match fs::metadata(path) {
-            Err(error) if is_absent(&error) => Ok(Layer::default()),
+            Err(error) if is_absent(&error) => {
+                self.inaccessible.extend(broken_link(path).map(|link| {
+                    format!(
+                        "can't read {}: {} is a broken symbolic link",
+                        path.display(),
+                        link.display()
+                    )
+                }));
+                Ok(Layer::default())
+            }
             Err(_) if fs::symlink_metadata(path).is_err_and(is_denied) => {
                 let path = path.display();
                 self.inaccessible
@@ -75,15 +95,10 @@ impl Files {
     }
 }
 
-/// `$XDG_CONFIG_HOME/fencelock/fencelock.toml`, else below `~/.config`.
-fn user_file() -> Option<PathBuf> {
-    let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
-    Some(folder.join("fencelock").join(FILE_NAME))
-}
-
-/// Returns the path in `variable`, ignoring a relative one as the XDG specification requires.
-fn absolute(variable: &str) -> Option<PathBuf> {
-    env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute())
+/// Returns the symbolic link on the way to a missing `path` whose target does not exist, if any.
+fn broken_link(path: &Path) -> Option<&Path> {
+    let nearest = path.ancestors().find(|part| fs::symlink_metadata(part).is_ok())?;
+    fs::metadata(nearest).is_err().then_some(nearest)
 }
 
 fn invalid(path: &Path, problem: &str) -> Failure {

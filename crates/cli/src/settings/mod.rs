@@ -14,6 +14,7 @@ mod parent;
 mod sources;
 mod value;
 mod warnings;
+mod xdg;
 
 pub(crate) use address::sqlite_path;
 pub(crate) use environment::LEASE_VARIABLES;
@@ -23,6 +24,7 @@ pub(crate) use mode::LockMode;
 pub(crate) use parent::Parent;
 pub(crate) use sources::mark_ignored;
 pub(crate) use value::{Dialect, OnLost, Restart, is_store_url};
+pub(crate) use xdg::UserPath;
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::key::suggest;
-use crate::base::duration;
 use crate::base::redact::redact;
+use crate::base::{duration, stray};
 use crate::child::ForwardTo;
 
 /// A Redis key format, identified by its name in the library.
@@ -90,6 +90,9 @@ pub(crate) fn is_store_url(text: &str) -> bool {
 fn store(text: &str) -> Result<String, String> {
     let scheme = scheme_of(text);
     if !SCHEMES.contains(&scheme.as_str()) {
+        if let Some(problem) = stray::describe(text).filter(|_| is_store_url(stray::trim(text))) {
+            return Err(format!("is not a store URL: it {problem}"));
+        }
         // The library knows the URL that replaces a connection string.
         if text.contains(',')
             && text.contains('=')
@@ -317,117 +320,4 @@ const STORES: &str = "use `redis://HOST:PORT`, `rediss://HOST:PORT`, \
                       `redis+unix:///PATH` or `sqlite:/PATH`";
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wrong_store_is_shown_without_its_password() {
-        let message = store("rediss-x://me:s3cret@host").expect_err("an unknown scheme");
-        assert!(message.contains("rediss:") && !message.contains("s3cret"), "{message}");
-        for (text, near) in [
-            ("rdis://x", Some("redis:")),
-            ("redsi://x", Some("redis:")),
-            ("sqllite:/x", Some("sqlite:")),
-            ("sqlite3:/x", Some("sqlite:")),
-            ("redis+clutser://x", Some("redis+cluster:")),
-            ("valkeyx://x", Some("redis:")),
-            ("file:/x", Some("sqlite:")),
-            ("http://x", None),
-            ("https://x", None),
-            ("etcd://x", None),
-            ("postgres://x", None),
-            ("mysql://x", None),
-            ("localhost:6379", None),
-            ("C:/x", None),
-        ] {
-            let message = store(text).expect_err(text);
-            let guess = near.map(|near| format!("did you mean `{near}`"));
-            assert_eq!(message.contains("did you mean"), near.is_some(), "{message}");
-            assert!(guess.is_none_or(|guess| message.contains(&guess)), "{message}");
-        }
-        for text in ["", " ", "localhost", "/tmp/x.db", "http://x", "http://x redis://a"] {
-            assert!(stores(text).is_err(), "{text}");
-        }
-        for text in ["redis://a", "REDIS://a", "rediss://a?ca=/b", "sqlite:/a b/c.db", "memory:"] {
-            assert_eq!(stores(text), Ok(vec![text.to_owned()]));
-        }
-    }
-
-    #[test]
-    fn a_tilde_is_no_folder() {
-        for text in ["sqlite:~/x.db", "sqlite://~/x.db", "sqlite:~me/x.db", "SQLITE:~"] {
-            assert!(stores(text).is_err_and(|message| message.contains('~')), "{text}");
-        }
-        assert!(stores("sqlite:/a/~/x.db").is_ok() && stores("sqlite:x~.db").is_ok());
-    }
-
-    #[test]
-    fn commas_between_urls_are_refused_with_the_way_out() {
-        for text in [
-            "redis://:s3cret@a,redis://b",
-            "redis://a, redis://b",
-            "redis://a,\nrediss://b",
-            "redis://a;redis://b",
-            "sqlite:/a.db,redis://b",
-            "redis+sentinel://a,b/m,redis://c",
-        ] {
-            let message = stores(text).expect_err(text);
-            assert!(message.contains("separated by spaces"), "{message}");
-            assert!(!message.contains("s3cret"), "{message}");
-        }
-        for text in ["redis://a,b", "rediss://me:s3cret@a:1,b:2/0", "redis://a, b", "redis://a,"] {
-            let message = stores(text).expect_err(text);
-            assert!(message.contains("redis+cluster://HOST1,HOST2"), "{message}");
-            assert!(!message.contains("s3cret"), "{message}");
-        }
-        for text in ["redis+cluster://a,b", "sqlite:/a,b.db", "redis://me:a,b@h", "unix:///a,b"] {
-            assert_eq!(stores(text), Ok(vec![text.to_owned()]));
-        }
-    }
-
-    #[test]
-    fn spaces_separate_stores_where_a_scheme_follows() {
-        for (text, urls) in [
-            ("redis://a redis://b", &["redis://a", "redis://b"][..]),
-            (" redis://a\n redis://b\tunix:///c ", &["redis://a", "redis://b", "unix:///c"]),
-            ("sqlite:/a b/c.db redis://x", &["sqlite:/a b/c.db", "redis://x"]),
-            ("redis://x sqlite:/a  b/c.db", &["redis://x", "sqlite:/a  b/c.db"]),
-        ] {
-            assert_eq!(stores(text), Ok(urls.iter().map(|&url| url.to_owned()).collect()));
-        }
-    }
-
-    #[test]
-    fn an_exit_code_is_a_byte() {
-        assert_eq!(code("0"), Ok(0));
-        assert_eq!(code("255"), Ok(255));
-        for text in ["", "256", "-1", "+1", " 1", "0x1"] {
-            assert!(code(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn metadata_has_a_key_of_its_own() {
-        assert_eq!(meta("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
-        assert_eq!(meta("a="), Ok(("a".to_owned(), String::new())));
-        for text in ["", "a", "=b", "!pid=1", "a=\n"] {
-            assert!(meta(text).is_err(), "{text:?}");
-        }
-    }
-
-    #[test]
-    fn the_least_hold_has_a_limit() {
-        assert_eq!(min_hold("24h"), Ok(Duration::from_secs(86_400)));
-        assert_eq!(min_hold("0s"), Ok(Duration::ZERO));
-        assert!(min_hold("86400001ms").is_err());
-    }
-
-    #[test]
-    fn a_ttl_has_limits() {
-        for text in ["0s", "9ms", "86400001ms", "25h", "2d"] {
-            assert!(ttl(text).is_err(), "{text}");
-        }
-        assert!(ttl("10ms").is_ok());
-        assert!(ttl("24h").is_ok());
-    }
-}
+mod tests;

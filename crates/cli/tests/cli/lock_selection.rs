@@ -226,3 +226,74 @@ fn an_inaccessible_directory_requires_an_explicit_choice() {
         assert_silent(&run(&["--no-config"]));
     }
 }
+
+#[test]
+fn broken_link_to_a_configuration_file_requires_an_explicit_choice() {
+    for depth in [None, Some(0), Some(1), Some(2)] {
+        let bench = Bench::new();
+        let user_file = bench.user_file();
+        let link = match depth {
+            None => bench.path("fencelock.toml"),
+            Some(depth) => user_file.ancestors().nth(depth).unwrap().to_owned(),
+        };
+        fs::create_dir_all(link.parent().unwrap()).unwrap();
+        let _ = fs::remove_dir(&link);
+        std::os::unix::fs::symlink(bench.path("unmounted"), &link).unwrap();
+        let cause = format!("{} is a broken symbolic link", link.file_name().unwrap().display());
+        try_job(&bench, &["-q"]).assert_refused(78, &[&cause, "--no-config"]);
+        assert_warns(&try_job(&bench, &["--store=sqlite:a.db"]), &[&cause]);
+        assert_silent(&try_job(&bench, &["--no-config"]));
+    }
+}
+
+/// Returns `value` with each kind of stray character, and a word of the expected message.
+fn with_strays(value: &str) -> [(String, &'static str); 4] {
+    [
+        (format!("{value}\r"), "carriage return"),
+        (format!("{value} "), "whitespace"),
+        (format!(" {value}"), "whitespace"),
+        (format!("\"{value}\""), "quotes"),
+    ]
+}
+
+#[test]
+fn stray_characters_do_not_hide_the_user_file_or_move_the_default_store() {
+    let bench = Bench::new();
+    write_user_file(&bench, "ttl = '1m'");
+    let home = bench.state().parent().unwrap().to_owned();
+    for (variable, directory) in [("XDG_CONFIG_HOME", "config"), ("XDG_STATE_HOME", "state")] {
+        for (value, cause) in with_strays(home.join(directory).to_str().unwrap()) {
+            let ended = bench.run_with(&[(variable, &value)], &["acquire", "job", "-q"]);
+            ended.assert_refused(78, &[variable, cause]);
+        }
+    }
+    let variables = [("XDG_STATE_HOME", ""), ("HOME", &format!("{}\r", bench.state().display()))];
+    bench.run_with(&variables, &["acquire", "job"]).assert_refused(78, &["HOME ends with"]);
+}
+
+#[test]
+fn existing_default_store_with_a_stray_character_is_kept() {
+    let bench = Bench::new();
+    bench.acquire(&["job", "--ttl=1h"]);
+    let odd = format!("{}\r", bench.state().display());
+    fs::rename(bench.state(), &odd).unwrap();
+    let ended = bench.run_with(&[("XDG_STATE_HOME", &odd)], &["acquire", "job", "-n"]);
+    assert_eq!(ended.code, 75, "{ended:?}");
+    assert!(ended.stderr.contains("warning: XDG_STATE_HOME ends with"), "{ended:?}");
+}
+
+#[test]
+fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
+    let bench = Bench::new();
+    for (name, cause) in with_strays("job") {
+        let ended = bench.run(["acquire", &name]);
+        match cause {
+            "carriage return" => ended.assert_refused(64, &["job\\r"]),
+            _ => assert_warns(&ended, &[cause, "does not exclude `job`"]),
+        }
+    }
+    for variable in ["\u{feff}FENCELOCK_STORE", " FENCELOCK_STORE", "FENCELOCK_STORE "] {
+        let ended = bench.run_with(&[(variable, "memory:")], &["run", "job", "--", "true"]);
+        assert_warns(&ended, &[&format!("{variable:?} (did you mean FENCELOCK_STORE?)")]);
+    }
+}

@@ -1,0 +1,19 @@
+//! Detects the characters that environment files and missing shells leave around a value.
+
+/// Returns `text` without surrounding whitespace, quotes and byte order marks.
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'))
+}
+
+/// Describes the stray characters around `text`, if it has any, without quoting it.
+pub(crate) fn describe(text: &str) -> Option<&'static str> {
+    if text.ends_with('\r') {
+        Some("ends with a carriage return, as left by a file with CRLF line endings")
+    } else if text.trim() != text {
+        Some("starts or ends with whitespace")
+    } else if text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']) {
+        Some("is enclosed in quotes")
+    } else {
+        None
+    }
+}
