@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, Inspection, LockName, Names, Released, TokenLease};
+use fencelock::{Client, ErrorKind, Inspection, LockName, Names, Released, TokenLease};
 
 use super::other_dialect::{self, Other};
 use super::token;
@@ -43,7 +43,11 @@ async fn release(context: &Context, client: &Client, lease: &TokenLease) -> Resu
     let mut all_held = true;
     // The redislock dialects remember no releases, and raw values show no token to compare.
     for name in names.iter().filter(|_| !client.capabilities().whole_values) {
-        let seen = inspect(client, name).await.map_err(|error| context.failure(&error))?;
+        let seen = match inspect(client, name).await {
+            // An inspection can need permissions that the release does not.
+            Err(error) if error.kind() == ErrorKind::Denied => continue,
+            seen => seen.map_err(|error| context.failure(&error))?,
+        };
         // If the list of holders is truncated, rely on the reply to the release.
         all_held &= matches!(seen, Inspection::Held(holder) if view::is_held_by(&holder, &hash) != Some(false));
     }

@@ -166,3 +166,17 @@ fn a_name_outside_of_the_granted_keys_is_denied_with_a_sentence() {
     let ended = bench.run(["run", "other:a", "--", "true"]);
     ended.assert_refused(77, &["key pattern"]);
 }
+
+#[test]
+fn release_succeeds_if_only_the_inspection_is_denied() {
+    for denied in ["-hlen", "-hexists"] {
+        let server = server_with(&["~*", "&*", "+@all", denied]);
+        let bench = bench_on(&server, "redisson");
+        let token = bench.acquire(&["job", "--ttl=1h"]);
+        for code in [0, 79] {
+            let ended = bench.run(["release", "job", "--token", &token]);
+            assert_eq!(ended.code, code, "{denied}: {ended:?}");
+        }
+        bench.acquire(&["job", "--no-wait"]);
+    }
+}
