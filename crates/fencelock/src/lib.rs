@@ -60,7 +60,7 @@
 //! less than the configured [`Drift`] and the store loses no records. This does *not* cover a write
 //! that takes effect after the check, for example because the process was paused. Protect such
 //! writes with fencing tokens; the [`fenced`] module shows how a resource checks them.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Layers, from the bottom up. Each imports only from those before it:

@@ -65,7 +65,7 @@ where
     Scoped::Waiting(move || {
         let guard = lock().map_err(End::Failed)?;
         let held = guard.held();
-        let items = scoped(&guard, || work(held).into_iter());
+        let items = scoped(&guard, || work(held).into_iter()).map_err(End::Failed)?;
         Ok(Running { items, guard })
     })
 }
@@ -118,8 +118,7 @@ enum End {
 impl<I: Iterator, G: Scope> Running<I, G> {
     /// Returns the next item if the lock was held throughout its production.
     fn step(mut self) -> Result<(I::Item, Self), End> {
-        self.guard.check_live().map_err(End::Failed)?;
-        match scoped(&self.guard, || self.items.next()) {
+        match scoped(&self.guard, || self.items.next()).map_err(End::Failed)? {
             Some(item) => {
                 self.guard.check_live().map_err(End::Failed)?;
                 Ok((item, self))

@@ -27,8 +27,8 @@ pub(super) trait Scope: Sized {
         None
     }
 
-    /// Returns the locks to record for nesting checks.
-    fn around(&self) -> Vec<ScopedLock>;
+    /// Marks the start of scoped work, and returns the locks to record for nesting checks.
+    fn begin_work(&self) -> Vec<ScopedLock>;
 
     fn check_live(&self) -> Result<(), Error>;
 
@@ -62,13 +62,15 @@ pub(super) fn run_in<G: Scope, T>(
 /// Runs `work` and releases the lock.
 pub(super) fn run<G: Scope, T>(guard: G, work: impl FnOnce(G::Held) -> T) -> Result<T, Error> {
     let held = guard.held();
-    let output = scoped(&guard, || work(held));
+    let output = scoped(&guard, || work(held))?;
     guard.finish(output)
 }
 
-/// Runs one step of the work with nesting checks enabled.
-pub(super) fn scoped<T>(guard: &impl Scope, step: impl FnOnce() -> T) -> T {
-    scope::scoped_blocking(guard.around(), step)
+/// Runs one step of the work with nesting checks enabled, unless the lock is already lost.
+pub(super) fn scoped<T>(guard: &impl Scope, step: impl FnOnce() -> T) -> Result<T, Error> {
+    let locks = guard.begin_work();
+    guard.check_live()?;
+    Ok(scope::scoped_blocking(locks, step))
 }
 
 /// Implements [`Scope`] for a guard with a single lease.
@@ -86,8 +88,8 @@ macro_rules! impl_scope {
                 self.inner.as_guard().own_fence()
             }
 
-            fn around(&self) -> Vec<$crate::guard::ScopedLock> {
-                vec![self.inner.as_guard().around()]
+            fn begin_work(&self) -> Vec<$crate::guard::ScopedLock> {
+                vec![self.inner.as_guard().begin_work()]
             }
 
             fn check_live(&self) -> Result<(), $crate::types::Error> {
@@ -129,8 +131,8 @@ impl Scope for CompositeGuard {
         CompositeHeld::of(self.inner.held(), &self.driver)
     }
 
-    fn around(&self) -> Vec<ScopedLock> {
-        self.inner.around()
+    fn begin_work(&self) -> Vec<ScopedLock> {
+        self.inner.begin_work()
     }
 
     fn check_live(&self) -> Result<(), Error> {
@@ -154,8 +156,8 @@ impl Scope for AcrossGuard {
         self.inner.fencing_token()
     }
 
-    fn around(&self) -> Vec<ScopedLock> {
-        self.inner.around()
+    fn begin_work(&self) -> Vec<ScopedLock> {
+        self.inner.begin_work()
     }
 
     fn check_live(&self) -> Result<(), Error> {

@@ -46,6 +46,13 @@ use crate::{
 /// Dropping the last clone, including those inside a [`Mutex`](crate::Mutex), blocks for up to 250
 /// ms to send pending releases. Call [`Client::close`] to avoid that. Guards can outlive the client
 /// and are still renewed.
+///
+/// # Process exit
+///
+/// When `main` returns or [`std::process::exit`] is called, the process waits for the releases of
+/// guards that were already dropped, wherever their client is kept. It gives up if the store
+/// confirms none for 16 round trips (1 to 3 s with the default timeouts), and after 10 s in any
+/// case. A guard that is never dropped is not released.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -345,9 +352,16 @@ impl Client {
 
     /// Closes the client and all its clones.
     ///
-    /// Remaining guards are lost with reason `Closed` and released. The call spends up to two
-    /// seconds sending pending releases, then closes the connections. Later operations fail with
-    /// `Closed`.
+    /// Every lease is lost with reason `Closed` and is no longer renewed. Later operations fail
+    /// with `Closed`.
+    ///
+    /// - The lock of scoped work, such as [`run`](crate::Mutex::run), a stream or
+    ///   [`lead`](crate::Election::lead), is released once that work has returned or been
+    ///   cancelled. If the work outlasts the lease, the lease expires.
+    /// - The lock of a guard is released immediately, so stop its work before you call this.
+    ///
+    /// The call waits up to two seconds for the releases, then closes the connections. If some
+    /// could not be attempted by then, the keeper sends them and closes the connections afterwards.
     ///
     /// # Cancel safety
     ///
@@ -361,8 +375,9 @@ impl Client {
     /// # Errors
     ///
     /// Returns one error, with the [names](Error::names) and the last cause, for each lock that
-    /// may stay held until its TTL expires. This includes dropped guards and acquires with an
-    /// unknown outcome. Returns a single `Closed` error if the client was already closed.
+    /// may stay held until its TTL expires. This includes dropped guards, scoped work that is still
+    /// running and acquires with an unknown outcome. Returns a single `Closed` error if the client
+    /// was already closed.
     ///
     /// # Cancel safety
     ///
@@ -374,10 +389,7 @@ impl Client {
         }
         self.queues().close();
         context.subscriptions.close();
-        context.keeper.close(context);
-        context.keeper.drain(CLOSE_LIMIT).await;
-        let unreleased = context.keeper.unreleased(&context.display);
-        context.store.close().await;
+        let unreleased = context.keeper.close(context, CLOSE_LIMIT).await;
         if unreleased.is_empty() { Ok(()) } else { Err(unreleased) }
     }
 }

@@ -20,10 +20,7 @@ use fencelock_store::{
 };
 
 use super::{
-    contested::Contested,
-    keeper::{Job, Keeper},
-    owners::Owners,
-    reused::ReusedValues,
+    contested::Contested, keeper::Keeper, owners::Owners, reused::ReusedValues,
     subscriptions::Subscriptions,
 };
 use crate::{
@@ -361,7 +358,8 @@ impl Context {
         Error::from_store(error).with_store(&self.display)
     }
 
-    /// Ends validity, reports the loss, and releases any remaining lease, in that order.
+    /// Ends validity, reports the loss, and releases any remaining lease, in that order. The
+    /// release waits until scoped work has ended.
     pub(crate) fn lose(&self, cell: &Arc<LeaseCell>, reason: LossReason) {
         if !cell.lose(reason) {
             return;
@@ -383,7 +381,7 @@ impl Context {
         // A latch step is never undone, because waiters may have proceeded.
         let stays = matches!(cell.info.mode, Mode::CountDown { .. });
         if !stays && (!gone || cell.info.names.len() > 1) {
-            self.keeper.push(Job::of_lease(cell));
+            self.keeper.release_lost(cell);
         }
         // Advance the local queue, although the guard may live on. This runs user wakers, which may
         // panic.

@@ -496,7 +496,10 @@ impl Guard {
             .with_lock(self.names(), &self.context.display)
     }
 
-    pub(crate) fn around(&self) -> ScopedLock {
+    /// Marks the start of scoped work, which lasts until this guard is dropped or released, and
+    /// returns the lock for nesting checks. Check that the lock is not lost before the work runs.
+    pub(crate) fn begin_work(&self) -> ScopedLock {
+        self.cell.work.begin();
         ScopedLock::of(&self.context, self.names(), &self.cell.info.mode)
     }
 

@@ -58,6 +58,7 @@ pub(crate) async fn try_release(mut guard: Guard) -> Result<Released, Error> {
         // The parent process owns the lease.
         return Ok(Released::Unknown);
     }
+    guard.context.keeper.end_work(&guard.cell);
     if guard.cell.pass_on(&mut guard.tenure) {
         return Ok(Released::Held);
     }
@@ -177,8 +178,12 @@ impl Drop for Unfinished<'_> {
 
 /// Passes a dropped guard's lease to a local waiter, or else to the keeper for release.
 pub(crate) fn release_in_background(guard: &mut Guard) {
+    if guard.cell().is_forked() {
+        return;
+    }
+    guard.context.keeper.end_work(&guard.cell);
     // Usually the lease was already released, which also unregistered it.
-    if guard.cell().is_over() || guard.cell().is_forked() || guard.cell.pass_on(&mut guard.tenure) {
+    if guard.cell().is_over() || guard.cell.pass_on(&mut guard.tenure) {
         return;
     }
     let (context, cell) = (guard.context(), guard.cell());

@@ -1,4 +1,7 @@
 //! Scoped work: runs a future under a lock, cancels it on loss and releases the lock afterwards.
+//!
+//! A loss, including one caused by `close`, does not release the lock while the work exists. The
+//! work must therefore be dropped before its guard.
 
 use std::{
     future::{Future, poll_fn},
@@ -29,7 +32,7 @@ pub(crate) struct ScopedLock {
 }
 
 impl ScopedLock {
-    pub(crate) fn of(context: &Context, names: &Names, mode: &Mode) -> Self {
+    pub(super) fn of(context: &Context, names: &Names, mode: &Mode) -> Self {
         Self { store: Arc::clone(&context.identity), names: names.clone(), mode: mode.clone() }
     }
 }
@@ -96,7 +99,7 @@ where
 {
     let held = guard.held();
     let work = || work(held.clone());
-    match scoped(vec![guard.around()], work, || held.loss(), held.lost()).await {
+    match scoped(vec![guard.begin_work()], work, || held.loss(), held.lost()).await {
         Ok(output) => finish(guard, output).await,
         // Dropping the guard releases any remaining lease in the background.
         Err(reason) => Err(guard.loss_error(reason)),

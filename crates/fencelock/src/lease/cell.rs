@@ -27,6 +27,7 @@ use super::{
     shortening::Shortenings,
     state::encode,
     turn::Turn,
+    work::Work,
 };
 use crate::{
     telemetry::Meter,
@@ -43,6 +44,9 @@ pub(crate) struct LeaseCell {
     pub(super) drift: Drift,
     /// The duration of the original grant.
     granted: Duration,
+    /// How long the granting request took. After a hand-off, this includes some of the wait.
+    pub(crate) round_trip: Duration,
+    pub(crate) work: Work,
     /// The published deadline. A reader that finds it in the past resets it to [`Moment::START`],
     /// after which no renewal can move it.
     pub(super) deadline: AtomicU64,
@@ -100,6 +104,8 @@ impl LeaseCell {
             clock,
             drift,
             granted,
+            round_trip: answered.saturating_since(sent),
+            work: Work::new(),
             deadline: AtomicU64::new(lease.deadline().as_nanos()),
             state: AtomicU8::new(encode(lease.state())),
             lease: Mutex::new(Tracked {

@@ -9,6 +9,7 @@ mod router;
 mod shortening;
 mod state;
 mod turn;
+mod work;
 
 pub(crate) use self::{
     cell::{Ending, LeaseCell},

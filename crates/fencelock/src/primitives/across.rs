@@ -11,9 +11,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use fencelock_core::{
-    FencingToken, LossReason, Mode, Moment, Names, RaiseFenceRequest, Raised, Refusal,
-};
+use fencelock_core::{FencingToken, LossReason, Moment, Names, RaiseFenceRequest, Raised, Refusal};
 
 use super::{
     Mutex,
@@ -146,13 +144,11 @@ impl AcrossSlots {
         F: FnOnce(AcrossHeld) -> Fut,
         Fut: Future<Output = T>,
     {
-        let context = self.context();
         let guard = self.lock().await?;
         running.granted(guard.fencing_token);
         let held = guard.held();
         let work = || work(held.clone());
-        let around = vec![ScopedLock::of(context, &held.names, &Mode::Exclusive)];
-        let done = scope::scoped(around, work, || held.loss(), held.lost()).await;
+        let done = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
         match done {
             Ok(output) => guard.finish(output).await,
             Err(reason) => Err(held.error(reason, guard.age())),
@@ -324,9 +320,8 @@ impl AcrossGuard {
         }
     }
 
-    #[cfg(feature = "blocking")]
-    pub(crate) fn around(&self) -> Vec<ScopedLock> {
-        self.guards().iter().map(Guard::around).collect()
+    pub(crate) fn begin_work(&self) -> Vec<ScopedLock> {
+        self.guards().iter().map(Guard::begin_work).collect()
     }
 
     #[cfg(feature = "blocking")]

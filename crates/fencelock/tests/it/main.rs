@@ -13,6 +13,7 @@ mod latch_barrier;
 mod local_queue;
 mod loss;
 mod loss_log;
+mod mass_release;
 mod of_mutex;
 mod outages;
 mod ownership;

@@ -3,6 +3,7 @@
 #![cfg(all(feature = "blocking", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod close;
 mod drops;
 mod every_kind;
 mod examples;

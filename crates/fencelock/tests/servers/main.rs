@@ -3,6 +3,7 @@
 
 mod chosen_tokens;
 mod cluster;
+mod exit;
 mod failover;
 mod fork;
 mod fork_blocking;

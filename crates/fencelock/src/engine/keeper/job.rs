@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   guard dropped:    retry until the store replies or the lease expires
+//!   lease lost:       the same, once its scoped work has ended
 //!   acquire unknown:  retry until a reply proves that no copy of the acquire can still arrive
 //! ```
 //!
@@ -11,7 +12,7 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use fencelock_core::{Moment, Names, ReleaseRequest, Released, Token};
-use fencelock_store::{Reply, StoreErrorKind, rt};
+use fencelock_store::{Reply, StoreError, StoreErrorKind, rt};
 
 use crate::{
     engine::{cleanup::send_release, context::Context},
@@ -24,7 +25,11 @@ pub(crate) struct Job {
     /// Before this time, the lease is left to expire instead.
     min_hold_end: Moment,
     /// When the lease expires without a release.
-    give_up: Moment,
+    pub(super) give_up: Moment,
+    /// The latency of the lease's grant, if there was one.
+    pub(super) round_trip: Option<Duration>,
+    /// Whether scoped work is still running, so that nothing may be sent.
+    pub(super) deferred: bool,
     copies: Copies,
     /// The delay before the next retry.
     pause: Duration,
@@ -40,6 +45,19 @@ pub(super) struct Unconfirmed {
     pub(super) token: Token,
     pub(super) names: Names,
     pub(super) last_error: Option<Error>,
+    pub(super) deferred: bool,
+}
+
+impl Unconfirmed {
+    /// Describes why the lock may still be held.
+    pub(super) fn error(self, store: &Arc<str>) -> Error {
+        let cause = match self.deferred {
+            true => "the lock was not released, because its work is still running",
+            false => "the release was still pending",
+        };
+        let pending = || Error::unreleased(StoreError::unknown(cause));
+        self.last_error.unwrap_or_else(pending).with_lock(&self.names, store)
+    }
 }
 
 impl Job {
@@ -51,7 +69,12 @@ impl Job {
             Some(stray) => (stray.copies, end.max(stray.until)),
         };
         let min_hold_end = cell.limits.min_hold_end();
-        Self { min_hold_end, ..Self::of_request(cell.release_request(), copies, give_up) }
+        let round_trip = Some(cell.round_trip);
+        Self {
+            min_hold_end,
+            round_trip,
+            ..Self::of_request(cell.release_request(), copies, give_up)
+        }
     }
 
     /// Creates a job for a request that may have been granted, or may yet be.
@@ -61,6 +84,8 @@ impl Job {
             request,
             min_hold_end,
             give_up,
+            round_trip: None,
+            deferred: false,
             copies,
             pause: FIRST_PAUSE,
             warned: false,
@@ -78,7 +103,18 @@ impl Job {
             token: self.request.token,
             names: self.request.names.clone(),
             last_error: self.last_error.clone(),
+            deferred: self.deferred,
         })
+    }
+
+    /// Returns `true` if the release may be sent and the store has not confirmed it.
+    pub(super) fn is_pending(&self) -> bool {
+        !self.confirmed && !self.deferred
+    }
+
+    /// Returns `true` until the first attempt has ended.
+    pub(super) fn is_untried(&self) -> bool {
+        !self.confirmed && self.last_error.is_none()
     }
 
     /// Returns a task that makes one attempt and reports to the keeper, even after a panic.
@@ -97,6 +133,10 @@ impl Job {
 
     /// Makes one attempt. Returns the retry time and the job unless it is finished.
     async fn work(mut self, context: &Context) -> Option<(Moment, Self)> {
+        if self.deferred {
+            // The work outlasted the lease, which has now expired.
+            return None;
+        }
         let now = context.clock.now();
         let by = now.saturating_add(context.settings.request_timeout);
         let result = send_release(context, &self.request, self.min_hold_end, now, by).await;

@@ -6,10 +6,12 @@
 //!                +------------- again, later --------------+
 //! ```
 //!
+//! A deferred job waits until its scoped work ends, and is discarded if the lease expires first.
+//!
 //! An outage can leave any number of releases pending. Each is stored as a small value, and at most
 //! [`Jobs::RUNNING_MAX`] run as tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use fencelock_core::Moment;
 
@@ -21,7 +23,10 @@ pub(super) struct Jobs {
     waiting: BTreeMap<(Moment, u64), Job>,
     /// The state of each running job when it started, by its ID.
     running: BTreeMap<u64, Option<Unconfirmed>>,
+    /// The key in `waiting` of each deferred job, by the address of its lease.
+    deferred: HashMap<usize, (Moment, u64)>,
     pushed: u64,
+    confirmed: u64,
     /// The time of the last call to `start`.
     last_tick: Moment,
 }
@@ -32,13 +37,25 @@ impl Jobs {
 
     /// Adds a job behind those that are already due.
     pub(super) fn push(&mut self, job: Job) {
-        self.push_later(self.last_tick, job);
+        self.pushed += 1;
+        self.waiting.insert((self.last_tick, self.pushed), job);
     }
 
-    /// Adds a job that starts at `due`.
-    pub(super) fn push_later(&mut self, due: Moment, job: Job) {
+    /// Adds a job that is not sent until [`Jobs::resume`] is called for `lease`.
+    pub(super) fn defer(&mut self, lease: usize, mut job: Job) {
         self.pushed += 1;
-        self.waiting.insert((due, self.pushed), job);
+        job.deferred = true;
+        self.deferred.insert(lease, (job.give_up, self.pushed));
+        self.waiting.insert((job.give_up, self.pushed), job);
+    }
+
+    /// Makes the deferred job of `lease` due, unless it has been discarded.
+    pub(super) fn resume(&mut self, lease: usize) {
+        let key = self.deferred.remove(&lease);
+        if let Some(mut job) = key.and_then(|key| self.waiting.remove(&key)) {
+            job.deferred = false;
+            self.push(job);
+        }
     }
 
     /// Starts due jobs, oldest first, while slots are free. [`Jobs::ended`] frees a slot.
@@ -56,11 +73,16 @@ impl Jobs {
         started
     }
 
-    /// Frees a slot. Returns `true` if another job may be waiting for it.
-    pub(super) fn ended(&mut self, id: u64) -> bool {
-        let was_full = self.running.len() == Self::RUNNING_MAX;
-        self.running.remove(&id);
-        was_full && !self.waiting.is_empty()
+    /// Frees a slot and queues the job's retry. Returns `true` if a job may be waiting for the slot.
+    pub(super) fn ended(&mut self, id: u64, again: Option<(Moment, Job)>) -> bool {
+        let is_awaited = self.running.len() == Self::RUNNING_MAX && !self.waiting.is_empty();
+        let was_unconfirmed = self.running.remove(&id).flatten().is_some();
+        let is_pending = again.as_ref().is_some_and(|(_, job)| job.is_pending());
+        self.confirmed += u64::from(was_unconfirmed && !is_pending);
+        if let Some((due, job)) = again {
+            self.waiting.insert((due, id), job);
+        }
+        is_awaited
     }
 
     /// Returns when [`Jobs::start`] next has work, or `NEVER` while all slots are taken.
@@ -74,6 +96,28 @@ impl Jobs {
     pub(super) fn unconfirmed(&self) -> Vec<Unconfirmed> {
         let waiting = self.waiting.values().filter_map(Job::unconfirmed);
         self.running.values().flatten().cloned().chain(waiting).collect()
+    }
+
+    /// Returns `true` if a job whose ID matches is [pending](Job::is_pending).
+    pub(super) fn any_pending(&self, matches: impl Fn(u64) -> bool) -> bool {
+        self.running.iter().any(|(&id, job)| job.is_some() && matches(id))
+            || self.waiting.iter().any(|(&(_, id), job)| job.is_pending() && matches(id))
+    }
+
+    /// Returns `true` if a job is deferred, or has not finished its first attempt.
+    pub(super) fn any_untried(&self) -> bool {
+        self.running.values().flatten().any(|job| job.last_error.is_none())
+            || self.waiting.values().any(Job::is_untried)
+    }
+
+    /// Returns the ID of the newest job.
+    pub(super) fn last_id(&self) -> u64 {
+        self.pushed
+    }
+
+    /// Returns how many releases have been confirmed or have become unnecessary.
+    pub(super) fn confirmed(&self) -> u64 {
+        self.confirmed
     }
 
     pub(super) fn len(&self) -> usize {

@@ -15,16 +15,18 @@
 //! when no clients or work remain.
 
 mod class;
+mod exit;
 mod job;
 mod jobs;
 mod leases;
 mod renewals;
+mod shutdown;
 mod slab;
+mod sys;
 mod thread;
 mod timers;
 
 use std::{
-    collections::HashSet,
     fmt,
     sync::{
         Arc, OnceLock, PoisonError, Weak,
@@ -33,8 +35,8 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{LeaseState, LossReason, Moment, RenewalSchedule};
-use fencelock_store::{StoreError, rt};
+use fencelock_core::{Moment, RenewalSchedule};
+use fencelock_store::rt;
 
 pub(crate) use self::job::Job;
 use self::{
@@ -69,7 +71,13 @@ struct State {
     /// The time of the next tick. A lease that is due earlier must wake the thread.
     next: Moment,
     jobs: Jobs,
+    /// The latency of the grant that was last queued for release.
+    round_trip: Duration,
     clients_gone: bool,
+    /// The last job that `close` has waited for. The exit of the process does not wait again.
+    awaited_by_close: u64,
+    /// Whether the thread must close the store once every release has been attempted.
+    closes_store: bool,
 }
 
 /// The work for one iteration of the event loop.
@@ -77,6 +85,7 @@ struct Tick {
     jobs: Vec<(u64, Job)>,
     due: Vec<Due>,
     next: Moment,
+    close_store: bool,
     /// Whether no clients or work remain.
     over: bool,
 }
@@ -85,6 +94,7 @@ impl Keeper {
     /// Links the keeper to its newly created context.
     pub(crate) fn attach(&self, context: &Arc<Context>) {
         let _first = self.context.set(Arc::downgrade(context));
+        exit::register(context);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -166,13 +176,37 @@ impl Keeper {
 
     /// Queues a background release.
     pub(crate) fn push(&self, job: Job) {
+        self.queue(job, Jobs::push);
+    }
+
+    /// Queues the release of a lost lease. If scoped work is running, the release waits for
+    /// [`Keeper::end_work`], and the lease expires if that comes too late.
+    pub(crate) fn release_lost(&self, cell: &Arc<LeaseCell>) {
+        // Decide under the lock, so that `end_work` finds the job.
+        self.queue(Job::of_lease(cell), |jobs, job| match cell.work.defers_release() {
+            true => jobs.defer(Arc::as_ptr(cell).addr(), job),
+            false => jobs.push(job),
+        });
+    }
+
+    /// Records that no scoped work is running under a lease, and starts its deferred release.
+    pub(crate) fn end_work(&self, cell: &Arc<LeaseCell>) {
+        if cell.work.end() {
+            let mut state = self.state();
+            state.jobs.resume(Arc::as_ptr(cell).addr());
+            self.wake_by(state, Moment::START);
+        }
+    }
+
+    fn queue(&self, job: Job, add: impl FnOnce(&mut Jobs, Job)) {
         let mut state = self.state();
         if let Err(error) = self.ensure(&mut state) {
             drop(state);
             tracing::warn!(lock = %job.names(), %error, "failed to release a lock; it will expire with its ttl");
             return;
         }
-        state.jobs.push(job);
+        state.round_trip = job.round_trip.unwrap_or(state.round_trip);
+        add(&mut state.jobs, job);
         self.wake_by(state, Moment::START);
     }
 
@@ -190,7 +224,11 @@ impl Keeper {
         let over = state.clients_gone && state.leases.is_empty() && state.jobs.is_empty();
         state.running = !over;
         state.next = next;
-        Tick { jobs, due, next, over }
+        let close_store = state.closes_store && !state.jobs.any_untried();
+        if close_store {
+            (state.closes_store, state.awaited_by_close) = (false, u64::MAX);
+        }
+        Tick { jobs, due, next, close_store, over }
     }
 
     /// Reschedules the leases of a finished batch and frees its slot.
@@ -209,73 +247,14 @@ impl Keeper {
     /// Records the end of a release attempt, and queues its retry if there is one.
     fn tried(&self, id: u64, again: Option<(Moment, Job)>) {
         let mut state = self.state();
-        let was_full = state.jobs.ended(id);
         let due = again.as_ref().map_or(Moment::NEVER, |(due, _)| *due);
-        if let Some((due, job)) = again {
-            state.jobs.push_later(due, job);
-        }
+        let was_full = state.jobs.ended(id, again);
         let drained = state.jobs.is_empty();
-        let last = drained && state.clients_gone;
-        self.wake_by(state, if was_full || last { Moment::START } else { due });
+        let may_end = (drained && state.clients_gone) || state.closes_store;
+        self.wake_by(state, if was_full || may_end { Moment::START } else { due });
         if drained {
             self.drained.notify_all();
             self.drained_async.notify_waiters();
-        }
-    }
-
-    /// Waits up to `limit` for pending releases, and lets the thread exit after the last guard.
-    pub(crate) fn clients_gone(&self, limit: Duration) {
-        let end = rt::monotonic_now().saturating_add(limit);
-        let mut state = self.state();
-        state.clients_gone = true;
-        if state.running {
-            self.wake.notify_one();
-        }
-        while !state.jobs.is_empty() {
-            let left = end.saturating_since(rt::monotonic_now());
-            if left.is_zero() {
-                break;
-            }
-            let waited = self.drained.wait_timeout(state, left);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
-    }
-
-    /// Waits up to `limit` for pending releases.
-    pub(crate) async fn drain(&self, limit: Duration) {
-        let drained = async {
-            loop {
-                let notified = self.drained_async.notified();
-                rt::pin!(notified);
-                notified.as_mut().enable();
-                if self.state().jobs.is_empty() {
-                    return;
-                }
-                notified.await;
-            }
-        };
-        let _in_time = rt::timeout(limit, drained).await;
-    }
-
-    /// Returns an error for each lease whose release is still unconfirmed.
-    pub(crate) fn unreleased(&self, store: &Arc<str>) -> Vec<Error> {
-        let mut jobs = self.state().jobs.unconfirmed();
-        let mut tokens = HashSet::new();
-        jobs.retain(|job| tokens.insert(job.token));
-        let pending = || Error::unreleased(StoreError::unknown("the release was still pending"));
-        jobs.into_iter()
-            .map(|job| job.last_error.unwrap_or_else(pending).with_lock(&job.names, store))
-            .collect()
-    }
-
-    /// Ends all leases, since the client is closed.
-    pub(crate) fn close(&self, context: &Context) {
-        for cell in self.leases() {
-            if matches!(cell.state(), LeaseState::Held | LeaseState::Suspect) {
-                context.lose(&cell, LossReason::Closed);
-            } else {
-                context.lose(&cell, LossReason::Expired);
-            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! The keeper thread's event loop.
 //!
-//! The loop never waits for the store. It spawns each renewal batch and release as a task.
+//! The loop waits for the store only to close it. It spawns each renewal batch and release as a task.
 
 use std::{
     future::{Future, poll_fn},
@@ -46,16 +46,20 @@ const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(1);
 async fn event_loop(context: &Arc<Context>) {
     loop {
         let tick = context.keeper.tick(context.schedule(), context.clock.now());
+        if tick.close_store {
+            context.store.close().await;
+        }
         if tick.over {
             return;
         }
-        for (id, job) in tick.jobs {
-            try_spawn(job.run(id, Arc::clone(context)));
-        }
+        // Renewals go first, so that they do not queue behind releases on the connection.
         for due in tick.due {
             if let Some(batch) = Batch::new(context, due) {
                 try_spawn(batch.run());
             }
+        }
+        for (id, job) in tick.jobs {
+            try_spawn(job.run(id, Arc::clone(context)));
         }
         let woken = context.keeper.wake.notified();
         rt::first(woken, context.clock.sleep_until(tick.next)).await;

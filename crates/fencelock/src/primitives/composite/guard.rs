@@ -123,8 +123,8 @@ impl CompositeGuard {
         CompositeHeld { parts: self.guards().iter().map(Guard::held).collect() }
     }
 
-    pub(crate) fn around(&self) -> Vec<ScopedLock> {
-        self.guards().iter().map(Guard::around).collect()
+    pub(crate) fn begin_work(&self) -> Vec<ScopedLock> {
+        self.guards().iter().map(Guard::begin_work).collect()
     }
 
     pub(crate) fn check_live(&self) -> Result<(), Error> {

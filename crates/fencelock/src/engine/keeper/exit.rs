@@ -1,0 +1,137 @@
+//! Delays the exit of the process until the keepers have sent their pending releases.
+//!
+//! A guard that is dropped as `main` returns only queues its release, and a client in a static is
+//! never dropped. The keeper thread still runs during exit handlers, so one of them waits for it.
+//! Locks whose guards still exist are not released, because their work may be running.
+
+use std::{
+    iter,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    time::Duration,
+};
+
+use fencelock_core::Moment;
+use fencelock_store::rt;
+
+use super::{Keeper, sys};
+use crate::engine::context::{Context, Settings};
+
+/// The keeper may first need a connection of its own, with discovery, TLS and script loading.
+const ROUND_TRIPS: u32 = 16;
+/// Allows for a busy machine, and for releases whose round trip is unknown.
+const MIN_PATIENCE: Duration = Duration::from_secs(1);
+/// The longest delay, however many releases the stores are still confirming.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+static FIRST: OnceLock<Clients> = OnceLock::new();
+
+/// The clients of one process. A forked child has its own list, because a thread of the parent may
+/// have held the mutex at the fork.
+struct Clients {
+    process: u32,
+    contexts: Mutex<Vec<Weak<Context>>>,
+    child: OnceLock<Box<Self>>,
+}
+
+impl Clients {
+    fn new() -> Self {
+        Self { process: rt::process_id(), contexts: Mutex::default(), child: OnceLock::new() }
+    }
+
+    fn contexts(&self) -> MutexGuard<'_, Vec<Weak<Context>>> {
+        self.contexts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Makes the exit of this process wait for the client's pending releases.
+pub(super) fn register(context: &Arc<Context>) {
+    let mut clients = FIRST.get_or_init(|| {
+        // Without the hook, a release that is pending at exit is left to the TTL.
+        let _registered = sys::at_exit(wait_for_releases);
+        Clients::new()
+    });
+    while clients.process != context.process {
+        clients = clients.child.get_or_init(|| Box::new(Clients::new()));
+    }
+    let mut contexts = clients.contexts();
+    if contexts.len() == contexts.capacity() {
+        contexts.retain(|context| context.strong_count() > 0);
+    }
+    contexts.push(Arc::downgrade(context));
+}
+
+/// The exiting thread's thread-locals are already destroyed, so this must not log or use a runtime.
+extern "C" fn wait_for_releases() {
+    let mut lists = iter::successors(FIRST.get(), |list| list.child.get().map(Box::as_ref));
+    let Some(clients) = lists.find(|list| list.process == rt::process_id()) else { return };
+    let contexts: Vec<_> = clients.contexts().iter().filter_map(Weak::upgrade).collect();
+    let start = rt::monotonic_now();
+    let mut waits: Vec<_> = contexts.iter().map(|context| Wait::begin(context, start)).collect();
+    loop {
+        let now = rt::monotonic_now();
+        waits.retain_mut(|wait| wait.continues(now));
+        match waits.first() {
+            Some(wait) if now.saturating_since(start) < EXIT_LIMIT => wait.pause(),
+            _ => break,
+        }
+    }
+    // Dropping the last reference would close a store, which may need thread-locals.
+    std::mem::forget(contexts);
+}
+
+/// The wait for one keeper's releases.
+struct Wait<'a> {
+    keeper: &'a Keeper,
+    /// Jobs that other threads queue during the exit are not waited for.
+    last_job: u64,
+    patience: Duration,
+    confirmed: u64,
+    last_progress: Moment,
+}
+
+impl<'a> Wait<'a> {
+    fn begin(context: &'a Context, now: Moment) -> Self {
+        let state = context.keeper.state();
+        Self {
+            keeper: &context.keeper,
+            last_job: state.jobs.last_id(),
+            patience: patience(&context.settings, state.round_trip),
+            confirmed: state.jobs.confirmed(),
+            last_progress: now,
+        }
+    }
+
+    /// Returns `true` while releases are pending and the store has confirmed one recently.
+    fn continues(&mut self, now: Moment) -> bool {
+        let state = self.keeper.state();
+        if state.jobs.confirmed() != self.confirmed {
+            (self.confirmed, self.last_progress) = (state.jobs.confirmed(), now);
+        }
+        let awaited = |id| state.awaited_by_close < id && id <= self.last_job;
+        now.saturating_since(self.last_progress) < self.patience && state.jobs.any_pending(awaited)
+    }
+
+    fn pause(&self) {
+        drop(self.keeper.drained.wait_timeout(self.keeper.state(), CHECK_INTERVAL));
+    }
+}
+
+/// Returns how long to wait for a confirmation. A store that needs longer than the client's
+/// timeouts cannot be used at all.
+fn patience(settings: &Settings, round_trip: Duration) -> Duration {
+    let timeouts = [settings.discovery, settings.connect_timeout, settings.request_timeout];
+    let most = timeouts.into_iter().fold(Duration::ZERO, Duration::saturating_add);
+    round_trip.saturating_mul(ROUND_TRIPS).max(MIN_PATIENCE).min(most)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patience_follows_the_round_trip_within_the_timeouts() {
+        let of = |millis| patience(&Settings::default(), Duration::from_millis(millis)).as_millis();
+        assert_eq!([0, 1, 150, 60_000].map(of), [1_000, 1_000, 2_400, 3_000]);
+    }
+}

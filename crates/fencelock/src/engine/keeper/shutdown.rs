@@ -1,0 +1,84 @@
+//! Ends the keeper's work when its client is closed or dropped.
+
+use std::{collections::HashSet, sync::PoisonError, time::Duration};
+
+use fencelock_core::{LeaseState, LossReason, Moment};
+use fencelock_store::rt;
+
+use super::Keeper;
+use crate::{engine::context::Context, types::Error};
+
+impl Keeper {
+    /// Waits up to `limit` for pending releases, and lets the thread exit after the last guard.
+    pub(crate) fn clients_gone(&self, limit: Duration) {
+        let end = rt::monotonic_now().saturating_add(limit);
+        let mut state = self.state();
+        state.clients_gone = true;
+        if state.running {
+            self.wake.notify_one();
+        }
+        while !state.jobs.is_empty() {
+            let left = end.saturating_since(rt::monotonic_now());
+            if left.is_zero() {
+                break;
+            }
+            let waited = self.drained.wait_timeout(state, left);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    /// Waits up to `limit` for pending releases.
+    pub(crate) async fn drain(&self, limit: Duration) {
+        let drained = async {
+            loop {
+                let notified = self.drained_async.notified();
+                rt::pin!(notified);
+                notified.as_mut().enable();
+                if self.state().jobs.is_empty() {
+                    return;
+                }
+                notified.await;
+            }
+        };
+        let _in_time = rt::timeout(limit, drained).await;
+    }
+
+    /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
+    /// error for each lock that may still be held.
+    ///
+    /// If a release has not been attempted by then, the thread closes the store after that attempt.
+    pub(crate) async fn close(&self, context: &Context, limit: Duration) -> Vec<Error> {
+        self.end_leases(context);
+        self.drain(limit).await;
+        let mut unconfirmed = self.state().jobs.unconfirmed();
+        if !self.takes_over_closing() {
+            context.store.close().await;
+        }
+        let mut tokens = HashSet::new();
+        unconfirmed.retain(|job| tokens.insert(job.token));
+        unconfirmed.into_iter().map(|job| job.error(&context.display)).collect()
+    }
+
+    fn end_leases(&self, context: &Context) {
+        for cell in self.leases() {
+            if matches!(cell.state(), LeaseState::Held | LeaseState::Suspect) {
+                context.lose(&cell, LossReason::Closed);
+            } else {
+                context.lose(&cell, LossReason::Expired);
+            }
+        }
+        // Record this first, because a caller that cancels `close` has chosen its own time limit.
+        let mut state = self.state();
+        state.awaited_by_close = state.jobs.last_id();
+    }
+
+    /// Returns `true` if the store is still needed, in which case the thread closes it later.
+    fn takes_over_closing(&self) -> bool {
+        let mut state = self.state();
+        let is_needed = state.jobs.any_untried();
+        state.closes_store = is_needed;
+        state.awaited_by_close = if is_needed { 0 } else { u64::MAX };
+        self.wake_by(state, Moment::START);
+        is_needed
+    }
+}
