@@ -1,14 +1,20 @@
 //! Blocking leader election.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{ops::ControlFlow, pin::pin, sync::Arc, time::Duration};
 
 use fencelock_core::{FencingToken, LockName, LossReason};
 use fencelock_store::rt;
 
-use super::{Guard, Held, Mutex, in_child::InChild as _, scope, wrap::blocking};
+use super::{
+    Guard, Held, Mutex,
+    in_child::InChild as _,
+    scope,
+    shutdown::{requested, watching},
+    wrap::blocking,
+};
 use crate::{
     guard::Released,
-    primitives::{Campaigns, Observed},
+    primitives::{Campaigns, Observed, Term},
     types::{Error, Wait},
 };
 
@@ -69,21 +75,79 @@ impl Election {
         let campaigns = Campaigns::new(&self.inner, &info);
         loop {
             let won = self.driver.wait(campaigns.won()).unwrap_or_else(Result::in_child);
-            let guard = Guard::of(won?, &self.driver);
-            let mut broke = false;
-            let term = scope::run(guard, |held: Held| {
-                let leading = crate::primitives::Leading::new(held.inner, Arc::clone(&info));
-                let flow = work(Leading::of(leading, &held.driver));
-                broke = flow.is_break();
-                flow
-            });
-            match term {
-                Ok(ControlFlow::Break(value)) => return Ok(value),
-                Ok(ControlFlow::Continue(())) => {}
-                Err(error) if broke => return Err(error),
-                Err(lost) => tracing::debug!(%lost, "campaigning again"),
+            if let Some(result) = self.term(won?, &info, &mut work).result() {
+                return result;
             }
         }
+    }
+
+    /// Works like [`Election::lead`], but stops gracefully once `shutdown` returns `true`. See
+    /// [`fencelock::Election::lead_until`](crate::Election::lead_until).
+    ///
+    /// `shutdown` is called every 20 ms, and must not block. During a term another thread calls it,
+    /// and the work sees the result through [`Leading::is_revoked`] or [`Leading::revoked_within`].
+    ///
+    /// # Errors
+    ///
+    /// Same as [`fencelock::Election::lead_until`](crate::Election::lead_until), or `Internal` if a
+    /// thread cannot be started.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::{ops::ControlFlow, sync::atomic::{AtomicBool, Ordering}};
+    ///
+    /// let locks = fencelock::blocking::connect("memory:")?;
+    /// let stop = AtomicBool::new(false); // Set by a signal handler.
+    /// locks.election("scheduler").lead_until(|| stop.load(Ordering::Relaxed), "node-1", |leading| {
+    ///     while leading.is_leader() && !leading.is_revoked() {
+    ///         // Do one unit of work.
+    /// #       stop.store(true, Ordering::Relaxed);
+    ///     }
+    ///     ControlFlow::<()>::Continue(())
+    /// })?;
+    /// # Ok::<(), fencelock::Error>(())
+    /// ```
+    pub fn lead_until<T>(
+        &self,
+        mut shutdown: impl FnMut() -> bool + Send,
+        info: impl Into<String>,
+        mut work: impl FnMut(Leading) -> ControlFlow<T>,
+    ) -> Result<Option<T>, Error> {
+        let info: Arc<str> = Arc::from(info.into());
+        let campaigns = Campaigns::new(&self.inner, &info);
+        loop {
+            let won = async { campaigns.won_before(pin!(requested(&mut shutdown))).await };
+            let Some(guard) = self.driver.wait(won).unwrap_or_else(Result::in_child)? else {
+                return Ok(None);
+            };
+            let cell = Arc::clone(guard.cell());
+            let term = || self.term(guard, &info, &mut work);
+            let (term, is_last) = watching(&mut shutdown, &cell, term)?;
+            if is_last {
+                return term.last_result();
+            }
+            if let Some(result) = term.result() {
+                return result.map(Some);
+            }
+        }
+    }
+
+    /// Runs the work of one term and resigns.
+    fn term<T>(
+        &self,
+        guard: crate::guard::Guard,
+        info: &Arc<str>,
+        work: impl FnOnce(Leading) -> ControlFlow<T>,
+    ) -> Term<T> {
+        let mut broke = false;
+        let flow = scope::run(Guard::of(guard, &self.driver), |held: Held| {
+            let leading = crate::primitives::Leading::new(held.inner, Arc::clone(info));
+            let flow = work(Leading::of(leading, &held.driver));
+            broke = flow.is_break();
+            flow
+        });
+        Term { flow, broke }
     }
 
     /// Returns an iterator over leader changes. See
@@ -127,6 +191,7 @@ blocking! {
         fn term() -> Option<FencingToken>;
         fn info() -> &str;
         fn is_leader() -> bool;
+        fn is_revoked() -> bool;
         fn validity_left() -> Duration;
     }
     within {

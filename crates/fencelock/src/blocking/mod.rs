@@ -26,6 +26,7 @@ mod rendezvous;
 mod rwlock;
 mod scope;
 mod semaphore;
+mod shutdown;
 mod wrap;
 
 #[cfg(feature = "quorum")]

@@ -33,4 +33,7 @@ pub use self::{
     semaphore::{LimitChange, Permit, PermitHeld, Semaphore},
 };
 #[cfg(feature = "blocking")]
-pub(crate) use self::{election::Campaigns, run_span::RunSpan};
+pub(crate) use self::{
+    election::{Campaigns, Term},
+    run_span::RunSpan,
+};

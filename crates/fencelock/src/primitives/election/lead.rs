@@ -7,11 +7,14 @@
 //!      +--- transient error: back off and retry; other error: return
 //! ```
 //!
+//! A shutdown cancels a campaign. During a term it acts as a revocation, and ends the loop.
+//!
 //! Each term uses [`scope::run`], so the work finishes or is dropped before the lock is released.
 
 use std::{
     future::Future,
     ops::ControlFlow,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -42,22 +45,79 @@ where
     let campaigns = Campaigns::new(election, &info);
     loop {
         let guard = campaigns.won().await?;
-        let broke = AtomicBool::new(false);
-        let term = scope::run(guard, |held| {
-            let term = work(Leading::new(held, Arc::clone(&info)));
-            async {
-                let flow = term.await;
-                broke.store(flow.is_break(), Ordering::Relaxed);
-                flow
-            }
-        });
-        match term.await {
-            Ok(ControlFlow::Break(value)) => return Ok(value),
-            Ok(ControlFlow::Continue(())) => {}
-            // The finished work may have overlapped another leader, so let the caller decide.
-            Err(error) if broke.load(Ordering::Relaxed) => return Err(error),
-            Err(lost) => tracing::debug!(%lost, "campaigning again"),
+        if let Some(result) = term(guard, &info, &mut work).await.result() {
+            return result;
         }
+    }
+}
+
+pub(super) async fn lead_until<T>(
+    election: &Election,
+    shutdown: impl Future,
+    info: String,
+    mut work: impl AsyncFnMut(Leading) -> ControlFlow<T>,
+) -> Result<Option<T>, Error> {
+    let info: Arc<str> = Arc::from(info);
+    let campaigns = Campaigns::new(election, &info);
+    let mut shutdown = pin!(async { drop(shutdown.await) });
+    loop {
+        let Some(guard) = campaigns.won_before(shutdown.as_mut()).await? else { return Ok(None) };
+        let (cell, work) = (Arc::clone(guard.cell()), &mut work);
+        let mut term = pin!(term(guard, &info, |leading| async move { work(leading).await }));
+        rt::select! {
+            biased;
+            () = &mut shutdown => {}
+            ended = &mut term => match ended.result() {
+                Some(result) => return result.map(Some),
+                None => continue,
+            },
+        }
+        cell.set_revoked();
+        return term.await.last_result();
+    }
+}
+
+/// Runs the work of one term and resigns.
+async fn term<Fut, T>(guard: Guard, info: &Arc<str>, work: impl FnOnce(Leading) -> Fut) -> Term<T>
+where
+    Fut: Future<Output = ControlFlow<T>>,
+{
+    let broke = AtomicBool::new(false);
+    let flow = scope::run(guard, |held| {
+        let work = work(Leading::new(held, Arc::clone(info)));
+        async {
+            let flow = work.await;
+            broke.store(flow.is_break(), Ordering::Relaxed);
+            flow
+        }
+    });
+    Term { flow: flow.await, broke: broke.into_inner() }
+}
+
+/// The outcome of one term.
+pub(crate) struct Term<T> {
+    pub(crate) flow: Result<ControlFlow<T>, Error>,
+    /// Whether the work returned `Break`, even if leadership was then found to be lost.
+    pub(crate) broke: bool,
+}
+
+impl<T> Term<T> {
+    /// Returns the result of the loop, or `None` if the candidate should campaign again.
+    pub(crate) fn result(self) -> Option<Result<T, Error>> {
+        match self.flow {
+            Ok(flow) => flow.break_value().map(Ok),
+            // The finished work may have overlapped another leader, so let the caller decide.
+            Err(error) if self.broke => Some(Err(error)),
+            Err(lost) => {
+                tracing::debug!(%lost, "campaigning again");
+                None
+            }
+        }
+    }
+
+    /// Returns the result of the loop after a shutdown.
+    pub(crate) fn last_result(self) -> Result<Option<T>, Error> {
+        self.flow.map(ControlFlow::break_value)
     }
 }
 
@@ -69,6 +129,23 @@ pub(crate) struct Campaigns {
 impl Campaigns {
     pub(crate) fn new(election: &Election, info: &str) -> Self {
         Self { mutex: election.mutex(info) }
+    }
+
+    /// Works like [`Campaigns::won`], but returns `None` once `shutdown` has completed.
+    pub(crate) async fn won_before(
+        &self,
+        mut shutdown: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<Option<Guard>, Error> {
+        let won = rt::select! {
+            biased;
+            () = &mut shutdown => return Ok(None),
+            won = self.won() => won,
+        };
+        // The shutdown may have arrived during the poll that ended the campaign.
+        if rt::once(shutdown).await.is_some() {
+            return Ok(None);
+        }
+        won.map(Some)
     }
 
     /// Waits until this candidate is elected, retrying transient errors.

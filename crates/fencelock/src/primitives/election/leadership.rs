@@ -173,7 +173,14 @@ impl Leading {
         self.held.lost().await
     }
 
-    /// Waits until a client asks the leader to step down. See [`Leadership::revoked`].
+    /// Returns `true` if the leader has been asked to step down. See [`Leading::revoked`].
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.held.is_revoked()
+    }
+
+    /// Waits until the leader is asked to step down, by [a client](crate::Client::revoke) or by the
+    /// shutdown of [`lead_until`](crate::Election::lead_until).
     ///
     /// Work that can stop early should select on this and return
     /// [`Continue`](std::ops::ControlFlow::Continue).
@@ -181,6 +188,7 @@ impl Leading {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[doc(alias = "shutdown")]
     pub async fn revoked(&self) {
         self.held.revoked().await;
     }

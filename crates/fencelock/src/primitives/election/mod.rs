@@ -20,7 +20,7 @@ mod observe;
 use std::{fmt, future::Future, ops::ControlFlow, time::Duration};
 
 #[cfg(feature = "blocking")]
-pub(crate) use self::lead::Campaigns;
+pub(crate) use self::lead::{Campaigns, Term};
 pub use self::{
     leadership::{Leadership, Leading},
     observe::{Leader, Observation, Observed},
@@ -163,6 +163,8 @@ impl Election {
     /// resigning. Spawned tasks are not cancelled, so keep them in a collection that aborts them on
     /// drop. Blocking code must check [`Leading::is_leader`].
     ///
+    /// Use [`Election::lead_until`] in a program that shuts down gracefully.
+    ///
     /// # Errors
     ///
     /// Same as [`Election::campaign`], except that once the store has been reached, [transient
@@ -195,6 +197,57 @@ impl Election {
         Fut: Future<Output = ControlFlow<T>>,
     {
         lead::lead(self, info.into(), work).await
+    }
+
+    /// Works like [`Election::lead`], but stops gracefully when `shutdown` completes.
+    ///
+    /// - A standby leaves the queue and returns `None`. It never starts `work` after the shutdown.
+    /// - A leader is asked to step down: [`Leading::revoked`] completes. The lease is renewed until
+    ///   `work` returns, and the leader then resigns.
+    ///
+    /// Returns the value of a `Break`, or `None` if the work returned `Continue` after the
+    /// shutdown.
+    ///
+    /// `work` may be an async closure that keeps state across terms. In a spawned task it must own
+    /// that state (`async move`), because the compiler cannot prove a borrowing one to be `Send`.
+    ///
+    /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Election::lead`]. Also returns `Lost` if leadership is lost after the shutdown,
+    /// which cancels the work.
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`Election::lead`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), fencelock::Error> {
+    /// # let locks = fencelock::connect("memory:").await?;
+    /// use std::ops::ControlFlow;
+    ///
+    /// # let shutdown = tokio::time::sleep(std::time::Duration::from_millis(10));
+    /// let mut terms = Vec::new();
+    /// let election = locks.election("scheduler");
+    /// election.lead_until(shutdown, "node-1", async |leading| {
+    ///     terms.push(leading.term());
+    ///     leading.revoked().await;
+    ///     // Finish the current job here, while still the leader.
+    ///     ControlFlow::<()>::Continue(())
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn lead_until<T>(
+        &self,
+        shutdown: impl Future,
+        info: impl Into<String>,
+        work: impl AsyncFnMut(Leading) -> ControlFlow<T>,
+    ) -> Result<Option<T>, Error> {
+        lead::lead_until(self, shutdown, info.into(), work).await
     }
 
     /// Returns a stream of leader changes, starting with the current state.

@@ -1,0 +1,58 @@
+//! Watches the shutdown condition of a blocking `lead_until`.
+
+use std::{
+    future::poll_fn,
+    panic,
+    sync::mpsc::{self, RecvTimeoutError},
+    task::Poll,
+    thread,
+    time::Duration,
+};
+
+use fencelock_store::rt;
+
+use crate::{
+    lease::LeaseCell,
+    types::{Error, ErrorKind},
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Waits until `shutdown` returns `true`. Every poll calls it, so the result is never stale.
+pub(super) async fn requested(mut shutdown: impl FnMut() -> bool) {
+    loop {
+        let check = poll_fn(|_| if shutdown() { Poll::Ready(()) } else { Poll::Pending });
+        if rt::timeout(CHECK_INTERVAL, check).await.is_some() {
+            return;
+        }
+    }
+}
+
+/// Runs `term` while another thread revokes `cell` once `shutdown` returns `true`. Also returns
+/// whether that happened.
+pub(super) fn watching<T>(
+    mut shutdown: impl FnMut() -> bool + Send,
+    cell: &LeaseCell,
+    term: impl FnOnce() -> T,
+) -> Result<(T, bool), Error> {
+    thread::scope(|scope| {
+        let (running, ended) = mpsc::channel::<()>();
+        let watch = move || {
+            while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if shutdown() {
+                    cell.set_revoked();
+                    return true;
+                }
+            }
+            false
+        };
+        let watcher = thread::Builder::new().name("fencelock-shutdown".to_owned());
+        let watcher = watcher.spawn_scoped(scope, watch).map_err(|error| {
+            let what = format!("failed to start the thread that watches for a shutdown: {error}");
+            Error::new(ErrorKind::Internal, what)
+        })?;
+        let output = term();
+        drop(running);
+        Ok((output, watcher.join().unwrap_or_else(|panic| panic::resume_unwind(panic))))
+    })
+}
