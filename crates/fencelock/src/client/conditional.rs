@@ -28,7 +28,7 @@ pub(crate) async fn if_held(
         ));
     };
     let names = Names::one(name.clone());
-    let named = |error| context.store_error(error).with_names(&names);
+    let named = |error| Error::from_non_acquire(error).with_lock(&names, &context.display);
     let by = || context.call_limit(Moment::NEVER);
     // A view has only the token's hash, and the store compares the token itself.
     let inspect = InspectRequest::new(name);

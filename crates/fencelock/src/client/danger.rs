@@ -60,7 +60,7 @@ impl<'a> Danger<'a> {
         request.retain = context.settings.retain;
         let by = context.call_limit(Moment::NEVER);
         let response = context.call(context.store.force_release(&request, by)).await;
-        match response.result.map_err(|error| named(Error::from_store(error)))?.answer {
+        match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
             Forced::Removed(holder) => Ok(Some(HolderView::of(&holder))),
             Forced::WasFree => Ok(None),
             Forced::Foreign(kind) => {

@@ -55,7 +55,7 @@ impl ClientBuilder {
         let by = store.clock().now().saturating_add(self.settings.request_timeout);
         let reply = store.initialise(max_ttl, if_used, by).await;
         store.close().await;
-        let reply = reply.map_err(Error::from_store)?;
+        let reply = reply.map_err(Error::from_non_acquire)?;
         Ok(reply.answer)
     }
 }

@@ -131,7 +131,10 @@ impl Client {
         context.check_open()?;
         let by = context.call_limit(Moment::NEVER);
         let response = context.call(context.store.connect(by)).await;
-        response.result.map(|reply| reply.answer).map_err(|error| context.store_error(error))
+        response
+            .result
+            .map(|reply| reply.answer)
+            .map_err(|error| Error::from_non_acquire(error).with_store(&context.display))
     }
 
     /// Returns a handle to an existing lease, identified by its token.
@@ -223,7 +226,7 @@ impl Client {
         let request = InspectRequest::new(name);
         let by = context.call_limit(Moment::NEVER);
         let response = context.call(context.store.inspect(&request, by)).await;
-        let reply = response.result.map_err(|error| named(Error::from_store(error)))?;
+        let reply = response.result.map_err(|error| named(Error::from_non_acquire(error)))?;
         let unknown = || named(Error::unexpected_reply());
         Inspection::of(reply.answer).ok_or_else(unknown)
     }

@@ -30,7 +30,7 @@ pub(crate) async fn revoke(context: &Arc<Context>, name: LockName) -> Result<Rev
     let request = RevokeRequest::new(name);
     let by = context.call_limit(Moment::NEVER);
     let response = context.call(context.store.revoke(&request, by)).await;
-    match response.result.map_err(|error| named(Error::from_store(error)))?.answer {
+    match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
         fencelock_core::Revoked::Requested(holder) => {
             Ok(Revoked::Requested(HolderView::of(&holder)))
         }
@@ -77,12 +77,16 @@ pub(crate) async fn revoke_within(
                 _ => return Ok(Revoked::Released),
             },
             Err(error) if error.is_passing() => Some(error),
-            Err(error) => return Err(context.store_error(error).with_names(&names)),
+            Err(error) => {
+                return Err(Error::from_non_acquire(error).with_lock(&names, &context.display));
+            }
         };
         if context.clock.now() >= end {
             return match failure {
                 None => Ok(Revoked::Requested(holder)),
-                Some(error) => Err(context.store_error(error).with_names(&names)),
+                Some(error) => {
+                    Err(Error::from_non_acquire(error).with_lock(&names, &context.display))
+                }
             };
         }
     }

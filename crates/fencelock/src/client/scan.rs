@@ -46,7 +46,10 @@ impl Scan {
         context.check_open()?;
         let by = context.call_limit(Moment::NEVER);
         let call = context.call(context.store.list(&self.request, by)).await;
-        let page = call.result.map_err(|error| context.store_error(error))?.answer;
+        let page = call
+            .result
+            .map_err(|error| Error::from_non_acquire(error).with_store(&context.display))?
+            .answer;
         self.is_done = page.next.is_none();
         self.request.cursor = page.next;
         let locks = page.locks.into_iter();

@@ -151,18 +151,22 @@ impl Guard {
                 }
             }
             Ok(Renewed::NotHeld(why)) => context.lose(cell, loss_reason(&why)),
-            Ok(_) => {
-                cell.renewal_failed(Error::unconfirmed_renewal(), context.clock.now());
-                return Err(named(Error::unconfirmed_renewal()));
-            }
-            Err(error) => {
-                let error = Error::from_store(error);
-                cell.renewal_failed(error.clone(), context.clock.now());
-                self.check_live()?;
-                return Err(named(error));
-            }
+            Ok(_) => return self.renewal_failed(Error::unconfirmed_renewal()),
+            Err(error) => return self.renewal_failed(Error::from_store(error)),
         }
         self.check_live()
+    }
+
+    fn renewal_failed(&self, error: Error) -> Result<(), Error> {
+        self.cell.renewal_failed(error.clone(), self.context.clock.now());
+        self.check_live()?;
+        Err(self.still_valid(error))
+    }
+
+    /// Completes the error of a request that left the deadline unchanged.
+    fn still_valid(&self, error: Error) -> Error {
+        let hint = "the lease stays valid until its current deadline";
+        error.with_hint(hint).with_lock(self.names(), &self.context.display)
     }
 
     /// Returns why the last renewal failed, or `None` if it succeeded or none has finished.

@@ -73,6 +73,8 @@ impl TokenLease {
         let named = |error: Error| error.with_lock(&self.names, &self.context.display);
         self.context.check_open()?;
         let ttl = checked_ttl(&self.context, ttl).map_err(named)?;
+        let hint = "the lease was not released, but rely only on its previous expiry";
+        let failed = |error: Error| named(error.with_hint(hint));
         let request = self.renew_request(ttl);
         let end = self.context.clock.now().saturating_add(RENEW_LIMIT);
         let mut previous = None;
@@ -88,16 +90,16 @@ impl TokenLease {
                 Err(error) if error.is_passing() && next < end => {
                     // A store that has never replied probably has the wrong address.
                     if error.outcome() == Outcome::NotDone && !self.context.was_reached() {
-                        return Err(named(Error::from_store(error)));
+                        return Err(failed(Error::from_store(error)));
                     }
                     previous = Some(error);
                 }
                 Err(error) => {
                     let error = self.context.last_cause(error, previous, end);
-                    return Err(named(Error::from_store(error)));
+                    return Err(failed(Error::from_store(error)));
                 }
                 Ok(_) if next < end => {}
-                Ok(_) => return Err(named(Error::unconfirmed_renewal())),
+                Ok(_) => return Err(failed(Error::unconfirmed_renewal())),
             }
             self.context.clock.sleep_until(next.min(Moment::NEVER)).await;
             rt::yield_now().await;

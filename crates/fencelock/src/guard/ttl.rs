@@ -31,12 +31,14 @@ impl Guard {
             return Ok(None);
         }
         let found = stored_ttl(self.context(), self.cell().renew_request()).await;
-        match found.map_err(|error| self.context().store_error(error).with_names(self.names()))? {
-            Ok(left) => Ok(self.is_valid().then_some(left)),
-            Err(reason) => {
+        match found {
+            Ok(Ok(left)) => Ok(self.is_valid().then_some(left)),
+            Ok(Err(reason)) => {
                 self.context().lose(self.cell(), reason);
                 Ok(None)
             }
+            Err(_) if !self.is_valid() => Ok(None),
+            Err(error) => Err(self.still_valid(Error::from_store(error))),
         }
     }
 
@@ -58,7 +60,8 @@ impl Guard {
     /// that is already in flight can still leave the old ttl in the store.
     ///
     /// # Errors
-    /// See [`Guard::renew`].
+    /// See [`Guard::renew`]. If only the second request fails, the guard already counts on no more
+    /// than `ttl`.
     ///
     /// # Cancel safety
     /// This method is cancel safe. If it is cancelled or a reply is lost, the request may still
@@ -84,7 +87,10 @@ impl Guard {
             context.lose(cell, loss_reason(why));
         }
         self.check_live()?;
-        result.map(drop).map_err(|error| context.store_error(error).with_names(self.names()))
+        let hint =
+            "the lease is now valid for at most the new ttl, but the store may keep it longer";
+        let failed = |error| context.store_error(error).with_names(self.names()).with_hint(hint);
+        result.map(drop).map_err(failed)
     }
 
     /// Calls [`Guard::refresh`], retrying transient store errors according to `retry`.
@@ -120,9 +126,8 @@ impl TokenLease {
     pub async fn ttl(&self) -> Result<Option<Duration>, Error> {
         self.context.check_open()?;
         let found = stored_ttl(&self.context, self.renew_request(Ttl::MIN)).await;
-        found
-            .map(Result::ok)
-            .map_err(|error| self.context.store_error(error).with_names(self.names()))
+        let named = |error: Error| error.with_lock(self.names(), &self.context.display);
+        found.map(Result::ok).map_err(Error::from_non_acquire).map_err(named)
     }
 
     /// Asks the store whether the token still holds the lock.
@@ -153,7 +158,8 @@ impl TokenLease {
         let error = match shorten(context, &lease, Moment::NEVER).await.map(|reply| reply.answer) {
             Ok(Shortened::NotHeld(why)) => Error::lost(loss_reason(&why), None),
             Ok(_) => return Ok(()),
-            Err(error) => Error::from_store(error),
+            Err(error) => Error::from_store(error)
+                .with_hint("the lease has at least the new ttl, but may not have been shortened"),
         };
         Err(error.with_lock(self.names(), &context.display))
     }

@@ -98,7 +98,7 @@ impl Latch {
         let request = SetLimitRequest::new(name.clone(), self.count);
         let by = context.call_limit(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
-        match response.result.map_err(|error| named(Error::from_store(error)))?.answer {
+        match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
             LimitSet::Set { before, .. } => Ok(before.is_none()),
             LimitSet::Foreign(kind) => Err(named(Error::foreign(name, &kind, plan.mode()))),
             _ => Err(named(Error::unexpected_reply())),

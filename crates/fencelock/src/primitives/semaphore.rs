@@ -271,7 +271,7 @@ impl Semaphore {
         request.retain = context.settings.retain;
         let by = context.call_limit(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
-        let failed = |error| match Error::from_store(error) {
+        let failed = |error| match Error::from_non_acquire(error) {
             error if error.is_unknown() => named(error).with_hint("it is safe to retry"),
             error => named(error),
         };

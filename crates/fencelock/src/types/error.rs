@@ -132,6 +132,15 @@ impl Error {
         mapped
     }
 
+    /// Converts the failure of a request that cannot acquire a lock, so that none is being released.
+    pub(crate) fn from_non_acquire(error: StoreError) -> Self {
+        let error = Self::from_store(error);
+        match error.kind() {
+            ErrorKind::Unknown => error.with_hint("the store may have executed the request"),
+            _ => error,
+        }
+    }
+
     pub(crate) fn unexpected_reply() -> Self {
         Self::new(ErrorKind::Internal, "unexpected reply from the store")
     }

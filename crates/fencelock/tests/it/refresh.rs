@@ -1,8 +1,8 @@
-//! `refresh` and re-takes when requests are delayed or reordered.
+//! `refresh` and re-takes when requests fail or are delayed or reordered.
 
 use fencelock::{
     Renew,
-    store::{Fault, Verb},
+    store::{Fault, StoreErrorKind, Verb},
 };
 
 use crate::world::{World, millis, now, secs, take, until};
@@ -62,4 +62,57 @@ async fn a_delayed_retake_does_not_displace_a_later_one() {
     world.faulty.let_go();
     assert!(delayed.await.unwrap().granted().is_none());
     assert!(later.is_owned().await.unwrap());
+}
+
+/// Fails the next request of `verb` with an unknown outcome, and returns the message of `call`.
+async fn unanswered<T: std::fmt::Debug>(
+    world: &World,
+    verb: Verb,
+    call: impl Future<Output = Result<T, fencelock::Error>>,
+) -> String {
+    let before = world.faulty.calls(verb);
+    world.faulty.plan(verb, Fault::HoldRequest);
+    let mut call = Box::pin(call);
+    while world.faulty.calls(verb) == before {
+        assert!(now(&mut call).is_none());
+    }
+    world.clock.advance(secs(2));
+    let error = call.await.unwrap_err();
+    assert!(error.is_unknown() && !error.to_string().contains("being released"), "{error}");
+    error.to_string()
+}
+
+#[tokio::test]
+async fn guard_errors_describe_the_remaining_validity() {
+    let world = World::reached().await;
+    let guard = take(world.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
+    let deadline = guard.deadline();
+    world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+    for message in [
+        guard.renew(secs(900)).await.unwrap_err().to_string(),
+        unanswered(&world, Verb::Renew, guard.renew(secs(900))).await,
+        unanswered(&world, Verb::Renew, guard.refresh(secs(10))).await,
+        unanswered(&world, Verb::Inspect, guard.ttl()).await,
+    ] {
+        assert!(message.ends_with("stays valid until its current deadline"), "{message}");
+    }
+    assert_eq!(guard.deadline(), deadline);
+    let message = unanswered(&world, Verb::Shorten, guard.refresh(secs(10))).await;
+    assert!(message.contains("valid for at most the new ttl"), "{message}");
+    assert!(guard.is_valid() && guard.validity_left() < secs(10) && world.left("k") > secs(10));
+}
+
+#[tokio::test]
+async fn errors_without_a_guard_do_not_announce_a_release() {
+    let world = World::reached().await;
+    let ticket = take(world.mutex("k").ttl(secs(600))).await.leak().await.unwrap();
+    let lease = world.client.ticket_lease(&ticket);
+    let message = unanswered(&world, Verb::Renew, lease.renew(secs(900))).await;
+    assert!(message.contains("previous expiry"), "{message}");
+    let message = unanswered(&world, Verb::Shorten, lease.refresh(secs(60))).await;
+    assert!(message.contains("may not have been shortened"), "{message}");
+    unanswered(&world, Verb::Inspect, lease.ttl()).await;
+    unanswered(&world, Verb::Inspect, world.client.inspect("k")).await;
+    unanswered(&world, Verb::Revoke, world.client.revoke("k")).await;
+    assert!(world.is_held("k"));
 }
