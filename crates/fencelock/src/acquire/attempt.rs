@@ -16,12 +16,11 @@ use fencelock_core::{
 };
 use fencelock_store::{Outcome, Reply, StoreError, rt};
 
-use super::{
-    plan::{LeaseOptions, Plan},
-    retake,
-};
+use super::{plan::LeaseOptions, retake, wait_state::WaitState};
 use crate::{
-    engine::{Context, InFlight, REQUEST_IN_FLIGHT, Response, release_unconfirmed},
+    engine::{
+        Context, InFlight, Permit, REQUEST_IN_FLIGHT, Response, Traffic, release_unconfirmed,
+    },
     guard::Guard,
     lease::{Granted, LeaseCell, LeaseInfo, StrayCopies, Subscriber},
     types::{Error, ErrorKind, limits, metadata, sync::try_spawn},
@@ -40,20 +39,35 @@ pub(crate) enum AttemptResult {
     UsedUp(Error),
 }
 
-/// Makes one attempt that ends by `limit`.
-pub(crate) async fn attempt(
-    context: &Arc<Context>,
-    plan: &Plan,
-    limit: Moment,
-) -> Result<AttemptResult, Error> {
+/// Makes one attempt, and another if the caller's own delay spoiled it.
+pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+    let mut result = attempt(wait).await?;
+    if matches!(result, AttemptResult::Failed(_)) && wait.is_owed_an_attempt() {
+        result = Box::pin(attempt(wait)).await?;
+    }
+    Ok(match result {
+        AttemptResult::Failed(error) => AttemptResult::Failed(wait.explain(error)),
+        other => other,
+    })
+}
+
+/// Makes one attempt with a fresh token.
+pub(super) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+    let WaitState { context, plan, .. } = *wait;
     context.keeper.start()?;
     let mut pending = PendingAcquire::new(context, plan.fresh_request(), plan.lease_options);
+    if let Err(error) = pending.admit(wait).await {
+        return pending.failed(error).map(AttemptResult::Failed);
+    }
+    let limit = wait.begin_attempt();
     pending.set_subscriber(context.subscriptions.live());
     if let Some(chosen) = plan.chosen_token() {
         if pending.value.is_some() && !plan.is_raw() {
             pending.make_value_unique()?;
         }
+        let by = context.call_limit(limit);
         if let Err(error) = Box::pin(pending.prepare_retake(chosen, plan.is_raw(), limit)).await {
+            wait.note_delay(by);
             // No acquire has been sent, whatever became of the inspection.
             let error = match error.outcome() {
                 Outcome::NotDone => error,
@@ -69,8 +83,7 @@ pub(crate) async fn attempt(
             // The client was closed while this call waited.
             context.check_open()?;
         }
-        let now = context.clock.now();
-        let response = pending.send(now, context.call_limit_from(now, limit)).await;
+        let response = pending.send(wait).await;
         match response.result {
             Ok(reply) => {
                 let received = response.received.unwrap_or_else(|| context.clock.now());
@@ -80,7 +93,7 @@ pub(crate) async fn attempt(
                 });
             }
             Err(error) => {
-                let transient = error.is_passing();
+                let (transient, limit) = (error.is_passing(), wait.request_limit());
                 let next = context.clock.now().saturating_add(pause);
                 if !transient || !pending.is_uncertain() || next >= limit {
                     let error = context.last_cause(error, previous, limit);
@@ -105,6 +118,8 @@ pub(crate) struct PendingAcquire {
     lease_options: LeaseOptions,
     subscriber: Option<Arc<Subscriber>>,
     in_flight: InFlight,
+    /// Kept until the store has certainly read the request.
+    permit: Option<Permit>,
     /// Whether the token is in the store's queue.
     queued: bool,
     /// The value that the request writes, if the store compares whole values.
@@ -126,6 +141,7 @@ impl PendingAcquire {
             lease_options,
             subscriber: None,
             in_flight: InFlight::default(),
+            permit: None,
             queued: false,
             latest: None,
         }
@@ -209,17 +225,39 @@ impl PendingAcquire {
         });
     }
 
-    pub(crate) async fn send(&mut self, now: Moment, by: Moment) -> Response<Acquired> {
-        self.request.deadline = self.in_flight.add(&self.context, by);
-        let context = &self.context;
-        let response = context.call_at(now, context.store.acquire(&self.request, by)).await;
+    /// Waits for room in the client's window, unless this request has a permit that it has not used.
+    async fn admit(&mut self, wait: &WaitState<'_>) -> Result<(), StoreError> {
+        let is_follow_up = self.queued || self.is_uncertain();
+        if self.permit.is_none() || is_follow_up {
+            self.permit = None;
+            let traffic = if is_follow_up { Traffic::FollowUp } else { Traffic::Acquire };
+            let (names, limit) = (&self.request.names, wait.admission_limit());
+            self.permit = Some(Permit::acquire(&self.context, names, traffic, limit).await?);
+        }
+        Ok(())
+    }
+
+    /// Sends the request once there is room for it. Its timeout counts from then.
+    pub(crate) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
+        let admitted = self.admit(wait).await;
+        let (context, now) = (&self.context, self.context.clock.now());
+        let (Ok(()), Some(permit)) = (&admitted, &self.permit) else {
+            let error = admitted.expect_err("an admitted request has a permit");
+            return Response { sent: now, received: None, result: Err(error) };
+        };
+        let by = context.call_limit_from(now, wait.request_limit());
+        self.request.deadline = self.in_flight.add(context, by);
+        let call = context.call_at(now, context.store.acquire(&self.request, by));
+        let response = permit.send(context, now, call, |it| it.result.is_ok()).await;
         let certain = match &response.result {
             Ok(_) => true,
             Err(error) => error.outcome() == Outcome::NotDone,
         };
         if certain {
             self.in_flight.count -= 1;
+            self.permit = None;
         }
+        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_passing));
         response
     }
 
@@ -420,6 +458,7 @@ impl Drop for PendingAcquire {
         release.retain = self.request.retain;
         release.value = self.value.take();
         self.become_latest();
-        release_unconfirmed(&self.context, release, &self.in_flight, self.request.ttl);
+        let (ttl, permit) = (self.request.ttl, self.permit.take());
+        release_unconfirmed(&self.context, release, &self.in_flight, ttl, permit);
     }
 }

@@ -19,6 +19,7 @@ use fencelock_store::rt;
 use super::{
     attempt::{AttemptResult, PendingAcquire},
     polling::{AFTER_LEASE_END, ONE_TICK, Pace, jitter},
+    retake,
     wait_state::WaitState,
 };
 use crate::{
@@ -63,6 +64,9 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
             }
             AttemptResult::Queued(queued, _) => {
                 wait.busy(&queued.busy);
+                if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
+                    return Ok(guard);
+                }
                 wake_winner(context, wait.plan.names(), wait.plan.mode(), wait.end).await;
                 if !ballots.sleep(wait, &queued.busy).await {
                     return Err(wait.expired());
@@ -71,6 +75,9 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
             }
             AttemptResult::Busy(busy) => {
                 wait.busy(&busy);
+                if let Some(guard) = retake::if_carried(wait, &busy).await? {
+                    return Ok(guard);
+                }
                 // Subscribing pays off only now that the caller has to wait.
                 let is_first = !std::mem::replace(&mut ballots.listens, true);
                 if !is_first && !pace.sleep(busy.holder.remaining).await {
@@ -113,7 +120,7 @@ struct QueueEntries {
 }
 
 impl Ballots {
-    async fn next(&mut self, wait: &WaitState<'_>) -> Result<AttemptResult, Error> {
+    async fn next(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
         let (context, plan) = (wait.context, wait.plan);
         context.check_open()?;
         context.keeper.start()?;
@@ -133,8 +140,8 @@ impl Ballots {
         if pending.request().listener.is_some() {
             pending.request_enqueue(PlaceRequest::new(plan.ttl(), LIVE), 0);
         }
-        let now = context.clock.now();
-        let response = pending.send(now, context.call_limit_from(now, wait.limit())).await;
+        wait.listen_at(&mailbox);
+        let response = pending.send(wait).await;
         let tried = match response.result {
             Ok(reply) => {
                 let received = response.received.unwrap_or_else(|| context.clock.now());
@@ -169,7 +176,7 @@ impl Ballots {
     async fn sleep(&mut self, wait: &WaitState<'_>, busy: &Busy) -> bool {
         let Some(entries) = &self.entries else { return true };
         let clock = &wait.context.clock;
-        let interval = POLL_INTERVAL - jitter(POLL_INTERVAL / 4);
+        let interval = retake::interval(wait.plan, POLL_INTERVAL - jitter(POLL_INTERVAL / 4));
         let lease_end = busy.holder.remaining.map(|left| left.saturating_add(ONE_TICK));
         let poll_at = clock.now().saturating_add(interval.min(lease_end.unwrap_or(interval)));
         let poll_at = poll_at.min(wait.last_check(clock.now()));

@@ -83,7 +83,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    async fn send(&mut self, wait: &WaitState<'_>) -> Result<AttemptResult, Error> {
+    async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
         let (context, plan) = (wait.context, wait.plan);
         context.check_open()?;
         context.keeper.start()?;
@@ -101,8 +101,8 @@ impl Waiter {
         if pending.request().listener.is_some() {
             pending.request_enqueue(PlaceRequest::new(plan.ttl(), POLL_INTERVAL), 0);
         }
-        let now = context.clock.now();
-        let response = pending.send(now, context.call_limit_from(now, wait.limit())).await;
+        wait.listen_at(&self.mailbox);
+        let response = pending.send(wait).await;
         match response.result {
             Ok(reply) => {
                 let received = response.received.unwrap_or_else(|| context.clock.now());

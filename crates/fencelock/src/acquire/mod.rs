@@ -8,8 +8,11 @@
 //!   no notifications:                 retry on a timer (polling)
 //! ```
 //!
-//! All strategies send through [`attempt::PendingAcquire`], which turns a grant into a guard.
+//! In all but the first, [`admission`] limits how many tasks wait at the store for one name. All
+//! send through [`attempt::PendingAcquire`], which applies back-pressure and turns a grant into a
+//! guard.
 
+mod admission;
 mod attempt;
 mod ballots;
 mod barging;
@@ -21,18 +24,19 @@ mod options;
 mod plan;
 mod polling;
 mod queue_entry;
+mod queues;
 mod retake;
 mod wait_state;
 
 use std::sync::Arc;
 
-use fencelock_core::{Moment, RetryStrategy};
+use fencelock_core::RetryStrategy;
 use fencelock_store::Hints;
 
-use self::attempt::{AttemptResult, attempt};
+use self::attempt::AttemptResult;
 pub(crate) use self::{
-    instrument::AcquireTrace, local_queue::LocalQueues, options::LockOptions, plan::Plan,
-    queue_entry::QueueEntry, wait_state::WaitState,
+    instrument::AcquireTrace, options::LockOptions, plan::Plan, queue_entry::QueueEntry,
+    queues::LocalQueues, wait_state::WaitState,
 };
 use crate::{
     engine::Context,
@@ -71,7 +75,8 @@ impl<G> Attempt<G> {
     }
 }
 
-/// Makes one attempt, limited by the request timeout.
+/// Makes one attempt. Waiting to send it and waiting for its reply each take at most the request
+/// timeout.
 pub(crate) async fn try_lock(
     context: &Arc<Context>,
     options: &LockOptions,
@@ -79,8 +84,9 @@ pub(crate) async fn try_lock(
     let plan = Plan::of(context, options)?;
     scope::check_trying(context, plan.names(), plan.mode())?;
     let mut trace = AcquireTrace::begin(context, &plan, options.class);
-    let limit = context.call_limit(Moment::NEVER);
-    let trying = trace.span().within(attempt(context, &plan, limit));
+    let span = trace.span();
+    let mut wait = WaitState::single_attempt(context, options, &plan, &mut trace);
+    let trying = span.within(attempt::once(&mut wait));
     let result = trying.await.and_then(|tried| match tried {
         AttemptResult::Granted(guard) => plan.above_floor(guard).map(AttemptResult::Granted),
         other => Ok(other),
@@ -112,7 +118,7 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
     let WaitState { context, options, plan, .. } = *wait;
     if wait.is_single_attempt() {
         wait.trace.count_request();
-        match attempt(context, plan, context.call_limit(Moment::NEVER)).await? {
+        match attempt::once(wait).await? {
             AttemptResult::Granted(guard) => return Ok(guard),
             AttemptResult::Busy(busy) => wait.busy(&busy),
             AttemptResult::Queued(queued, _) => wait.busy(&queued.busy),
@@ -121,25 +127,26 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
         return Err(wait.expired());
     }
     let can = context.store.capabilities();
-    // A queued waiter re-takes nothing, so try that before queueing.
-    if plan.chosen_token().is_some()
-        && options.retry.is_none()
-        && (can.queue || can.wakeups)
-        && let Some(guard) = Box::pin(polling::poll(wait, &RetryStrategy::None)).await?
-    {
-        return Ok(guard);
+    if let Some(retry) = &options.retry {
+        return Box::pin(polling::lock(wait, retry)).await;
     }
-    let can_pass_locally = (options.order == Order::Turns
-        || barging::wants_hand_off(context, plan))
+    if plan.chosen_token().is_some() {
+        // These dialects send no notification when a holder with the same token appears.
+        if can.hints != Hints::None || !(can.queue || can.wakeups) {
+            return Box::pin(polling::lock(wait, &context.settings.retry)).await;
+        }
+        // A queued request re-takes nothing, so try that first.
+        if let Some(guard) = Box::pin(polling::poll(wait, &RetryStrategy::None)).await? {
+            return Ok(guard);
+        }
+    }
+    let can_pass_locally = (can.queue && can.hints == Hints::None)
+        && (options.order == Order::Turns || barging::wants_hand_off(context, plan))
         && plan.names().len() == 1
         && plan.mode().is_exclusive()
         && plan.chosen_token().is_none();
-    match &options.retry {
-        Some(retry) => polling::lock(wait, retry).await,
-        None if can.hints != Hints::None => hinted::lock(wait, can.hints).await,
-        None if !can.queue && can.wakeups => ballots::lock(wait).await,
-        None if !can.queue => polling::lock(wait, &context.settings.retry).await,
-        None if can_pass_locally => queues.lock(wait).await,
-        None => QueueEntry::new(context, plan).granted(wait, None).await,
+    if can_pass_locally {
+        return local_queue::lock(wait, queues).await;
     }
+    admission::lock(wait, queues).await
 }

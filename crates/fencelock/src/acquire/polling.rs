@@ -26,7 +26,7 @@ pub(super) async fn poll(
     loop {
         let tried_at = context.clock.now();
         wait.trace.count_request();
-        let error = match attempt(context, wait.plan, wait.limit()).await? {
+        let error = match attempt(wait).await? {
             AttemptResult::Granted(guard) => return Ok(Some(guard)),
             AttemptResult::Busy(busy) => {
                 let remaining = busy.holder.remaining;
@@ -87,7 +87,10 @@ impl<'a> Pace<'a> {
 /// Returns an exponential delay, with jitter, after consecutive failures.
 pub(super) fn failure_pause(failures: u32) -> Duration {
     let factor = 1u32.checked_shl(failures).unwrap_or(u32::MAX);
-    let pause = FIRST_FAILURE_PAUSE.saturating_mul(factor).min(LONGEST_FAILURE_PAUSE);
+    // A short outage is noticed quickly when it ends, and a long one costs little.
+    let longest = FAILURE_PAUSE_STEP.saturating_mul(failures);
+    let longest = longest.clamp(SHORT_OUTAGE_PAUSE, LONGEST_FAILURE_PAUSE);
+    let pause = FIRST_FAILURE_PAUSE.saturating_mul(factor).min(longest);
     pause / 2 + jitter(pause / 2)
 }
 
@@ -99,4 +102,6 @@ pub(super) fn jitter(span: Duration) -> Duration {
 pub(super) const AFTER_LEASE_END: Duration = Duration::from_millis(10);
 pub(super) const ONE_TICK: Duration = Duration::from_millis(1);
 const FIRST_FAILURE_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_FAILURE_PAUSE: Duration = Duration::from_millis(500);
+const SHORT_OUTAGE_PAUSE: Duration = Duration::from_millis(500);
+const FAILURE_PAUSE_STEP: Duration = Duration::from_millis(50);
+const LONGEST_FAILURE_PAUSE: Duration = Duration::from_secs(2);

@@ -18,17 +18,18 @@ use fencelock_store::{StoreErrorKind, rt};
 
 use super::{
     attempt::{AttemptResult, PendingAcquire},
-    barging,
-    local_queue::Queue,
+    barging, local_queue,
     plan::Plan,
     polling::{failure_pause, jitter},
+    queues::Queue,
+    retake,
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Registration},
+    engine::{Context, Gate, Registration},
     guard::Guard,
     lease::{Mailbox, PendingWakeups, RouteGuard},
-    types::{BusyView, Error, Position, Renew, RetryAdvice},
+    types::{Error, Position, Renew, RetryAdvice},
 };
 
 /// A queue entry, which exists in the store after the first busy reply.
@@ -141,7 +142,7 @@ impl QueueEntry {
     pub(crate) async fn granted(
         &mut self,
         wait: &mut WaitState<'_>,
-        queue: Option<&Queue>,
+        queue: Option<&Gate<Queue>>,
     ) -> Result<Guard, Error> {
         loop {
             if let Some(guard) = self.step(wait, queue).await? {
@@ -154,7 +155,7 @@ impl QueueEntry {
     async fn step(
         &mut self,
         wait: &mut WaitState<'_>,
-        queue: Option<&Queue>,
+        queue: Option<&Gate<Queue>>,
     ) -> Result<Option<Guard>, Error> {
         self.context.check_open()?;
         if self.short.is_some() {
@@ -223,7 +224,7 @@ impl QueueEntry {
             let tried_at = self.context.clock.now();
             if let Err(mut error) = guard.renew(ttl).await {
                 if error.retry() == RetryAdvice::Later {
-                    match self.back_off(wait, None, error, tried_at).await {
+                    match self.back_off(wait, error, tried_at).await {
                         Ok(()) => return Ok(None),
                         Err(last) => error = last,
                     }
@@ -270,12 +271,12 @@ impl QueueEntry {
     async fn send(
         &mut self,
         wait: &mut WaitState<'_>,
-        queue: Option<&Queue>,
+        queue: Option<&Gate<Queue>>,
     ) -> Result<Option<Guard>, Error> {
         self.context.keeper.start()?;
         let subscriber = self.context.subscriptions.live();
         let (claim, pace) = (self.claim(subscriber.is_some()), self.pace());
-        let reserve = queue.map_or(0, Queue::reserve);
+        let reserve = queue.map_or(0, local_queue::reserve);
         let barges = self.should_barge();
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
@@ -300,7 +301,8 @@ impl QueueEntry {
         self.tried_at = tried_at;
         wait.requests = wait.requests.saturating_add(1);
         wait.trace.count_request();
-        let response = pending.send(tried_at, wait.call_limit(tried_at, wait.limit())).await;
+        wait.listen_at(&self.mailbox);
+        let response = pending.send(wait).await;
         let sent = response.sent;
         let tried = match response.result {
             Ok(reply) => {
@@ -331,9 +333,11 @@ impl QueueEntry {
             AttemptResult::Queued(queued, at) => {
                 self.last_request = at.map(|at| (at, sent));
                 self.failures = 0;
-                let view = wait.queued(&queued);
-                self.see(queue, view);
+                wait.queued(&queued);
                 self.queued(&queued, subscribed, pace, live);
+                if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
+                    return Ok(Some(guard));
+                }
                 if self.plan.is_barging() {
                     self.adapt_barging(&queued, barges);
                 }
@@ -345,7 +349,7 @@ impl QueueEntry {
             }
             AttemptResult::Busy(busy) => {
                 // The store did not queue the request, so poll.
-                self.see(queue, wait.busy(&busy));
+                wait.busy(&busy);
                 self.poll_at = context.clock.now().saturating_add(pace.as_duration() / 2);
                 return Ok(None);
             }
@@ -355,7 +359,7 @@ impl QueueEntry {
                 error
             }
         };
-        self.back_off(wait, queue, error, tried_at).await.map(|()| None)
+        self.back_off(wait, error, tried_at).await.map(|()| None)
     }
 
     fn should_barge(&self) -> bool {
@@ -379,15 +383,11 @@ impl QueueEntry {
     async fn back_off(
         &mut self,
         wait: &mut WaitState<'_>,
-        queue: Option<&Queue>,
         error: Error,
         tried_at: Moment,
     ) -> Result<(), Error> {
         let context = wait.context;
         let error = wait.failed(error, tried_at)?;
-        if let Some(queue) = queue {
-            queue.set_last_error(wait.last_error.clone());
-        }
         let pause = failure_pause(self.failures);
         self.failures += 1;
         let retry_limit = wait.retry_limit(&error);
@@ -403,7 +403,7 @@ impl QueueEntry {
         // Only a request detects the exit of a bound process, so the first waiter polls.
         let watches = place == 1 && self.context.store.capabilities().binding;
         let interval = if watches { interval.min(LIVENESS_INTERVAL) } else { interval };
-        let interval = interval - jitter(interval / 8);
+        let interval = retake::interval(&self.plan, interval - jitter(interval / 8));
         let delay = match queued.busy.holder.remaining {
             Some(left) if place <= EXPIRY_POLLERS => {
                 left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)).min(interval)
@@ -411,13 +411,6 @@ impl QueueEntry {
             _ => interval,
         };
         self.poll_at = self.context.clock.now().saturating_add(delay);
-    }
-
-    /// Shares a busy reply with the local waiters behind this entry.
-    fn see(&self, queue: Option<&Queue>, view: &BusyView) {
-        if let Some(queue) = queue {
-            queue.has_seen(view, self.tried_at, &self.mailbox);
-        }
     }
 }
 

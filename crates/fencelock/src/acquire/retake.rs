@@ -4,10 +4,40 @@
 //! that replaces exactly the holders it saw. A delayed copy of an abandoned attempt therefore
 //! cannot displace a later one.
 
-use fencelock_core::{ChosenToken, Holder, InspectRequest, Inspection, Moment, Names, Proof};
+use std::time::Duration;
+
+use fencelock_core::{
+    Busy, ChosenToken, Holder, InspectRequest, Inspection, Moment, Names, Proof, RetryStrategy,
+};
 use fencelock_store::StoreError;
 
-use crate::{engine::Context, types::metadata};
+use super::{plan::Plan, polling, wait_state::WaitState};
+use crate::{
+    engine::Context,
+    guard::Guard,
+    types::{Error, metadata},
+};
+
+/// How often a queued waiter looks for a holder with its chosen token.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shortens a waiter's polling interval if it has a chosen token.
+pub(super) fn interval(plan: &Plan, usual: Duration) -> Duration {
+    if plan.chosen_token().is_some() { usual.min(POLL_INTERVAL) } else { usual }
+}
+
+/// Attempts a re-take if the holder in a busy reply carries the waiter's chosen token.
+pub(super) async fn if_carried(
+    wait: &mut WaitState<'_>,
+    busy: &Busy,
+) -> Result<Option<Guard>, Error> {
+    match wait.plan.chosen_token() {
+        Some(chosen) if metadata::carries(&busy.holder.metadata, chosen) => {
+            Box::pin(polling::poll(wait, &RetryStrategy::None)).await
+        }
+        _ => Ok(None),
+    }
+}
 
 /// Returns the holder of each name if all of them carry `chosen`, and an empty list otherwise.
 pub(crate) async fn predecessors(

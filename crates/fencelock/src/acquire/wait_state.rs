@@ -1,13 +1,16 @@
 //! The state of one waiting call: its deadline, callbacks and last observed result.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
-use fencelock_core::{Busy, Moment, Queued};
+use fencelock_core::{Busy, Mode, Moment, Queued};
 
-use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
+use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan, queues::Queue};
 use crate::{
-    engine::Context,
-    lease::Subscriber,
+    engine::{Context, Gate},
+    lease::{Mailbox, Subscriber},
     types::{BusyView, Error, ErrorKind, HolderView, Position, rounded},
 };
 
@@ -21,6 +24,9 @@ const FAIR_TRY: Duration = Duration::from_millis(100);
 /// store that has since failed as a busy lock.
 pub(super) const LAST_CHECK: Duration = Duration::from_millis(250);
 
+/// An error states the age of its information about the holder if it is older than this.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
 const MISSED_TURNS: &str = "this waiter missed several turns because grants were late or \
     unacknowledged, so use a longer ttl or check the store's latency";
 
@@ -31,7 +37,17 @@ pub(crate) struct WaitState<'a> {
     pub(super) trace: &'a mut AcquireTrace,
     start: Moment,
     pub(super) end: Moment,
-    seen: Option<BusyView>,
+    /// The last known holder, and when the store reported it.
+    seen: Option<(BusyView, Moment)>,
+    /// Whether the store has replied to this caller that the lock is busy.
+    pub(super) was_refused: bool,
+    /// The local queues whose tasks wait behind this one, and learn what it sees.
+    queues: [Option<Arc<Gate<Queue>>>; 2],
+    /// The mailbox that makes this waiter repeat its request.
+    mailbox: Weak<Mailbox>,
+    /// The deadline of a single attempt, once it has begun.
+    attempt_end: Option<Moment>,
+    delay: Delay,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
     pub(super) was_queued: bool,
     /// Whether the last request failed and `on_trouble` was called.
@@ -44,6 +60,19 @@ pub(crate) struct WaitState<'a> {
     missed_turns: u32,
     /// The number of requests that a queue entry has sent during this wait.
     pub(super) requests: u32,
+}
+
+/// Tracks requests that failed because the caller itself did not run in time.
+#[derive(Default)]
+struct Delay {
+    /// How late the caller was for the last request.
+    late: Option<Duration>,
+    /// When the caller last resumed after a delay.
+    resumed: Moment,
+    /// The deadline of one further attempt, which may be after the wait limit.
+    extension: Option<Moment>,
+    /// Whether the caller has had a real attempt or an extension.
+    has_tried: bool,
 }
 
 impl<'a> WaitState<'a> {
@@ -64,12 +93,44 @@ impl<'a> WaitState<'a> {
             start,
             end,
             seen: None,
+            was_refused: false,
+            queues: [None, None],
+            mailbox: Weak::new(),
+            attempt_end: None,
+            delay: Delay::default(),
             was_queued: false,
             reported_error: false,
             last_error: None,
             rejected: None,
             missed_turns: 0,
             requests: 0,
+        }
+    }
+
+    /// Creates the state of `try_lock`, which ignores the wait limit.
+    pub(super) fn single_attempt(
+        context: &'a Arc<Context>,
+        options: &'a LockOptions,
+        plan: &'a Plan,
+        trace: &'a mut AcquireTrace,
+    ) -> Self {
+        let wait = Self::new(context, options, plan, trace);
+        Self { end: wait.start, ..wait }
+    }
+
+    /// Reports later replies and errors to the tasks in `queue`.
+    pub(super) fn share_with(&mut self, queue: &Arc<Gate<Queue>>) {
+        self.queues[usize::from(self.queues[0].is_some())] = Some(Arc::clone(queue));
+    }
+
+    /// Lets those tasks ask for a fresh reply through `mailbox`.
+    pub(super) fn listen_at(&mut self, mailbox: &Arc<Mailbox>) {
+        self.mailbox = Arc::downgrade(mailbox);
+    }
+
+    pub(super) fn share(&self, update: impl Fn(&mut Queue)) {
+        for queue in self.queues.iter().flatten().filter(|queue| !queue.is_forked()) {
+            queue.update(|queue, _| update(queue));
         }
     }
 
@@ -87,11 +148,58 @@ impl<'a> WaitState<'a> {
         self.end == self.start
     }
 
-    /// Returns the deadline for a call that starts at `now` and should end by `limit`. A single
-    /// attempt gets the whole request timeout.
-    pub(super) fn call_limit(&self, now: Moment, limit: Moment) -> Moment {
-        let limit = if self.is_single_attempt() { Moment::NEVER } else { limit };
-        self.context.call_limit_from(now, limit)
+    /// Returns a function that tells how long a request may wait to be sent.
+    pub(super) fn admission_limit(&self) -> impl Fn() -> Moment {
+        let single =
+            self.is_single_attempt().then(|| self.context.call_limit(self.request_limit()));
+        move || single.unwrap_or_else(|| self.limit())
+    }
+
+    /// Starts the timeout of a single attempt, which covers its resends, and returns the
+    /// [`request_limit`](Self::request_limit).
+    pub(super) fn begin_attempt(&mut self) -> Moment {
+        self.attempt_end = self.is_single_attempt().then(|| self.context.call_limit(Moment::NEVER));
+        self.request_limit()
+    }
+
+    /// Returns the latest deadline for a request. A single attempt gets the whole request timeout.
+    pub(super) fn request_limit(&self) -> Moment {
+        if self.is_single_attempt() {
+            self.attempt_end.unwrap_or(Moment::NEVER)
+        } else {
+            self.limit()
+        }
+    }
+
+    /// Records the end of a request whose deadline was `by`.
+    pub(super) fn request_ended(&mut self, by: Moment, has_failed: bool) {
+        (self.delay.late, self.delay.extension) = (None, None);
+        if has_failed {
+            self.note_delay(by);
+        }
+        self.delay.has_tried = true;
+    }
+
+    /// Checks whether the caller was too late for a timer set to `due`. If so, the time does not
+    /// count against the store, and a caller that has had no real attempt gets one.
+    pub(super) fn note_delay(&mut self, due: Moment) {
+        let Some(late) = self.context.overdue(due) else { return };
+        (self.delay.late, self.delay.resumed) = (Some(late), self.context.clock.now());
+        if !std::mem::replace(&mut self.delay.has_tried, true) {
+            self.delay.extension = Some(self.context.call_limit(Moment::NEVER));
+        }
+    }
+
+    pub(super) fn is_owed_an_attempt(&self) -> bool {
+        self.delay.extension.is_some()
+    }
+
+    /// Names the caller's delay as the cause of a timeout, if it was.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        match self.delay.late {
+            Some(late) if is_outage(&error) => error.blocked(late),
+            _ => error,
+        }
     }
 
     /// Returns when to make the last check, or `NEVER` if the request at `previous` is recent enough.
@@ -103,25 +211,27 @@ impl<'a> WaitState<'a> {
         self.end.saturating_sub(LAST_CHECK)
     }
 
-    /// Returns the deadline for a request.
+    /// Returns when the wait gives up on a failing store.
     pub(super) fn limit(&self) -> Moment {
-        let is_patient = self.options.wait.is_some() && self.context.was_answered();
-        if is_patient || self.context.was_reached() {
-            return self.end;
-        }
-        // The first DNS lookup and Sentinel discovery have their own limits.
-        let mut since = self.start.max(self.context.last_pending());
-        if self.context.was_answered() {
-            since = since.saturating_add(self.context.settings.discovery);
-        }
-        self.give_up(since)
+        let context = self.context;
+        let is_patient = self.options.wait.is_some() && context.was_answered();
+        let limit = if is_patient || context.was_reached() {
+            self.end
+        } else {
+            // The first DNS lookup and Sentinel discovery have their own limits.
+            let since = self.start.max(context.last_pending()).max(self.delay.resumed);
+            let discovery = context.was_answered().then_some(context.settings.discovery);
+            self.give_up(since.saturating_add(discovery.unwrap_or_default()))
+        };
+        self.delay.extension.map_or(limit, |extension| limit.max(extension))
     }
 
     /// Subscribes on this runtime, or returns `None` on failure or timeout. The timeout is needed
     /// because a waiter with a later deadline may be opening the subscription.
     pub(super) async fn subscribe(&self) -> Option<Arc<Subscriber>> {
         let context = self.context;
-        let by = self.call_limit(context.clock.now(), self.end);
+        let by =
+            context.call_limit(if self.is_single_attempt() { Moment::NEVER } else { self.end });
         context.clock.until(by, context.subscriptions.open(context, by)).await.flatten()
     }
 
@@ -129,16 +239,30 @@ impl<'a> WaitState<'a> {
         since.saturating_add(self.context.settings.connect_timeout).min(self.end)
     }
 
-    pub(super) fn busy(&mut self, busy: &Busy) -> &BusyView {
-        self.see(BusyView::of(busy))
+    pub(super) fn busy(&mut self, busy: &Busy) {
+        self.refused(busy, None);
     }
 
-    pub(super) fn queued(&mut self, queued: &Queued) -> &BusyView {
+    pub(super) fn queued(&mut self, queued: &Queued) {
         let position = Position { place: queued.position, waiting: queued.busy.holder.waiting };
-        self.see(BusyView { position: Some(position), ..BusyView::of(&queued.busy) })
+        self.refused(&queued.busy, Some(position));
     }
 
-    pub(super) fn see(&mut self, view: BusyView) -> &BusyView {
+    fn refused(&mut self, busy: &Busy, position: Option<Position>) {
+        let (view, now) = (BusyView { position, ..BusyView::of(busy) }, self.context.clock.now());
+        self.was_refused = true;
+        self.share(|queue| queue.saw(&view, now, Weak::clone(&self.mailbox)));
+        // The holder's own tasks may be waiting behind this one.
+        if let Some(owner) = busy.holder.sharing.as_ref().and_then(|it| it.owner.as_ref())
+            && !matches!(self.plan.mode(), Mode::Owned(own) if own == owner)
+        {
+            self.context.owners.wake(&busy.name, owner);
+        }
+        self.see(view, now);
+    }
+
+    /// Records the holder that the store reported at `at`.
+    pub(super) fn see(&mut self, view: BusyView, at: Moment) {
         self.trace.contended();
         self.last_error = None;
         if std::mem::take(&mut self.reported_error)
@@ -146,19 +270,17 @@ impl<'a> WaitState<'a> {
         {
             on_trouble(None);
         }
-        let same = self.seen.as_ref().is_some_and(|last| is_same_holder(last, &view));
+        let same = self.seen.as_ref().is_some_and(|(last, _)| is_same_holder(last, &view));
         if !same && let Some(on_busy) = &self.options.on_busy {
             on_busy(&view);
         }
-        self.seen.insert(view)
+        self.seen = Some((view, at));
     }
 
     /// Handles a transient error, returning `Ok` if it is worth retrying.
     pub(super) fn failed(&mut self, error: Error, tried_at: Moment) -> Result<Error, Error> {
-        let now = self.context.clock.now();
-        if now >= self.limit()
-            && (error.is_unavailable() || error.is_no_quorum() || error.is_unknown())
-        {
+        let (now, error) = (self.context.clock.now(), self.explain(error));
+        if now >= self.limit() && is_outage(&error) {
             // A request cut off by the limit says little about the store, and any grant is
             // released. Report the earlier failure or busy state instead.
             let took = now.saturating_since(tried_at);
@@ -183,6 +305,7 @@ impl<'a> WaitState<'a> {
         }
         // A missed turn is not an outage.
         self.last_error = (error.kind() != ErrorKind::TooLate).then(|| error.clone());
+        self.share(|queue| queue.last_error.clone_from(&self.last_error));
         if now >= self.retry_limit(&error) {
             return Err(error);
         }
@@ -216,17 +339,20 @@ impl<'a> WaitState<'a> {
     fn still_busy(&mut self) -> Error {
         let (context, plan) = (self.context, self.plan);
         let waited = rounded(context.clock.now().saturating_since(self.start));
-        let Some(BusyView { name, holder, .. }) = self.seen.take() else {
-            let what = format!("not granted within {waited}");
+        let Some((BusyView { name, holder, .. }, at)) = self.seen.take() else {
+            let why =
+                if self.was_queued { ": earlier tasks of this client were waiting" } else { "" };
+            let what = format!("not granted within {waited}{why}");
             return Error::new(ErrorKind::WaitExpired, what)
                 .with_lock(plan.names(), &context.display);
         };
         let which = if plan.names().len() > 1 { format!("`{name}` is ") } else { String::new() };
-        let own = context
-            .keeper
-            .leases()
+        // The store's view prevails over a local lease that it may have ended.
+        let is_local =
+            holder.sharing.is_none() && holder.pid.is_none_or(|pid| pid == context.process);
+        let leases = if is_local { context.keeper.leases() } else { Vec::new() };
+        let own = leases
             .into_iter()
-            .filter(|_| holder.sharing.is_none())
             .find(|cell| cell.is_valid() && cell.info.names.iter().any(|own| *own == name));
         let by = match own {
             Some(cell) => {
@@ -234,10 +360,17 @@ impl<'a> WaitState<'a> {
             }
             None => holder.situation(),
         };
-        Error::new(ErrorKind::WaitExpired, format!("not granted within {waited}: {which}{by}"))
+        let age = context.clock.now().saturating_since(at);
+        let stale = (age > STALE_AFTER).then(|| format!(" (last confirmed {} ago)", rounded(age)));
+        let what = format!("not granted within {waited}: {which}{by}{}", stale.unwrap_or_default());
+        Error::new(ErrorKind::WaitExpired, what)
             .with_lock(plan.names(), &context.display)
             .with_holder(holder)
     }
+}
+
+fn is_outage(error: &Error) -> bool {
+    error.is_unavailable() || error.is_no_quorum() || error.is_unknown()
 }
 
 /// A full store or missing replica may never recover unaided, and an unlimited wait would hide it.

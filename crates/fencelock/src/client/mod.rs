@@ -390,7 +390,7 @@ impl Client {
         if context.is_forked() || !context.close() {
             return context.check_open().map_err(|closed| vec![closed]);
         }
-        self.queues().close();
+        context.stalls.close();
         context.subscriptions.close();
         let unreleased = context.keeper.close(context, CLOSE_LIMIT).await;
         if unreleased.is_empty() { Ok(()) } else { Err(unreleased) }

@@ -8,7 +8,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Reply, StoreError, StoreResult};
 
-use super::{context::Context, keeper::Job};
+use super::{context::Context, keeper::Job, window::Permit};
 use crate::{
     lease::{Copies, rest},
     types::sync::try_spawn,
@@ -88,18 +88,22 @@ fn ended(why: &NotHeld) -> Released {
 }
 
 /// Releases a possible grant: once on this runtime, and through the keeper until it is certain.
+///
+/// The acquire's `window` permit is kept until that first release ends, because the store may not
+/// have read the acquire yet.
 pub(crate) fn release_unconfirmed(
     context: &Arc<Context>,
     release: ReleaseRequest,
     sent: &InFlight,
     ttl: Ttl,
+    window: Option<Permit>,
 ) {
     // Without a runtime or a permit, leave the release to the keeper.
     if let Some(permit) = CleanupPermit::begin(context) {
         let by = context.clock.now().saturating_add(context.settings.request_timeout);
         let request = release.clone();
         try_spawn(async move {
-            let here = &permit.0;
+            let (here, _window) = (&permit.0, window);
             let _keeper_retries =
                 send_release(here, &request, Moment::START, here.clock.now(), by).await;
         });

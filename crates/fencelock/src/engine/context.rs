@@ -21,7 +21,7 @@ use fencelock_store::{
 
 use super::{
     contested::Contested, keeper::Keeper, owners::Owners, reused::ReusedValues,
-    subscriptions::Subscriptions,
+    stalls::StallMonitor, subscriptions::Subscriptions, window::Windows,
 };
 use crate::{
     lease::LeaseCell,
@@ -66,6 +66,8 @@ pub(crate) struct Context {
     pub(crate) failovers: Option<Arc<Failovers>>,
     pub(crate) settings: Settings,
     pub(crate) keeper: Keeper,
+    pub(crate) stalls: StallMonitor,
+    pub(super) windows: Windows,
     pub(crate) subscriptions: Subscriptions,
     /// The ballot duration of each name that was contended at its last grant.
     pub(crate) contested: Contested<Duration>,
@@ -123,6 +125,8 @@ impl Context {
             store,
             settings,
             keeper: Keeper::default(),
+            stalls: StallMonitor::default(),
+            windows: Windows::default(),
             subscriptions: Subscriptions::default(),
             meter: Meter::of_store(&display),
             contested: Contested::default(),
@@ -287,6 +291,14 @@ impl Context {
     pub(crate) fn call_limit_from(&self, now: Moment, limit: Moment) -> Moment {
         let discovery = if self.was_reached() { Duration::ZERO } else { self.settings.discovery };
         now.saturating_add(self.settings.request_timeout).saturating_add(discovery).min(limit)
+    }
+
+    /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.
+    /// Its runtime was then blocked, or the process paused.
+    pub(crate) fn overdue(&self, by: Moment) -> Option<Duration> {
+        /// Longer than the scheduling delay of a busy machine.
+        const GRACE: Duration = Duration::from_millis(200);
+        Some(self.clock.now().saturating_since(by)).filter(|late| *late > GRACE)
     }
 
     pub(crate) fn schedule(&self) -> RenewalSchedule {

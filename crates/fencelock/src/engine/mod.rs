@@ -3,16 +3,21 @@
 mod cleanup;
 mod contested;
 mod context;
+mod gate;
 mod keeper;
 mod owners;
 mod reserve;
 mod reused;
+mod stalls;
 pub(crate) mod subscriptions;
+mod window;
 
 pub(crate) use self::{
     cleanup::{InFlight, REQUEST_IN_FLIGHT, release_unconfirmed, send_release},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
+    gate::{Gate, Lane, Policy, Ticket},
     keeper::Job,
-    owners::{Registration, wake_winner},
+    owners::{Registration, is_held_by, wake_winner},
     reserve::reserve_more,
+    window::{Permit, Traffic, inspect},
 };

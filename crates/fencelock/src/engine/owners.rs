@@ -8,9 +8,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use fencelock_core::{InspectRequest, Inspection, LockName, Mode, Moment, Names, Owner};
+use fencelock_core::{Inspection, LockName, Mode, Moment, Names, Owner};
 
-use super::context::Context;
+use super::{context::Context, window::inspect};
 use crate::lease::Mailbox;
 
 type Waiters = HashMap<LockName, HashMap<Owner, Vec<Arc<Mailbox>>>>;
@@ -60,13 +60,21 @@ pub(crate) async fn wake_winner(context: &Context, names: &Names, mode: &Mode, e
     if !context.owners.waiters().get(name).is_some_and(|owners| owners.keys().any(is_other)) {
         return;
     }
-    let request = InspectRequest::new(name.clone());
-    if let Ok(reply) = context.store.inspect(&request, context.call_limit(end)).await
-        && let Inspection::Held(holder) = reply.answer
-        && let Some(owner) = holder.sharing.and_then(|sharing| sharing.owner).filter(is_other)
+    if let Some(Some(owner)) = context.clock.until(end, current_owner(context, names)).await
+        && is_other(&owner)
     {
         context.owners.wake(name, &owner);
     }
+}
+
+/// Returns `true` if the store shows that `owner` holds the lock.
+pub(crate) async fn is_held_by(context: &Context, names: &Names, owner: &Owner) -> bool {
+    current_owner(context, names).await.as_ref() == Some(owner)
+}
+
+async fn current_owner(context: &Context, names: &Names) -> Option<Owner> {
+    let Inspection::Held(holder) = inspect(context, names).await? else { return None };
+    holder.sharing?.owner
 }
 
 /// Unregisters a waiter when dropped.

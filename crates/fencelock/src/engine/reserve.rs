@@ -52,8 +52,9 @@ async fn fetch(
             last_fence
         }
         Renewed::NotHeld(_) => {
-            // Stop passing the lease on. The keeper reports the loss.
+            // Stop passing the lease on, and let the next waiter ask. The keeper reports the loss.
             cell.local.set_private();
+            drop(cell.end_turn());
             None
         }
         _ => None,

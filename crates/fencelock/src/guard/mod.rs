@@ -92,11 +92,6 @@ impl Guard {
         Self { context, cell, tenure }
     }
 
-    /// Gives this guard's tenure to the previous holder, and drops the guard without a release.
-    pub(crate) fn return_tenure(mut self, previous: &mut Tenure) {
-        std::mem::swap(&mut self.tenure, previous);
-    }
-
     /// Extends the lease to at least `ttl` from now, and uses `ttl` for later renewals.
     ///
     /// This never shortens a lease or restores a lost one.

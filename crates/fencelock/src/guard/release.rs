@@ -7,7 +7,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Job, send_release},
+    engine::{Context, Job, Permit, Traffic, send_release},
     lease::{Ending, LeaseCell},
     types::Error,
 };
@@ -53,13 +53,13 @@ pub(crate) async fn release(guard: Guard) -> Released {
 
 /// Passes the lease to the next local waiter if possible, or else releases it at the store.
 /// Validity ends before any request is sent.
-pub(crate) async fn try_release(mut guard: Guard) -> Result<Released, Error> {
+pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     if guard.cell().is_forked() {
         // The parent process owns the lease.
         return Ok(Released::Unknown);
     }
     guard.context.keeper.end_work(&guard.cell);
-    if guard.cell.pass_on(&mut guard.tenure) {
+    if guard.cell.pass_on(&guard.tenure) {
         return Ok(Released::Held);
     }
     let (context, cell) = (guard.context(), guard.cell());
@@ -124,17 +124,20 @@ pub(crate) async fn try_send(
     request: &ReleaseRequest,
     min_hold_end: Moment,
 ) -> Result<Released, StoreError> {
-    let mut now = context.clock.now();
-    let end = now.saturating_add(RELEASE_LIMIT);
+    let end = context.clock.now().saturating_add(RELEASE_LIMIT);
     let mut unsure = false;
     let mut previous = None;
     let mut pause = FIRST_PAUSE;
     loop {
-        let by = context.call_limit_from(now, end);
-        let error = match send_release(context, request, min_hold_end, now, by).await {
+        let permit = Permit::acquire(context, &request.names, Traffic::Release, || end).await?;
+        let now = context.clock.now();
+        let sending =
+            send_release(context, request, min_hold_end, now, context.call_limit_from(now, end));
+        let error = match permit.send(context, now, sending, Result::is_ok).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,
         };
+        drop(permit);
         unsure |= error.outcome() == Outcome::Unknown;
         let next = context.clock.now().saturating_add(pause);
         if !error.is_passing() || next >= end {
@@ -142,7 +145,6 @@ pub(crate) async fn try_send(
         }
         previous = Some(error);
         context.clock.sleep_until(next).await;
-        now = context.clock.now();
         pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
     }
 }
@@ -177,13 +179,13 @@ impl Drop for Unfinished<'_> {
 }
 
 /// Passes a dropped guard's lease to a local waiter, or else to the keeper for release.
-pub(crate) fn release_in_background(guard: &mut Guard) {
+pub(crate) fn release_in_background(guard: &Guard) {
     if guard.cell().is_forked() {
         return;
     }
     guard.context.keeper.end_work(&guard.cell);
     // Usually the lease was already released, which also unregistered it.
-    if guard.cell().is_over() || guard.cell.pass_on(&mut guard.tenure) {
+    if guard.cell().is_over() || guard.cell.pass_on(&guard.tenure) {
         return;
     }
     let (context, cell) = (guard.context(), guard.cell());

@@ -246,6 +246,11 @@ impl LeaseCell {
         self.tracked().store_end
     }
 
+    /// Returns when the last request that confirmed the lease was sent.
+    pub(crate) fn confirmed_at(&self) -> Moment {
+        self.tracked().lease.last_success()
+    }
+
     pub(crate) fn is_forked(&self) -> bool {
         self.info.process != rt::process_id()
     }

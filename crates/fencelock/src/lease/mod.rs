@@ -18,5 +18,5 @@ pub(crate) use self::{
     policy::{Policy, rest},
     renewal::{Renewal, Step, Timing},
     router::{Mailbox, PendingWakeups, RouteGuard, Subscriber},
-    turn::{LocalQueue, Turn},
+    turn::LocalQueue,
 };

@@ -6,35 +6,25 @@ use fencelock_core::{LeaseState, min_validity};
 
 use super::{cell::LeaseCell, local_pass::Tenure};
 
-/// The operations that a lease needs from the queue behind it. `acquire` implements them.
+/// A lease's position at the head of its local queue. `acquire` implements it.
 pub(crate) trait LocalQueue: Send + Sync {
-    /// Lets the next waiter contact the store.
-    fn advance(self: Arc<Self>);
-
-    /// Implements [`LeaseCell::pass_on`], and puts `turn` back into `cell`.
-    fn pass_on(&self, turn: Turn, cell: &Arc<LeaseCell>, tenure: &mut Tenure) -> bool;
+    /// Implements [`LeaseCell::pass_on`].
+    fn pass_on(&self, cell: &Arc<LeaseCell>, tenure: &Tenure) -> bool;
 }
 
-/// A lease's position at the head of its queue. Dropping it advances the queue.
-pub(crate) struct Turn(Arc<dyn LocalQueue>);
-
-impl Turn {
-    pub(crate) fn new(queue: Arc<dyn LocalQueue>) -> Self {
-        Self(queue)
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        Arc::clone(&self.0).advance();
-    }
-}
+/// Dropping a turn lets the next waiter contact the store.
+pub(crate) type Turn = Box<dyn LocalQueue>;
 
 impl LeaseCell {
     /// Passes the lease to the next local waiter without a request. Returns `true` if it did, which
-    /// ends `tenure`. Otherwise `tenure` is current on return.
-    pub(crate) fn pass_on(self: &Arc<Self>, tenure: &mut Tenure) -> bool {
-        self.end_turn().is_some_and(|turn| Arc::clone(&turn.0).pass_on(turn, self, tenure))
+    /// ends `tenure`.
+    pub(crate) fn pass_on(self: &Arc<Self>, tenure: &Tenure) -> bool {
+        let Some(turn) = self.end_turn() else { return false };
+        let is_passed = turn.pass_on(self, tenure);
+        if !is_passed {
+            self.set_turn(turn);
+        }
+        is_passed
     }
 
     /// Stores the turn until the lease ends or [`LeaseCell::end_turn`] is called.

@@ -6,7 +6,7 @@ use fencelock_core::{LockName, Names, RetryStrategy};
 
 use super::{
     RegistryGuard, RegistrySettings,
-    queue::{Head, Queue},
+    queue::{BACK_OFF, Place, Queue},
 };
 use crate::{
     acquire::Attempt,
@@ -15,9 +15,6 @@ use crate::{
     primitives::{Mutex, recoverable::recoverable, streams},
     types::{Error, Wait},
 };
-
-/// The polling interval, the same as in the JVM registries.
-const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// The state that all handles of one lock share.
 pub(super) struct Shared {
@@ -40,7 +37,7 @@ impl Shared {
                 .retry(RetryStrategy::fixed(BACK_OFF));
             (Names::one(name), mutex)
         });
-        Self { lock, queue: Queue::default() }
+        Self { lock, queue: Queue::new() }
     }
 
     fn checked(&self) -> Result<&(Names, Mutex), Error> {
@@ -134,10 +131,10 @@ impl RegistryLock {
     /// See [`Mutex::lock`].
     #[doc(alias = "acquire")]
     pub async fn lock_within(&self, wait: Duration) -> Result<RegistryGuard, Error> {
-        let (mutex, head) = self.queue_up(wait).await?;
-        let guard = mutex.lock().await?;
-        let signal = head.map(|head| head.granted(guard.held()));
-        Ok(RegistryGuard::new(guard, signal, &self.shared))
+        let (mutex, place) = self.queue_up(wait).await?;
+        let guard = place.keep_during(mutex.lock()).await?;
+        let signal = place.granted(guard.held());
+        Ok(RegistryGuard::new(guard, Some(signal), &self.shared))
     }
 
     /// Acquires the lock as [`lock`](Self::lock) does, runs `work` and releases the lock.
@@ -177,14 +174,14 @@ impl RegistryLock {
         F: FnOnce(Held) -> Fut,
         Fut: Future<Output = T>,
     {
-        let (mutex, head) = self.queue_up(wait).await?;
+        let (mutex, place) = self.queue_up(wait).await?;
         // The signal outlives `run`, so that the next task wakes after the release.
         let mut signal = None;
         let work = |held: Held| {
-            signal = head.map(|head| head.granted(held.clone()));
+            signal = Some(place.granted(held.clone()));
             work(held)
         };
-        mutex.run(work).await
+        place.keep_during(mutex.run(work)).await
     }
 
     /// Runs `work` under the lock if it is free. Returns `None` if it is busy.
@@ -211,13 +208,15 @@ impl RegistryLock {
     /// Waits in the local queue and returns a mutex that waits for the rest of `wait`.
     ///
     /// A task that does not reach the head still tries once, so that its error names the holder.
-    async fn queue_up(&self, wait: Duration) -> Result<(Mutex, Option<Head<'_>>), Error> {
+    async fn queue_up(&self, wait: Duration) -> Result<(Mutex, Place), Error> {
         let (names, mutex) = self.shared.checked()?;
         scope::check_nesting(mutex.context(), names)?;
-        let clock = &mutex.context().clock;
+        let (context, clock) = (mutex.context(), &mutex.context().clock);
+        context.check_open().map_err(|error| error.with_names(names))?;
+        context.keeper.start()?;
         let end = clock.now().saturating_add(wait);
-        let head = clock.until(end, self.shared.queue.head()).await;
+        let place = self.shared.queue.head(context, end).await;
         let left = end.saturating_since(clock.now());
-        Ok((mutex.clone().wait(Wait::For(left)), head))
+        Ok((mutex.clone().wait(Wait::For(left)), place))
     }
 }

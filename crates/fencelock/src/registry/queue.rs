@@ -3,45 +3,96 @@
 //! Only the head of the queue polls the store. It leaves the queue when it is granted the lock, so
 //! a guard that outlives its lease cannot block the tasks behind it.
 
-use fencelock_store::rt::{
-    self,
-    sync::{Mutex, MutexGuard, oneshot},
+use std::{sync::Arc, time::Duration};
+
+use fencelock_core::{Inspection, Moment};
+use fencelock_store::rt::{self, sync::watch};
+
+use crate::{
+    engine::{Context, Gate, Lane, Policy, Ticket, inspect},
+    guard::Held,
 };
 
-use crate::guard::Held;
+/// The polling interval, the same as in the JVM registries.
+pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// A FIFO queue that remembers the last task to leave it with the lock.
-#[derive(Default)]
-pub(super) struct Queue(Mutex<Option<Holder>>);
+pub(super) struct Queue(Arc<Gate<Previous>>);
 
-struct Holder {
-    held: Held,
-    released: oneshot::Receiver<()>,
-}
+struct Previous(Option<(Held, watch::Receiver<()>)>);
 
-/// The first position in a [`Queue`]. Dropping it lets the next task advance.
-pub(super) struct Head<'a>(MutexGuard<'a, Option<Holder>>);
+impl Policy for Previous {
+    type Waiter = ();
+    type Baton = ();
+    const ORDERED: bool = false;
 
-/// Wakes the head of the queue when dropped.
-pub(super) type ReleaseSignal = oneshot::Sender<()>;
-
-impl Queue {
-    /// Waits until the caller is first and the previous holder has released or lost the lock.
-    pub(super) async fn head(&self) -> Head<'_> {
-        let mut previous = self.0.lock().await;
-        if let Some(Holder { held, released }) = &mut *previous {
-            rt::first(held.lost(), async { _ = released.await }).await;
-        }
-        *previous = None;
-        Head(previous)
+    fn capacity(&self, (): &()) -> usize {
+        1
     }
 }
 
-impl Head<'_> {
+/// A position in a [`Queue`]. Dropping it lets the next task advance.
+pub(super) struct Place(Ticket<Previous>);
+
+/// Wakes the head of the queue when dropped.
+pub(super) type ReleaseSignal = watch::Sender<()>;
+
+impl Queue {
+    pub(super) fn new() -> Self {
+        Self(Gate::new(Previous(None)))
+    }
+
+    /// Waits until the caller is first and the previous holder has released or lost the lock, or
+    /// until `end`.
+    pub(super) async fn head(&self, context: &Context, end: Moment) -> Place {
+        let ticket = match Arc::clone(&self.0).try_enter(&()) {
+            Ok(ticket) => ticket,
+            Err(ticket) if ticket.admitted(context, &(), Lane::Normal, end).await => ticket,
+            Err(ticket) => {
+                ticket.leave();
+                return Place(ticket);
+            }
+        };
+        let place = Place(ticket);
+        if let Some((held, mut released)) = self.0.update(|previous, _| previous.0.clone()) {
+            let ended = async {
+                rt::select! {
+                    biased;
+                    _ = released.changed() => {}
+                    _ = held.lost() => {}
+                    () = gone_from_store(context, &held) => {}
+                }
+            };
+            if place.keep_during(context.clock.until(end, ended)).await.is_some() {
+                drop(self.0.update(|previous, _| previous.0.take()));
+            }
+        }
+        place
+    }
+}
+
+/// Completes once the store no longer shows a holder, as after a forced release.
+async fn gone_from_store(context: &Context, held: &Held) {
+    loop {
+        context.clock.sleep_until(context.clock.now().saturating_add(BACK_OFF)).await;
+        if let Some(Inspection::Free { .. }) = inspect(context, held.names()).await {
+            return;
+        }
+    }
+}
+
+impl Place {
+    /// Runs `future`, and keeps the position for as long as it is polled.
+    pub(super) async fn keep_during<F: Future>(&self, future: F) -> F::Output {
+        rt::pin!(future);
+        self.0.keep_during(future).await
+    }
+
     /// Leaves the queue as the holder of the lock.
-    pub(super) fn granted(mut self, held: Held) -> ReleaseSignal {
-        let (signal, released) = oneshot::channel();
-        *self.0 = Some(Holder { held, released });
+    pub(super) fn granted(&self, held: Held) -> ReleaseSignal {
+        let (signal, released) = watch::channel(());
+        drop(self.0.gate().update(|previous, _| previous.0.replace((held, released))));
+        self.0.leave();
         signal
     }
 }

@@ -210,6 +210,18 @@ impl Error {
         self
     }
 
+    /// Attributes a timeout to the caller, which ran `late` after the request's deadline.
+    pub(crate) fn blocked(mut self, late: Duration) -> Self {
+        self.0.what = format!(
+            "the request timed out while the runtime was blocked or the process was paused, for \
+             at least {}",
+            rounded(late)
+        );
+        self.with_hint(
+            "move blocking work off the async runtime, for example with `spawn_blocking`",
+        )
+    }
+
     /// Converts the failure of a release.
     pub(crate) fn unreleased(error: StoreError) -> Self {
         Self::from_store(error).with_hint("the lock may be held until its TTL expires")

@@ -24,7 +24,8 @@ pub(super) type Run = Pin<Box<dyn Future<Output = ()>>>;
 pub(super) async fn run(context: Arc<Context>) {
     try_spawn(confirm_after_failovers(Arc::clone(&context)));
     loop {
-        let mut event_loop = pin!(event_loop(&context));
+        let mut event_loop =
+            pin!(rt::first(event_loop(&context), context.stalls.run(&context.clock)));
         let ended = poll_fn(|cx| {
             let poll = AssertUnwindSafe(|| event_loop.as_mut().poll(cx));
             match panic::catch_unwind(poll) {

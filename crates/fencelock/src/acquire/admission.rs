@@ -1,0 +1,160 @@
+//! Limits how many of a client's tasks wait at the store for one name. The rest wait locally.
+//!
+//! A few waiters per client keep the store's queue short, so clients take turns and a burst costs
+//! each task a fixed number of requests.
+
+use std::sync::Arc;
+
+use fencelock_core::{Mode, Moment};
+use fencelock_store::{BoxFuture, Hints, rt};
+
+use super::{
+    ballots, hinted, polling,
+    queue_entry::QueueEntry,
+    queues::{Class, LocalQueues, Queue, Waiter},
+    wait_state::WaitState,
+};
+use crate::{
+    engine::{Gate, Lane, Ticket, is_held_by},
+    guard::Guard,
+    lease::Mailbox,
+    types::{Error, Order},
+};
+
+/// How many tasks wait at the store.
+const AT_THE_STORE: usize = 16;
+/// The same with `strict_fifo`, whose callers want the order of arrival across clients.
+const AT_THE_STORE_STRICT: usize = 1_024;
+
+/// Waits at the store once few enough of this client's tasks do.
+pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
+    let plan = wait.plan;
+    let Some(class) = class(wait) else { return wait_at_the_store(wait).await };
+    let in_turn = |wait| through(wait, queues.get(plan.names(), class));
+    let Mode::Owned(owner) = plan.mode() else { return in_turn(wait).await };
+    // An owner's tasks skip that queue when it gets the lock, so limit their number first.
+    let ticket = enter(wait, queues.get(plan.names(), Class::Owner(owner.clone()))).await?;
+    ticket.keep_during(Box::pin(in_turn(wait))).await
+}
+
+async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
+    let ticket = enter(wait, queue).await?;
+    let guard = ticket.keep_during(wait_at_the_store(wait)).await?;
+    if !wait.was_refused {
+        wait.share(Queue::add_slot);
+    }
+    Ok(guard)
+}
+
+/// Starts the strategy that suits the store. It is boxed so that a task that still waits locally
+/// stays small.
+fn wait_at_the_store<'a>(wait: &'a mut WaitState<'_>) -> BoxFuture<'a, Result<Guard, Error>> {
+    let WaitState { context, plan, .. } = *wait;
+    let can = context.store.capabilities();
+    if can.hints != Hints::None {
+        Box::pin(hinted::lock(wait, can.hints))
+    } else if can.queue {
+        Box::pin(async move { QueueEntry::new(context, plan).granted(wait, None).await })
+    } else if can.wakeups {
+        Box::pin(ballots::lock(wait))
+    } else {
+        Box::pin(polling::lock(wait, &context.settings.retry))
+    }
+}
+
+/// Returns the queue for this waiter, if other tasks are in it.
+pub(super) fn existing_queue(
+    wait: &WaitState<'_>,
+    queues: &LocalQueues,
+) -> Option<Arc<Gate<Queue>>> {
+    queues.find(wait.plan.names(), class(wait)?)
+}
+
+/// Returns the class of the waiter's queue, or `None` if it must go to the store at once.
+fn class(wait: &WaitState<'_>) -> Option<Class> {
+    let mode = wait.plan.mode();
+    // A latch or barrier must see every waiter, and a chosen token may re-take the lock.
+    if !mode.kind().is_held() || wait.plan.chosen_token().is_some() {
+        return None;
+    }
+    let is_ordered = wait.context.store.capabilities().queue && !wait.plan.is_barging();
+    Some(match mode {
+        _ if is_ordered => Class::Ordered(mode.kind(), mode.limit()),
+        Mode::Owned(_) => Class::AnyOwner,
+        _ => Class::Unordered(mode.clone()),
+    })
+}
+
+/// Waits for a slot of `queue`, whose other tasks then learn what this one sees.
+pub(super) async fn enter(
+    wait: &mut WaitState<'_>,
+    queue: Arc<Gate<Queue>>,
+) -> Result<Ticket<Queue>, Error> {
+    let is_strict = wait.options.order == Order::Strict;
+    let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
+    let ticket = match queue.try_enter(&waiter) {
+        Ok(ticket) => ticket,
+        Err(ticket) => {
+            Box::pin(wait_or_reenter(wait, &ticket, &waiter)).await?;
+            ticket
+        }
+    };
+    wait.share_with(ticket.gate());
+    Ok(ticket)
+}
+
+/// Waits for a slot. A re-entrant waiter needs none while its owner holds the lock, because the
+/// tasks ahead of it are waiting for that owner.
+async fn wait_or_reenter(
+    wait: &mut WaitState<'_>,
+    ticket: &Ticket<Queue>,
+    waiter: &Waiter,
+) -> Result<(), Error> {
+    let (context, plan) = (wait.context, wait.plan);
+    let is_own_queue = ticket.gate().update(|queue, _| queue.is_of_one_owner());
+    let (Mode::Owned(owner), false) = (plan.mode(), is_own_queue) else {
+        return wait_locally(wait, ticket, waiter).await;
+    };
+    let mailbox = Arc::<Mailbox>::default();
+    let _registration = context.owners.register(plan.names(), plan.mode(), &mailbox);
+    let reenters = async {
+        if !is_held_by(context, plan.names(), owner).await {
+            mailbox.notified().await;
+        }
+    };
+    rt::first(wait_locally(wait, ticket, waiter), reenters).await.unwrap_or_else(|| {
+        ticket.leave();
+        Ok(())
+    })
+}
+
+/// Waits for a slot until the wait limit, and reports what the tasks at the store have seen.
+pub(super) async fn wait_locally(
+    wait: &mut WaitState<'_>,
+    ticket: &Ticket<Queue>,
+    waiter: &Waiter,
+) -> Result<(), Error> {
+    let (context, queue) = (wait.context, ticket.gate());
+    context.keeper.start()?;
+    wait.queue_locally();
+    if wait.options.on_busy.is_some()
+        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
+    {
+        wait.see(view, at);
+    }
+    let last_check = wait.last_check(Moment::START).min(wait.end);
+    let mut is_admitted = ticket.admitted(context, waiter, Lane::Normal, last_check).await;
+    context.check_open()?;
+    if !is_admitted && !wait.is_over() {
+        let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
+        checker.inspect(|checker| checker.request_retry());
+        is_admitted = ticket.admitted(context, waiter, Lane::Normal, wait.end).await;
+        context.check_open()?;
+    }
+    if !is_admitted && let Some((view, at)) = queue.update(|queue, _| queue.holder()) {
+        wait.see(view, at);
+    }
+    wait.last_error = queue.update(|queue, _| queue.last_error.clone());
+    wait.note_delay(wait.end);
+    if is_admitted { Ok(()) } else { Err(wait.expired()) }
+}

@@ -1,0 +1,178 @@
+//! A client's local queues: one gate for each name, and for each way of waiting for it.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, PoisonError, Weak},
+};
+
+use fencelock_core::{Kind, Mode, Moment, Names, Owner};
+use fencelock_store::rt;
+
+use super::{plan::Plan, queue_entry::QueueEntry, wait_state::LAST_CHECK};
+use crate::{
+    engine::{Gate, Policy},
+    guard::Guard,
+    lease::{LeaseCell, Mailbox},
+    types::{
+        BusyView, Error, HolderView,
+        sync::{Mutex, MutexGuard},
+    },
+};
+
+/// The most slots that immediate grants add to a queue.
+const MAX_EXTRA_SLOTS: usize = 240;
+
+/// The queues that have a task. Each removes itself when its last task leaves.
+#[derive(Clone, Default)]
+pub(crate) struct LocalQueues(Arc<Mutex<HashMap<Key, Weak<Gate<Queue>>>>>);
+
+type Key = (Names, Class);
+
+/// Separates waiters that must not wait behind each other.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Class {
+    /// Exclusive waiters that can pass one lease along.
+    Passing,
+    /// Waiters that the store serves in order. It rejects another kind or limit at once.
+    Ordered(Kind, Option<u32>),
+    /// Waiters that may overtake those with another mode.
+    Unordered(Mode),
+    /// The re-entrant waiters of one owner.
+    Owner(Owner),
+    /// The re-entrant waiters of all owners, if they are unordered.
+    AnyOwner,
+}
+
+/// What the tasks in one queue share.
+pub(crate) struct Queue {
+    queues: LocalQueues,
+    key: Key,
+    process: u32,
+    /// The slots beyond each waiter's own limit. They let readers and permits enter at any round
+    /// trip time while the lock has room.
+    extra_slots: usize,
+    /// The lease, while a task of this queue holds it.
+    pub(super) cell: Weak<LeaseCell>,
+    /// The number of fencing tokens to reserve with the next lease. It grows when they run out.
+    pub(super) range: u32,
+    /// The holder that a task last saw, and when.
+    seen: Option<(BusyView, Moment)>,
+    /// The mailbox that makes that task ask the store again.
+    checker: Weak<Mailbox>,
+    /// The last error, if the store has not recovered since.
+    pub(super) last_error: Option<Error>,
+}
+
+#[derive(Clone)]
+pub(crate) enum Waiter {
+    /// Enters only as the head, and may inherit a lease that fits its plan.
+    Follower(Arc<Plan>),
+    /// Enters while fewer than this many tasks wait at the store.
+    Among(usize),
+}
+
+/// What the head of a queue passes to its follower.
+pub(crate) enum Baton {
+    Guard(Box<Guard>),
+    Entry(Box<QueueEntry>),
+}
+
+impl LocalQueues {
+    fn map(&self) -> MutexGuard<'_, HashMap<Key, Weak<Gate<Queue>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a queue, creating it if needed.
+    pub(super) fn get(&self, names: &Names, class: Class) -> Arc<Gate<Queue>> {
+        let key = (names.clone(), class);
+        let mut map = self.map();
+        let entry = map.entry(key.clone()).or_default();
+        entry.upgrade().unwrap_or_else(|| {
+            let gate = Gate::new(Queue {
+                queues: self.clone(),
+                key,
+                process: rt::process_id(),
+                extra_slots: 0,
+                cell: Weak::new(),
+                range: 0,
+                seen: None,
+                checker: Weak::new(),
+                last_error: None,
+            });
+            *entry = Arc::downgrade(&gate);
+            gate
+        })
+    }
+
+    /// Returns a queue if it has a task.
+    pub(super) fn find(&self, names: &Names, class: Class) -> Option<Arc<Gate<Queue>>> {
+        self.map().get(&(names.clone(), class))?.upgrade()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.map().len()
+    }
+}
+
+impl Queue {
+    pub(super) fn is_of_one_owner(&self) -> bool {
+        matches!(self.key.1, Class::Owner(_))
+    }
+
+    /// Records a busy reply, for the callbacks and errors of the tasks that wait locally.
+    pub(super) fn saw(&mut self, view: &BusyView, at: Moment, checker: Weak<Mailbox>) {
+        (self.seen, self.checker) = (Some((view.clone(), at)), checker);
+        (self.last_error, self.extra_slots) = (None, 0);
+    }
+
+    /// Records that the store had room for a task's first request.
+    pub(super) fn add_slot(&mut self) {
+        (self.last_error, self.extra_slots) = (None, (self.extra_slots + 1).min(MAX_EXTRA_SLOTS));
+    }
+
+    /// Makes `cell` the holder that waiting tasks see.
+    pub(super) fn held_by(&mut self, cell: &Arc<LeaseCell>) {
+        (self.cell, self.seen, self.last_error) = (Arc::downgrade(cell), None, None);
+    }
+
+    /// Returns the last known holder, and when the store confirmed it.
+    pub(super) fn holder(&self) -> Option<(BusyView, Moment)> {
+        self.seen.clone().or_else(|| {
+            let cell = self.cell.upgrade().filter(|cell| cell.is_valid())?;
+            let (name, holder) = (self.key.0.first().clone(), HolderView::of(&cell.as_holder()));
+            Some((BusyView { position: None, name, holder }, cell.confirmed_at()))
+        })
+    }
+
+    /// Returns the mailbox of a task that should ask the store again, unless one did so recently.
+    pub(super) fn take_checker(&mut self, now: Moment) -> Option<Arc<Mailbox>> {
+        let (_, at) = self.seen.as_ref()?;
+        let is_stale = now.saturating_since(*at) > LAST_CHECK;
+        is_stale.then(|| std::mem::take(&mut self.checker))?.upgrade()
+    }
+}
+
+impl Policy for Queue {
+    type Waiter = Waiter;
+    type Baton = Baton;
+    const ORDERED: bool = true;
+
+    fn capacity(&self, waiter: &Waiter) -> usize {
+        match waiter {
+            Waiter::Follower(_) => 1,
+            Waiter::Among(limit) => limit + self.extra_slots,
+        }
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        // A thread of the parent may have held the mutex at a fork.
+        if self.process == rt::process_id() {
+            let mut map = self.queues.map();
+            if map.get(&self.key).is_some_and(|gate| gate.strong_count() == 0) {
+                map.remove(&self.key);
+            }
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! A FIFO semaphore that a stalled task cannot block.
+//!
+//! ```text
+//!   waiting --a slot is free--> admitted --its task runs--> running --ticket dropped--> gone
+//!      ^                           |                           |
+//!      +---- when polled again ----+   (stalled: the slot is reclaimed)
+//! ```
+//!
+//! A task stalls if its runtime is blocked or its future is kept but not polled. While others wait,
+//! the [`StallMonitor`](super::stalls::StallMonitor) wakes every task that has a slot, and reclaims
+//! the slots of those that have not run by its next check. Gates only pace and order requests, so
+//! exclusion never depends on them.
+
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    pin::Pin,
+    sync::{Arc, PoisonError, Weak},
+    task::{Poll, Waker},
+};
+
+use fencelock_core::Moment;
+use fencelock_store::rt;
+
+use super::{context::Context, stalls::Monitored};
+use crate::types::sync::{Mutex, MutexGuard};
+
+/// Decides how many tasks a gate admits.
+pub(crate) trait Policy: Send + 'static {
+    /// Describes a waiting task.
+    type Waiter: Clone + Send;
+    /// A value that one task can pass to the next together with its slot.
+    type Baton: Send;
+    /// Whether a task is admitted only after the previous one has started. Otherwise tasks are
+    /// woken in order, but a multi-threaded runtime may run them in another.
+    const ORDERED: bool;
+
+    /// Returns the number of slots, as seen by `waiter`.
+    fn capacity(&self, waiter: &Self::Waiter) -> usize;
+}
+
+/// Which of a gate's two queues a task joins. They are served alternately, so neither can starve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    Normal,
+    Express,
+}
+
+pub(crate) struct Gate<P: Policy> {
+    process: u32,
+    state: Mutex<State<P>>,
+}
+
+struct State<P: Policy> {
+    policy: P,
+    tickets: u64,
+    /// The waiters of each lane, by ticket number.
+    lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 2],
+    next_lane: usize,
+    slots: BTreeMap<u64, Slot<P::Baton>>,
+    /// The admitted ticket that must start before the next is admitted.
+    starting: Option<u64>,
+    is_monitored: bool,
+    /// Whether a task joined, or rejoined after a roll call, since the last check.
+    joined: bool,
+    rejoined: bool,
+}
+
+struct Slot<B> {
+    waker: Option<Waker>,
+    baton: Option<B>,
+    /// Whether the task has noticed its admission.
+    is_running: bool,
+    /// Whether the monitor has woken the task, and it has not run since.
+    is_probed: bool,
+}
+
+impl<B> Slot<B> {
+    const RUNNING: Self = Self { waker: None, baton: None, is_running: true, is_probed: false };
+
+    fn admitted(baton: Option<B>) -> Self {
+        Self { waker: None, baton, is_running: false, is_probed: false }
+    }
+}
+
+/// A position in a gate's queue, and then a slot. Dropping it admits the next task.
+pub(crate) struct Ticket<P: Policy> {
+    gate: Arc<Gate<P>>,
+    number: u64,
+}
+
+impl<P: Policy> Gate<P> {
+    pub(crate) fn new(policy: P) -> Arc<Self> {
+        let state = State {
+            policy,
+            tickets: 0,
+            lanes: [BTreeMap::new(), BTreeMap::new()],
+            next_lane: 0,
+            slots: BTreeMap::new(),
+            starting: None,
+            is_monitored: false,
+            joined: false,
+            rejoined: false,
+        };
+        Arc::new(Self { process: rt::process_id(), state: Mutex::new(state) })
+    }
+
+    /// Takes a slot if one is free and no task waits. Otherwise returns a ticket for
+    /// [`Ticket::admitted`] as the error.
+    pub(crate) fn try_enter(self: Arc<Self>, waiter: &P::Waiter) -> Result<Ticket<P>, Ticket<P>> {
+        let mut state = self.state();
+        state.tickets += 1;
+        let number = state.tickets;
+        let is_free = state.waiting() == 0 && state.has_room(waiter);
+        if is_free {
+            state.slots.insert(number, Slot::RUNNING);
+        }
+        drop(state);
+        let ticket = Ticket { gate: self, number };
+        if is_free { Ok(ticket) } else { Err(ticket) }
+    }
+
+    /// Reads or changes the policy, which is also given the number of waiting tasks.
+    pub(crate) fn update<T>(&self, update: impl FnOnce(&mut P, usize) -> T) -> T {
+        self.change(|state| {
+            let waiting = state.waiting();
+            update(&mut state.policy, waiting)
+        })
+    }
+
+    /// Applies `change`, then admits the tasks that fit. They are woken with no mutex held.
+    fn change<T>(&self, change: impl FnOnce(&mut State<P>) -> T) -> T {
+        let mut state = self.state();
+        let result = change(&mut state);
+        let admitted: Vec<_> = std::iter::from_fn(|| state.admit_next()).collect();
+        drop(state);
+        admitted.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<P>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `true` in a forked child, where a thread of the parent may have held the mutex.
+    pub(crate) fn is_forked(&self) -> bool {
+        self.process != rt::process_id()
+    }
+}
+
+impl<P: Policy> State<P> {
+    fn waiting(&self) -> usize {
+        self.lanes.iter().map(BTreeMap::len).sum()
+    }
+
+    fn has_room(&self, waiter: &P::Waiter) -> bool {
+        self.starting.is_none() && self.slots.len() < self.policy.capacity(waiter)
+    }
+
+    fn admit_next(&mut self) -> Option<Waker> {
+        let lane = self.next_lane ^ usize::from(self.lanes[self.next_lane].is_empty());
+        let (_, (waiter, _)) = self.lanes[lane].first_key_value()?;
+        if !self.has_room(waiter) {
+            return None;
+        }
+        let (number, (_, waker)) = self.lanes[lane].pop_first()?;
+        self.next_lane = lane ^ 1;
+        self.slots.insert(number, Slot::admitted(None));
+        self.starting = P::ORDERED.then_some(number);
+        Some(waker)
+    }
+
+    fn free(&mut self, number: u64) -> Option<Slot<P::Baton>> {
+        self.starting.take_if(|starting| *starting == number);
+        self.slots.remove(&number)
+    }
+
+    /// Empties the queue and returns its wakers. Each task that still runs rejoins at its position.
+    fn roll_call(&mut self) -> impl Iterator<Item = Waker> + use<P> {
+        std::mem::take(&mut self.lanes).into_iter().flatten().map(|(_, (_, waker))| waker)
+    }
+}
+
+impl<P: Policy> Ticket<P> {
+    pub(crate) fn gate(&self) -> &Arc<Gate<P>> {
+        &self.gate
+    }
+
+    /// Waits for a slot. Returns `false` at `end`, or if the client is closed.
+    ///
+    /// This is cancel safe: the ticket keeps its position. The keeper must be running.
+    pub(crate) async fn admitted(
+        &self,
+        context: &Context,
+        waiter: &P::Waiter,
+        lane: Lane,
+        end: Moment,
+    ) -> bool {
+        let mut is_first_poll = true;
+        let admitted = poll_fn(|cx| {
+            if self.gate.is_forked() {
+                return Poll::Ready(false);
+            }
+            let is_first_poll = std::mem::take(&mut is_first_poll);
+            let mut state = self.gate.state();
+            let lane = lane as usize;
+            let is_known = state.lanes[lane].contains_key(&self.number);
+            if !is_known && !state.slots.contains_key(&self.number) {
+                state.joined = true;
+                state.rejoined |= !is_first_poll;
+                if state.waiting() == 0 && state.has_room(waiter) {
+                    state.slots.insert(self.number, Slot::RUNNING);
+                }
+            }
+            if let Some(slot) = state.slots.get_mut(&self.number) {
+                (slot.is_running, slot.is_probed) = (true, false);
+                return Poll::Ready(true);
+            }
+            state.lanes[lane].insert(self.number, (waiter.clone(), cx.waker().clone()));
+            let was_monitored = std::mem::replace(&mut state.is_monitored, true);
+            // This task may have rejoined ahead of one that needs more room.
+            let next = state.admit_next();
+            drop(state);
+            next.into_iter().for_each(Waker::wake);
+            if !was_monitored {
+                context.stalls.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
+            }
+            // Check this last, so that a concurrent `close` is either seen here or wakes this task.
+            if context.is_closed() { Poll::Ready(false) } else { Poll::Pending }
+        });
+        if end == Moment::NEVER {
+            return admitted.await;
+        }
+        rt::first(admitted, context.clock.sleep_until(end)).await.unwrap_or(false)
+    }
+
+    /// Runs `future`, and keeps the slot for as long as it is polled.
+    pub(crate) async fn keep_during<F: Future + Unpin>(&self, mut future: F) -> F::Output {
+        poll_fn(|cx| {
+            let poll = Pin::new(&mut future).poll(cx);
+            if (poll.is_pending() || P::ORDERED) && !self.gate.is_forked() {
+                self.gate.change(|state| {
+                    state.starting.take_if(|starting| *starting == self.number);
+                    if let Some(slot) = state.slots.get_mut(&self.number) {
+                        slot.is_probed = false;
+                        slot.waker = poll.is_pending().then(|| cx.waker().clone());
+                    }
+                });
+            }
+            poll
+        })
+        .await
+    }
+
+    /// Gives the slot to the first waiter, if `baton` returns one for it. Returns `true` if it did.
+    pub(crate) fn pass(&self, baton: impl FnOnce(&mut P, &P::Waiter) -> Option<P::Baton>) -> bool {
+        let mut guard = self.gate.state();
+        let state = &mut *guard;
+        if state.slots.contains_key(&self.number)
+            && let Some(first) = state.lanes[Lane::Normal as usize].first_entry()
+            && let Some(baton) = baton(&mut state.policy, &first.get().0)
+        {
+            let (number, (_, waker)) = first.remove_entry();
+            let own = state.free(self.number);
+            state.slots.insert(number, Slot::admitted(Some(baton)));
+            drop(guard);
+            drop(own);
+            waker.wake();
+            return true;
+        }
+        false
+    }
+
+    /// Leaves the queue, and returns the baton if one came with a slot. The slot is kept.
+    pub(crate) fn take_baton(&self) -> Option<P::Baton> {
+        let mut state = self.gate.state();
+        state.lanes[Lane::Normal as usize].remove(&self.number);
+        state.slots.get_mut(&self.number)?.baton.take()
+    }
+
+    /// Leaves the queue or frees the slot, as dropping the ticket does.
+    pub(crate) fn leave(&self) {
+        if self.gate.is_forked() {
+            return;
+        }
+        // The slot is dropped with no mutex held, because dropping a baton can advance the queue.
+        let _slot = self.gate.change(|state| {
+            state.lanes.iter_mut().for_each(|lane| drop(lane.remove(&self.number)));
+            state.free(self.number)
+        });
+    }
+}
+
+impl<P: Policy> Drop for Ticket<P> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl<P: Policy> Monitored for Gate<P> {
+    fn check(&self) -> bool {
+        let mut woken = Vec::new();
+        let (stalled, is_monitored) = self.change(|state| {
+            // A long roll call delays the tasks that have slots, which is no stall.
+            if std::mem::take(&mut state.rejoined) {
+                return (Vec::new(), true);
+            }
+            let probed = state.slots.iter().filter(|(_, slot)| slot.is_probed);
+            let stalled: Vec<_> = probed.map(|(number, _)| *number).collect();
+            let stalled: Vec<_> = stalled.into_iter().filter_map(|it| state.free(it)).collect();
+            for slot in state.slots.values_mut() {
+                slot.is_probed = true;
+                woken.extend(slot.waker.take());
+            }
+            // More waiters of the same runtime or future may follow, so skip all of them at once.
+            if stalled.iter().any(|slot| !slot.is_running) {
+                woken.extend(state.roll_call());
+            }
+            state.is_monitored = std::mem::take(&mut state.joined)
+                || state.waiting() > 0
+                || state.slots.values().any(|slot| !slot.is_running);
+            (stalled, state.is_monitored)
+        });
+        drop(stalled);
+        woken.into_iter().for_each(Waker::wake);
+        is_monitored
+    }
+
+    fn wake_all(&self) {
+        let woken = self.state().roll_call();
+        woken.for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,253 @@
+//! Back-pressure: limits the requests that a client has in flight.
+//!
+//! Each runtime has one window for acquires and one for releases at each server, so a release never
+//! waits behind an acquire, and a blocked runtime or a frozen cluster node affects only its own
+//! requests. Renewals bypass the windows. A window grows while replies are prompt and halves when
+//! they are late, which keeps the server's backlog well below the request timeout.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use fencelock_core::{InspectRequest, Inspection, Moment, Names};
+use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
+
+use super::{
+    context::Context,
+    gate::{Gate, Lane, Policy, Ticket},
+};
+use crate::types::rounded;
+
+const INITIAL_SIZE: usize = 128;
+const MIN_SIZE: usize = 8;
+const MAX_SIZE: usize = 1_024;
+/// A reply is late if it exceeds the round trip by the request timeout divided by this.
+const TOLERANCE_DIVISOR: u32 = 16;
+/// How long the shortest round trip is trusted. The route to the server may change.
+const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
+/// Idle windows are dropped when there are this many, because their runtimes may have ended.
+const MAX_IDLE_WINDOWS: usize = 256;
+
+/// The purpose of a request, which selects its window and lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Acquire,
+    /// An acquire whose token may already have a lease or queue entry.
+    FollowUp,
+    Release,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct Key {
+    runtime: Option<rt::RuntimeId>,
+    shard: u64,
+    is_release: bool,
+}
+
+/// The windows of a client.
+#[derive(Default)]
+pub(crate) struct Windows(Mutex<HashMap<Key, Arc<Gate<Window>>>>);
+
+impl Windows {
+    fn get(&self, key: Key) -> Arc<Gate<Window>> {
+        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(window) = windows.get(&key) {
+            return Arc::clone(window);
+        }
+        if windows.len() >= MAX_IDLE_WINDOWS {
+            windows.retain(|_, window| Arc::strong_count(window) > 1);
+        }
+        Arc::clone(windows.entry(key).or_insert_with(|| Gate::new(Window::default())))
+    }
+}
+
+/// The right to have one request in flight.
+pub(crate) struct Permit(Ticket<Window>);
+
+impl Permit {
+    /// Waits for room in the window until `limit`, which may move later meanwhile.
+    pub(crate) async fn acquire(
+        context: &Context,
+        names: &Names,
+        traffic: Traffic,
+        limit: impl Fn() -> Moment,
+    ) -> Result<Self, StoreError> {
+        let window = context.windows.get(Key {
+            runtime: rt::runtime_id(),
+            shard: context.store.shard(names.first()),
+            is_release: traffic == Traffic::Release,
+        });
+        let ticket = match window.try_enter(&()) {
+            Ok(ticket) => return Ok(Self(ticket)),
+            Err(ticket) => ticket,
+        };
+        let lane = if traffic == Traffic::FollowUp { Lane::Express } else { Lane::Normal };
+        let start = context.clock.now();
+        while !ticket.admitted(context, &(), lane, limit()).await {
+            if context.is_closed() || context.is_forked() {
+                let what = "the client was closed";
+                return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, what));
+            }
+            let now = context.clock.now();
+            if now >= limit() {
+                let waited = now.saturating_since(start);
+                return Err(ticket
+                    .gate()
+                    .update(|window, waiting| window.overload(waiting, waited)));
+            }
+        }
+        Ok(Self(ticket))
+    }
+
+    /// Runs `request`, which starts at `sent`, and adapts the window to its duration.
+    pub(crate) async fn send<T>(
+        &self,
+        context: &Context,
+        sent: Moment,
+        request: impl Future<Output = T>,
+        is_reply: impl FnOnce(&T) -> bool,
+    ) -> T {
+        rt::pin!(request);
+        let result = self.0.keep_during(request).await;
+        if !context.is_forked() {
+            let sample = Sample { sent, ended: context.clock.now(), is_reply: is_reply(&result) };
+            let timeout = context.settings.request_timeout;
+            self.0.gate().update(|window, waiting| window.record(sample, timeout, waiting > 0));
+        }
+        result
+    }
+}
+
+/// Inspects the first of `names` on behalf of a waiter. Returns `None` if that fails.
+pub(crate) async fn inspect(context: &Context, names: &Names) -> Option<Inspection> {
+    let permit = Permit::acquire(context, names, Traffic::Acquire, || Moment::NEVER).await.ok()?;
+    let (request, now) = (InspectRequest::new(names.first().clone()), context.clock.now());
+    let call = context.store.inspect(&request, context.call_limit_from(now, Moment::NEVER));
+    Some(permit.send(context, now, call, Result::is_ok).await.ok()?.answer)
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    sent: Moment,
+    ended: Moment,
+    /// Whether the request succeeded.
+    is_reply: bool,
+}
+
+struct Window {
+    size: usize,
+    /// The shortest recent round trip, and when it was measured.
+    round_trip: Option<(Duration, Moment)>,
+    halved_at: Moment,
+    /// The last request that ended.
+    last: Option<Sample>,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { size: INITIAL_SIZE, round_trip: None, halved_at: Moment::START, last: None }
+    }
+}
+
+impl Policy for Window {
+    type Waiter = ();
+    type Baton = ();
+    const ORDERED: bool = false;
+
+    fn capacity(&self, (): &()) -> usize {
+        self.size
+    }
+}
+
+impl Window {
+    fn record(&mut self, sample: Sample, timeout: Duration, is_full: bool) {
+        let Sample { sent, ended, is_reply } = sample;
+        let took = ended.saturating_since(sent);
+        self.last = Some(sample);
+        let is_outdated = |(shortest, at): (Duration, Moment)| {
+            took <= shortest || ended.saturating_since(at) > ROUND_TRIP_LIFETIME
+        };
+        if is_reply && self.round_trip.is_none_or(is_outdated) {
+            self.round_trip = Some((took, ended));
+        }
+        let round_trip = self.round_trip.map_or(Duration::ZERO, |(shortest, _)| shortest);
+        if took <= (round_trip + timeout / TOLERANCE_DIVISOR).min(timeout / 4 * 3) {
+            self.size = (self.size + usize::from(is_reply && is_full)).min(MAX_SIZE);
+        } else if !is_reply && took >= timeout {
+            (self.size, self.halved_at) = (MIN_SIZE, ended);
+        } else if sent >= self.halved_at {
+            // The requests that were already in flight would be late for the same reason.
+            (self.size, self.halved_at) = ((self.size / 2).max(MIN_SIZE), ended);
+        }
+    }
+
+    fn overload(&self, waiting: usize, waited: Duration) -> StoreError {
+        let store = match self.last {
+            None => "the store has not replied yet".to_owned(),
+            Some(Sample { sent, ended, is_reply }) => format!(
+                "the last request {} {}",
+                if is_reply { "took" } else { "failed after" },
+                rounded(ended.saturating_since(sent))
+            ),
+        };
+        StoreError::unavailable(format!(
+            "the client is overloaded: the request was not sent within {}, because {waiting} \
+             requests are waiting for the store and {store}",
+            rounded(waited)
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    /// Records `count` requests that were sent at `sent` and took `took`, in milliseconds.
+    fn record(window: &mut Window, count: usize, sent: u64, took: u64, is_reply: bool) -> usize {
+        let at = |millis| Moment::START.saturating_add(Duration::from_millis(millis));
+        for _ in 0..count {
+            window.record(
+                Sample { sent: at(sent), ended: at(sent + took), is_reply },
+                TIMEOUT,
+                true,
+            );
+        }
+        window.size
+    }
+
+    #[test]
+    fn prompt_replies_grow_the_window_to_its_maximum_at_any_distance() {
+        for round_trip in [1, 300] {
+            let window = &mut Window::default();
+            assert_eq!(record(window, 128, 0, round_trip, true), 256);
+            assert_eq!(record(window, 5_000, 400, round_trip, true), MAX_SIZE);
+        }
+    }
+
+    #[test]
+    fn late_replies_halve_the_window_once_per_round_trip() {
+        let window = &mut Window::default();
+        assert_eq!(record(window, 128, 0, 1, true), 256);
+        assert_eq!(record(window, 256, 10, 100, true), 128);
+        assert_eq!(record(window, 128, 110, 100, true), 64);
+    }
+
+    #[test]
+    fn a_timeout_closes_the_window_but_a_refused_connection_does_not() {
+        let window = &mut Window::default();
+        assert_eq!(record(window, 50, 0, 1, false), INITIAL_SIZE);
+        assert_eq!(record(window, 1, 0, 1_000, false), MIN_SIZE);
+    }
+
+    #[test]
+    fn a_longer_route_becomes_the_normal_round_trip() {
+        let window = &mut Window::default();
+        record(window, 1, 0, 1, true);
+        assert_eq!(record(window, 10, 1_000, 200, true), 64);
+        assert_eq!(record(window, 10, 11_000, 200, true), 74);
+    }
+}
