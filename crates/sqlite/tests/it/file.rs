@@ -737,3 +737,23 @@ fn outside_of_a_runtime_it_says_so() {
         other => panic!("{other:?}"),
     }
 }
+
+/// A store with an earlier manual clock stands in for a step back of the machine's wall clock.
+#[tokio::test]
+async fn backward_clock_step_lowers_only_the_token_of_a_forgotten_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, ahead) = (folder.path().join("locks.db"), ManualClock::new());
+    let token = async |store: &SqliteStore, lock| {
+        let (token, grant) = take(store, lock, 1_000).await;
+        assert_eq!(crate::common::release(store, lock, token).await, Released::Held);
+        grant.fence.token().unwrap()
+    };
+    ahead.advance(Duration::from_secs(3_600));
+    let (before, after) = (manual(&path, &ahead), manual(&path, &ManualClock::new()));
+    let idle = token(&before, "idle").await;
+    ahead.advance(Duration::from_secs(660));
+    // This grant also sweeps the idle name.
+    let recent = token(&before, "recent").await;
+    assert!(token(&after, "recent").await > recent);
+    assert!(token(&after, "idle").await < idle);
+}
