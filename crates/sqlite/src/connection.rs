@@ -43,6 +43,7 @@ pub(crate) struct Connection {
     log_frames: Arc<AtomicU32>,
     opened_by: u32,
     folder: WakeFolder,
+    is_capped: bool,
 }
 
 /// The type of a transaction.
@@ -122,7 +123,18 @@ impl Connection {
         let log_in_use = Arc::new(log.engage()?);
         let incarnation = Incarnation::new(&file.incarnation(path));
         let (opened_by, folder) = (rt::process_id(), WakeFolder::new(path));
-        Ok(Self { sql, log, log_in_use, file, here, incarnation, log_frames, opened_by, folder })
+        Ok(Self {
+            sql,
+            log,
+            log_in_use,
+            file,
+            here,
+            incarnation,
+            log_frames,
+            opened_by,
+            folder,
+            is_capped: options.pages_max.is_some(),
+        })
     }
 
     /// Returns whether this process opened the connection, and its files are still in place.
@@ -217,6 +229,7 @@ impl Connection {
             sql: &self.sql,
             here: &self.here,
             now,
+            is_capped: self.is_capped,
             made: Cell::new(0),
             folder: &self.folder,
             outbox: RefCell::default(),
@@ -315,6 +328,11 @@ const fn micros(nanos: u64) -> StoreTime {
 
 #[cfg(test)]
 mod tests {
+    use fencelock_core::{
+        AcquireRequest, LockName, Mode, Owner, PlaceRequest, ReleaseRequest, Released,
+        RenewRequest, Rules, Ttl,
+    };
+
     use super::*;
 
     fn options() -> Options {
@@ -368,6 +386,54 @@ mod tests {
             let connection =
                 Connection::open(&folder.path().join("db"), &options).expect("it opens");
             assert_eq!(connection.sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
+        }
+    }
+
+    /// Counts SQLite's instructions for cycles of acquire, renew and release among `holders`.
+    fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut connection =
+            Connection::open(&folder.path().join("db"), &options()).expect("it opens");
+        let steps = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&steps);
+        let count = move || counter.fetch_add(1, Ordering::Relaxed) == u32::MAX;
+        connection.sql.progress_handler(1, Some(count)).expect("a handler");
+        let (name, rules) = (LockName::new("x").expect("a name"), Rules::default());
+        let ttl = Ttl::from_millis(60_000).expect("a ttl");
+        let cost = |transaction: &Transaction<'_>| {
+            let join = || {
+                let mut request = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
+                request.mode = mode.clone();
+                request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+                transaction.acquire(rules, &request).map(|_| request.token)
+            };
+            let mut tokens: Vec<_> =
+                (0..holders + waiters).map(|_| join()).collect::<Result<_, _>>()?;
+            steps.store(0, Ordering::Relaxed);
+            for oldest in 0..20 {
+                tokens.push(join()?);
+                let token = tokens[oldest];
+                transaction.renew(rules, &[RenewRequest::new(name.clone(), token, ttl)])?;
+                let release = ReleaseRequest::new(name.clone(), token);
+                assert_eq!(transaction.release(rules, &release)?, Released::Held);
+            }
+            Ok(steps.load(Ordering::Relaxed))
+        };
+        connection.attempt(Access::Write, &Clock::Monotonic, &cost).expect("it commits").answer
+    }
+
+    #[test]
+    fn share_costs_no_more_among_1000_holders_than_among_10() {
+        let owned = Mode::Owned(Owner::new("job").expect("an owner"));
+        let permits = |limit| Mode::Permits { permits: 1, limit };
+        for (few, many, waiters) in [
+            (Mode::Shared, Mode::Shared, 0),
+            (owned.clone(), owned, 0),
+            (permits(2_000), permits(2_000), 0),
+            (permits(10), permits(1_000), 3),
+        ] {
+            let costs = [cycle_cost(&few, 10, waiters), cycle_cost(&many, 1_000, waiters)];
+            assert!(costs[1] <= costs[0], "{many:?}: {costs:?}");
         }
     }
 

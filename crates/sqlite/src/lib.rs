@@ -47,6 +47,7 @@ mod share;
 mod store;
 mod subscriber;
 mod sweep;
+mod tally;
 mod transaction;
 mod wake_folder;
 

@@ -3,9 +3,12 @@
 //! - `mode`: a one-byte tag, then the mode's numbers (4 bytes each, big-endian) or its owner.
 //! - `crowd`: the limit (4 bytes, 0 for none), the owner's length and the spent token count (1 byte
 //!   each), the owner, and the spent tokens (16 bytes each). The last two are padded to their
-//!   maximum size, so a release updates the value in place and needs no extra space.
+//!   maximum size, so a release updates the value in place and needs no extra space. The
+//!   [`Tally`] takes the end of the owner's padding, unless the owner is too long.
 
 use fencelock_core::{Crowd, Mode, Owner, Token};
+
+use crate::tally::Tally;
 
 /// Encodes the `mode` column. `Exclusive` is stored as NULL.
 pub(crate) fn mode_column(mode: &Mode) -> Option<Vec<u8>> {
@@ -53,13 +56,17 @@ const COUNT_DOWN: u8 = 4;
 const OPENING: u8 = 5;
 const MEETING: u8 = 6;
 
-/// Encodes the `crowd` column: the limit, owner and spent tokens, but not the shares.
-pub(crate) fn crowd_column(crowd: &Crowd) -> Vec<u8> {
+/// Encodes the `crowd` column: the limit, owner, tally and spent tokens, but not the shares.
+pub(crate) fn crowd_column(crowd: &Crowd, tally: Tally) -> Vec<u8> {
     let owner = crowd.owner.as_ref().map_or(&[][..], Owner::as_bytes);
     let mut bytes = crowd.limit.unwrap_or(0).to_be_bytes().to_vec();
     bytes.push(u8::try_from(owner.len()).unwrap_or(0));
     bytes.push(u8::try_from(crowd.spent.len()).unwrap_or(0));
     bytes.extend_from_slice(owner);
+    if bytes.len() <= TALLY_FROM {
+        bytes.resize(TALLY_FROM, 0);
+        bytes.extend_from_slice(tally.encode().as_flattened());
+    }
     bytes.resize(SPENT_FROM, 0);
     bytes.extend(crowd.spent.iter().flat_map(|token| *token.as_bytes()));
     bytes.resize(CROWD_BYTES, 0);
@@ -67,7 +74,7 @@ pub(crate) fn crowd_column(crowd: &Crowd) -> Vec<u8> {
 }
 
 /// Decodes the output of [`crowd_column`]. The result has no shares.
-pub(crate) fn crowd(column: &[u8]) -> Option<Crowd> {
+pub(crate) fn crowd(column: &[u8]) -> Option<(Crowd, Option<Tally>)> {
     let column: &[u8; CROWD_BYTES] = column.try_into().ok()?;
     let (limit, rest) = column.split_first_chunk::<4>()?;
     let [owner_length, spent_length, ..] = *rest else { return None };
@@ -80,10 +87,12 @@ pub(crate) fn crowd(column: &[u8]) -> Option<Crowd> {
         crowd.owner = Some(Owner::new(owner).ok()?);
     }
     crowd.spent = spent.iter().map(|bytes| Token::from_bytes(*bytes)).collect();
-    Some(crowd)
+    let tally = column[TALLY_FROM..].first_chunk().filter(|_| 6 + owner.len() <= TALLY_FROM);
+    Some((crowd, tally.and_then(Tally::decode)))
 }
 
 const SPENT_FROM: usize = 6 + Owner::MAX_BYTES;
+const TALLY_FROM: usize = SPENT_FROM - Tally::BYTES;
 const CROWD_BYTES: usize = SPENT_FROM + Crowd::MAX_SPENT * Token::BYTES;
 
 #[cfg(test)]
@@ -110,14 +119,23 @@ mod tests {
     }
 
     #[test]
+    fn tally_is_stored_unless_the_owner_needs_its_space() {
+        let tally = Tally { shares: 9, weight: 70_000, revoked: 1, attended: 8 };
+        for (length, stored) in [(0, true), (48, true), (49, false), (64, false)] {
+            let owned = Crowd { owner: Owner::new(vec![0xff; length]).ok(), ..Crowd::default() };
+            assert_eq!(crowd(&crowd_column(&owned, tally)), Some((owned, stored.then_some(tally))));
+        }
+    }
+
+    #[test]
     fn crowds_come_back() {
         let mut full = Crowd { limit: Some(7), ..Crowd::default() };
         full.owner = Owner::new(b"job".to_vec()).ok();
         full.spent = (0..32).map(|number| Token::from_bytes([number; Token::BYTES])).collect();
         for all in [Crowd::default(), full] {
-            assert_eq!(crowd(&crowd_column(&all)), Some(all));
+            assert_eq!(crowd(&crowd_column(&all, Tally::default())), Some((all, None)));
         }
-        let mut wrong = crowd_column(&Crowd::default());
+        let mut wrong = crowd_column(&Crowd::default(), Tally::default());
         wrong[4] = 65;
         assert_eq!(crowd(&wrong), None);
         wrong[4] = 0;

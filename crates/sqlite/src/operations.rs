@@ -13,7 +13,7 @@ use fencelock_store::{Action, Conditional, ConditionalRequest};
 use rusqlite::Result;
 
 use crate::{
-    partial_load::Purpose,
+    partial_load::{self, Purpose},
     queue::WaitQueues,
     row::{LockRow, Slot},
     sweep,
@@ -27,12 +27,12 @@ impl Transaction<'_> {
     /// Takes all names or none.
     pub(crate) fn acquire(&self, rules: Rules, request: &AcquireRequest) -> Result<Acquired> {
         let rebind = Rebind::To(&request.binding);
-        let slots =
-            self.slots_for(&request.names, request.token, Purpose::Acquire(&request.mode))?;
+        let slots = self.slots_for(&request.names, request.token, Purpose::Acquire(request))?;
         let answer = self.apply_to(&slots, rebind, |records, queues| {
             rules.acquire(records, queues, request, self.now)
         })?;
-        let answer = answer.unwrap_or_else(Acquired::Foreign);
+        let mut answer = answer.unwrap_or_else(Acquired::Foreign);
+        partial_load::count_unloaded(&mut answer, &slots);
         let is_new = matches!(&answer, Acquired::Granted(grant) if grant.novelty == Novelty::Fresh);
         if is_new || self.made.get() > 0 {
             sweep::after_grant(self)?;

@@ -1,35 +1,47 @@
 //! Loads only the shares that an operation depends on.
 //!
-//! A full load decodes every share and checks every holder's process, with the file locked. To renew
-//! a read lock or permit, or to take or release one while no client waits, the rules need only the
-//! caller's share and one other live share, which shows that the name stays shared.
+//! A full load decodes every share and checks every holder's process, with the file locked. To
+//! acquire, renew or release, the rules need only the caller's share, the shares that expire first
+//! and last, and the newest one. A single stand-in carries the [`Tally`] of the rest.
 //!
-//! Rows that are not loaded stay unchanged, and count towards the limit even if they have expired.
-//! If they could change the reply, the name is loaded in full.
+//! The name is loaded in full if a share has expired, or if the caller is the one who has to notice
+//! that a holder's process has exited: the first waiter, or a caller that would otherwise be refused.
 
-use fencelock_core::{Crowd, Kind, LockName, Mode, Token};
-use rusqlite::{OptionalExtension as _, Result, params};
+use fencelock_core::{
+    AcquireRequest, Acquired, Binding, Crowd, Kind, LockName, Metadata, Mode, Queued, Share,
+    StoreTime, Token,
+};
+use fencelock_store::rt;
+use rusqlite::Result;
 
 use crate::{
+    queue_entry,
     row::{LockRow, Slot},
     share,
+    tally::Tally,
     transaction::Transaction,
 };
+
+/// From this many shares, the indexes save more than they cost.
+const INDEXED_FROM: u32 = 32;
 
 /// The operation for which a name is loaded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose<'r> {
-    Acquire(&'r Mode),
+    Acquire(&'r AcquireRequest),
     Renew,
     Release,
 }
 
-const ANY_OTHER: &str = "SELECT token FROM share WHERE name = ?1 AND token != ?2 LIMIT 1";
-
-/// SQLite takes the bare column from the row with the maximum. That share expires last, so it
-/// determines how long the record is retained.
-const LAST_IF_ROOM: &str = "SELECT token, max(wall_end_us) FROM share WHERE name = ?1 \
-     GROUP BY name HAVING count(*) < ?2 AND total(weight) + ?3 <= ?4";
+/// The shares that were not loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Unloaded {
+    /// The token of the share that represents them in the record. It has no row.
+    pub(crate) stand_in: Token,
+    pub(crate) tally: Tally,
+    /// A time by which they all expire.
+    pub(crate) end: StoreTime,
+}
 
 impl Transaction<'_> {
     /// Loads a name for one operation by `token`.
@@ -41,44 +53,121 @@ impl Transaction<'_> {
     ) -> Result<Slot> {
         let mut slot = self.load_row(name)?;
         if let Slot::Present(lock) = &mut slot
-            && let Some(other) = self.other_holder(name, lock, token, purpose)?
-            && let Some(shares) = share::pair(self, name, [token, other])?
-            && shares.iter().all(|share| share.end > self.now.lease)
+            && self.load_sample(name, lock, token, purpose)?
         {
-            lock.unloaded_end = Some(lock.record.end);
-            lock.set_shares(shares, self.now);
             return Ok(slot);
         }
         self.complete(name, slot)
     }
 
-    /// Picks the holder that represents the others. Returns `None` if a full load is needed.
-    fn other_holder(
+    /// Adds the sampled shares to `lock`. Returns `false` if a full load is needed.
+    fn load_sample(
+        &self,
+        name: &LockName,
+        lock: &mut LockRow,
+        token: Token,
+        purpose: Purpose<'_>,
+    ) -> Result<bool> {
+        let (Some(crowd), Some(tally)) = (&lock.record.crowd, lock.tally) else { return Ok(false) };
+        // The steps of a latch share one expiry, so an operation changes them all.
+        if !matches!(lock.record.kind, Kind::Lock | Kind::Semaphore)
+            || tally.shares <= share::MAX_SAMPLE
+        {
+            return Ok(false);
+        }
+        // A file with a size limit gets no index, because renewals must not need space.
+        if matches!(purpose, Purpose::Acquire(_)) && tally.shares >= INDEXED_FROM && !self.is_capped
+        {
+            share::create_indexes(self)?;
+        }
+        if !matches!(purpose, Purpose::Renew) && may_reach_max_shares(crowd, tally, lock.waiting) {
+            return Ok(false);
+        }
+        let Some(mut shares) = share::sample(self, name, token)? else { return Ok(false) };
+        let others = shares.iter().filter(|share| share.token != token);
+        let Some(last_end) = others.map(|share| share.end).max() else { return Ok(false) };
+        let Some(rest) = shares.iter().try_fold(tally, Tally::minus) else { return Ok(false) };
+        if shares.iter().any(|share| share.end <= self.now.lease) {
+            return Ok(false);
+        }
+        if let Purpose::Acquire(request) = purpose
+            && shares.iter().all(|share| share.token != token)
+            && !(lock.waiting == 0 && has_room(crowd, tally, &request.mode))
+            && !self.waits_behind_another(name, lock, request)?
+        {
+            return Ok(false);
+        }
+        let unloaded = Unloaded { stand_in: rt::fresh_token(), tally: rest, end: lock.record.end };
+        shares.push(unloaded.to_share(last_end));
+        lock.unloaded = Some(unloaded);
+        lock.set_shares(shares, self.now);
+        Ok(true)
+    }
+
+    fn waits_behind_another(
         &self,
         name: &LockName,
         lock: &LockRow,
-        token: Token,
-        purpose: Purpose<'_>,
-    ) -> Result<Option<Token>> {
-        let (kind, name) = (lock.record.kind, name.as_bytes());
-        let Some(crowd) = &lock.record.crowd else { return Ok(None) };
-        // The steps of a latch share an expiry, and re-entrant holds share a fencing token.
-        if !matches!(kind, Kind::Lock | Kind::Semaphore) || crowd.owner.is_some() {
-            return Ok(None);
+        request: &AcquireRequest,
+    ) -> Result<bool> {
+        if lock.waiting == 0 || request.place.is_none() {
+            return Ok(false);
         }
-        let read = |row: &rusqlite::Row<'_>| Ok(row.get(0).ok().map(Token::from_bytes));
-        let other = match (purpose, lock.waiting) {
-            (Purpose::Renew, _) | (Purpose::Release, 0) => {
-                self.sql.prepare_cached(ANY_OTHER)?.query_row(params![name, token.as_bytes()], read)
-            }
-            (Purpose::Acquire(mode @ (Mode::Shared | Mode::Permits { .. })), 0) => {
-                let max_shares = u32::try_from(Crowd::MAX_SHARES).unwrap_or(0);
-                let limit = crowd.limit.unwrap_or(u32::MAX);
-                let values = params![name, max_shares, mode.weight(), limit];
-                self.sql.prepare_cached(LAST_IF_ROOM)?.query_row(values, read)
-            }
-            _ => return Ok(None),
-        };
-        Ok(other.optional()?.flatten())
+        let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
+        Ok(head.is_some_and(|head| head.token != request.token && !head.is_lapsed(self.now.lease)))
+    }
+}
+
+impl Unloaded {
+    /// Without a fencing token, the stand-in never counts as the newest share.
+    fn to_share(self, end: StoreTime) -> Share {
+        Share {
+            token: self.stand_in,
+            fencing_token: None,
+            weight: self.tally.weight,
+            end,
+            listener: None,
+            revoked: self.tally.revoked > 0,
+            unattended: self.tally.attended == 0,
+            metadata: Metadata::default(),
+            binding: Binding::Unbound,
+        }
+    }
+}
+
+/// Totals the share rows that a name has once `crowd` is saved.
+pub(crate) fn tally(crowd: &Crowd, unloaded: Option<Unloaded>) -> Tally {
+    let (stand_in, rest) = unloaded.map(|it| (it.stand_in, it.tally)).unzip();
+    let loaded = crowd.shares.iter().filter(|share| Some(share.token) != stand_in);
+    loaded.fold(rest.unwrap_or_default(), Tally::plus)
+}
+
+/// Corrects the number of holders in a reply, in which the stand-in counts as one.
+pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)]) {
+    if let Acquired::Busy(busy) | Acquired::Queued(Queued { busy, .. }) = answer
+        && let Some(sharing) = &mut busy.holder.sharing
+        && let Some((_, Slot::Present(LockRow { unloaded: Some(unloaded), .. }))) =
+            slots.iter().find(|(name, _)| **name == busy.name)
+    {
+        sharing.holders = (sharing.holders + unloaded.tally.shares).saturating_sub(1);
+    }
+}
+
+/// The rules count shares to enforce the maximum, so they must see all of them near it.
+fn may_reach_max_shares(crowd: &Crowd, tally: Tally, waiting: u32) -> bool {
+    let by_limit = crowd.limit.unwrap_or(u32::MAX).max(tally.shares);
+    let most = tally.shares.saturating_add(waiting).min(by_limit);
+    usize::try_from(most).unwrap_or(usize::MAX) >= Crowd::MAX_SHARES
+}
+
+/// Returns whether the mode fits even if every holder is alive.
+fn has_room(crowd: &Crowd, tally: Tally, mode: &Mode) -> bool {
+    match (mode, crowd.limit) {
+        (Mode::Shared, None) => crowd.owner.is_none(),
+        (Mode::Owned(owner), None) => crowd.owner.as_ref() == Some(owner),
+        (Mode::Permits { permits, .. }, Some(limit)) => {
+            tally.weight.saturating_add(*permits) <= limit
+        }
+        _ => false,
     }
 }

@@ -9,7 +9,9 @@ use fencelock_core::{
 };
 use rusqlite::{Row as SqlRow, types::ValueRef};
 
-use crate::{boot_identity::Surroundings, mode, process::Presence};
+use crate::{
+    boot_identity::Surroundings, mode, partial_load::Unloaded, process::Presence, tally::Tally,
+};
 
 /// Encodes the `kind` column. `Kind::Lock` is stored as `mutex`, its original and exclusive mode.
 pub(crate) fn kind_column(kind: Kind) -> &'static str {
@@ -57,8 +59,10 @@ pub(crate) struct LockRow {
     pub(crate) waiting: u32,
     /// The shares that were loaded, including expired ones.
     pub(crate) shares: Vec<Share>,
-    /// After a [partial load](crate::partial_load), a time by which the other shares expire.
-    pub(crate) unloaded_end: Option<StoreTime>,
+    /// The totals of all share rows, if the last writer stored them.
+    pub(crate) tally: Option<Tally>,
+    /// The remaining shares after a [partial load](crate::partial_load).
+    pub(crate) unloaded: Option<Unloaded>,
 }
 
 impl LockRow {
@@ -151,6 +155,7 @@ struct Stored<'r> {
     time_namespace: i64,
     bound: Option<Bound>,
     waiting: u32,
+    tally: Option<Tally>,
 }
 
 impl<'r> Stored<'r> {
@@ -166,10 +171,11 @@ impl<'r> Stored<'r> {
             _ => RecordState::Held,
         };
         let kind: &str = row.get_ref(0).ok()?.as_str().ok()?;
-        let crowd = match blob(row, 18)? {
+        let (crowd, tally) = match blob(row, 18)? {
             None => None,
             Some(bytes) => Some(mode::crowd(bytes)?),
-        };
+        }
+        .unzip();
         let record = Record {
             kind: Kind::ALL.into_iter().find(|k| kind_column(*k) == kind).unwrap_or_default(),
             state,
@@ -194,11 +200,12 @@ impl<'r> Stored<'r> {
             time_namespace: integer(row, 8)??,
             bound: bound(row, 11, 12)?,
             waiting: u32::try_from(integer(row, 17)??).ok()?,
+            tally: tally.flatten(),
         })
     }
 
     fn into_lock_row(self, here: &Surroundings, now: StoreNow) -> LockRow {
-        let Self { mut record, bound, waiting, .. } = self;
+        let Self { mut record, bound, waiting, tally, .. } = self;
         let written_here = self.boot == here.boot.as_slice()
             && self.time_namespace == to_column(here.time_namespace);
         if written_here {
@@ -211,7 +218,7 @@ impl<'r> Stored<'r> {
         } else {
             record.end = now.lease.saturating_add(self.wall_end.saturating_since(now.wall));
         }
-        LockRow { record, bound, written_here, waiting, shares: Vec::new(), unloaded_end: None }
+        LockRow { record, bound, written_here, waiting, shares: Vec::new(), tally, unloaded: None }
     }
 }
 

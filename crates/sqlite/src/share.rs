@@ -24,8 +24,24 @@ macro_rules! columns {
 
 const ALL: &str = concat!("SELECT ", columns!(), " FROM share WHERE name = ?1 ORDER BY number");
 
-const PAIR: &str =
-    concat!("SELECT ", columns!(), " FROM share WHERE name = ?1 AND token IN (?2, ?3)");
+const SAMPLE: &str = concat!(
+    "SELECT ",
+    columns!(),
+    " FROM share WHERE number IN (\
+     (SELECT number FROM share WHERE name = ?1 AND token = ?2), \
+     (SELECT number FROM share WHERE name = ?1 AND token != ?2 ORDER BY end_us LIMIT 1), \
+     (SELECT number FROM share WHERE name = ?1 AND token != ?2 ORDER BY end_us DESC LIMIT 1), \
+     (SELECT number FROM share WHERE name = ?1 AND token != ?2 \
+      ORDER BY fencing_token DESC, token DESC LIMIT 1))"
+);
+/// The most shares that [`sample`] returns.
+pub(crate) const MAX_SAMPLE: u32 = 4;
+
+/// These are not part of the layout. SQLite maintains them for versions that do not know them.
+const INDEXES: [&str; 2] = [
+    "CREATE INDEX IF NOT EXISTS share_end ON share (name, end_us)",
+    "CREATE INDEX IF NOT EXISTS share_order ON share (name, fencing_token, token)",
+];
 
 /// An existing token keeps its `number`, which records the grant order.
 const WRITE: &str = concat!(
@@ -53,13 +69,19 @@ pub(crate) fn all(
     select(transaction, ALL, [name.as_bytes()])
 }
 
-/// Like [`all`], but returns only the shares of two tokens.
-pub(crate) fn pair(
+/// Like [`all`], but returns only the share of `token` and, among the others, the newest one and
+/// those that expire first and last.
+pub(crate) fn sample(
     transaction: &Transaction<'_>,
     name: &LockName,
-    [a, b]: [Token; 2],
+    token: Token,
 ) -> rusqlite::Result<Option<Vec<Share>>> {
-    select(transaction, PAIR, params![name.as_bytes(), a.as_bytes(), b.as_bytes()])
+    select(transaction, SAMPLE, params![name.as_bytes(), token.as_bytes()])
+}
+
+/// Creates the indexes that keep [`sample`] from scanning, unless they exist.
+pub(crate) fn create_indexes(transaction: &Transaction<'_>) -> rusqlite::Result<()> {
+    INDEXES.iter().try_for_each(|sql| transaction.sql.prepare_cached(sql)?.execute([]).map(|_| ()))
 }
 
 fn select(

@@ -11,6 +11,7 @@ use crate::{
     boot_identity::Surroundings,
     mode,
     outbox::{Notification, Outbox},
+    partial_load,
     row::{Bound, LockRow, Slot, columns, kind_column, listener_column, state_column, to_column},
     share, sweep,
     wake_folder::WakeFolder,
@@ -21,6 +22,8 @@ pub(crate) struct Transaction<'c> {
     pub(crate) sql: &'c Connection,
     pub(crate) here: &'c Surroundings,
     pub(crate) now: StoreNow,
+    /// Whether the file has a size limit.
+    pub(crate) is_capped: bool,
     /// The number of lock rows inserted.
     pub(crate) made: Cell<usize>,
     /// The folder of wakeup sockets for this database.
@@ -130,11 +133,16 @@ impl Transaction<'_> {
         };
         // Delete before writing, so that a release succeeds on a full file.
         share::remove_missing(self, name, known, record.crowd.as_ref())?;
-        // The sweep reads only this row, so its expiry must cover every share.
-        let end = match before {
-            Slot::Present(LockRow { unloaded_end: Some(others), .. }) => record.end.max(*others),
-            _ => record.end,
+        let unloaded = match before {
+            Slot::Present(lock) => lock.unloaded,
+            _ => None,
         };
+        // The sweep reads only this row, so its expiry must cover every share.
+        let end = unloaded.map_or(record.end, |unloaded| record.end.max(unloaded.end));
+        let crowd = record
+            .crowd
+            .as_ref()
+            .map(|crowd| mode::crowd_column(crowd, partial_load::tally(crowd, unloaded)));
         let left = end.saturating_since(self.now.lease);
         let mut statement = self.sql.prepare_cached(if is_new { INSERT } else { UPDATE })?;
         let values = params![
@@ -156,7 +164,7 @@ impl Transaction<'_> {
             record.revoked,
             record.unattended,
             waiting,
-            record.crowd.as_ref().map(mode::crowd_column),
+            crowd,
             name.as_bytes(),
             sweep::next_look(record.forget_at, self.now),
         ];

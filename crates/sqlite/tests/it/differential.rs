@@ -208,6 +208,35 @@ fn shared_step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// How many tokens there are.
+const TOKENS: u8 = 64;
+
+/// Generates steps that keep three names so crowded that the store loads only some of the shares.
+fn crowded_step() -> impl Strategy<Value = Step> {
+    let name = || prop_oneof![2 => Just(0u8), 4 => Just(1), 1 => Just(2)];
+    let ttl = || prop_oneof![1 => 10u64..1_000, 9 => 1_000u64..60_000];
+    let lease = || args(name().prop_map(|name| vec![name]), 0..TOKENS, ttl());
+    prop_oneof![
+        2 => short_pause(),
+        20 => (lease(), 0u32..40, queue()).prop_map(|(args, choice, queue)| {
+            let mode = match (args.names[0], choice) {
+                (_, 0) => Mode::Exclusive,
+                (0, _) => Mode::Shared,
+                (1, _) => Mode::Permits { permits: 1 + choice % 2, limit: 16 },
+                _ => Mode::Owned(Owner::new(if choice == 1 { "a" } else { "b" }).unwrap()),
+            };
+            let metadata = args.token.to_string().into_bytes();
+            Step::Call(Call::Acquire(Args { mode, metadata, queue: Queue { reserve: 0, ..queue }, ..args }))
+        }),
+        14 => call(Call::Release, lease()),
+        6 => (lease(), queue()).prop_map(|(args, queue)| renew(vec![Args { queue, ..args }], 0)),
+        2 => call(Call::Shorten, lease()),
+        1 => call(Call::Revoke, name().prop_map(Args::name)),
+        1 => call(Call::Inspect, name().prop_map(Args::name)),
+        1 => Just(Step::Switch),
+    ]
+}
+
 /// How many choices each name has.
 const MODES: usize = 8;
 
@@ -294,6 +323,15 @@ proptest! {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig { cases: cases() / 5, ..ProptestConfig::default() })]
+
+    #[test]
+    fn crowded_names_match_the_table(steps in prop::collection::vec(crowded_step(), 400..800)) {
+        run(steps);
+    }
+}
+
 /// Applies the steps to a store and a table, and compares them.
 fn run(steps: Vec<Step>) {
     let folder = tempfile::tempdir().unwrap();
@@ -310,7 +348,7 @@ fn run(steps: Vec<Step>) {
         let listener = subscription.listener;
         let fixture = Fixture {
             names: (0..NAMES).map(lock).collect(),
-            tokens: (0..6).map(|byte| Token::from_bytes([byte; 16])).collect(),
+            tokens: (0..TOKENS).map(|byte| Token::from_bytes([byte; 16])).collect(),
             listeners: vec![listener, GONE_LISTENER],
         };
         let mut expected = Vec::new();

@@ -64,7 +64,7 @@ async fn a_shared_holder_does_not_check_every_other_process() {
         let renewed = store.renew(&batch, Moment::NEVER).await.unwrap().answer;
         assert!(matches!(renewed[..], [Renewed::Extended { .. }]));
         assert_eq!(release(&store, "x", token).await, Released::Held);
-        assert_eq!(processes.checks.load(Relaxed), 5);
+        assert!(processes.checks.load(Relaxed) <= 12, "four for each operation");
 
         let covered = "SELECT count(*) FROM share, lock WHERE share.end_us <= lock.end_us";
         assert_eq!(open_raw(store.path()).query_row(covered, [], |row| row.get(0)), Ok(99));
@@ -83,6 +83,42 @@ async fn a_full_semaphore_reclaims_only_the_permits_of_an_exited_process() {
     processes.exited.store(5, Relaxed);
     assert!(join(&store, &mode, 11).await.is_some());
     assert!(join(&store, &mode, 12).await.is_none());
+}
+
+/// Edits the file as versions up to 0.1.1 do when they add a share.
+#[tokio::test]
+async fn share_added_by_an_older_version_counts_towards_the_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, _) = open(&folder.path().join("locks.db"));
+    let mode = Mode::Permits { permits: 1, limit: 42 };
+    for pid in 1..=40 {
+        join(&store, &mode, pid).await.unwrap();
+    }
+    let file = open_raw(store.path());
+    let mut crowd: Vec<u8> =
+        file.query_row("SELECT crowd FROM lock", [], |row| row.get(0)).unwrap();
+    crowd[6..70].fill(0);
+    file.execute("UPDATE lock SET crowd = ?1", [crowd]).unwrap();
+    let copy = "CREATE TEMP TABLE copy AS SELECT * FROM share LIMIT 1; \
+        UPDATE copy SET number = NULL, token = randomblob(16); INSERT INTO share SELECT * FROM copy";
+    file.execute_batch(copy).unwrap();
+    assert!(join(&store, &mode, 41).await.is_some());
+    assert!(join(&store, &mode, 42).await.is_none());
+}
+
+#[tokio::test]
+async fn first_waiter_reclaims_the_permit_of_an_exited_process() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, processes) = open(&folder.path().join("locks.db"));
+    let mode = Mode::Permits { permits: 1, limit: 40 };
+    for pid in 1..=40 {
+        join(&store, &mode, pid).await.unwrap();
+    }
+    let mut request = queued_request("x", rt::fresh_token(), None);
+    request.mode = mode;
+    queue(&store, &request).await;
+    processes.exited.store(20, Relaxed);
+    assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
 }
 
 #[tokio::test]

@@ -1,0 +1,49 @@
+//! Totals over the share rows of a name, which spare an operation from reading them all.
+//!
+//! The tally is stored in the padding of the lock's `crowd` column. Every version rewrites that
+//! column whenever it changes a share, and versions up to 0.1.1 write zeros there. A stored tally is
+//! therefore exact or absent.
+
+use fencelock_core::Share;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    pub(crate) shares: u32,
+    pub(crate) weight: u32,
+    pub(crate) revoked: u32,
+    pub(crate) attended: u32,
+}
+
+impl Tally {
+    pub(crate) const BYTES: usize = 16;
+
+    pub(crate) fn plus(self, share: &Share) -> Self {
+        Self {
+            shares: self.shares.saturating_add(1),
+            weight: self.weight.saturating_add(share.weight),
+            revoked: self.revoked.saturating_add(share.revoked.into()),
+            attended: self.attended.saturating_add((!share.unattended).into()),
+        }
+    }
+
+    /// Returns `None` if the tally cannot include this share.
+    pub(crate) fn minus(self, share: &Share) -> Option<Self> {
+        Some(Self {
+            shares: self.shares.checked_sub(1)?,
+            weight: self.weight.checked_sub(share.weight)?,
+            revoked: self.revoked.checked_sub(share.revoked.into())?,
+            attended: self.attended.checked_sub((!share.unattended).into())?,
+        })
+    }
+
+    pub(crate) fn encode(self) -> [[u8; 4]; 4] {
+        [self.shares, self.weight, self.revoked, self.attended].map(u32::to_be_bytes)
+    }
+
+    /// Returns `None` for zeros.
+    pub(crate) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
+        let fields: [[u8; 4]; 4] = bytes.as_chunks().0.try_into().ok()?;
+        let [shares, weight, revoked, attended] = fields.map(u32::from_be_bytes);
+        (shares > 0).then_some(Self { shares, weight, revoked, attended })
+    }
+}
