@@ -70,7 +70,7 @@ pub struct Holder {
     ///
     /// If set, the other fields describe one of the holders, except for these: `remaining` covers
     /// the longest lease, `revoked` is set if any holder was revoked, and `unattended` is set if no
-    /// lease is renewed.
+    /// lease is renewed. A contender's `remaining` may be too short if there are many holders.
     pub sharing: Option<Sharing>,
     /// The stored value, if the store compares whole values. `None` in a reply to a contender.
     pub value: Option<Arc<Proof>>,

@@ -59,7 +59,7 @@ pub struct Crowd {
 }
 
 impl Crowd {
-    /// The maximum number of shares per name. Each operation scans them all and must stay fast.
+    /// The maximum number of shares per name. Some operations scan them all and must stay fast.
     pub const MAX_SHARES: usize = 1_024;
 
     /// The number of released tokens kept to recognise resent releases.

@@ -238,7 +238,7 @@ impl<'a> Fields<'a> {
         Ok(holder)
     }
 
-    /// Reads the holders of a shared lock; see `crowd.lua`.
+    /// Reads the holders of a shared lock; see `shares.lua`.
     fn sharing(&mut self, holder: &mut Holder, at: StoreTime) -> Result<(), DecodeError> {
         let kind = Kind::from_letter(char::from(self.letter()?));
         holder.kind = kind.ok_or(DecodeError("an unknown kind of lock"))?;

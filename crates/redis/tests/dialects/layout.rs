@@ -79,7 +79,7 @@ fn compare_queue(
 
 /// Compares those who hold it together, and says how many fields they have. Leases that are over may
 /// still be there.
-fn compare_shares(
+pub(crate) fn compare_shares(
     at: &str,
     fields: &HashMap<String, Vec<u8>>,
     record: Option<&Record>,
@@ -212,7 +212,7 @@ fn encode_queue_entry(place: &Place) -> String {
     )
 }
 
-fn encode_mode(mode: &Mode) -> String {
+pub(crate) fn encode_mode(mode: &Mode) -> String {
     let (letter, owner) = match mode {
         Mode::Exclusive => return String::new(),
         Mode::Shared => ('s', &[][..]),

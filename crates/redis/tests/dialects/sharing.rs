@@ -59,59 +59,6 @@ fn commands(seen: &[Seen]) -> Vec<Vec<String>> {
     inside.map(Seen::text).collect()
 }
 
-/// Goal: a renewal and a release of one of many look at no other. Method: the commands of the scripts
-/// are watched.
-#[tokio::test]
-async fn one_of_many_is_renewed_and_given_back_without_a_look_at_the_others() {
-    let server = RedisServer::start();
-    let store = native(&server);
-    let tokens = join_many(&store, &Mode::Shared, 40).await;
-    let mine = tokens[3].reveal().to_string();
-    let others: Vec<String> = tokens.iter().map(|token| token.reveal().to_string()).collect();
-    let monitor = server.monitor();
-    let renewed = renew(&store, "k", tokens[3]).await.expect("the store answers");
-    assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
-    let renewal = commands(&monitor.take());
-    let monitor = server.monitor();
-    assert_eq!(release(&store, "k", tokens[7]).await.expect("it answers"), Released::Held);
-    let given = commands(&monitor.take());
-    for (words, what) in [(&renewal, 3), (&given, 7)] {
-        let fields = words.iter().flatten();
-        let shares = fields.filter(|word| others.iter().any(|at| **word == format!("s{at}")));
-        let own = format!("s{}", others[what]);
-        assert!(
-            shares.clone().count() > 0 && shares.clone().all(|field| **field == own),
-            "{words:?}"
-        );
-    }
-    assert!(renewal.iter().flatten().all(|word| word != "m"), "{renewal:?}");
-    assert!(renewal.iter().flatten().any(|word| *word == format!("s{mine}")), "{renewal:?}");
-    assert!(renewal.len() < 12 && given.len() < 12, "{renewal:?} {given:?}");
-}
-
-#[tokio::test]
-async fn readers_join_and_drain_before_a_writer_without_reading_other_shares() {
-    let server = RedisServer::start();
-    let store = native(&server);
-    let mut readers = join_many(&store, &Mode::Shared, 5).await;
-    let bystander = format!("s{}", readers[2].reveal());
-    let monitor = server.monitor();
-    let read_bystander = || commands(&monitor.take()).concat().contains(&bystander);
-    readers.extend(join_many(&store, &Mode::Shared, 1).await);
-    assert!(!read_bystander());
-
-    let writer = queued_request("k", None);
-    assert!(matches!(send_acquire(&store, &writer).await, Acquired::Queued(_)));
-    assert!(read_bystander());
-    assert_eq!(release(&store, "k", readers[0]).await.expect("a reply"), Released::Held);
-    assert!(!read_bystander());
-    for reader in &readers[1..] {
-        assert!(matches!(send_acquire(&store, &writer).await, Acquired::Queued(_)));
-        assert_eq!(release(&store, "k", *reader).await.expect("a reply"), Released::Held);
-    }
-    assert_eq!(release(&store, "k", writer.token).await.expect("a reply"), Released::Held);
-}
-
 #[tokio::test]
 async fn weights_are_summed_over_more_holders_than_one_command_reads() {
     let server = RedisServer::start();

@@ -17,8 +17,13 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
-    script!("native/clock.lua", "native/record.lua", "native/crowd.lua", "native/inspect.lua");
+pub(super) static SCRIPT: LazyLock<Script> = script!(
+    "native/clock.lua",
+    "native/record.lua",
+    "native/crowd.lua",
+    "native/shares.lua",
+    "native/inspect.lua"
+);
 
 impl Inspect for Native {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

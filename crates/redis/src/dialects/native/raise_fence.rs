@@ -18,6 +18,7 @@ pub(super) static SCRIPT: LazyLock<Script> = script!(
     "native/clock.lua",
     "native/record.lua",
     "native/crowd.lua",
+    "native/shares.lua",
     "native/crowd_changes.lua",
     "native/raise_fence.lua",
 );

@@ -25,6 +25,7 @@ pub(super) static SCRIPT: LazyLock<Script> = script!(
     "native/keep.lua",
     "native/record.lua",
     "native/crowd.lua",
+    "native/shares.lua",
     "native/crowd_changes.lua",
     "native/renew.lua",
 );

@@ -19,6 +19,7 @@ static SCRIPT: LazyLock<Script> = script!(
     "native/clock.lua",
     "native/record.lua",
     "native/crowd.lua",
+    "native/shares.lua",
     "native/crowd_changes.lua",
     "native/line.lua",
     "native/shorten.lua",

@@ -58,7 +58,7 @@ for i = 1, count do
   if i == 1 and taken and not (taken.err and sub(taken.err, 1, 3) == 'OOM') then
     raw = taken
   end
-  local record, failure = look(KEYS[i], token, raw)
+  local record, failure = look(KEYS[i], token, raw, 'summary')
   if failure then
     return failure
   end
@@ -106,7 +106,7 @@ end
 local function settle()
   for i = 1, count do
     local record = seen[i]
-    if record and record.line and record.line.changed then
+    if record and (record.changed or record.line and record.line.changed) then
       store(KEYS[i], record)
     end
   end

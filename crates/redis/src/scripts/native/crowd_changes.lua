@@ -1,10 +1,10 @@
 -- crowd_changes: what is done to those who hold one name together. Not a script of its own: needs
--- record.lua and crowd.lua, which see. Nothing is written before `store`.
+-- record.lua, crowd.lua and shares.lua, which see. Nothing is written before `store`.
 
 local make_readers = make_crowds
 make_crowds = function()
-  local most, spent_most, limit_most = 1024, 32, 1000000
-  local unpack, min, concat = unpack, math.min, table.concat
+  local most, limit_most = 1024, 1000000
+  local unpack, min = unpack, math.min
   local crowds = make_readers()
   local nobody, measure, share_of = crowds.nobody, crowds.measure, crowds.share_of
   crowds.most, crowds.limit_most = most, limit_most
@@ -46,30 +46,6 @@ make_crowds = function()
     return true
   end
 
-  -- Prepares a partly read record for `add` without loading the other shares, whose tokens stay in
-  -- `crowd.unloaded`. Returns false unless a new reader or permit holder fits and nobody waits.
-  function crowds.prepare_append(key, record, mode)
-    local crowd, is_reader = record.crowd, mode.letter == 's'
-    -- Every share weighs at least 1, so the count rules out most full semaphores.
-    crowd.used = crowd.count
-    if not is_reader and mode.letter ~= 'p' or record.line or crowd.mine or not record.live
-      or not crowds.fits(record, mode) then
-      return false
-    end
-    local roster = redis.call('HMGET', key, 'm')[1] or ''
-    if #roster ~= 32 * crowd.count then
-      return false
-    end
-    if not is_reader then
-      crowd.used = crowds.totals(key, roster)
-      if not crowd.used or not crowds.fits(record, mode) then
-        return false
-      end
-    end
-    crowd.unloaded, crowd.shares, crowd.by = roster, {}, {}
-    return true
-  end
-
   -- Whether the numbers of a mode can be had at all.
   function crowds.is_possible(mode)
     local limit = mode.limit
@@ -102,8 +78,7 @@ make_crowds = function()
   function crowds.gather(record, mode)
     local old = record.crowd
     if record.kind ~= mode.kind or not old then
-      record.crowd = { count = 0, limit = mode.limit, spent = {}, shares = {}, by = {}, used = 0,
-        gone = old and old.gone or record.line and record.line.gone or {} }
+      record.crowd = crowds.empty(mode.limit, old and old.gone or record.line and record.line.gone or {})
     end
     record.kind, record.absent, record.changed = mode.kind, nil, true
     if record.state ~= 's' then
@@ -122,14 +97,6 @@ make_crowds = function()
     end
   end
 
-  -- When the last share ends, or then, if that is later.
-  function crowds.latest_end(record, ends)
-    for _, share in ipairs(record.crowd.shares) do
-      ends = share.ends > ends and share.ends or ends
-    end
-    return ends
-  end
-
   -- The steps of a latch are forgotten together: none ends before then.
   function crowds.end_together(record, ends)
     for _, step in ipairs(record.crowd.shares) do
@@ -146,7 +113,7 @@ make_crowds = function()
     if is_step then
       share.ends = crowds.latest_end(record, share.ends)
     end
-    if crowd.by[share.token] then
+    if share_of(record, share.token) then
       -- A token that was given a lease while it waited has one share all the same.
       crowds.remove(record, share.token)
     end
@@ -158,30 +125,8 @@ make_crowds = function()
       crowds.end_together(record, share.ends)
       crowd.first = share.ends
     end
-    share.changed = true
-    crowd.shares[#crowd.shares + 1], crowd.by[share.token] = share, share
-    crowd.count, crowd.used = crowd.count + 1, crowd.used + share.weight
-    crowd.first = crowd.first and crowd.first < share.ends and crowd.first or share.ends
-    record.ends = record.live and record.ends > share.ends and record.ends or share.ends
-    record.state, record.live, record.free = 's', true, false
+    crowds.insert(record, share)
     crowds.keep(record, forget_time(record.ends, retain, record.fence))
-  end
-
-  -- Removes the share of a token.
-  function crowds.remove(record, token)
-    local crowd = record.crowd
-    for i, share in ipairs(crowd.shares) do
-      if share.token == token then
-        table.remove(crowd.shares, i)
-        break
-      end
-    end
-    crowd.by[token] = nil
-    crowd.gone[#crowd.gone + 1] = 's' .. token
-    if #crowd.shares == 0 then
-      crowd.gone[#crowd.gone + 1] = 'm'
-    end
-    measure(record)
   end
 
   -- Removes all shares. The limit stays, and the tokens that were released.
@@ -207,30 +152,14 @@ make_crowds = function()
     return asked
   end
 
-  -- Notes that a token was released.
-  local function spend(crowd, token)
-    table.insert(crowd.spent, 1, token)
-    crowd.spent[spent_most + 1] = nil
-  end
-  crowds.spend = spend
-
-  -- Gives a share another token, in its place.
-  function crowds.rename(record, share, to)
-    local crowd = record.crowd
-    crowd.gone[#crowd.gone + 1] = 's' .. share.token
-    crowd.by[share.token], crowd.by[to] = nil, share
-    share.token, share.changed = to, true
-  end
-
   -- Makes the one who holds a name alone one of several who may.
   function crowds.share_alone(record)
     local share = { token = record.token, ends = record.ends, fence = own_fence(record), weight = 1,
-      listener = record.listener, marks = record.marks, metadata = record.metadata, changed = true }
+      listener = record.listener, marks = record.marks, metadata = record.metadata }
     record.state, record.token, record.kind = 's', nobody, 'm'
     record.flag, record.first, record.listener, record.marks, record.metadata = '0', none, none, '0', ''
-    record.crowd = { spent = {}, shares = { share }, by = { [share.token] = share },
-      gone = record.line and record.line.gone or {} }
-    measure(record)
+    record.crowd = crowds.empty(nil, record.line and record.line.gone or {})
+    crowds.insert(record, share)
   end
 
   -- Writes fields, few at a time: what can be given to a call is limited.
@@ -278,36 +207,41 @@ make_crowds = function()
   -- new grant and a new place.
   function crowds.store(key, record)
     local crowd, line = record.crowd, record.line
-    local raw, roster, fields = crowds.written(record), {}, {}
-    for i, share in ipairs(crowd.shares) do
-      roster[i] = share.token
-      if share.changed then
-        fields[#fields + 1], fields[#fields + 2] = 's' .. share.token, crowds.written_share(share)
-        share.changed = nil
-      end
+    local roster = crowds.roster(record)
+    local raw = crowds.written(record)
+    local fields = { 'r', raw }
+    local function put(field, value)
+      fields[#fields + 1], fields[#fields + 2] = field, value
     end
-    local head = { 'r', raw, 'm', (crowd.unloaded or '') .. concat(roster) }
+    if roster then
+      put('m', roster)
+    end
     local is_lined = line and line.length > 0
     if line then
       set_expiry(line, record)
       line.changed = false
     end
     if is_lined then
-      head[5], head[6] = 'q', bounds_of(line)
+      put('q', bounds_of(line))
       if line.place then
         local number = format('%.0f', line.mine)
-        head[7], head[8], head[9], head[10] =
-          'w' .. number, line.place, 'i' .. sub(line.place, 1, 32), number
+        put('w' .. number, line.place)
+        put('i' .. sub(line.place, 1, 32), number)
       end
     elseif line then
       crowd.gone[#crowd.gone + 1] = 'q'
+    end
+    for _, share in ipairs(crowd.shares) do
+      if share.changed then
+        put('s' .. share.token, crowds.written_share(share))
+        share.changed = nil
+      end
     end
     local shape, is_strict = record.shape, record.new or line and line.is_longer
     local span = is_lined and span_of(line) or not line and record.forget and life(record.forget)
     -- Whether the key has to live longer, if it does not anyway.
     local is_later = shape == 'hash' and span and (is_lined or record.longer)
     local kept = make_way(key, record, is_strict, is_later and span or '1')
-    set_fields(key, head)
     set_fields(key, fields)
     if line and not is_lined then
       redis.call('PEXPIRE', key, format('%.0f', ceil(line.expiry - clock / 1000) + 2))
@@ -339,17 +273,11 @@ make_crowds = function()
   -- read whole, with all others.
   function crowds.prolong(key, record, share)
     local line = record.line
-    if record.crowd.shares then
-      share.changed = true
+    if record.kind == 'l' then
       crowds.end_together(record, share.ends)
-      measure(record)
       return crowds.store(key, record)
     end
-    local fields = { 's' .. share.token, crowds.written_share(share) }
-    if share.ends > record.ends then
-      record.ends = share.ends
-      fields[3], fields[4] = 'r', crowds.written(record)
-    end
+    local fields = { 's' .. share.token, crowds.written_share(share), 'r', crowds.written(record) }
     local expiry = ceil(record.forget / 1000)
     if line and expiry > line.expiry then
       line.expiry = expiry
@@ -358,45 +286,6 @@ make_crowds = function()
     -- The expiry first: it is allowed when memory is full, and so is every write after it.
     redis.call('PEXPIRE', key, life(record.forget), 'GT')
     redis.call('HSET', key, unpack(fields))
-  end
-
-  -- Releases a share of a partly read record that other holders keep. The caller has checked that
-  -- this admits no waiter. Returns the result code, 'f' for invalid data, or nil if all shares must
-  -- be loaded.
-  function crowds.leave(key, record, token)
-    local crowd, share = record.crowd, share_of(record, token)
-    local ends_last = share and share.ends >= record.ends
-    if record.line and (not share or ends_last) then
-      return nil
-    elseif not share then
-      return crowds.is_spent(record, token) and 'h' or 'x'
-    elseif crowd.count == 1 then
-      return nil
-    end
-    local roster = redis.call('HMGET', key, 'm')[1] or ''
-    local at = find(roster, token, 1, true)
-    while at and at % 32 ~= 1 do
-      at = find(roster, token, at + 1, true)
-    end
-    if not at or #roster ~= 32 * crowd.count then
-      return 'f'
-    end
-    roster = sub(roster, 1, at - 1) .. sub(roster, at + 32)
-    if ends_last then
-      local _, ends = crowds.totals(key, roster)
-      if not ends then
-        return nil
-      end
-      record.ends = ends
-    end
-    crowd.count = crowd.count - 1
-    spend(crowd, token)
-    -- Nothing, which is allowed when memory is full, and so is every write after it; and shows that
-    -- fields may be removed.
-    redis.call('HDEL', key, '-')
-    redis.call('HSET', key, 'r', crowds.written(record), 'm', roster)
-    redis.call('HDEL', key, 's' .. token)
-    return 'h'
   end
 
   return crowds

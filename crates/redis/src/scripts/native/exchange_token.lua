@@ -16,7 +16,7 @@
 -- Atomic: all of it; all keys are read and checked before the first write.
 
 local from, to, ttl, retain = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local seen, failure = look_all(1, #KEYS, from)
+local seen, failure = look_all(1, #KEYS, from, 'summary')
 if failure then
   return failure
 end
@@ -70,11 +70,10 @@ for i = 1, #KEYS do
   local record = seen[i]
   local share = record.crowd and crowds.share_of(record, from)
   local held = share or record
+  local marks = (held.marks == '1' or held.marks == '3') and '1' or '0'
   if share then
-    share.ends = asked > share.ends and asked or share.ends
-    share.fence, record.fence = fence, fence
-    crowds.rename(record, share, to)
-    crowds.measure(record)
+    crowds.amend(record, share, math.max(asked, share.ends), marks)
+    crowds.promote(record, share, to, fence)
     crowds.keep(record, forget_time(share.ends, retain, fence))
     record.new = true
   else
@@ -85,7 +84,7 @@ for i = 1, #KEYS do
     record.forget, record.new = forget_time(record.ends, retain, fence), true
   end
   held.listener, held.metadata = ARGV[9], ARGV[5]
-  held.marks = (held.marks == '1' or held.marks == '3') and '1' or '0'
+  held.marks = marks
   store(KEYS[i], record)
   if not first_end or held.ends < first_end then
     first_end, first_lease = held.ends, share and crowds.lease(record, share.ends) or record.lease

@@ -28,16 +28,9 @@ local waiting_max = 10000
 local key, limit = KEYS[1], clock + ARGV[8]
 local wants_place, barging = sub(wish, 1, 8) ~= '00000000', sub(wish, 27, 27) == '1'
 
-local seen, failure = look_all(1, #KEYS, token, #KEYS == 1)
+local seen, failure = look_all(1, #KEYS, token, 'summary')
 if failure then
   return failure
-end
-local crowd = seen[1] and seen[1].crowd
-if crowd and not crowd.shares and not crowds.prepare_append(key, seen[1], mode) then
-  crowd.mine = nil
-  if not crowds.load(key, seen[1]) then
-    seen[1] = { foreign = 'u' }
-  end
 end
 local mine, known = 0, false
 for i = 1, #KEYS do

@@ -44,7 +44,7 @@ local function raw_place(key, line, number)
     for n = number, math.min(number + line.ahead - 1, line.tail) do
       names[#names + 1] = 'w' .. format('%.0f', n)
     end
-    line.ahead = 100
+    line.ahead = math.min(2 * line.ahead, 100)
     local found = redis.call('HMGET', key, unpack(names))
     for i = 1, #names do
       -- What was given up in this step is still there until it is written.

@@ -17,7 +17,7 @@
 -- full.
 
 local token, fence = ARGV[1], ARGV[2]
-local seen, failure = look_all(1, #KEYS, token)
+local seen, failure = look_all(1, #KEYS, token, 'summary')
 if failure then
   return failure
 end
@@ -40,7 +40,7 @@ for i = 1, #KEYS do
   local record = seen[i]
   local share = record.crowd and crowds.share_of(record, token)
   if share then
-    share.fence, share.changed, record.fence = fence, true, fence
+    crowds.promote(record, share, token, fence)
   else
     record.flag, record.fence, record.first = '1', fence, fence
   end

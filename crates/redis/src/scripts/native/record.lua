@@ -1,5 +1,5 @@
 -- record: reads and writes what is at a key. Not a script of its own: it needs `now`, the server's
--- time as 16 digits, and crowd.lua behind it.
+-- time as 16 digits, and crowd.lua and shares.lua behind it.
 --
 -- The record is described in acquire.lua, its line in line.lua, those who hold it together in
 -- crowd.lua. A foreign value is said as
@@ -10,7 +10,7 @@
 --   t another token was granted since   f<foreign> as above
 -- A holder is said as <who>
 --   waiting(8) flag(1) fence(16) first(16) stamp(16) ttl(8) marks(1) metadata
--- and where several hold it, marks are 4 more, and before the metadata stands what crowd.lua says.
+-- and where several hold it, marks are 4 more, and before the metadata stands what shares.lua says.
 -- All 9 in stamp and ttl: no lease runs. Marks 8: nobody, and nothing is known of anybody.
 
 local sub, find, format, ceil = string.sub, string.find, string.format, math.ceil
@@ -92,10 +92,13 @@ end
 
 -- Reads a key, or takes what was read there. Returns a table, its field `foreign` set for what is
 -- not ours, `absent` for a line whose record is forgotten; nothing where nothing is; and an error
--- of the server as the second value. `line.mine` is the number of the token's place. Of a crowd that
--- is read in part, only the share of the token is known.
-local function look(key, token, raw, in_part)
-  if raw == nil then
+-- of the server as the second value. `line.mine` is the number of the token's place. `depth` limits
+-- the shares that are read: see shares.lua. `fields` is the result of the HMGET below, if the caller
+-- has sent it.
+local function look(key, token, raw, depth, fields)
+  if fields and fields[1] then
+    raw = { err = 'WRONGTYPE' }
+  elseif raw == nil then
     raw = redis.pcall('GET', key)
   end
   if not raw then
@@ -112,7 +115,7 @@ local function look(key, token, raw, in_part)
   if sub(raw.err, 1, 9) ~= 'WRONGTYPE' then
     return nil, raw
   end
-  local fields = redis.pcall('HMGET', key, 'r', 'q', 'i' .. token)
+  fields = fields and fields[1] and fields or redis.pcall('HMGET', key, 'r', 'q', 'i' .. token)
   if fields.err and sub(fields.err, 1, 9) ~= 'WRONGTYPE' then
     return nil, fields
   end
@@ -123,7 +126,7 @@ local function look(key, token, raw, in_part)
   end
   record.shape = 'hash'
   if record.crowd then
-    return crowds.look(key, record, token, fields[2], fields[3], in_part)
+    return crowds.look(key, record, token, fields[2], fields[3], depth)
   end
   record.line = read_line(key, fields[2], fields[3], 0)
   if not record.line then
@@ -137,10 +140,10 @@ local function look(key, token, raw, in_part)
 end
 
 -- Reads several keys: the records, or an error of the server as the second value.
-local function look_all(from, to, token, in_part)
+local function look_all(from, to, token, depth)
   local seen = {}
   for i = from, to do
-    local record, failure = look(KEYS[i], token, nil, in_part)
+    local record, failure = look(KEYS[i], token, nil, depth)
     if failure then
       return nil, failure
     end

@@ -32,19 +32,9 @@ local function announce_nearer(key, record, before)
   end
 end
 
--- Returns whether releasing one share of several leaves the queue as it is: it is empty, or starts
--- with a live waiter for the exclusive lock.
-local function is_queue_unaffected(key, line)
-  if not line then
-    return true
-  end
-  local place = not line.mine and first_place(key, line)
-  return place and not place.mode and not place.is_lapsed and not line.changed
-end
-
 local seen = {}
 for i = 1, #KEYS do
-  local record, failure = look(KEYS[i], token, raws[i], true)
+  local record, failure = look(KEYS[i], token, raws[i], 'summary', fields)
   if failure then
     return failure
   end
@@ -55,21 +45,12 @@ local keep = retain == '0' and 0 or retain - 2
 local held, withdrawn, expired, taken, foreign = false, false, false, false, false
 for i = 1, #KEYS do
   local record = seen[i]
-  local left
   local was_queued = record and record.line and record.line.mine ~= nil
   local before = record and record.ends or 0
-  if record and record.crowd then
-    left = is_queue_unaffected(KEYS[i], record.line) and crowds.leave(KEYS[i], record, token)
-    if not left and not crowds.load(KEYS[i], record) then
-      left = 'f'
-    end
-  end
   if not record then
     expired = true
-  elseif record.foreign or left == 'f' then
+  elseif record.foreign then
     foreign = true
-  elseif left then
-    held, expired = held or left == 'h', expired or left == 'x'
   elseif record.line and record.line.mine and not withdraw(KEYS[i], record.line) then
     foreign = true
   else
@@ -89,6 +70,11 @@ for i = 1, #KEYS do
     elseif record.crowd then
       held = held or crowds.is_spent(record, token)
       expired = expired or not crowds.is_spent(record, token)
+      if record.crowd.outdated then
+        -- Delete the expired shares, or each of their releases would read them all again.
+        changed = true
+        crowds.keep(record, clock)
+      end
     elseif is_holder(record, token) then
       held, changed = true, true
       finish(record, 'f')

@@ -41,16 +41,9 @@ end
 -- Prolongs any lease. Returns what is to say of it.
 local function prolong(from, to, token, ttl, retain, rest)
   local unattended, listener = sub(rest, 5, 5), sub(rest, 6)
-  local seen, failure = look_all(from, to, token, true)
+  local seen, failure = look_all(from, to, token, 'own')
   if failure then
     return 'e' .. failure.err
-  end
-  for i = from, to do
-    local record = seen[i]
-    if record and record.crowd and record.kind == 'l' and not record.crowd.shares
-      and not crowds.load(KEYS[i], record) then
-      seen[i] = { foreign = 'u' }
-    end
   end
   local why = why_not_held(seen, from, to, token)
   if why then
@@ -63,9 +56,7 @@ local function prolong(from, to, token, ttl, retain, rest)
     local record = seen[i]
     local share = record.crowd and crowds.share_of(record, token)
     local held = share or record
-    if share and asked > share.ends then
-      share.ends = asked
-    elseif not share and asked > record.ends then
+    if not share and asked > record.ends then
       record.lease, record.ends = now .. ttl, asked
     end
     if from == to and record.flag == '1' and record.first ~= none then
@@ -81,7 +72,12 @@ local function prolong(from, to, token, ttl, retain, rest)
     if was_revoked then
       revoked = '1'
     end
-    held.marks = was_revoked and (unattended == '2' and '3' or '1') or unattended
+    local marks = was_revoked and (unattended == '2' and '3' or '1') or unattended
+    if share then
+      crowds.amend(record, share, math.max(asked, share.ends), marks)
+    else
+      record.marks = marks
+    end
     record.forget, record.longer = forget_time(held.ends, retain, record.fence), true
     if waiting(record) > longest then
       longest = waiting(record)

@@ -13,7 +13,7 @@
 -- Atomic: all of it; all keys are read and checked before the first write.
 
 local token, ttl, retain = ARGV[1], ARGV[2], ARGV[3]
-local seen, failure = look_all(1, #KEYS, token)
+local seen, failure = look_all(1, #KEYS, token, 'summary')
 if failure then
   return failure
 end
@@ -30,8 +30,7 @@ for i = 1, #KEYS do
   local ends, lease
   if share then
     -- The record is kept as long as before: others may need it.
-    share.ends, share.changed = asked < share.ends and asked or share.ends, true
-    crowds.measure(record)
+    crowds.amend(record, share, math.min(asked, share.ends), share.marks)
     ends, lease = share.ends, crowds.lease(record, share.ends)
   else
     if asked < record.ends then

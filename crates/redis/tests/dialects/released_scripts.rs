@@ -1,0 +1,148 @@
+//! Calls the native scripts of a released version, as a client of that version would.
+
+use std::{fs, path::Path, process::Command};
+
+use fencelock_core::{AcquireRequest, Mode, ReleaseRequest, RenewRequest, Retain, StoreTime};
+use fencelock_store::conformance::differential::call::Request;
+
+use crate::layout::encode_mode;
+
+const NO_DEADLINE: &str = "9999999999999999";
+const ZEROS: &str = "0000000000000000";
+const AHEAD_US: &str = "10000000";
+
+/// The scripts of one release.
+pub(crate) struct Release {
+    acquire: redis::Script,
+    join: redis::Script,
+    release: redis::Script,
+    renew: redis::Script,
+    has_envelope: bool,
+}
+
+fn released(argument: &str) -> String {
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/released");
+    let output = Command::new(program).arg(argument).output().expect("testing/released runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+impl Release {
+    /// Reads every release from the git history.
+    pub(crate) fn all() -> Vec<Self> {
+        let folders = released("--list").lines().map(released).collect::<Vec<_>>();
+        folders.iter().map(|folder| Self::read(Path::new(folder.trim()))).collect()
+    }
+
+    fn read(folder: &Path) -> Self {
+        let read = |path: &str| fs::read_to_string(folder.join("crates/redis/src").join(path)).ok();
+        let envelope = read("scripts/envelope.lua");
+        // The first `script!` of an operation's module lists the script's files.
+        let script = |operation: &str| {
+            let module = read(&format!("dialects/native/{operation}.rs"))
+                .or_else(|| read(&format!("native/{operation}.rs")))
+                .expect("the module exists");
+            let (_, rest) = module.split_once("script!(").expect("it has a script");
+            let (list, _) = rest.split_once(')').expect("the list ends");
+            let files = list.split('"').skip(1).step_by(2);
+            let body: String = files
+                .map(|file| read(&format!("scripts/{}", file.trim_start_matches("../scripts/"))))
+                .collect::<Option<_>>()
+                .expect("the files exist");
+            redis::Script::new(&match &envelope {
+                Some(end) => format!("local wrote local function main() {body}\nend\n{end}"),
+                None => body,
+            })
+        };
+        Self {
+            acquire: script("acquire"),
+            join: script("join"),
+            release: script("release"),
+            renew: script("renew"),
+            has_envelope: envelope.is_some(),
+        }
+    }
+
+    /// Sends an acquire, a release or one renewal, without a listener. Returns the server's time
+    /// and the result code, or `None` for any other request.
+    pub(crate) fn send(
+        &self,
+        connection: &mut redis::Connection,
+        key: &str,
+        request: &Request,
+    ) -> Option<(StoreTime, char)> {
+        const TIME_DIGITS: usize = 16;
+        /// A renewal's result follows three counts of four digits.
+        const RENEWAL_CODE: usize = TIME_DIGITS + 12;
+        let (script, arguments, code_at) = match request {
+            Request::Acquire(request) if request.mode == Mode::Exclusive => {
+                (&self.acquire, acquire_arguments(request), TIME_DIGITS)
+            }
+            Request::Acquire(request) => (&self.join, acquire_arguments(request), TIME_DIGITS),
+            Request::Release(request) => (&self.release, release_arguments(request), TIME_DIGITS),
+            Request::Renew(batch) => (&self.renew, renew_arguments(&batch[0]), RENEWAL_CODE),
+            _ => return None,
+        };
+        let mut call = script.key(key);
+        call.arg(arguments);
+        let reply: String = if self.has_envelope {
+            call.arg("!").invoke::<(String, String)>(connection).expect("a reply").1
+        } else {
+            call.invoke(connection).expect("a reply")
+        };
+        let at = StoreTime::from_micros(reply[..TIME_DIGITS].parse().expect("a time"));
+        Some((at, char::from(reply.as_bytes()[code_at])))
+    }
+}
+
+fn millis(retain: Retain) -> u128 {
+    retain.as_duration().as_millis()
+}
+
+fn marks(unattended: bool) -> char {
+    if unattended { '2' } else { '0' }
+}
+
+fn acquire_arguments(request: &AcquireRequest) -> Vec<String> {
+    let (ttl, retain) = (request.ttl.as_millis(), millis(request.retain));
+    let (claim, live) = request
+        .place
+        .map_or((0, 0), |place| (place.claim.as_millis().min(ttl), place.live.as_millis()));
+    let token = request.token.reveal().to_string();
+    let metadata = request.metadata.as_bytes().escape_ascii();
+    let lease = format!("{ttl:08}{ZEROS}{}{metadata}", marks(request.unattended));
+    let barging = u8::from(request.barging);
+    let entry = format!("{claim:08}{live:08}{retain:010}{barging}00001fencelock:!wake:");
+    if request.mode == Mode::Exclusive {
+        let life = u128::from(ttl) + retain + 2;
+        return vec![token, life.to_string(), lease, NO_DEADLINE.into(), entry];
+    }
+    let mode = encode_mode(&request.mode);
+    vec![
+        token,
+        retain.to_string(),
+        lease,
+        NO_DEADLINE.into(),
+        entry,
+        ZEROS.into(),
+        mode,
+        AHEAD_US.into(),
+    ]
+}
+
+fn release_arguments(request: &ReleaseRequest) -> Vec<String> {
+    vec![request.token.reveal().to_string(), (millis(request.retain) + 2).to_string()]
+}
+
+fn renew_arguments(request: &RenewRequest) -> Vec<String> {
+    let (end_of_groups, names) = ("0", "1");
+    vec![
+        AHEAD_US.into(),
+        end_of_groups.into(),
+        names.into(),
+        request.token.reveal().to_string(),
+        format!("{:08}", request.ttl.as_millis()),
+        millis(request.retain).to_string(),
+        format!("0000{}", marks(request.unattended)),
+    ]
+}
