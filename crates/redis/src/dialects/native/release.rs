@@ -52,7 +52,6 @@ pub(crate) async fn release(
         0 => 0,
         retain => retain + ROUNDING_MS,
     });
-    call.skip_role_check();
     if executor.queue_hints.is_probable(&request.names) {
         call.arg(b"1");
     } else {

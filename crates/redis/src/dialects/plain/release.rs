@@ -68,7 +68,6 @@ fn release_call(format: &Format, executor: &Executor, request: &ReleaseRequest) 
         }
     };
     let mut call = call.order(Order::Behind);
-    call.skip_role_check();
     if format.wake == Wake::Nothing {
         let until = call.mark();
         call.share(&BUNDLE, None, until);

@@ -65,6 +65,10 @@ local function answer()
         floor, proposed, ahead_us)
     end
     if is_full == nil and (reply or taken) then
+      if taken and taken.err and string.sub(taken.err, 1, 8) == 'READONLY' then
+        -- A replica's data may be stale. The requests are resent alone, and fail there.
+        return
+      end
       is_full = taken and taken.err and string.sub(taken.err, 1, 3) == 'OOM' or false
     end
     if not reply then

@@ -140,6 +140,7 @@ if fields and fields[1] and fields[2] and not fields[3] and not resting then
       if next_message and mate_listener ~= '0000000000000000' then
         redis.pcall(publish, channel .. mate_listener, next_message)
       end
+      wrote = true
       return now .. 'h'
     end
   end

@@ -28,6 +28,7 @@ local function hand_back(key, raw, token, retain)
     local fence = sub(raw, 39, 54)
     if retain == '0' and fence < now then
       redis.call('DEL', key)
+      wrote = true
       return 'h'
     end
     -- The key outlives `retain`, and the instant that equals its fencing token.
@@ -45,6 +46,7 @@ local function hand_back(key, raw, token, retain)
       redis.call('PEXPIRE', key, life)
       redis.call('SET', key, free, 'PX', life)
     end
+    wrote = true
     return 'h'
   end
   -- Its own last release; anything else was granted, or put there, since.

@@ -3,6 +3,7 @@
 
 if not KEYS[2] and string.byte(ARGV[1]) ~= 61 and redis.pcall('GET', KEYS[1]) == ARGV[1] then
   redis.call('DEL', KEYS[1])
+  wrote = true
   return 'h'
 end
 

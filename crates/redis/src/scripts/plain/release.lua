@@ -15,6 +15,7 @@ for i = 1, names do
   local value = redis.pcall('GET', KEYS[i])
   if is(value, ARGV[1]) then
     delete(i, names)
+    wrote = true
   elseif not value then
     gone = true
   else
