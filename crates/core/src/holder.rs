@@ -56,6 +56,9 @@ pub struct Holder {
     pub metadata: Metadata,
     /// The holder's fencing token, if the store issues them.
     pub fencing_token: Option<FencingToken>,
+    /// Whether `fencing_token` is left from an earlier grant, because the store has not accepted
+    /// one from this holder. Always `false` for a shared lock.
+    pub fence_inherited: bool,
     /// The end of the holder's reserved range of fencing tokens, if any.
     pub last_fence: Option<FencingToken>,
     /// The lease's remaining time. `None` if another tool wrote it without an expiry.
@@ -85,6 +88,7 @@ impl Holder {
             proof: None,
             metadata: Metadata::default(),
             fencing_token: None,
+            fence_inherited: false,
             last_fence: None,
             remaining,
             waiting: 0,
