@@ -2,7 +2,8 @@
 //!
 //! Redis matches replies to requests by order alone. If a proxy adds or drops one reply, a grant
 //! reaches the wrong caller. Each script call therefore ends with a random [`Tag`], which the
-//! wrapper removes from `ARGV` and returns with the result.
+//! wrapper removes from `ARGV` and returns with the result: as the prefix of a string, or as the
+//! first element of a pair.
 //!
 //! The wrapper also discards a replica's result. `REPLICAOF` and `FAILOVER` leave connections open,
 //! and a script that only reads would otherwise return stale state. A script avoids the cost of
@@ -50,11 +51,31 @@ impl Tag {
     pub(crate) fn open(&self, reply: Value) -> Option<Value> {
         match reply {
             Value::ServerError(_) => Some(reply),
+            Value::BulkString(mut bytes) if bytes.starts_with(&self.0) => {
+                bytes.drain(..self.0.len());
+                Some(Value::BulkString(bytes))
+            }
             Value::Array(parts) => match <[Value; 2]>::try_from(parts).ok()? {
                 [Value::BulkString(tag), result] if tag == self.0 => Some(result),
                 _ => None,
             },
             _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn string_result_needs_the_whole_tag_as_its_prefix() {
+        let tag = Tag::new();
+        let string = |parts: &[&[u8]]| Value::BulkString(parts.concat());
+        assert_eq!(tag.open(string(&[tag.as_bytes(), b"h"])), Some(string(&[b"h"])));
+        assert_eq!(tag.open(string(&[tag.as_bytes()])), Some(string(&[])));
+        for prefix in [Tag::new().as_bytes(), &tag.as_bytes()[..16], b""] {
+            assert_eq!(tag.open(string(&[prefix, b"h"])), None);
         }
     }
 }

@@ -5,7 +5,8 @@ if not tag then
   return 1
 end
 local result = main()
-if type(result) == 'table' and result.err then
+local kind = type(result)
+if kind == 'table' and result.err then
   return result
 end
 if not wrote and string.sub(tag, 1, 1) == '?' then
@@ -16,4 +17,5 @@ if not wrote and string.sub(tag, 1, 1) == '?' then
     return redis.error_reply('READONLY The server has become a replica.')
   end
 end
-return {tag, result or false}
+-- The server converts a string to a reply much faster than a table.
+return kind == 'string' and tag .. result or {tag, result or false}
