@@ -1,4 +1,4 @@
-//! Denies each command in turn, in every dialect and mode.
+//! Denies each command and each key in turn, in every dialect and mode.
 //!
 //! A denied operation must change nothing, and a user who is granted a lock must be able to release
 //! it. `acl_partial` covers the native format's queues.
@@ -11,7 +11,7 @@ use fencelock_core::{
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreError, StoreErrorKind};
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{RedisServer, Seen};
 
 use crate::support::{name, names, soon, token, ttl};
 
@@ -109,6 +109,12 @@ fn locks(store: &RedisStore) -> Vec<Lock> {
     locks
 }
 
+fn prefixed(url: &str, dialect: Dialect) -> RedisStore {
+    let prefix = if dialect == Dialect::Spring { "app" } else { "app:" };
+    let builder = RedisStore::builder(url.parse().expect("a url"));
+    builder.dialect(dialect).prefix(prefix).build().expect("valid settings")
+}
+
 fn query<T: redis::FromRedisValue>(connection: &mut redis::Connection, words: &[&str]) -> T {
     redis::cmd(words[0]).arg(&words[1..]).query(connection).expect("a reply")
 }
@@ -158,15 +164,7 @@ async fn a_denial_changes_nothing_and_a_granted_lock_can_be_released() {
     let connection = &mut server.connect();
     let mut failures = Vec::new();
     for &dialect in Dialect::ALL {
-        let prefix = if dialect == Dialect::Spring { "app" } else { "app:" };
-        let store = |url: String| {
-            let url = url.parse().expect("a url");
-            RedisStore::builder(url)
-                .dialect(dialect)
-                .prefix(prefix)
-                .build()
-                .expect("valid settings")
-        };
+        let store = |url: String| prefixed(&url, dialect);
         let admin = store(server.url());
         let mut denials = 0;
         for lock in locks(&admin) {
@@ -203,4 +201,50 @@ async fn a_denial_changes_nothing_and_a_granted_lock_can_be_released() {
         assert!(denials > 10, "{dialect}: only {denials} denials");
     }
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Returns the keys that an acquire and a release of the lock use.
+async fn keys(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTreeSet<String> {
+    server.cli(&["FLUSHALL"]);
+    let monitor = server.monitor();
+    for operation in [Operation::Acquire(0), Operation::Release(0)] {
+        lock.run(admin, operation).await.expect("the administrator is allowed");
+    }
+    let connection = &mut server.connect();
+    let keys_of = |seen: Seen| -> Vec<String> {
+        // The server rejects this for a command without keys.
+        redis::cmd("COMMAND").arg("GETKEYS").arg(seen.text()).query(connection).unwrap_or_default()
+    };
+    monitor.take().into_iter().flat_map(keys_of).collect()
+}
+
+#[tokio::test]
+async fn lock_granted_without_one_key_pattern_can_be_released() {
+    let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
+    for &dialect in Dialect::ALL {
+        let admin = prefixed(&server.url(), dialect);
+        for lock in locks(&admin).iter().filter(|lock| lock.mode.kind().is_held()) {
+            let keys = keys(&server, &admin, lock).await;
+            assert!(!keys.is_empty(), "{dialect}");
+            for denied in &keys {
+                // An earlier grant under a wider ACL must not switch the check off.
+                server.cli(&["ACL", "SETUSER", "app", "allkeys"]);
+                let user = prefixed(&server.url_as("app", "p"), dialect);
+                server.cli(&["FLUSHALL"]);
+                assert!(lock.run(&user, Operation::Acquire(1)).await.expect("a reply"));
+                server.cli(&["FLUSHALL"]);
+
+                let allowed = keys.iter().filter(|key| *key != denied).map(|key| format!("~{key}"));
+                let allowed: Vec<String> = allowed.collect();
+                let mut rules = vec!["ACL", "SETUSER", "app", "resetkeys"];
+                rules.extend(allowed.iter().map(String::as_str));
+                server.cli(&rules);
+                let case = format!("{dialect} {} {:?} without {denied}", lock.names, lock.mode);
+                match lock.run(&user, Operation::Acquire(0)).await {
+                    Ok(_) => _ = lock.run(&user, Operation::Release(0)).await.expect(&case),
+                    Err(error) => assert_eq!(error.kind(), StoreErrorKind::Denied, "{case}"),
+                }
+            }
+        }
+    }
 }

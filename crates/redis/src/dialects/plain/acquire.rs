@@ -103,16 +103,18 @@ async fn by_script(
     request: &AcquireRequest,
     by: Moment,
 ) -> StoreResult<Acquired> {
-    let mut call = executor.script(&SCRIPT, &request.names, 2, 64);
+    let mut call = format.wake.call(executor, &SCRIPT, request.names.as_slice());
     call.arg(&format.value(&request.token));
     call.arg(request.ttl.as_millis());
     call.arg(&format.whole(&request.token, &request.metadata));
-    if matches!(format.wake, Wake::List(_)) {
+    let signals = matches!(format.wake, Wake::List(_));
+    if signals {
         call.arg("signal");
     }
     let response = executor.execute(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| decode(format, request, value))?;
-    if matches!(reply.answer, Acquired::Granted(_)) {
+    // Each name has its own signal list, so one grant proves nothing about another name.
+    if !signals && matches!(reply.answer, Acquired::Granted(_)) {
         executor.acl_unchecked.store(false, Ordering::Relaxed);
     }
     Ok(reply)

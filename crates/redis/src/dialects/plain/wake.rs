@@ -34,6 +34,30 @@ impl Wake {
         let signal = |name: &LockName| slot_of(&list_of(list, name));
         names.iter().any(|name| executor.slot(name).is_some_and(|slot| slot != signal(name)))
     }
+
+    /// Starts a script call whose keys are the names, followed by their signal lists if any.
+    pub(super) fn call(
+        self,
+        executor: &Executor,
+        script: &'static LazyLock<Script>,
+        names: &[LockName],
+    ) -> Request {
+        let Self::List(list) = self else {
+            return executor.script_on(script, names.iter(), 3, 128);
+        };
+        let count = 2 * names.len();
+        let mut call = Request::script(script, count, (count, 128));
+        for name in names {
+            call.arg(&executor.key(name));
+            if let Some(slot) = executor.slot(name) {
+                call.route.with(&names[0], name, slot);
+            }
+        }
+        for name in names {
+            call.arg(&list_of(list, name));
+        }
+        call
+    }
 }
 
 /// The variants of a deleting script, one for each kind of notification.
@@ -52,24 +76,12 @@ impl Deleting {
         names: &[LockName],
         arguments: &[&[u8]],
     ) -> Request {
-        let mut call = match format.wake {
-            Wake::Nothing => executor.script_on(self.alone, names.iter(), 2, 64),
-            Wake::Channels => executor.script_on(self.publishes, names.iter(), 3, 192),
-            Wake::List(list) => {
-                let count = 2 * names.len();
-                let mut call = Request::script(self.signals, count, (count, 128));
-                for name in names {
-                    call.arg(&executor.key(name));
-                    if let Some(slot) = executor.slot(name) {
-                        call.route.with(&names[0], name, slot);
-                    }
-                }
-                for name in names {
-                    call.arg(&list_of(list, name));
-                }
-                call
-            }
+        let script = match format.wake {
+            Wake::Nothing => self.alone,
+            Wake::Channels => self.publishes,
+            Wake::List(_) => self.signals,
         };
+        let mut call = format.wake.call(executor, script, names);
         for argument in arguments {
             call.arg(*argument);
         }

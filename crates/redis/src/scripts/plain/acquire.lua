@@ -1,7 +1,7 @@
 -- acquire (plain): take several names, all or nothing. One name is usually taken by `SET NX PX GET`
 -- alone. Begins with is.lua and acl.lua.
 --
--- KEYS  the names, in order, none twice
+-- KEYS  the names, in order, none twice; with ARGV[4], then the signal list of each
 -- ARGV  1 token, 2 ttl_ms (decimal), 3 the value: the token and what is behind it,
 --       4 present if a release signals waiters through a list
 --
@@ -14,8 +14,9 @@
 --
 -- Atomic: all of it; everything is read and checked before the first write.
 
+local count = ARGV[4] and #KEYS / 2 or #KEYS
 local mine, busy, holder = 0, nil, nil
-for i = 1, #KEYS do
+for i = 1, count do
   local value = redis.pcall('GET', KEYS[i])
   if type(value) == 'table' then
     if string.sub(value.err, 1, 9) ~= 'WRONGTYPE' then
@@ -30,9 +31,9 @@ for i = 1, #KEYS do
     busy, holder = i, value
   end
 end
-if mine == #KEYS then
+if mine == count then
   local least = -1
-  for i = 1, #KEYS do
+  for i = 1, count do
     local left = redis.call('PTTL', KEYS[i])
     if left >= 0 and (least < 0 or left < least) then
       least = left
@@ -48,10 +49,10 @@ if busy then
   return { 'b', busy, redis.call('PTTL', KEYS[busy]), holder }
 end
 need(KEYS[1], 'DEL')
-if ARGV[4] then
-  need(KEYS[1], 'LPUSH', 'PEXPIRE')
+for i = count + 1, #KEYS do
+  need(KEYS[i], 'DEL', 'LPUSH', 'PEXPIRE')
 end
-for i = 1, #KEYS do
+for i = 1, count do
   redis.call('SET', KEYS[i], ARGV[3], 'PX', ARGV[2])
 end
 wrote = true
