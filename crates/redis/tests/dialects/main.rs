@@ -19,6 +19,7 @@ mod redislock_fenced;
 mod redisson;
 mod redisson_holds;
 mod redisson_latch;
+mod redisson_readers;
 mod refusals;
 mod released_scripts;
 mod renewals;

@@ -91,8 +91,13 @@ impl DialectOps for Rw {
     );
 }
 
-static ACQUIRE: LazyLock<Script> =
-    script!("acl.lua", "writable.lua", "redisson/is_lock.lua", "redisson/rw/acquire.lua");
+static ACQUIRE: LazyLock<Script> = script!(
+    "acl.lua",
+    "writable.lua",
+    "redisson/is_lock.lua",
+    "redisson/rw/readers.lua",
+    "redisson/rw/acquire.lua"
+);
 
 async fn acquire(
     executor: &Executor,
@@ -126,6 +131,9 @@ async fn attempt(
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     call.arg(if request.mode.is_exclusive() { b"w" } else { b"r" });
     call.arg(request.ttl.as_millis());
+    for name in request.names.iter() {
+        call.arg(&suffixed(&executor.key(name), ""));
+    }
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| tagged::acquired(request, value))
 }
@@ -238,8 +246,12 @@ async fn downgrade(
     Ok(reply.map(|_| response))
 }
 
-static RELEASE: LazyLock<Script> =
-    script!("redisson/rw/free.lua", "acl.lua", "redisson/rw/release.lua");
+static RELEASE: LazyLock<Script> = script!(
+    "redisson/rw/readers.lua",
+    "redisson/rw/free.lua",
+    "acl.lua",
+    "redisson/rw/release.lua"
+);
 
 async fn release(
     executor: &Executor,

@@ -1,8 +1,9 @@
 -- acquire (redisson rw): write or read one or several names, all or nothing, as RReadWriteLock of
--- Redisson 4.7 does. Begins with held.lua. Interop test: testing/interop.
+-- Redisson 4.7 does. Begins with readers.lua. Interop test: testing/interop.
 --
 -- KEYS  the names, in order, none twice; then the key of a reader's lease for each
--- ARGV  1 how many names, 2 the token's own field, 3 'w' or 'r', 4 ttl_ms
+-- ARGV  1 how many names, 2 the token's own field, 3 'w' or 'r', 4 ttl_ms, then for each name
+--       what the keys of readers' leases begin with
 --
 -- Reply: a list, a letter first
 --   g             taken
@@ -38,6 +39,7 @@ for i = 1, count do
   else
     local is_there = redis.call('EXISTS', KEYS[i]) == 1
     local joins = way == 'r' and redis.call('HGET', KEYS[i], 'mode') == 'read'
+      and may_join(KEYS[i], ARGV[4 + i])
     if is_there and not joins then
       if not is_lock(KEYS[i], 'HKEYS') then
         return { 'f', i, 'hash' }

@@ -9,17 +9,13 @@ local function say(how, channel, what)
   end
 end
 
--- A reader has gone: the lock ends with the last of those who are left. Whose lease is over is not.
--- Their keys are built here, from `before`: nobody else knows whose they are.
-local function after_reader(key, before, how, channel)
-  local most, fields = 0, redis.call('HKEYS', key)
-  for _, field in ipairs(fields) do
-    local holds = field ~= 'mode' and string.sub(field, -6) ~= ':write' and tonumber(redis.call('HGET', key, field))
-    for i = holds or 0, 1, -1 do
-      most = math.max(most, redis.call('PTTL', before .. field .. ':rwlock_timeout:' .. i))
-    end
-  end
-  if most > 0 then
+-- A reader has gone, whose lease had `released` ms left: the lock ends with the last of the others.
+-- Requires readers.lua.
+local function after_reader(key, before, released, how, channel)
+  local most, is_uncertain = longest_lease(key, before, released, how == 'c')
+  if is_uncertain then
+    redis.call('PEXPIRE', key, math.max(most, 1), 'GT')
+  elseif most > 0 then
     redis.call('PEXPIRE', key, most)
   elseif redis.call('HGET', key, 'mode') ~= 'write' then
     redis.call('DEL', key)

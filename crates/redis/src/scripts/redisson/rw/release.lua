@@ -1,4 +1,4 @@
--- release (redisson rw): end the hold of each name. Begins with free.lua.
+-- release (redisson rw): end the hold of each name. Begins with readers.lua and free.lua.
 --
 -- KEYS  the names, in order, none twice; then the key of a reader's lease for each
 -- ARGV  1 how many names, 2 the token's own field, 3 how to tell (free.lua), then for each name its
@@ -23,10 +23,11 @@ for i = 1, count do
   elseif writes == 1 then
     after_writer(KEYS[i], how, channel)
   elseif redis.call('HDEL', KEYS[i], own) == 1 then
+    local released = redis.call('PTTL', KEYS[count + i])
     if redis.call('DEL', KEYS[count + i]) == 0 and worst == 'h' then
       worst = 'x'
     end
-    after_reader(KEYS[i], before, how, channel)
+    after_reader(KEYS[i], before, released, how, channel)
   elseif redis.call('EXISTS', KEYS[i]) == 1 then
     worst = 't'
   elseif worst == 'h' then

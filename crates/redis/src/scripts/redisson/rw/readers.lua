@@ -1,0 +1,66 @@
+-- The leases of a lock's readers. A fragment, not a script of its own.
+--
+-- Each read hold has a key whose ttl is its lease. `before` is the start of those keys' names, which
+-- are built here because no caller knows the other readers. Old versions of Redisson differ:
+--   before 3.8.1  the watchdog renews the hash, but not these keys
+--   before 3.5.5  the keys have no braces around the lock's name
+--   before 3.3.2  the keys have other names, or do not exist
+
+-- Covers the time that passes inside a script, in ms.
+local TTL_TOLERANCE = 1000
+
+local function is_ours(field)
+  return string.sub(field, -2) == ':0'
+end
+
+-- Returns the longest time that a reader has left, in ms, and the names without braces of the
+-- missing keys. A missing key belongs to an expired hold or to an old version.
+local function reader_leases(key, before)
+  local most, missing = 0, {}
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    local holds = field ~= 'mode' and string.sub(field, -6) ~= ':write' and tonumber(redis.call('HGET', key, field))
+    for i = holds or 0, 1, -1 do
+      local suffix = field .. ':rwlock_timeout:' .. i
+      local left = redis.call('PTTL', before .. suffix)
+      most = math.max(most, left)
+      if left == -2 and not is_ours(field) then
+        missing[#missing + 1] = key .. ':' .. suffix
+      end
+    end
+  end
+  return most, missing
+end
+
+-- Returns whether the hash outlasts every known lease, so that a reader without a key must have set
+-- its ttl.
+local function has_hidden_reader(key, most, missing)
+  return #missing > 0 and redis.call('PTTL', key) > most + TTL_TOLERANCE
+end
+
+-- Returns whether a reader can join. An old reader's release would delete the hash under it.
+local function may_join(key, before)
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    if field ~= 'mode' and not is_ours(field) then
+      return not has_hidden_reader(key, reader_leases(key, before))
+    end
+  end
+  return true
+end
+
+-- Returns the longest time that a reader of any version has left, in ms, and whether some reader may
+-- have longer. `released` is the time that the hold just removed had left.
+local function longest_lease(key, before, released, is_cluster)
+  local most, missing = reader_leases(key, before)
+  local is_uncertain = false
+  -- Keys without braces are in other slots, so those versions cannot use a cluster.
+  for _, old_key in ipairs(is_cluster and {} or missing) do
+    local left = redis.pcall('PTTL', old_key)
+    if type(left) == 'table' then
+      is_uncertain = true
+    else
+      most = math.max(most, left)
+    end
+  end
+  return most, is_uncertain or has_hidden_reader(key, math.max(most, released), missing)
+end
+
