@@ -168,3 +168,94 @@ async fn shortened_and_expired_holds_of_ours_impose_no_limit() {
         server.clock().advance(Duration::from_secs(120));
     }
 }
+
+/// Enters with a one-minute lease, beside holds of an hour.
+async fn short_hold(store: &RedisStore) -> Token {
+    let mut request = AcquireRequest::new(name("n"), token(), ttl(60_000));
+    request.mode = Mode::Owned(Owner::new(OWNER).expect("a short owner"));
+    let _ = granted(store.acquire(&request, soon(store)).await);
+    request.token
+}
+
+async fn released(store: &RedisStore, token: Token) -> Released {
+    release(store, "n", token).await.expect("a reply")
+}
+
+#[tokio::test]
+async fn releasing_an_expired_hold_subtracts_it_once() {
+    let (server, store) = start();
+    let (outer, middle, inner) = (hold(&store).await, hold(&store).await, short_hold(&store).await);
+    server.clock().advance(Duration::from_secs(120));
+    assert_eq!(released(&store, inner).await, Released::Expired);
+    assert_ne!(released(&store, inner).await, Released::Held);
+    assert_eq!(released(&store, middle).await, Released::Held);
+    assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
+    assert_eq!(released(&store, outer).await, Released::Held);
+    assert_eq!(server.cli(&["DBSIZE"]), Value::Int(0));
+}
+
+#[tokio::test]
+async fn the_last_live_hold_frees_a_lock_with_expired_holds() {
+    let server = RedisServer::builder().clock().start();
+    for dialect in [Dialect::Redisson, Dialect::RedissonSpin, Dialect::RedissonFenced] {
+        let store = store_at(&server.url(), dialect);
+        let (expired, outer) = (short_hold(&store).await, hold(&store).await);
+        let shorten = ShortenRequest::new(name("n"), hold(&store).await, ttl(60_000));
+        let _ = store.shorten(&shorten, soon(&store)).await.expect("a reply");
+        let adopt = ExchangeRequest::new(name("n"), short_hold(&store).await, token(), ttl(60_000));
+        let _ = store.exchange_token(&adopt, soon(&store)).await.expect("a reply");
+        server.clock().advance(Duration::from_secs(120));
+        assert!(renew(&store, outer).await.is_some());
+        assert_eq!(released(&store, outer).await, Released::Held);
+        assert_eq!(server.cli(&["KEYS", "[{n]*"]), Value::Array(vec![]), "{dialect}");
+        assert_eq!(released(&store, expired).await, Released::Expired);
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_enters_again_after_expiry_is_counted_once() {
+    let (server, store) = start();
+    let (outer, inner) = (hold(&store).await, short_hold(&store).await);
+    server.clock().advance(Duration::from_secs(120));
+    let _ = granted(enter(&store, inner).await);
+    for token in [inner, outer] {
+        assert_eq!(released(&store, token).await, Released::Held);
+    }
+    assert_eq!(server.cli(&["DBSIZE"]), Value::Int(0));
+}
+
+#[tokio::test]
+async fn an_expired_hold_is_not_subtracted_from_another_clients_count() {
+    for is_replaced in [false, true] {
+        let (server, store) = start();
+        let (outer, inner) = (hold(&store).await, short_hold(&store).await);
+        server.clock().advance(Duration::from_secs(120));
+        if is_replaced {
+            server.cli(&["HSET", "n", OWNER, "1"]);
+        }
+        java(&server, "1");
+        assert_ne!(released(&store, inner).await, Released::Held);
+        assert_eq!(released(&store, outer).await, Released::Held);
+        assert_eq!(server.cli(&["EXISTS", "n"]), Value::Int(1));
+    }
+}
+
+#[tokio::test]
+async fn a_hold_adopted_by_version_0_1_0_keeps_the_lock() {
+    for extends_the_lock in [false, true] {
+        let (server, store) = start();
+        let (outer, adopted) = (hold(&store).await, short_hold(&store).await);
+        // That version renames the hold key and leaves the index alone.
+        let key = format!("{{n}}:fencelock_hold:{}", String::from_utf8_lossy(&adopted.to_hex()));
+        server.cli(&["RENAME", &key, "{n}:fencelock_hold:adopter"]);
+        if extends_the_lock {
+            server.clock().advance(Duration::from_secs(120));
+            server.cli(&["PEXPIRE", "n", &HOUR_MS.to_string()]);
+            server.clock().advance(Duration::from_secs(120));
+            assert!(renew(&store, outer).await.is_some());
+        }
+        assert_eq!(released(&store, adopted).await, Released::Taken);
+        assert_eq!(released(&store, outer).await, Released::Held);
+        assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
+    }
+}

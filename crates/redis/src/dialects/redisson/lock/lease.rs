@@ -53,8 +53,13 @@ pub(crate) async fn renew(
     .await
 }
 
-static SHORTEN: LazyLock<Script> =
-    script!("redisson/is_lock.lua", "redisson/lock/held.lua", "redisson/lock/shorten.lua");
+static SHORTEN: LazyLock<Script> = script!(
+    "redisson/is_lock.lua",
+    "redisson/lock/held.lua",
+    "acl.lua",
+    "redisson/lock/holds.lua",
+    "redisson/lock/shorten.lua"
+);
 
 pub(crate) async fn shorten(
     _: &Lock,

@@ -89,6 +89,10 @@ end
 local granted = ttl
 for i = 1, count do
   local index = KEYS[2 * count + i]
+  -- A token that returns after its hold expired must not be counted twice.
+  if owner then
+    remove_expired_hold(KEYS[i], KEYS[count + i], index)
+  end
   if redis.call('HINCRBY', KEYS[i], field, 1) == 1 then
     redis.call('PEXPIRE', KEYS[i], ttl)
     if owner then

@@ -6,16 +6,90 @@
 --               may belong to an earlier lock of the same owner
 --   limit       '<ms> <gap>', see validity_limit; 0 ms is no limit, and absent means '0 0'
 -- A hold key that is missing from the index was written by an older client, and is valid.
+--
+-- A hold also has a marker key that expires with it. Version 0.1.0 deletes a hold key without
+-- updating the index, but leaves the marker, so that hold does not pass for an expired one. Markers
+-- are not declared in KEYS, so errors in accessing them are tolerated.
 
 -- Covers the time that passes inside a script, in ms.
 local GAP_TOLERANCE = 1000
+
+local function marker(hold)
+  return hold .. ':end'
+end
+
+local function delete_hold(hold)
+  redis.call('DEL', hold)
+  redis.pcall('DEL', marker(hold))
+end
+
+local function has_expired(hold)
+  return redis.pcall('EXISTS', hold, marker(hold)) == 0
+end
+
+-- Returns the holds in the index that the lock counts.
+local function counted_holds(index)
+  local holds, fields = {}, redis.call('HGETALL', index)
+  for i = 1, #fields, 2 do
+    if fields[i + 1] == '' then
+      holds[#holds + 1] = fields[i]
+    end
+  end
+  return holds
+end
+
+-- Returns the recorded limit, or false, and whether another client has changed the lock's ttl since
+-- our last write. See validity_limit.
+local function read_limit(key, index)
+  local limit, gap = string.match(redis.call('HGET', index, 'limit') or '0 0', '(%S+) (%S+)')
+  local was_reset = math.abs(redis.call('PTTL', index) - redis.call('PTTL', key) - gap) > GAP_TOLERANCE
+  return limit ~= '0' and tonumber(limit), was_reset
+end
+
+-- Returns whether `holds` are all that the lock counts. An expired hold is subtracted only then,
+-- because its count could otherwise be another client's.
+local function are_all_holds(key, index, owner, holds)
+  local limit, was_reset = read_limit(key, index)
+  return not limit and not was_reset and tonumber(redis.call('HGET', key, owner)) == #holds
+end
+
+-- Returns whether every hold of the lock, except `hold`, has expired.
+local function is_last_live_hold(key, hold, index, owner)
+  local holds, is_counted = counted_holds(index), false
+  for _, other in ipairs(holds) do
+    if other == hold then
+      is_counted = true
+    elseif not has_expired(other) then
+      return false
+    end
+  end
+  return is_counted and are_all_holds(key, index, owner, holds)
+end
+
+-- Subtracts `hold` from the lock's count if it has expired. Returns whether it did.
+local function remove_expired_hold(key, hold, index)
+  if redis.call('HGET', index, hold) ~= '' or not has_expired(hold) then
+    return false
+  end
+  -- Only a live hold names the owner, and so shows that the index belongs to this lock.
+  local holds, owner = counted_holds(index), false
+  for _, other in ipairs(holds) do
+    owner = owner or redis.call('GET', other)
+  end
+  if not owner or not are_all_holds(key, index, owner, holds) then
+    return false
+  end
+  redis.call('HDEL', index, hold)
+  redis.call('HINCRBY', key, owner, -1)
+  return true
+end
 
 -- Ends the holds of a lock that is gone, so that they cannot act on the owner's next lock.
 local function clear_holds(index)
   local fields = redis.call('HGETALL', index)
   for i = 1, #fields, 2 do
     if fields[i] ~= 'limit' then
-      redis.call('DEL', fields[i])
+      delete_hold(fields[i])
     end
   end
   redis.call('DEL', index)
@@ -30,8 +104,15 @@ end
 -- Another client's write may also have replaced the lock. On entry after such a write, the earlier
 -- holds are marked '?', so that a stale one cannot pass for a hold of Redisson.
 local function validity_limit(key, index, owner, entering)
-  local limit, gap = string.match(redis.call('HGET', index, 'limit') or '0 0', '(%S+) (%S+)')
-  limit = limit ~= '0' and tonumber(limit)
+  local limit, was_reset = read_limit(key, index)
+  if was_reset and not entering then
+    -- That client may have taken over the count of a hold whose key is gone.
+    for _, hold in ipairs(counted_holds(index)) do
+      if redis.call('EXISTS', hold) == 0 then
+        redis.call('HDEL', index, hold)
+      end
+    end
+  end
   if not limit and not entering then
     return nil
   end
@@ -39,14 +120,7 @@ local function validity_limit(key, index, owner, entering)
   if found < 0 then
     return nil
   end
-  local count, ours = tonumber(redis.call('HGET', key, owner)) or 0, {}
-  local fields = redis.call('HGETALL', index)
-  for i = 1, #fields, 2 do
-    if fields[i + 1] == '' then
-      ours[#ours + 1] = fields[i]
-    end
-  end
-  local was_reset = math.abs(redis.call('PTTL', index) - found - gap) > GAP_TOLERANCE
+  local count, ours = tonumber(redis.call('HGET', key, owner)) or 0, counted_holds(index)
   local lost_holds = count < #ours + (limit and 1 or 0)
   if entering and (was_reset or lost_holds) then
     for _, hold in ipairs(ours) do
@@ -68,6 +142,7 @@ local function extend_hold(key, hold, index, owner, ttl, limit, from)
   local left = math.max(redis.call('PTTL', hold), ttl)
   -- First, because a full server allows it and every write after it.
   redis.call('PEXPIRE', key, ttl, 'GT')
+  redis.pcall('SET', marker(hold), '', 'PX', left)
   redis.call('SET', hold, owner, 'PX', left)
   redis.call('HSET', index, hold, redis.call('HGET', index, from or hold) or '')
   local lock_left = redis.call('PTTL', key)
@@ -84,6 +159,6 @@ end
 
 -- Checks the permissions for the functions above. Requires acl.lua.
 local function need_holds(index)
-  need(index, 'DEL', 'HDEL', 'HGETALL', 'HSET', 'PEXPIRE', 'PTTL', 'SET')
+  need(index, 'DEL', 'EXISTS', 'HDEL', 'HGETALL', 'HSET', 'PEXPIRE', 'PTTL', 'SET')
 end
 

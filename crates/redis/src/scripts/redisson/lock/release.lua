@@ -5,7 +5,7 @@
 -- ARGV  1 how many names, 2 the token's own field, 3 how to tell (free.lua), then the channel of each
 --
 -- Reply, the worst letter over all names
---   h  ended now   x  nothing was there   t  somebody else's, and untouched
+--   h  ended now   x  nothing was there, or the hold had expired   t  somebody else's, and untouched
 --
 -- Atomic: all of it. Each key is read before it is changed.
 
@@ -25,23 +25,24 @@ for i = 1, count do
     end
     worst = 't'
   elseif holds then
+    local is_last = holds == '1' or owner and is_last_live_hold(KEYS[i], KEYS[count + i], index, owner)
     -- A full server allows HINCRBY only after another write.
-    if holds ~= '1' then
+    if not is_last then
       redis.call('DEL', KEYS[count + i])
     end
-    if holds == '1' or redis.call('HINCRBY', KEYS[i], field, -1) <= 0 then
+    if is_last or redis.call('HINCRBY', KEYS[i], field, -1) <= 0 then
       free(KEYS[i], ARGV[3], ARGV[3 + i])
       if owner then
         clear_holds(index)
       end
     end
-  elseif redis.call('EXISTS', KEYS[i]) == 1 then
+  elseif redis.call('EXISTS', KEYS[i]) == 1 and not remove_expired_hold(KEYS[i], KEYS[count + i], index) then
     worst = 't'
   elseif worst == 'h' then
     worst = 'x'
   end
   if owner then
-    redis.call('DEL', KEYS[count + i])
+    delete_hold(KEYS[count + i])
     redis.call('HDEL', index, KEYS[count + i])
   end
 end

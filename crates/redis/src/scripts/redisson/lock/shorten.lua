@@ -1,4 +1,5 @@
--- shorten (redisson lock): compare, then bring the expiry nearer, never later. Begins with held.lua.
+-- shorten (redisson lock): compare, then bring the expiry nearer, never later. Begins with held.lua
+-- and holds.lua.
 --
 -- KEYS  the names, in order, none twice; then a hold of each; then the index of each (holds.lua)
 -- ARGV  1 how many names, 2 the token's own field, 3 ttl_ms
@@ -21,6 +22,7 @@ for i = 1, count do
   local index = KEYS[i + 2 * count]
   local is_only_hold = owners[i] and redis.call('HLEN', index) == 1
   if owners[i] then
+    redis.pcall('PEXPIRE', marker(at), ttl, 'LT')
     redis.call('PEXPIRE', at, ttl, 'LT')
   end
   if redis.call('HGET', KEYS[i], owners[i] or ARGV[2]) == '1' then
