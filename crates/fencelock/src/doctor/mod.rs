@@ -74,12 +74,12 @@ impl Client {
         request.retain = context.settings.retain;
         let by = context.clock.now().saturating_add(DIAGNOSE_TIMEOUT);
         let mut diagnosis = context.store.diagnose(&request, by).await;
-        // Without a connection, the trials would only repeat the same error.
-        if !diagnosis
-            .checks
-            .iter()
-            .any(|it| it.name == Check::CONNECTION && it.status == Status::Fail)
-        {
+        // Without a connection, the trials would repeat the same error, or create a file that the
+        // store declined to create.
+        let connection = |status| {
+            diagnosis.checks.iter().any(|it| it.name == Check::CONNECTION && it.status == status)
+        };
+        if !connection(Status::Fail) && (connection(Status::Ok) || !connection(Status::Unknown)) {
             diagnosis.checks.extend(trial::run(self, &request.scratch, options.ttl).await);
         }
         Ok(Report::new(diagnosis, self.capabilities().fencing))
