@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Returns the eviction policy from `INFO memory` if it can remove a lock.
 ///
-/// Lock keys have a TTL, so the `volatile-*` policies evict them too.
+/// Lock keys have a TTL, so the `volatile-*` policies evict them too. A server that does not report
+/// its memory limit is assumed to have one, as Redis Cloud does.
 pub(crate) fn policy<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
-    let limit: u64 = field("maxmemory")?.parse().ok()?;
     let policy = field("maxmemory_policy")?;
-    (limit > 0 && policy != "noeviction").then(|| policy.to_owned())
+    (field("maxmemory") != Some("0") && policy != "noeviction").then(|| policy.to_owned())
 }
 
 /// Emits the warning at most once for a store, however many connections it opens.

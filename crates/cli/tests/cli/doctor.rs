@@ -1,15 +1,21 @@
 //! `doctor` against sound and deliberately broken deployments.
 
+mod advice;
+mod other_servers;
+mod replicas;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::time::Duration;
 
 use fencelock_testkit::{
-    Persistence, Proxy, RedisCluster, RedisServer, RedisServerBuilder, Replicated, eventually,
+    Persistence, Process, Proxy, RedisCluster, RedisServer, RedisServerBuilder, Replicated,
+    eventually,
 };
 
 use crate::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Bench, LIMIT};
+use crate::support::{Bench, LIMIT, finish};
 
 fn durable() -> RedisServerBuilder {
     RedisServer::builder().persistence(Persistence::Aof).config("appendfsync", "everysec")
@@ -53,10 +59,13 @@ fn assert_finds(bench: &Bench, status: &str, name: &str, detail: &str) -> String
     found.unwrap()["fix"].as_str().unwrap().to_owned()
 }
 
-/// Runs a suggested `redis-cli` command.
-fn apply(server: &RedisServer, fix: &str) {
-    let command = fix.strip_prefix(&format!("redis-cli -h 127.0.0.1 -p {} ", server.port()));
-    server.cli(&command.unwrap().split(' ').map(|it| it.trim_matches('\'')).collect::<Vec<_>>());
+/// Runs a suggested fix in a shell, as an operator would.
+#[track_caller]
+fn apply(fix: &str) {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", fix]);
+    let ended = finish(&mut Process::spawn(shell));
+    assert!(ended.code == 0 && ended.stdout.lines().all(|it| it == "OK"), "{fix}: {ended:?}");
 }
 
 #[test]
@@ -115,7 +124,7 @@ fn the_suggested_commands_repair_a_server() {
         ("CONFIG SET appendonly no", "warn", "persistence", "AOF is off"),
     ] {
         server.cli(&fault.split(' ').collect::<Vec<_>>());
-        apply(&server, &assert_finds(&bench, status, name, detail));
+        apply(&assert_finds(&bench, status, name, detail));
         assert_sound(&bench);
     }
 }

@@ -13,20 +13,25 @@ use crate::{
     protocol::command::Command,
 };
 
+/// Limits one step unless the URL allows more, so that a frozen server leaves time for the others.
+const STEP: Duration = Duration::from_secs(3);
+
 /// A connection to one server or Sentinel.
 pub(crate) struct Probe {
     pipe: Pipe,
     by: Moment,
+    step: Duration,
 }
 
 impl Probe {
     /// Connects to the single endpoint of `url`. No call lasts beyond `by`.
     pub(crate) async fn open(url: &RedisUrl, by: Moment) -> Result<Self, Failure> {
-        let (at, limit) = (url.to_string(), url.network.dial_timeout.unwrap_or(timeout(by)));
+        let step = url.request_timeout().unwrap_or_default().max(STEP);
+        let (at, limit) = (url.to_string(), url.network.dial_timeout.unwrap_or(step));
         let opening = Box::pin(handshake::connect(url, &url.endpoint, &[], limit, &at));
         let opened = rt::timeout(by.saturating_since(rt::boottime_now()), opening).await;
         let stream = opened.ok_or_else(|| error::unreachable(&at, "timed out"))??.stream;
-        Ok(Self { pipe: Pipe::new(stream, Arc::default()), by })
+        Ok(Self { pipe: Pipe::new(stream, Arc::default()), by, step })
     }
 
     /// Runs a command. The error is the server's message, or describes a transport failure.
@@ -35,7 +40,8 @@ impl Probe {
         for word in words {
             command.arg(*word);
         }
-        match rt::timeout(timeout(self.by), self.pipe.send(&command)).await {
+        let limit = self.by.saturating_since(rt::boottime_now()).min(self.step);
+        match rt::timeout(limit, self.pipe.send(&command)).await {
             Some(Ok(Value::ServerError(error))) => {
                 Err(error::cut(error.code(), error.details().unwrap_or_default()))
             }
@@ -43,9 +49,4 @@ impl Probe {
             None => Err("the request timed out".to_owned()),
         }
     }
-}
-
-/// Limits one step, so that a frozen server leaves time to check the others.
-fn timeout(by: Moment) -> Duration {
-    by.saturating_since(rt::boottime_now()).min(Duration::from_secs(3))
 }

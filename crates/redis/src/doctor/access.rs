@@ -8,7 +8,8 @@ use redis::Value;
 
 use super::{
     Setup,
-    server::{ENABLE, Server, quoted},
+    advice::{ENABLE, quoted},
+    server::Server,
 };
 use crate::{config::url::Acknowledge, dialects::Dialect};
 
@@ -18,47 +19,57 @@ const NO_SUCH_COMMAND: &str = "Invalid command";
 pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Vec<Check> {
     let unknown = |name| {
         let detail = "the server cannot run redis.acl_check_cmd";
-        Check::unknown(name, detail, server.command("ACL LIST"))
+        Check::unknown(name, detail, server.advice.command("ACL LIST"))
     };
-    let scripts = match server.probe.call(&["EVAL", "return 1", "0"]).await {
-        Ok(_) => Check::ok("scripts", "Lua scripts run"),
-        Err(error) => {
-            // The permission checks are scripts too.
-            let fix = server.remedy(&error, "+eval +evalsha");
-            let skipped = |name| Check::unknown(name, "not checked without scripts", &fix);
-            let scripts = Check::fail("scripts", format!("EVAL failed: {error}"), &fix);
-            return vec![scripts, skipped("permissions"), skipped("pubsub")];
-        }
-    };
+    if let Some(error) = &server.script_error {
+        let fix = match error.starts_with("NOPERM") && error.contains(" key") {
+            true => allow_keys(setup, server, &[]),
+            false => server.advice.remedy(error, "+eval +evalsha"),
+        };
+        let detail = format!("EVAL failed: {error}");
+        // The script needed a key, and another node serves that key.
+        let scripts = match ["MOVED", "ASK"].iter().any(|code| error.starts_with(code)) {
+            true => Check::unknown("scripts", detail, "rely on the lock check"),
+            false => Check::fail("scripts", detail, fix),
+        };
+        // The permission checks are scripts too.
+        let fix = scripts.fix.clone().unwrap_or_default();
+        let skipped = |name| Check::unknown(name, "not checked without scripts", &fix);
+        return vec![scripts, skipped("permissions"), skipped("pubsub")];
+    }
     vec![
-        scripts,
+        Check::ok("scripts", "Lua scripts run"),
         permissions(setup, server).await.unwrap_or_else(|| unknown("permissions")),
         pubsub(setup, server).await.unwrap_or_else(|| unknown("pubsub")),
     ]
 }
 
+/// Suggests how to make the store's keys accessible, along with these commands.
+fn allow_keys(setup: &Setup<'_>, server: &Server, commands: &[&str]) -> String {
+    match String::from_utf8_lossy(&setup.executor.keys.pattern(b"")).as_ref() {
+        "*" => "pass a permitted name prefix: fencelock doctor PREFIX".to_owned(),
+        keys => {
+            let rules = format!("{} {}", quoted(&format!("~{keys}")), rules(commands));
+            server.advice.grant(rules.trim_end())
+        }
+    }
+}
+
 async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "permissions";
-    let key = String::from_utf8_lossy(&setup.executor.key(&setup.request.scratch)).into_owned();
+    let key = setup.scratch_key();
     let own = required(setup.dialect);
     let extra = match setup.url.acknowledge.level {
         _ if setup.is_cluster() => "asking",
         Acknowledge::None | Acknowledge::Replicas(0) => "",
         Acknowledge::Replicas(_) => "wait pexpiretime pexpireat info",
         // The acknowledgement check reports a server that predates `WAITAOF`.
-        Acknowledge::Disk { .. }
-            if server.version("redis_version").is_some_and(|it| it < (7, 2)) =>
-        {
-            ""
-        }
+        Acknowledge::Disk { .. } if server.version().is_some_and(|it| it < (7, 2, 0)) => "",
         Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
     };
     let mut missing = denied(server, own, &key).await?;
     if own.split(' ').all(|command| command == "time" || missing.contains(&command)) {
-        let fix = match String::from_utf8_lossy(&setup.executor.keys.pattern(b"")).as_ref() {
-            "*" => "pass a permitted name prefix: fencelock doctor PREFIX".to_owned(),
-            keys => server.grant(&format!("{} {}", quoted(&format!("~{keys}")), rules(&missing))),
-        };
+        let fix = allow_keys(setup, server, &missing);
         return Some(Check::fail(NAME, format!("the user cannot access the key {key}"), fix));
     }
     missing.extend(denied(server, extra, &key).await?);
@@ -95,7 +106,7 @@ async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     if !missing.is_empty() {
         let detail = format!("waiting is slower without {} on {prefix}*", missing.join(", "));
         let fix = format!("{} {}", quoted(&format!("&{prefix}*")), rules(&missing));
-        return Some(Check::warn(NAME, detail, server.grant(&fix)));
+        return Some(Check::warn(NAME, detail, server.advice.grant(&fix)));
     }
     // A proxy may reject what the ACL allows.
     if !setup.is_cluster()
@@ -129,10 +140,9 @@ async fn denied(
 
 async fn may_run(server: &Server, command: &str, subject: &str) -> Result<Value, String> {
     const SCRIPT: &str = "return redis.acl_check_cmd(unpack(ARGV)) and 1 or 0";
-    let mut words = vec!["EVAL", SCRIPT, "0"];
-    words.extend(command.split('|'));
+    let mut words: Vec<_> = command.split('|').collect();
     words.extend(&[subject, "0", "0"][..arity(command)]);
-    server.probe.call(&words).await
+    server.eval(SCRIPT, &words).await
 }
 
 /// Suggests how to make commands available. No ACL rule helps if the server lacks one.
@@ -142,7 +152,7 @@ async fn restore(server: &Server, commands: &[&str], key: &str) -> String {
             return format!("{command}: {ENABLE}");
         }
     }
-    server.grant(&rules(commands))
+    server.advice.grant(&rules(commands))
 }
 
 /// Returns a valid number of arguments, which newer servers verify.

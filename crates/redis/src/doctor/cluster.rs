@@ -1,70 +1,75 @@
-//! Checks that a cluster serves every slot.
+//! Checks that a cluster serves every slot and can promote its replicas.
 
-use fencelock_store::doctor::Check;
+use fencelock_store::{StoreError, doctor::Check};
 use futures_util::future::join_all;
-use redis::Value;
 
 use super::{
     Members, Setup,
-    server::{Server, quoted, text},
+    advice::quoted,
+    server::{Server, text},
 };
-use crate::{config::url::Endpoint, protocol::reply};
+use crate::{
+    config::url::{Endpoint, RedisUrl},
+    keys::slot::SLOTS,
+    topology::cluster::Cluster,
+};
 
 const NAME: &str = "cluster";
-const SLOTS: i64 = 16_384;
 
-pub(super) async fn discover(setup: &Setup<'_>, seeds: &[(String, u16)]) -> Members {
-    let mut checks = Vec::new();
-    for result in join_all(seeds.iter().map(|seed| members(setup, seed))).await {
-        match result {
-            Ok(members) => return members,
-            Err(check) => checks.push(check),
+pub(super) async fn discover(
+    setup: &Setup<'_>,
+    cluster: &Cluster,
+    seeds: &[(String, u16)],
+) -> Members {
+    match members(setup, cluster).await {
+        Ok(members) => members,
+        Err(_) => {
+            let seeds = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
+            let checks = match seeds.iter().flatten().next() {
+                None => seeds.into_iter().filter_map(Result::err).collect(),
+                // The store's first connection may only have been slow to open.
+                Some(seed) => match members(setup, cluster).await {
+                    Ok(members) => return members,
+                    Err(error) => vec![Check::fail(NAME, error.to_string(), repair(seed, "fix"))],
+                },
+            };
+            Members { checks, ..Members::default() }
         }
     }
-    Members { checks, ..Members::default() }
 }
 
-async fn members(setup: &Setup<'_>, (host, port): &(String, u16)) -> Result<Members, Check> {
-    let seed = setup.connect(&Endpoint::Tcp(host.clone(), *port)).await?;
-    let ranges = seed.probe.call(&["CLUSTER", "SLOTS"]).await.map_err(|error| {
-        let fix = if error.contains("cluster support disabled") {
-            format!("for a standalone server, use redis://{}", seed.address)
-        } else if seed.mode() == Some("sentinel") {
-            format!("for a Sentinel, use redis+sentinel://{}/SERVICE", seed.address)
-        } else {
-            seed.remedy(&error, "'+cluster|slots'")
-        };
-        Check::fail(NAME, format!("{}: {error}", seed.address), fix)
-    })?;
-    let (mut members, mut assigned) = (Members::default(), 0);
-    for range in reply::list(&ranges).unwrap_or_default() {
-        let Ok([Value::Int(first @ 0..SLOTS), Value::Int(last @ 0..SLOTS), nodes @ ..]) =
-            reply::list(range)
-        else {
-            continue;
-        };
-        assigned += last - first + 1;
-        for (index, node) in nodes.iter().enumerate() {
-            let known = if index == 0 { &mut members.primaries } else { &mut members.replicas };
-            let new = endpoint(node, host).filter(|it| !known.contains(it));
-            known.extend(new);
-        }
-    }
+async fn members(setup: &Setup<'_>, cluster: &Cluster) -> Result<Members, StoreError> {
+    let layout = cluster.layout(&setup.executor.clock, setup.by).await?;
+    Ok(Members {
+        primaries: layout.primaries.into_iter().map(|(url, slot)| (url, Some(slot))).collect(),
+        replicas: layout.replicas,
+        assigned_slots: Some(layout.assigned_slots),
+        checks: Vec::new(),
+    })
+}
+
+/// Returns the seed if it supplies a slot map, or else the reason why it does not.
+async fn query(setup: &Setup<'_>, (host, port): &(String, u16)) -> Result<Server, Check> {
+    let url = RedisUrl { endpoint: Endpoint::Tcp(host.clone(), *port), ..setup.url.clone() };
+    let seed = Server::connect(&url, setup.by).await?;
+    let Err(error) = seed.probe.call(&["CLUSTER", "SLOTS"]).await else { return Ok(seed) };
+    let scheme = setup.scheme();
+    let fix = if error.contains("cluster support disabled") {
+        format!("for a standalone server, use {scheme}://{}", seed.address)
+    } else if seed.mode() == Some("sentinel") {
+        format!("for a Sentinel, use {scheme}+sentinel://{}/SERVICE", seed.address)
+    } else {
+        seed.advice.remedy(&error, "'+cluster|slots'")
+    };
+    Err(Check::fail(NAME, format!("{}: {error}", seed.address), fix))
+}
+
+pub(super) fn slots(assigned: usize, node: &Server) -> Check {
     let detail = format!("{assigned} of {SLOTS} slots are assigned");
-    members.checks.push(match assigned {
-        SLOTS => Check::ok(NAME, detail),
-        _ => {
-            Check::fail(NAME, detail, format!("redis-cli --cluster fix {}", quoted(&seed.address)))
-        }
-    });
-    Ok(members)
-}
-
-/// Parses a node of `CLUSTER SLOTS`. One without a host is on the seed's host.
-fn endpoint(node: &Value, seed: &str) -> Option<Endpoint> {
-    let [host, Value::Int(port), ..] = reply::list(node).ok()? else { return None };
-    let host = text(host).filter(|host| !matches!(*host, "" | "?")).unwrap_or(seed);
-    Some(Endpoint::Tcp(host.to_owned(), u16::try_from(*port).ok()?))
+    match assigned == usize::from(SLOTS) {
+        true => Check::ok(NAME, detail),
+        false => Check::fail(NAME, detail, repair(node, "fix")),
+    }
 }
 
 /// Checks one primary's view of the cluster.
@@ -73,10 +78,23 @@ pub(super) async fn state(server: &Server) -> Check {
         Ok(info) if text(&info).is_some_and(|it| it.contains("cluster_state:ok")) => {
             Check::ok(NAME, "the cluster is up")
         }
-        Ok(_) => {
-            let fix = format!("redis-cli --cluster check {}", quoted(&server.address));
-            Check::fail(NAME, "the cluster is down", fix)
-        }
-        Err(error) => Check::unknown(NAME, &error, server.remedy(&error, "'+cluster|info'")),
+        Ok(_) => Check::fail(NAME, "the cluster is down", repair(server, "check")),
+        Err(error) => Check::unknown(NAME, &error, server.advice.remedy(&error, "'+cluster|info'")),
     }
+}
+
+/// Warns if neither this replica nor another of its shard can be promoted.
+pub(super) fn promotion(replica: &Server, replicas: &[Server]) -> Option<Check> {
+    let is_barred = |it: &Server| it.config("cluster-replica-no-failover") == Some("yes");
+    let is_sibling = |it: &&Server| {
+        ["master_host", "master_port"].iter().all(|name| it.info(name) == replica.info(name))
+    };
+    replicas.iter().filter(is_sibling).all(is_barred).then(|| {
+        let detail = "cluster-replica-no-failover leaves its shard with no replica to promote";
+        Check::warn("failover", detail, replica.advice.configure("cluster-replica-no-failover no"))
+    })
+}
+
+fn repair(node: &Server, action: &str) -> String {
+    node.advice.command(&format!("--cluster {action} {}", quoted(&node.address)))
 }

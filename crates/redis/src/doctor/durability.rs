@@ -8,7 +8,7 @@ use crate::{config::url::Acknowledge, connection::restart_guard::Form};
 /// Healthy replicas report once a second, and the server rounds to seconds.
 const MAX_LAG_SECONDS: u64 = 3;
 
-pub(super) async fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "persistence";
     let disk = "free disk space or correct the permissions of the server's data directory";
     if server.refuses("MISCONF") || server.info("aof_last_write_status") == Some("err") {
@@ -17,20 +17,30 @@ pub(super) async fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Ch
         // A quorum counts the node as unable to vote.
         return Some(if setup.request.in_quorum { check.tolerated() } else { check });
     }
-    let has_aof = server.number("aof_enabled")? == 1;
+    let has_aof = has_aof(server)?;
     if server.info("rdb_last_bgsave_status") == Some("err") {
         return Some(Check::warn(NAME, "the last snapshot failed, which can stop writes", disk));
     }
+    if has_aof && server.info("aof_last_bgrewrite_status") == Some("err") {
+        return Some(Check::warn(NAME, "the last AOF rewrite failed", disk));
+    }
     let guard = setup.executor.connections.guard().map(|guard| guard.form);
-    if guard.is_some_and(|form| form != Form::Durable) {
+    let awaits_disk = matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. });
+    if !awaits_disk && guard.is_some_and(|form| form != Form::Durable) {
         return Some(Check::ok(NAME, "the restart guard covers leases lost in a restart"));
     }
-    let fix = server.command("CONFIG SET appendonly yes appendfsync always");
-    let risk = match server.config::<String>("appendfsync").await.as_deref() {
+    let suspends_sync = server.config("no-appendfsync-on-rewrite") == Some("yes");
+    let risk = match server.config("appendfsync") {
         _ if !has_aof => "AOF is off, so a restart forgets held locks".to_owned(),
+        _ if suspends_sync => {
+            "no-appendfsync-on-rewrite suspends syncing during snapshots and rewrites".to_owned()
+        }
         Some("always") => return Some(Check::ok(NAME, "AOF is on and every write is synced")),
-        _ if matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. }) => {
+        Some("everysec") | None if awaits_disk && !confirms_before_sync(server) => {
             return Some(Check::ok(NAME, "AOF is on and grants wait for the disk"));
+        }
+        Some("everysec") if awaits_disk => {
+            "with appendfsync everysec, this version confirms fsync=yes before it syncs".to_owned()
         }
         Some("everysec") if guard.is_none() && !setup.request.in_quorum => {
             return Some(Check::ok(
@@ -41,14 +51,45 @@ pub(super) async fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Ch
         Some(policy) => format!("with appendfsync {policy}, a power failure forgets held locks"),
         None => {
             let detail = "AOF is on, but CONFIG is unavailable, so appendfsync is unknown";
-            let check =
-                format!("as an administrator: {}", server.command("CONFIG GET appendfsync"));
-            return Some(Check::unknown(NAME, detail, check));
+            let read = server.advice.command("CONFIG GET '*appendfsync*'");
+            return Some(Check::unknown(NAME, detail, format!("as an administrator: {read}")));
         }
     };
+    let fix = server.advice.configure(match suspends_sync {
+        true => "appendonly yes appendfsync always no-appendfsync-on-rewrite no",
+        false => "appendonly yes appendfsync always",
+    });
     Some(match guard {
-        Some(_) => Check::fail(NAME, format!("the store is declared durable, but {risk}"), fix),
-        None => Check::warn(NAME, risk, fix),
+        Some(Form::Durable) => {
+            Check::fail(NAME, format!("the store is declared durable, but {risk}"), fix)
+        }
+        _ => Check::warn(NAME, risk, fix),
+    })
+}
+
+fn has_aof(server: &Server) -> Option<bool> {
+    let enabled = server.info("aof_enabled").or_else(|| server.config("appendonly"))?;
+    Some(matches!(enabled, "1" | "yes"))
+}
+
+/// Returns whether `WAITAOF` may reply before the sync unless `appendfsync` is `always`.
+fn confirms_before_sync(server: &Server) -> bool {
+    match server.product().zip(server.version()) {
+        Some((("Valkey", _), version)) => version >= (8, 0, 0),
+        Some((_, version)) => ((7, 4, 0)..=(7, 4, 2)).contains(&version),
+        None => true,
+    }
+}
+
+/// Warns if the server accepts writes as a replica, now or after it is demoted.
+pub(super) fn writable_replica(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+    let is_writable = server.info("slave_read_only") == Some("0")
+        || server.config("replica-read-only") == Some("no");
+    let is_replicated = setup.has_sentinels() || server.number("connected_slaves") > Some(0);
+    // A cluster's replicas redirect every write.
+    (is_writable && is_replicated && !setup.is_cluster()).then(|| {
+        let detail = "with replica-read-only no, it can still grant locks after it is demoted";
+        Check::warn("replication", detail, server.advice.configure("replica-read-only yes"))
     })
 }
 
@@ -60,9 +101,10 @@ fn lags(server: &Server) -> Option<Vec<u64>> {
     Some(replicas.filter(|line| line.contains("state=online")).filter_map(lag).collect())
 }
 
-pub(super) async fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
+pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "replication";
-    let fix = format!("start or repair the replicas; see {}", server.command("INFO replication"));
+    let state = server.advice.command("INFO replication");
+    let fix = format!("start or repair the replicas; see {state}");
     if server.refuses("NOREPLICAS") {
         let detail =
             "min-replicas-to-write blocks all writes, because too few replicas are healthy";
@@ -85,12 +127,12 @@ pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Chec
     let level = setup.url.acknowledge.level;
     let required = usize::from(match level {
         Acknowledge::None => 0,
-        Acknowledge::Disk { .. } if server.version("redis_version")? < (7, 2) => {
+        Acknowledge::Disk { .. } if server.version()? < (7, 2, 0) => {
             let fix = "upgrade, or remove fsync= from the URL";
             return Some(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix));
         }
-        Acknowledge::Disk { .. } if server.number("aof_enabled")? == 0 => {
-            let fix = server.command("CONFIG SET appendonly yes");
+        Acknowledge::Disk { .. } if !has_aof(server)? => {
+            let fix = server.advice.configure("appendonly yes appendfsync always");
             return Some(Check::fail(NAME, "fsync=yes needs AOF", fix));
         }
         Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas,

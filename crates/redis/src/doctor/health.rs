@@ -6,57 +6,74 @@ use fencelock_core::StoreTime;
 use fencelock_store::doctor::Check;
 
 use super::{Setup, server::Server};
-use crate::dialects::Dialect;
+use crate::{dialects::Dialect, eviction};
 
 /// The approximate memory use of one record with a short name.
 const RECORD_BYTES: u64 = 210;
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
 
 pub(super) fn version(server: &Server) -> Option<Check> {
-    let (product, field, oldest) = match server.info("valkey_version") {
-        Some(_) => ("Valkey", "valkey_version", (7, 2)),
-        None => ("Redis", "redis_version", (7, 0)),
-    };
-    let detail = format!("{product} {}", server.info(field)?);
-    Some(match server.version(field)? >= oldest {
-        true => Check::ok("version", detail),
-        false => {
-            Check::fail("version", detail + " is too old", "upgrade to Redis 7.0 or Valkey 7.2")
+    const NAME: &str = "version";
+    const SUPPORTED: &str = "keep locks on Redis 7.0 or Valkey 7.2, or newer";
+    if let Some(version) = server.reported("garnet_version") {
+        // Garnet does not report whether `--lua-transaction-mode` is set.
+        let detail = format!(
+            "Garnet {version} does not run scripts atomically by default, so it can grant a lock \
+             twice"
+        );
+        return Some(Check::fail(NAME, detail, SUPPORTED));
+    }
+    let (product, version) = server.product()?;
+    let is_too_old = server.version()? < (7, 0, 0);
+    let imitation = [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")]
+        .iter()
+        .find_map(|(name, field)| Some(format!("{name} {}", server.reported(field)?)));
+    Some(match (imitation, is_too_old) {
+        (None, false) => Check::ok(NAME, format!("{product} {version}")),
+        (None, true) => Check::fail(NAME, format!("{product} {version} is too old"), SUPPORTED),
+        (Some(name), false) => Check::warn(NAME, format!("{name} is not supported"), SUPPORTED),
+        (Some(name), true) => {
+            let detail = format!("{name} imitates {product} {version}, which is too old");
+            Check::fail(NAME, detail, SUPPORTED)
         }
     })
 }
 
 pub(super) fn role(setup: &Setup<'_>, server: &Server) -> Option<Check> {
-    let address = &server.address;
+    let (scheme, address) = (setup.scheme(), &server.address);
     let (role, instead) = match server.mode() {
-        Some("sentinel") => ("a Sentinel", format!("redis+sentinel://{address}/SERVICE")),
+        Some("sentinel") => ("a Sentinel", format!("{scheme}+sentinel://{address}/SERVICE")),
         Some("cluster") if !setup.is_cluster() => {
-            ("part of a cluster", format!("redis+cluster://{address}"))
+            ("part of a cluster", format!("{scheme}+cluster://{address}"))
         }
-        _ if server.info("role")? == "master" => return Some(Check::ok("role", "primary")),
-        _ => {
-            let (host, port) = (server.info("master_host")?, server.info("master_port")?);
-            ("a replica", format!("its primary, {host}:{port}"))
-        }
+        _ if server.reported("role")? == "master" => return Some(Check::ok("role", "primary")),
+        _ => match server.info("master_host").zip(server.info("master_port")) {
+            Some((host, port)) => ("a replica", format!("its primary, {host}:{port}")),
+            None => ("a replica", "its primary".to_owned()),
+        },
     };
     Some(Check::fail("role", format!("the server is {role}"), format!("use {instead}")))
 }
 
-pub(super) async fn eviction(server: &Server) -> Option<Check> {
-    let (policy, limit) = match server.info("maxmemory_policy") {
-        Some(policy) => (policy.to_owned(), server.number("maxmemory")),
-        None => (server.config("maxmemory-policy").await?, server.config("maxmemory").await),
-    };
-    Some(if policy == "noeviction" {
-        Check::ok("eviction", "the policy is noeviction")
-    } else if limit? == 0 {
-        Check::ok("eviction", format!("{policy} has no effect until maxmemory is set"))
-    } else {
-        Check::fail(
-            "eviction",
-            format!("{policy} can evict a held lock and admit a second holder"),
-            server.command("CONFIG SET maxmemory-policy noeviction"),
-        )
+/// Returns `maxmemory` or `maxmemory_policy` from `INFO`, or else from `CONFIG`.
+fn memory_setting<'s>(server: &'s Server, field: &str) -> Option<&'s str> {
+    server.info(field).or_else(|| server.config(&field.replace('_', "-")))
+}
+
+pub(super) fn eviction(server: &Server) -> Option<Check> {
+    const NAME: &str = "eviction";
+    let fix = server.advice.configure("maxmemory-policy noeviction");
+    if let Some(policy) = eviction::policy(|field| memory_setting(server, field)) {
+        let detail = format!("{policy} can evict a held lock and admit a second holder");
+        return Some(Check::fail(NAME, detail, fix));
+    }
+    Some(match memory_setting(server, "maxmemory_policy") {
+        Some("noeviction") => Check::ok(NAME, "the policy is noeviction"),
+        Some(policy) => Check::ok(NAME, format!("{policy} has no effect until maxmemory is set")),
+        None => {
+            let evicted = server.number("evicted_keys").filter(|count| *count > 0)?;
+            Check::warn(NAME, format!("the policy is hidden, but {evicted} keys were evicted"), fix)
+        }
     })
 }
 
@@ -66,7 +83,7 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     }
     let exempt = server.number("mem_not_counted_for_evict").unwrap_or(0);
     let used = server.number("used_memory")?.saturating_sub(exempt);
-    let limit = server.number("maxmemory")?;
+    let limit: u64 = memory_setting(server, "maxmemory")?.parse().ok()?;
     let free = limit.saturating_sub(used);
     let mut detail = match limit {
         0 => format!("{} used, no limit", size(used)),
@@ -77,7 +94,7 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         detail += &format!("; a name keeps about {RECORD_BYTES} bytes for {retain:?} after use");
     }
     // Twice the current use, in whole MiB.
-    let fix = server.command(&format!("CONFIG SET maxmemory {}mb", used.div_ceil(1 << 20) * 2));
+    let fix = server.advice.configure(&format!("maxmemory {}mb", used.div_ceil(1 << 20) * 2));
     Some(if limit > 0 && free == 0 {
         Check::fail("memory", format!("full: {detail}"), fix)
     } else if free < limit / 10 {

@@ -1,6 +1,7 @@
 //! Checks whether a deployment is safe for locks, on separate connections and without writing.
 
 mod access;
+mod advice;
 mod cluster;
 mod durability;
 mod health;
@@ -9,13 +10,15 @@ mod server;
 
 use fencelock_core::Moment;
 use fencelock_store::doctor::{Check, DiagnoseRequest, Diagnosis, Status};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use self::server::Server;
 use crate::{
     config::url::{Acknowledge, Endpoint, RedisUrl},
     dialects::Dialect,
     executor::Executor,
+    keys::slot::tag_of,
+    topology::Topology,
 };
 
 /// The store to check.
@@ -30,49 +33,62 @@ pub(crate) struct Setup<'a> {
 /// The data servers of a deployment, and the checks made while discovering them.
 #[derive(Default)]
 struct Members {
-    primaries: Vec<Endpoint>,
-    /// Replicas that can be promoted automatically.
-    replicas: Vec<Endpoint>,
+    /// Each primary, on a cluster with one of its slots.
+    primaries: Vec<(RedisUrl, Option<u16>)>,
+    /// The replicas that Sentinel or the cluster manages.
+    replicas: Vec<RedisUrl>,
+    /// How many of a cluster's slots have a primary.
+    assigned_slots: Option<usize>,
     checks: Vec<Check>,
 }
 
 impl Setup<'_> {
     pub(crate) async fn diagnose(&self) -> Diagnosis {
-        let Members { primaries, replicas, mut checks } = match &self.url.endpoint {
-            Endpoint::Sentinels(service) => sentinel::discover(self, service).await,
-            Endpoint::Cluster(seeds) => cluster::discover(self, seeds).await,
-            single => Members { primaries: vec![single.clone()], ..Members::default() },
+        let members = match (&self.url.endpoint, &self.executor.connections) {
+            (Endpoint::Sentinels(service), _) => sentinel::discover(self, service).await,
+            (Endpoint::Cluster(seeds), Topology::Cluster(cluster)) => {
+                cluster::discover(self, cluster, seeds).await
+            }
+            _ => Members { primaries: vec![(self.url.clone(), None)], ..Members::default() },
         };
+        let (primaries, replicas) = join(
+            join_all(members.primaries.iter().map(|(url, slot)| self.connect(url, *slot))),
+            join_all(members.replicas.iter().map(|url| self.connect(url, None))),
+        )
+        .await;
+        let mut checks = members.checks;
+        let primaries = reachable(primaries, |failure| checks.push(failure));
+        let replicas = reachable(replicas, |failure| checks.push(failure.tolerated()));
+        if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
+            checks.push(cluster::slots(assigned, node));
+        }
         checks.extend(join_all(primaries.iter().map(|it| self.primary(it))).await.concat());
-        checks.extend(join_all(replicas.iter().map(|it| self.replica(it))).await.concat());
-        let condition = self.condition(&checks, !replicas.is_empty());
+        let promoted = replicas.iter().map(|it| self.replica(it, &replicas));
+        checks.extend(join_all(promoted).await.concat());
+        let condition = self.condition(&checks, !members.replicas.is_empty());
         Diagnosis::new(checks, condition)
     }
 
-    async fn primary(&self, endpoint: &Endpoint) -> Vec<Check> {
-        let mut server = match self.connect(endpoint).await {
-            Ok(server) => server,
-            Err(check) => return vec![check],
-        };
-        server.test_writes().await;
+    async fn primary(&self, server: &Server) -> Vec<Check> {
         let mut checks = vec![
-            server.or_unknown("version", health::version(&server)),
-            server.or_unknown("role", health::role(self, &server)),
+            server.or_unknown("version", health::version(server)),
+            server.or_unknown("role", health::role(self, server)),
         ];
         if server.mode() == Some("sentinel") {
             // The remaining checks apply only to data servers.
             return checks;
         }
         if self.is_cluster() {
-            checks.push(cluster::state(&server).await);
+            checks.push(cluster::state(server).await);
         }
-        checks.extend(self.storage(&server).await);
+        checks.extend(self.storage(server));
         checks.extend([
-            server.or_unknown("replication", durability::replication(self, &server).await),
-            server.or_unknown("acknowledgement", durability::acknowledgement(self, &server)),
+            server.or_unknown("replication", durability::replication(self, server)),
+            server.or_unknown("acknowledgement", durability::acknowledgement(self, server)),
         ]);
-        checks.extend(access::check(self, &server).await);
-        if self.request.in_quorum || *endpoint != self.url.endpoint {
+        checks.extend(durability::writable_replica(self, server));
+        checks.extend(access::check(self, server).await);
+        if self.request.in_quorum || self.is_cluster() || self.has_sentinels() {
             for check in &mut checks {
                 check.detail = format!("{}: {}", server.address, check.detail);
             }
@@ -80,30 +96,47 @@ impl Setup<'_> {
         checks
     }
 
-    /// Checks what would matter after a promotion.
-    async fn replica(&self, endpoint: &Endpoint) -> Vec<Check> {
-        let server = match self.connect(endpoint).await {
-            Ok(server) => server,
-            Err(check) => return vec![check.tolerated()],
-        };
+    /// Checks what would matter after a promotion. Settings and users are not replicated.
+    async fn replica(&self, server: &Server, replicas: &[Server]) -> Vec<Check> {
+        let mut checks = access::check(self, server).await;
+        checks.extend(health::version(server));
+        checks.retain(|check| check.status >= Status::Warn);
+        checks.extend(self.storage(server));
+        checks.extend(durability::writable_replica(self, server));
+        if self.is_cluster() {
+            checks.extend(cluster::promotion(server, replicas));
+        }
         let label = |mut check: Check| {
             check.detail = format!("replica {}: {}", server.address, check.detail);
             check.tolerated()
         };
-        self.storage(&server).await.map(label).into()
+        checks.into_iter().map(label).collect()
     }
 
-    async fn storage(&self, server: &Server) -> [Check; 4] {
+    fn storage(&self, server: &Server) -> [Check; 4] {
         [
-            server.or_unknown("eviction", health::eviction(server).await),
+            server.or_unknown("eviction", health::eviction(server)),
             server.or_unknown("memory", health::memory(self, server)),
-            server.or_unknown("persistence", durability::persistence(self, server).await),
+            server.or_unknown("persistence", durability::persistence(self, server)),
             server.or_unknown("clock", health::clock(server)),
         ]
     }
 
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Server, Check> {
-        Server::connect(&RedisUrl { endpoint: endpoint.clone(), ..self.url.clone() }, self.by).await
+    /// Connects to a data server, which serves `slot` if it is a cluster's primary.
+    async fn connect(&self, url: &RedisUrl, slot: Option<u16>) -> Result<Server, Check> {
+        let mut server = Server::connect(url, self.by).await?;
+        let tag = slot.map(|slot| format!("{{{}}}", tag_of(slot))).unwrap_or_default();
+        server.test_scripts(self.scratch_key() + &tag).await;
+        Ok(server)
+    }
+
+    fn scratch_key(&self) -> String {
+        String::from_utf8_lossy(&self.executor.key(&self.request.scratch)).into_owned()
+    }
+
+    /// Returns the start of a suggested URL, which must not drop TLS.
+    fn scheme(&self) -> &'static str {
+        if self.url.tls.is_some() { "rediss" } else { "redis" }
     }
 
     fn is_cluster(&self) -> bool {
@@ -130,4 +163,9 @@ impl Setup<'_> {
         }
         format!("unless {} or a clock jumps", risks.join(", "))
     }
+}
+
+/// Returns the connected servers, and reports the failures of the others.
+fn reachable(results: Vec<Result<Server, Check>>, mut report: impl FnMut(Check)) -> Vec<Server> {
+    results.into_iter().filter_map(|result| result.map_err(&mut report).ok()).collect()
 }

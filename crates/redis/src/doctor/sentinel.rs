@@ -1,4 +1,4 @@
-//! Checks that the Sentinels in the URL agree on the primary and can replace it.
+//! Checks that the Sentinels agree on the primary and can replace it.
 
 use std::net::IpAddr;
 
@@ -8,14 +8,18 @@ use redis::Value;
 
 use super::{
     Members, Setup,
-    server::{Server, field, quoted, text},
+    advice::{Advice, quoted},
+    server::{Server, field, text},
 };
 use crate::{
-    config::url::{Endpoint, Service},
+    config::url::{Acknowledge, Endpoint, RedisUrl, Service},
     protocol::reply,
 };
 
 const NAME: &str = "sentinel";
+const FAILOVER: &str = "failover";
+/// Limits the connections to Sentinels that the URL omits.
+const PEERS_MAX: usize = 32;
 
 /// A Sentinel and the primary that it names.
 struct Vote {
@@ -51,6 +55,7 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
         ),
     });
     members.checks.extend(join_all(votes.iter().map(|it| failover(&it.sentinel, service))).await);
+    members.checks.extend(peers(setup, service, &leading.sentinel, &votes).await);
     if let [(only, _)] = &service.sentinels[..] {
         let detail = "the URL lists one Sentinel, so new clients fail while that address is down";
         let fix = "list all Sentinels, unless this address leads to several";
@@ -60,20 +65,109 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
             false => Check::unknown(NAME, detail, fix),
         });
     }
-    members.primaries.push(Endpoint::Tcp(host.clone(), *port));
-    let replicas = leading.sentinel.probe.call(&["SENTINEL", "REPLICAS", &service.name]).await;
-    let endpoint =
-        |it: &Value| Some(Endpoint::Tcp(field(it, "ip")?.into(), field(it, "port")?.parse().ok()?));
-    let replicas = replicas.unwrap_or_default();
-    members.replicas.extend(reply::list(&replicas).unwrap_or_default().iter().filter_map(endpoint));
+    members.primaries.push((data_url(setup, leading.primary.clone()), None));
+    match instances(&leading.sentinel, "REPLICAS", service).await {
+        Ok(replicas) => {
+            members.checks.push(promotion(setup, service, &leading.sentinel, &replicas).await);
+            members
+                .replicas
+                .extend(replicas.iter().filter_map(address).map(|it| data_url(setup, it)));
+        }
+        Err(error) => {
+            let fix = leading.sentinel.advice.remedy(&error, "'+sentinel|replicas'");
+            let detail = format!("the replicas were not checked: {error}");
+            members.checks.push(Check::unknown(FAILOVER, detail, fix));
+        }
+    }
     members
+}
+
+fn data_url(setup: &Setup<'_>, (host, port): (String, u16)) -> RedisUrl {
+    RedisUrl { endpoint: Endpoint::Tcp(host, port), ..setup.url.clone() }
+}
+
+/// Lists the service's `REPLICAS` or other `SENTINELS`.
+async fn instances(sentinel: &Server, kind: &str, service: &Service) -> Result<Vec<Value>, String> {
+    let reply = sentinel.probe.call(&["SENTINEL", kind, &service.name]).await?;
+    Ok(reply::list(&reply).unwrap_or_default().to_vec())
+}
+
+fn address(instance: &Value) -> Option<(String, u16)> {
+    Some((field(instance, "ip")?.to_owned(), field(instance, "port")?.parse().ok()?))
+}
+
+fn number(instance: &Value, name: &str) -> Option<i64> {
+    field(instance, name)?.parse().ok()
+}
+
+fn is_down(instance: &Value) -> bool {
+    let mut flags = field(instance, "flags").unwrap_or_default().split(',');
+    flags.any(|flag| matches!(flag, "s_down" | "disconnected"))
+}
+
+/// Checks the Sentinels that the URL omits. The store watches them too, since any of them can lead
+/// a failover.
+async fn peers(setup: &Setup<'_>, service: &Service, asked: &Server, votes: &[Vote]) -> Vec<Check> {
+    let peers = instances(asked, "SENTINELS", service).await.unwrap_or_default();
+    let has_voted = |id| votes.iter().any(|vote| vote.sentinel.info("run_id") == id);
+    let omitted = peers.iter().filter(|peer| !is_down(peer) && !has_voted(field(peer, "runid")));
+    let omitted = omitted.filter_map(address).filter(|peer| !service.sentinels.contains(peer));
+    let check = async |peer| match vote(setup, service, &peer).await {
+        Ok(vote) => failover(&vote.sentinel, service).await,
+        Err(check) => check.tolerated(),
+    };
+    join_all(omitted.take(PEERS_MAX).map(check).collect::<Vec<_>>()).await
+}
+
+/// Checks that Sentinel would promote a replica, and one that has the acknowledged grants.
+async fn promotion(
+    setup: &Setup<'_>,
+    service: &Service,
+    sentinel: &Server,
+    replicas: &[Value],
+) -> Check {
+    let state = sentinel.probe.call(&["SENTINEL", "MASTER", &service.name]).await;
+    let state = state.unwrap_or_default();
+    let list = sentinel.advice.command(&format!("SENTINEL REPLICAS {}", quoted(&service.name)));
+    // Sentinel skips a replica that lost its primary more than ten detection periods ago.
+    let cutoff = number(&state, "down-after-milliseconds").map(|ms| ms.saturating_mul(10));
+    let is_stale = |it| cutoff.is_some() && number(it, "master-link-down-time") > cutoff;
+    let healthy: Vec<_> = replicas.iter().filter(|it| !is_down(it) && !is_stale(*it)).collect();
+    let priority = |replica: &Value| number(replica, "slave-priority");
+    let promotable = healthy.iter().filter(|it| priority(it) != Some(0)).count();
+    if promotable == 0 {
+        if number(&state, "num-slaves") > i64::try_from(replicas.len()).ok() {
+            let detail = "some replicas are hidden from clients, so they were not checked";
+            return Check::unknown(FAILOVER, detail, "set replica-announced yes on them");
+        }
+        let Some(barred) = healthy.first().and_then(|it| address(it)) else {
+            let fix = format!("start or repair a replica; see {list}");
+            return Check::warn(FAILOVER, "Sentinel knows no healthy replica to promote", fix);
+        };
+        let fix = Advice::new(&data_url(setup, barred)).configure("replica-priority 100");
+        let detail = "no replica can be promoted, because the healthy ones have replica-priority 0";
+        return Check::warn(FAILOVER, detail, fix);
+    }
+    let required = match setup.url.acknowledge.level {
+        Acknowledge::None => 0,
+        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas.into(),
+    };
+    // Sentinel compares priorities before it compares replication offsets.
+    if (1..healthy.len()).contains(&required)
+        && healthy.iter().any(|it| priority(it) != priority(healthy[0]))
+    {
+        let detail = "unequal replica-priority can promote a replica without the latest grants";
+        let fix = format!("use replicas={} in the URL, or equal priorities", healthy.len());
+        return Check::warn(FAILOVER, detail, fix);
+    }
+    Check::ok(FAILOVER, format!("{promotable} of {} replicas can be promoted", replicas.len()))
 }
 
 async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Result<Vote, Check> {
     let sentinel = Server::connect(&service.url(setup.url, at), setup.by).await?;
     if let Some(mode @ ("standalone" | "cluster")) = sentinel.mode() {
         let address = &sentinel.address;
-        let scheme = if mode == "cluster" { "redis+cluster" } else { "redis" };
+        let scheme = setup.scheme().to_owned() + if mode == "cluster" { "+cluster" } else { "" };
         let fix =
             format!("list the Sentinels (usually on port 26379), or use {scheme}://{address}");
         return Err(Check::fail(NAME, format!("{address} is a data server, not a Sentinel"), fix));
@@ -88,35 +182,41 @@ async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Resul
         Err(error) => Err(Check::fail(
             NAME,
             format!("{}: {error}", sentinel.address),
-            format!("compare the URL with {}", sentinel.command("SENTINEL MASTERS")),
+            format!("compare the URL with {}", sentinel.advice.command("SENTINEL MASTERS")),
         )),
     }
 }
 
 /// Checks that a Sentinel can lead a failover and announce it to this client.
 async fn failover(sentinel: &Server, service: &Service) -> Check {
-    const NAME: &str = "failover";
     let (probe, address) = (&sentinel.probe, &sentinel.address);
+    if sentinel.number("sentinel_tilt") == Some(1) {
+        let detail = format!("{address}: in TILT mode, so it takes no part in failovers");
+        let fix = "wait 30 seconds; if it recurs, look for clock steps or pauses on that host";
+        return Check::warn(FAILOVER, detail, fix);
+    }
     let state = probe.call(&["SENTINEL", "MASTER", &service.name]).await.unwrap_or_default();
     let quorum = probe.call(&["SENTINEL", "CKQUORUM", &service.name]).await;
     if let Err(error) = probe.call(&["SUBSCRIBE", "+elected-leader"]).await {
         let detail = format!("{address}: failovers are noticed late: {error}");
-        return Check::warn(NAME, detail, sentinel.grant("+subscribe allchannels"));
+        return Check::warn(FAILOVER, detail, sentinel.advice.grant("+subscribe allchannels"));
     }
-    let peers = sentinel.command(&format!("SENTINEL SENTINELS {}", quoted(&service.name)));
+    let peers = sentinel.advice.command(&format!("SENTINEL SENTINELS {}", quoted(&service.name)));
     let fix = format!("run at least three connected Sentinels; see {peers}");
     match quorum {
         Err(error) if error.starts_with("NOQUORUM") => {
-            Check::warn(NAME, format!("{address}: {error}"), fix)
+            Check::warn(FAILOVER, format!("{address}: {error}"), fix)
         }
         _ if matches!(field(&state, "num-other-sentinels"), Some("0" | "1")) => {
-            Check::warn(NAME, format!("{address}: there are fewer than three Sentinels"), fix)
+            Check::warn(FAILOVER, format!("{address}: there are fewer than three Sentinels"), fix)
         }
         Err(error) => Check::unknown(
-            NAME,
+            FAILOVER,
             format!("{address}: {error}"),
-            sentinel.grant("'+sentinel|ckquorum'"),
+            sentinel.advice.grant("'+sentinel|ckquorum'"),
         ),
-        Ok(_) => Check::ok(NAME, format!("{address}: enough Sentinels can authorise a failover")),
+        Ok(_) => {
+            Check::ok(FAILOVER, format!("{address}: enough Sentinels can authorise a failover"))
+        }
     }
 }

@@ -1,76 +1,128 @@
-//! Reads one server's state and formats commands that fix it.
+//! Reads one server's state.
 
-use std::{ops::Range, str::FromStr};
+use std::ops::Range;
 
 use fencelock_core::{Moment, StoreTime};
-use fencelock_store::{StoreErrorKind, doctor::Check, rt};
+use fencelock_store::{doctor::Check, rt};
+use futures_util::future::{join_all, join3};
 use redis::Value;
 
+use super::advice::{Advice, Storage};
 use crate::{
     config::url::{Endpoint, RedisUrl},
     connection::Probe,
     protocol::reply,
 };
 
-/// The fix for a command that the server does not know.
-pub(super) const ENABLE: &str = "enable the command on the server (see rename-command)";
+/// The settings that [`Server::config`] can return.
+const SETTINGS: [&str; 8] = [
+    "aclfile",
+    "appendfsync",
+    "appendonly",
+    "cluster-replica-no-failover",
+    "maxmemory",
+    "maxmemory-policy",
+    "no-appendfsync-on-rewrite",
+    "replica-read-only",
+];
 
 /// A connected server or Sentinel.
 pub(super) struct Server {
     pub(super) probe: Probe,
     pub(super) address: String,
+    pub(super) advice: Advice,
     /// The local wall time around the `INFO` request.
     pub(super) sampled: Range<StoreTime>,
     info: Result<String, String>,
+    hello: Value,
+    settings: Vec<Result<Value, String>>,
+    /// The key that scripts declare, if the server rejects those without one.
+    script_key: Option<String>,
+    /// The server's reason for refusing scripts, if it was tested and has one.
+    pub(super) script_error: Option<String>,
     /// The server's reason for refusing writes, if it was tested and has one.
     refusal: Option<String>,
-    /// A `redis-cli` invocation for this server, without credentials.
-    cli: String,
-    user: String,
 }
 
 impl Server {
     pub(super) async fn connect(url: &RedisUrl, by: Moment) -> Result<Self, Check> {
-        let (address, flags) = match &url.endpoint {
-            Endpoint::Tcp(host, port) => {
-                (format!("{host}:{port}"), format!("-h {} -p {port}", quoted(host)))
-            }
-            Endpoint::Unix(path) => {
-                (path.display().to_string(), format!("-s {}", quoted(&path.to_string_lossy())))
-            }
-            _ => (url.to_string(), String::new()),
+        let address = match &url.endpoint {
+            Endpoint::Tcp(host, port) => format!("{host}:{port}"),
+            Endpoint::Unix(path) => path.display().to_string(),
+            _ => url.to_string(),
         };
-        let cli = format!("redis-cli {flags}{}", if url.tls.is_some() { " --tls" } else { "" });
+        let advice = Advice::new(url);
         let probe = Probe::open(url, by).await.map_err(|failure| {
-            let fix = match failure.kind {
-                StoreErrorKind::Denied => "correct the user name and password".to_owned(),
-                _ => format!("correct the URL or start the server, then try: {cli} PING"),
-            };
+            let fix = advice.reconnect(&failure);
             let detail = match failure.cause.is_empty() {
                 true => failure.message,
                 false => format!("{} ({})", failure.message, failure.cause),
             };
             Check::fail(Check::CONNECTION, detail, fix)
         })?;
-        let sent = rt::wall_now();
-        let info = probe.call(&["INFO"]).await.map(|it| text(&it).unwrap_or_default().to_owned());
-        // A user name without a password is never sent, and may be a misplaced password.
-        let user = url.user.as_deref().filter(|_| url.has_password()).unwrap_or("default");
-        Ok(Self {
+        let info = async {
+            let sent = rt::wall_now();
+            let info = probe.call(&["INFO"]).await;
+            (info.map(|it| text(&it).unwrap_or_default().to_owned()), sent..rt::wall_now())
+        };
+        // A service may hide some settings, and reject a request that includes one of them.
+        let get = async |name| probe.call(&["CONFIG", "GET", name]).await;
+        let ((info, sampled), hello, settings) =
+            join3(info, probe.call(&["HELLO", "3"]), join_all(SETTINGS.map(get))).await;
+        let mut server = Self {
             probe,
             address,
-            sampled: sent..rt::wall_now(),
+            advice,
+            sampled,
             info,
+            hello: hello.unwrap_or_default(),
+            settings,
+            script_key: None,
+            script_error: None,
             refusal: None,
-            cli,
-            user: quoted(user),
-        })
+        };
+        (server.advice.settings, server.advice.users) = server.storage();
+        Ok(server)
     }
 
-    /// Tests whether the server accepts writes. It checks that before it runs a script with a
-    /// shebang, so this needs no key, `INFO` or `CONFIG`.
-    pub(super) async fn test_writes(&mut self) {
-        self.refusal = self.probe.call(&["EVAL", "#!lua\nreturn 1", "0"]).await.err();
+    /// Returns where the server keeps its settings and its users.
+    fn storage(&self) -> (Storage, Storage) {
+        let is_missing = |error: &String| error.starts_with("ERR");
+        let settings = match self.info("config_file") {
+            _ if self.settings.iter().all(|it| it.as_ref().is_err_and(is_missing)) => {
+                Storage::Provider
+            }
+            None => Storage::Unknown,
+            Some("") => Storage::CommandLine,
+            Some(_) => Storage::ConfigFile,
+        };
+        let users = match self.config("aclfile") {
+            None => Storage::Unknown,
+            Some("") => settings,
+            Some(_) => Storage::AclFile,
+        };
+        (settings, users)
+    }
+
+    /// Tests whether the server runs scripts and accepts writes. `key` is one that it serves.
+    pub(super) async fn test_scripts(&mut self, key: String) {
+        // A script without keys tells a denied command from a denied key.
+        self.script_error = self.eval("return 1", &[]).await.err();
+        if self.script_error.as_ref().is_some_and(|error| error.starts_with("ERR")) {
+            self.script_key = Some(key);
+            self.script_error = self.eval("return 1", &[]).await.err();
+        }
+        // A server checks that it accepts writes before it runs a script with a shebang.
+        self.refusal = self.eval("#!lua\nreturn 1", &[]).await.err();
+    }
+
+    /// Runs a script that accesses no key.
+    pub(super) async fn eval(&self, script: &str, arguments: &[&str]) -> Result<Value, String> {
+        let start = match &self.script_key {
+            Some(key) => &["EVAL", script, "1", key][..],
+            None => &["EVAL", script, "0"],
+        };
+        self.probe.call(&[start, arguments].concat()).await
     }
 
     /// Returns whether the server refuses writes with this error code.
@@ -83,18 +135,6 @@ impl Server {
         self.info("server_mode").or(self.info("redis_mode"))
     }
 
-    /// Suggests a fix for a command's error. `rules` are the ACL rules that allow the command.
-    pub(super) fn remedy(&self, error: &str, rules: &str) -> String {
-        match error.split(' ').next() {
-            Some("NOPERM") => self.grant(rules),
-            Some("BUSY") => self.command("SCRIPT KILL"),
-            Some("LOADING") => "wait until the server has loaded its data".to_owned(),
-            Some("MASTERDOWN") => "use the address of the primary".to_owned(),
-            _ if error.contains("unknown command") => ENABLE.to_owned(),
-            _ => "check the server's log, then try again".to_owned(),
-        }
-    }
-
     /// Returns a field of `INFO`.
     pub(super) fn info(&self, name: &str) -> Option<&str> {
         self.info.as_ref().ok()?.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
@@ -104,15 +144,31 @@ impl Server {
         self.info(name)?.parse().ok()
     }
 
-    /// Returns the major and minor number of a version in `INFO`.
-    pub(super) fn version(&self, name: &str) -> Option<(u32, u32)> {
-        let mut parts = self.info(name)?.split('.');
-        Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    /// Returns a field of `INFO`, or else of `HELLO`, which needs no permission.
+    pub(super) fn reported(&self, name: &str) -> Option<&str> {
+        self.info(name).or_else(|| field(&self.hello, name))
     }
 
-    /// Returns a setting, or `None` if `CONFIG` is unavailable.
-    pub(super) async fn config<T: FromStr>(&self, name: &str) -> Option<T> {
-        field(&self.probe.call(&["CONFIG", "GET", name]).await.ok()?, name)?.parse().ok()
+    /// Returns `Redis` or `Valkey` and its version, or those that another server imitates.
+    pub(super) fn product(&self) -> Option<(&'static str, &str)> {
+        let hello = || {
+            let is_valkey = field(&self.hello, "server") == Some("valkey");
+            Some((if is_valkey { "Valkey" } else { "Redis" }, field(&self.hello, "version")?))
+        };
+        let info = |product, name| Some((product, self.info(name)?));
+        info("Valkey", "valkey_version").or_else(|| info("Redis", "redis_version")).or_else(hello)
+    }
+
+    /// Returns the product's major, minor and patch number.
+    pub(super) fn version(&self) -> Option<(u32, u32, u32)> {
+        let mut parts = self.product()?.1.split(['.', '-']).map(|part| part.parse().ok());
+        Some((parts.next()??, parts.next()??, parts.next().flatten().unwrap_or(0)))
+    }
+
+    /// Returns one of [`SETTINGS`], or `None` if the server withholds it.
+    pub(super) fn config(&self, name: &str) -> Option<&str> {
+        debug_assert!(SETTINGS.contains(&name), "{name} is not fetched");
+        self.settings.iter().flatten().find_map(|reply| field(reply, name))
     }
 
     /// Substitutes `unknown` for a check that lacked its `INFO` fields.
@@ -120,19 +176,10 @@ impl Server {
         check.unwrap_or_else(|| match &self.info {
             Ok(_) => Check::unknown(name, "INFO does not report this", "ask the server's provider"),
             Err(error) => {
-                Check::unknown(name, format!("INFO failed: {error}"), self.remedy(error, "+info"))
+                let fix = self.advice.remedy(error, "+info");
+                Check::unknown(name, format!("INFO failed: {error}"), fix)
             }
         })
-    }
-
-    /// Formats a shell command that runs `command` on this server.
-    pub(super) fn command(&self, command: &str) -> String {
-        format!("{} {command}", self.cli)
-    }
-
-    /// Formats a shell command that adds ACL rules to the client's user.
-    pub(super) fn grant(&self, rules: &str) -> String {
-        self.command(&format!("ACL SETUSER {} {rules}", self.user))
     }
 }
 
@@ -142,12 +189,4 @@ pub(super) fn text(value: &Value) -> Option<&str> {
 
 pub(super) fn field<'v>(map: &'v Value, name: &str) -> Option<&'v str> {
     text(map.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?.1)
-}
-
-/// Quotes a word for a shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
-    match word.chars().all(|it| it.is_ascii_alphanumeric() || "+-_./:".contains(it)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
 }

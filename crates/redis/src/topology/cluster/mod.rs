@@ -16,6 +16,7 @@
 
 pub(crate) mod fan_out;
 mod gate;
+mod layout;
 mod listeners;
 mod map;
 mod nodes;

@@ -78,15 +78,19 @@ impl Nodes {
         if known.closed {
             return Err(error::closed(&self.url.to_string()).into());
         }
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
-        let endpoint = Endpoint::Tcp(host.to_owned(), port.parse().unwrap_or_default());
-        let url = RedisUrl { endpoint, ..self.url.clone() };
         let node = Arc::new(Node {
             address: Arc::clone(address),
-            connections: Connections::in_a_cluster(&url, &self.scripts)?,
+            connections: Connections::in_a_cluster(&self.url(address), &self.scripts)?,
         });
         known.nodes.insert(Arc::clone(address), Arc::clone(&node));
         Ok(node)
+    }
+
+    /// Returns the URL of one node, with the cluster's credentials and TLS aliases.
+    pub(super) fn url(&self, address: &Address) -> RedisUrl {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
+        let endpoint = Endpoint::Tcp(host.to_owned(), port.parse().unwrap_or_default());
+        RedisUrl { endpoint, ..self.url.clone() }
     }
 
     /// Records a map's nodes, and the names that their certificates may have.

@@ -1,0 +1,77 @@
+//! Follows the fixes that `doctor` suggests.
+
+use fencelock_testkit::{Authority, RedisServer, eventually};
+
+use super::{apply, assert_finds, assert_sound, at, durable};
+use crate::faults::redis;
+use crate::support::LIMIT;
+
+#[test]
+fn fixes_survive_a_restart() {
+    let app = "on >s3cret ~* &* +@all -hdel";
+    let evicting =
+        || durable().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru");
+    for (server, status, name, detail) in [
+        (RedisServer::builder(), "warn", "persistence", "AOF is off"),
+        (durable().config("appendfsync", "no"), "warn", "persistence", "appendfsync no"),
+        (durable().config("no-appendfsync-on-rewrite", "yes"), "warn", "persistence", "suspends"),
+        (evicting(), "fail", "eviction", "allkeys-lru"),
+        (durable().acl_user("app", app), "fail", "permissions", "hdel"),
+    ] {
+        let server = server.start();
+        let url = if name == "permissions" { server.url_as("app", "s3cret") } else { server.url() };
+        apply(&assert_finds(&at(&url), status, name, detail));
+        eventually(LIMIT, "the first AOF is written", || {
+            format!("{:?}", server.cli(&["INFO"])).contains("aof_rewrite_in_progress:0")
+        });
+        server.restart();
+        assert_sound(&at(&url));
+    }
+}
+
+#[test]
+fn a_server_without_config_gets_no_config_command() {
+    let server = RedisServer::builder().config("rename-command", "CONFIG \"\"").start();
+    let fix = assert_finds(&at(&server.url()), "warn", "persistence", "AOF is off");
+    assert!(fix.starts_with("set appendonly yes") && !fix.contains("CONFIG"), "{fix}");
+}
+
+#[test]
+fn a_denied_select_gets_a_permission_instead_of_a_password() {
+    let server = durable().acl_user("app", "on >s3cret ~* &* +@all -select").start();
+    let bench = at(&server.url_as("app", "s3cret").replace("/0", "/2"));
+    apply(&assert_finds(&bench, "fail", "connection", "select"));
+    assert_sound(&bench);
+}
+
+#[test]
+fn a_tls_cluster_is_checked_by_its_host_name_and_fixed_with_its_certificates() {
+    let authority = Authority::new();
+    let server = durable().tls(&authority.issue_for("localhost"), Some(&authority));
+    let server = server.config("cluster-enabled", "yes").config("tls-cluster", "yes");
+    let server = server.config("cluster-announce-ip", "127.0.0.1").start();
+    redis(&server, "CLUSTER ADDSLOTSRANGE 0 16383");
+    let client = authority.issue();
+    let bench = at(&format!(
+        "{}?ca={}&cert={}&key={}",
+        server.tls_url().replace("rediss", "rediss+cluster"),
+        authority.file().display(),
+        client.certificate.display(),
+        client.key.display()
+    ));
+    assert_sound(&bench);
+    redis(&server, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    apply(&assert_finds(&bench, "fail", "eviction", "allkeys-lru"));
+    assert_sound(&bench);
+}
+
+#[test]
+fn settings_and_role_are_found_without_info() {
+    let server = RedisServer::start();
+    redis(&server, "ACL SETUSER default -info");
+    let bench = at(&server.url());
+    assert_finds(&bench, "warn", "persistence", "AOF is off");
+    let primary = RedisServer::start();
+    redis(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    assert_finds(&bench, "fail", "role", "a replica");
+}

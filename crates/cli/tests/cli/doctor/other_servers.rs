@@ -1,0 +1,125 @@
+//! Checks services and versions that the tests cannot install. Scripted stand-ins give their replies.
+
+use fencelock_testkit::{FakeServer, Reply};
+
+use super::{assert_finds, at, durable};
+use crate::faults::redis;
+
+/// Starts a stand-in with these `INFO` fields and settings, whose scripts all return 1.
+fn stand_in(info: &'static str, settings: &'static [(&str, &str)]) -> FakeServer {
+    FakeServer::start(move |args| match args[0].as_slice() {
+        b"INFO" => Reply::bulk(format!("role:master\r\n{}\r\n", info.replace(' ', "\r\n"))),
+        b"CONFIG" => {
+            let found = settings.iter().filter(|(name, _)| name.as_bytes() == args[2]);
+            Reply::Map(found.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+        }
+        // The error that ElastiCache Serverless documents.
+        b"EVAL" if args[2] == b"0" => {
+            Reply::error("ERR Lua scripts without any input keys are not supported.")
+        }
+        b"EVAL" => Reply::Int(1),
+        _ => Reply::Usual,
+    })
+}
+
+#[track_caller]
+fn status(url: &str, name: &str) -> String {
+    let checks = at(url).run(["doctor", "--json"]).objects();
+    let check = checks.iter().find(|it| it["check"] == name);
+    check.unwrap_or_else(|| panic!("{checks:?}"))["status"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn scripts_and_permissions_are_checked_with_a_key_if_the_server_requires_one() {
+    let server = stand_in("", &[]);
+    for name in ["scripts", "permissions"] {
+        assert_eq!(status(&server.url(), name), "ok", "{name}");
+    }
+}
+
+#[test]
+fn eviction_is_judged_from_whatever_is_reported() {
+    for (info, settings, expected) in [
+        ("maxmemory_policy:volatile-lru", &[][..], "fail"),
+        ("maxmemory_policy:volatile-lru", &[("maxmemory", "0")], "ok"),
+        ("maxmemory:9999999", &[("maxmemory-policy", "allkeys-lfu")], "fail"),
+        ("maxmemory_policy:noeviction", &[], "ok"),
+        ("evicted_keys:7", &[], "warn"),
+        ("evicted_keys:0", &[], "unknown"),
+    ] {
+        assert_eq!(status(&stand_in(info, settings).url(), "eviction"), expected, "{info}");
+    }
+}
+
+#[test]
+fn a_policy_without_a_limit_warns_at_connection() {
+    let server = stand_in("maxmemory_policy:volatile-lru", &[]);
+    let ended = at(&server.url()).run(["run", "job", "-v", "-n", "--", "true"]);
+    assert!(ended.stderr.contains("volatile-lru"), "{ended:?}");
+}
+
+#[test]
+fn other_implementations_are_named() {
+    for (info, status, detail) in [
+        ("garnet_version:1.0.9 redis_version:7.4.3", "fail", "Garnet 1.0.9"),
+        ("redis_version:7.4.0 dragonfly_version:df-v1.34", "warn", "Dragonfly df-v1.34"),
+        ("redis_version:7.0.0 kvrocks_version:2.15.0", "warn", "Kvrocks 2.15.0"),
+        ("redis_version:4.0.0 kvrocks_version:2.14.0", "fail", "Kvrocks 2.14.0"),
+    ] {
+        assert_finds(&at(&stand_in(info, &[]).url()), status, "version", detail);
+    }
+}
+
+#[test]
+fn versions_that_confirm_before_syncing_need_appendfsync_always() {
+    const EVERYSEC: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "everysec")];
+    for (info, settings, expected) in [
+        ("redis_version:7.2.4 valkey_version:9.0.3", EVERYSEC, "warn"),
+        ("redis_version:7.4.2", EVERYSEC, "warn"),
+        ("redis_version:7.4.3", EVERYSEC, "ok"),
+        ("redis_version:7.4.3", &[("appendonly", "yes"), ("appendfsync", "no")], "warn"),
+        ("redis_version:7.4.0", &[("appendonly", "yes"), ("appendfsync", "always")], "ok"),
+        ("redis_version:7.4.0 aof_enabled:1", &[], "unknown"),
+    ] {
+        let server = stand_in(info, settings);
+        let url = format!("{}?fsync=yes", server.url());
+        assert_eq!(status(&url, "persistence"), expected, "{info} {settings:?}");
+    }
+}
+
+#[test]
+fn a_server_without_a_configuration_file_is_not_told_to_rewrite_it() {
+    let server = stand_in("config_file: aof_enabled:0", &[]);
+    let fix = assert_finds(&at(&server.url()), "warn", "persistence", "AOF is off");
+    assert!(fix.contains("start-up options") && !fix.contains("REWRITE"), "{fix}");
+}
+
+/// The stand-in gives the reply of Valkey 9.1 to a user with `db=1`.
+#[test]
+fn a_denied_database_gets_advice_about_databases() {
+    let server = FakeServer::start_unassisted(|args| match args[0].as_slice() {
+        b"SELECT" | b"EVAL" => Reply::error("NOPERM No permissions to access database"),
+        _ => Reply::Usual,
+    });
+    for (database, name) in [(0, "scripts"), (2, "connection")] {
+        let bench = at(&format!("redis://{}/{database}", server.addr()));
+        let fix = assert_finds(&bench, "fail", name, "database");
+        assert!(fix.contains(&format!("add {database} to the user's db= list")), "{fix}");
+    }
+}
+
+/// The stand-in for the seed is on another address than the node, which announces `?`.
+#[test]
+fn a_node_without_a_preferred_endpoint_is_checked_at_its_other_address() {
+    let node = durable().config("bind", "127.0.0.1 127.0.0.2").start();
+    redis(&node, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    let others = Reply::Map(vec![(Reply::bulk("ip"), Reply::bulk("127.0.0.2"))]);
+    let primary = vec![Reply::bulk("?"), Reply::Int(node.port().into()), Reply::bulk("id"), others];
+    let range = Reply::Array(vec![Reply::Int(0), Reply::Int(16_383), Reply::Array(primary)]);
+    let seed = FakeServer::start(move |args| match args[0].as_slice() {
+        b"CLUSTER" => Reply::Array(vec![range.clone()]),
+        _ => Reply::Usual,
+    });
+    let bench = at(&format!("redis+cluster://{}", seed.addr()));
+    assert_finds(&bench, "fail", "eviction", &format!("127.0.0.2:{}", node.port()));
+}

@@ -1,0 +1,66 @@
+//! Checks what would happen in a failover.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use fencelock_testkit::{RedisCluster, RedisServer, Replicated};
+
+use super::{apply, assert_finds, assert_sound, at};
+use crate::faults::redis;
+
+fn service(replicas: usize) -> Replicated {
+    Replicated::start_with(replicas, 3, true, |it| it.config("appendonly", "yes"))
+}
+
+#[test]
+fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
+    let service = service(1);
+    let bench = at(&format!("{}?replicas=1", service.url()));
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    for (server, fault, name, detail) in [
+        (replica, "CONFIG SET replica-priority 0", "failover", "replica-priority 0"),
+        (replica, "CONFIG SET replica-read-only no", "replication", "replica-read-only"),
+        (primary, "CONFIG SET replica-read-only no", "replication", "replica-read-only"),
+        (replica, "CONFIG SET no-appendfsync-on-rewrite yes", "persistence", "suspends"),
+        (replica, "ACL SETUSER default -hdel", "permissions", "hdel"),
+    ] {
+        redis(server, fault);
+        apply(&assert_finds(&bench, "warn", name, detail));
+        assert_sound(&bench);
+    }
+    replica.kill();
+    assert_finds(&bench, "warn", "failover", "no healthy replica");
+}
+
+#[test]
+fn a_barred_replica_matters_only_if_its_acknowledgement_can_stand_alone() {
+    let service = service(2);
+    redis(service.replicas()[0], "CONFIG SET replica-priority 0");
+    let bench = |replicas| at(&format!("{}?replicas={replicas}", service.url()));
+    assert!(assert_finds(&bench(1), "warn", "failover", "unequal").contains("replicas=2"));
+    assert_sound(&bench(2));
+}
+
+#[test]
+fn a_sentinel_in_tilt_is_found_even_if_the_url_omits_it() {
+    let service = service(1);
+    let tilted = &service.sentinels()[2];
+    redis(tilted, "SENTINEL DEBUG tilt-trigger 300 tilt-period 600000");
+    tilted.stop_signal();
+    sleep(Duration::from_millis(400));
+    tilted.cont();
+    for url in [service.url(), service.url().replace(&format!(",{}", tilted.addr()), "")] {
+        assert_finds(&at(&url), "warn", "failover", &format!("{}: in TILT", tilted.addr()));
+    }
+}
+
+#[test]
+fn a_shard_that_cannot_fail_over_is_found_and_fixed() {
+    let cluster = RedisCluster::builder().replicas(1).config("appendonly", "yes").start();
+    let bench = at(&cluster.url());
+    let is_replica = |it: &&RedisServer| format!("{:?}", it.cli(&["ROLE"])).contains("slave");
+    let replica = cluster.servers().iter().find(is_replica).unwrap();
+    redis(replica, "CONFIG SET cluster-replica-no-failover yes");
+    apply(&assert_finds(&bench, "warn", "failover", &replica.addr()));
+    assert_sound(&bench);
+}

@@ -1,0 +1,149 @@
+//! Formats the commands that fix a server, including those that make a change survive a restart.
+
+use fencelock_store::StoreErrorKind;
+
+use crate::{
+    config::{
+        tls::{Pem, Tls},
+        url::{Endpoint, RedisUrl},
+    },
+    error::Failure,
+};
+
+/// The fix for a command that the server does not know.
+pub(super) const ENABLE: &str = "enable the command on the server (see rename-command)";
+
+/// Where a server keeps settings or users across restarts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Storage {
+    Unknown,
+    /// The server was started without a configuration file.
+    CommandLine,
+    ConfigFile,
+    AclFile,
+    /// The server has no `CONFIG` command, as on most managed services.
+    Provider,
+}
+
+/// Formats fixes for one server.
+pub(super) struct Advice {
+    /// A `redis-cli` invocation for the server, without credentials.
+    cli: String,
+    user: String,
+    database: u32,
+    pub(super) settings: Storage,
+    pub(super) users: Storage,
+}
+
+impl Advice {
+    pub(super) fn new(url: &RedisUrl) -> Self {
+        let mut cli = match &url.endpoint {
+            Endpoint::Tcp(host, port) => format!("redis-cli -h {} -p {port}", quoted(host)),
+            Endpoint::Unix(path) => format!("redis-cli -s {}", quoted(&path.to_string_lossy())),
+            _ => "redis-cli".to_owned(),
+        };
+        cli.extend(url.tls.as_ref().map(tls_flags));
+        // A user name without a password is never sent, and may be a misplaced password.
+        let user = url.user.as_deref().filter(|_| url.has_password()).unwrap_or("default");
+        Self {
+            cli,
+            user: quoted(user),
+            database: url.database,
+            settings: Storage::Unknown,
+            users: Storage::Unknown,
+        }
+    }
+
+    /// Formats a shell command that runs `command` on this server.
+    pub(super) fn command(&self, command: &str) -> String {
+        format!("{} {command}", self.cli)
+    }
+
+    /// Formats the steps that change and save `settings`, given as names and values.
+    pub(super) fn configure(&self, settings: &str) -> String {
+        let change = self.command(&format!("CONFIG SET {settings}"));
+        match self.settings {
+            Storage::Provider => {
+                format!("set {settings} in the provider's console or the configuration file")
+            }
+            Storage::Unknown => self.saved(&change, Storage::ConfigFile),
+            storage => self.saved(&change, storage),
+        }
+    }
+
+    /// Formats the steps that add ACL rules to the client's user and save them.
+    pub(super) fn grant(&self, rules: &str) -> String {
+        self.saved(&self.command(&format!("ACL SETUSER {} {rules}", self.user)), self.users)
+    }
+
+    /// Follows a command with the step that saves its effect. The result is valid in a shell.
+    fn saved(&self, change: &str, storage: Storage) -> String {
+        match storage {
+            Storage::ConfigFile => format!("{change} && {}", self.command("CONFIG REWRITE")),
+            Storage::AclFile => format!("{change} && {}", self.command("ACL SAVE")),
+            Storage::CommandLine => format!(
+                "{change}; # also add this to the start-up options, because the server has no \
+                 configuration file"
+            ),
+            Storage::Unknown | Storage::Provider => {
+                format!("{change}; # also add this to the ACL file or the configuration file")
+            }
+        }
+    }
+
+    /// Suggests a fix for a command's error. `rules` are the ACL rules that allow the command.
+    pub(super) fn remedy(&self, error: &str, rules: &str) -> String {
+        match error.split(' ').next() {
+            // `db=` replaces the list, so a ready-made command would revoke the other databases.
+            Some("NOPERM") if error.contains("access database") => format!(
+                "put a permitted database in the URL, or add {} to the user's db= list; see {}",
+                self.database,
+                self.command(&format!("ACL GETUSER {}", self.user))
+            ),
+            Some("NOPERM") => self.grant(rules),
+            Some("BUSY") => self.command("SCRIPT KILL"),
+            Some("LOADING") => "wait until the server has loaded its data".to_owned(),
+            Some("MASTERDOWN") => "use the address of the primary".to_owned(),
+            _ if error.contains("unknown command") => ENABLE.to_owned(),
+            _ => "check the server's log, then try again".to_owned(),
+        }
+    }
+
+    /// Suggests a fix for a failed handshake.
+    pub(super) fn reconnect(&self, failure: &Failure) -> String {
+        let ping = self.command("PING");
+        match failure.cause.split(' ').next() {
+            // `SELECT` is the only part of the handshake that an ACL can deny.
+            Some("NOPERM") => self.remedy(&failure.cause, "+select"),
+            Some("DENIED") => "give the default user a password, or disable protected-mode".into(),
+            Some("NOAUTH" | "WRONGPASS") => "correct the user name and password".into(),
+            _ if failure.kind == StoreErrorKind::Unavailable && !failure.is_answered => {
+                format!("correct the URL or start the server, then try: {ping}")
+            }
+            _ => format!("correct the problem above, then try: {ping}"),
+        }
+    }
+}
+
+fn tls_flags(tls: &Tls) -> String {
+    let mut flags = if tls.accepts_any { " --tls --insecure" } else { " --tls" }.to_owned();
+    let identity = tls.identity.as_ref();
+    for (flag, pem) in [
+        ("--cacert", tls.ca.as_ref()),
+        ("--cert", identity.map(|it| &it.certificate)),
+        ("--key", identity.map(|it| &it.key)),
+    ] {
+        if let Some(Pem::File(path)) = pem {
+            flags += &format!(" {flag} {}", quoted(&path.to_string_lossy()));
+        }
+    }
+    flags
+}
+
+/// Quotes a word for a shell, if necessary.
+pub(super) fn quoted(word: &str) -> String {
+    match word.chars().all(|it| it.is_ascii_alphanumeric() || "+-_./:".contains(it)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}

@@ -1,0 +1,31 @@
+//! Describes a cluster's nodes for diagnostics, with the addresses and TLS names that requests use.
+
+use fencelock_core::Moment;
+use fencelock_store::{Clock, StoreError};
+
+use super::Cluster;
+use crate::{config::url::RedisUrl, keys::slot::SLOTS};
+
+/// The nodes in a cluster's slot map.
+pub(crate) struct Layout {
+    /// Each primary, with one of its slots.
+    pub(crate) primaries: Vec<(RedisUrl, u16)>,
+    pub(crate) replicas: Vec<RedisUrl>,
+    pub(crate) assigned_slots: usize,
+}
+
+impl Cluster {
+    /// Fetches the slot map and returns its nodes.
+    pub(crate) async fn layout(&self, clock: &Clock, by: Moment) -> Result<Layout, StoreError> {
+        self.check_open()?;
+        self.shared.load(clock, by).await?;
+        let (map, nodes) = (self.shared.map().clone(), &self.shared.nodes);
+        let primaries = map.primaries();
+        let replicas = map.members.iter().filter(|node| primaries.values().all(|it| it != *node));
+        Ok(Layout {
+            primaries: primaries.iter().map(|(slot, node)| (nodes.url(node), *slot)).collect(),
+            replicas: replicas.map(|node| nodes.url(node)).collect(),
+            assigned_slots: (0..SLOTS).filter_map(|slot| map.primary(slot)).count(),
+        })
+    }
+}
