@@ -14,17 +14,15 @@ from .programs import ROOT
 from .scenarios import SCENARIOS
 from .testbed import Testbed
 
-SCENARIO_LIMIT_SECONDS = 180
-
 
 def time_out(*_: object) -> None:
-    raise RuntimeError(f"the scenario did not finish within {SCENARIO_LIMIT_SECONDS} s")
+    raise RuntimeError("the scenario did not finish within its time limit")
 
 
 def run(name: str, quick: bool) -> None:
     start = time.monotonic()
     print(f"\n## {name}\n", flush=True)
-    signal.alarm(SCENARIO_LIMIT_SECONDS)
+    signal.alarm(SCENARIOS[name].limit_seconds)
     try:
         with Testbed(quick) as testbed:
             section = SCENARIOS[name].measure(testbed)

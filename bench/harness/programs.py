@@ -6,9 +6,11 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = ROOT / "target/bench"
+WORKER = f"{BUILD}/release/worker"
 CLI = f"{BUILD}/release/fencelock"
 # The optimising compiler would still be running, in the background, during the measurements.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{BUILD}/classes:{BUILD}/jars/*"]
+NODE = ["env", f"NODE_PATH={BUILD}/node_modules", "node"]
 
 
 class Library(NamedTuple):
@@ -18,7 +20,7 @@ class Library(NamedTuple):
 
 
 def rust(label: str, kind: str) -> Library:
-    return Library(label, [f"{BUILD}/release/worker", kind])
+    return Library(label, [WORKER, kind])
 
 
 FENCELOCK = rust("Fencelock", "mutex")
@@ -31,6 +33,11 @@ PERMIT = rust("Semaphore", "permit")
 RAW = rust("Raw client", "raw")
 MINIMAL_FENCED = rust("Minimal fenced script", "minimal-fenced")
 MINIMAL_QUEUE = rust("Minimal queue script", "minimal-queue")
+
+REDISSON_PERMIT = Library("Redisson", [*JAVA, "Worker", "permit"], warm_up_seconds=3)
+REDIS_SEMAPHORE = Library(
+    "redis-semaphore", [*NODE, f"{ROOT}/bench/workers/worker.js", "permit"], warm_up_seconds=1
+)
 
 RSLOCK = rust("rslock", "rslock")
 PEERS = [

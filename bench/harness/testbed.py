@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from redis import Redis
 
-from .programs import CLI, Library
+from .programs import WORKER, Library
 
 
 class Store(NamedTuple):
@@ -91,9 +91,9 @@ class Testbed(ExitStack):
             raise RuntimeError(f"redis-server did not start:\n{log.read_text()}")
         return Store(f"redis://127.0.0.1:{port}", server.pid)
 
-    def quorum(self) -> list[Store]:
-        nodes = [self.redis() for _ in range(5)]
-        self.run(CLI, "init", "--quiet", *(f"--store={node.url}" for node in nodes))
+    def quorum(self, servers: int) -> list[Store]:
+        nodes = [self.redis() for _ in range(servers)]
+        self.run(WORKER, "init", *(node.url for node in nodes))
         return nodes
 
     def sqlite(self) -> Store:
@@ -134,6 +134,11 @@ def wait_until(condition: Callable[[], object]) -> None:
     """Polls until the condition holds. The scenario's time limit bounds the wait."""
     while not condition():
         time.sleep(0.02)
+
+
+def peak_memory_bytes(pid: int) -> int:
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
 def cpu_seconds(pid: int) -> float:

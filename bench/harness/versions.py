@@ -37,6 +37,13 @@ def describe_setup() -> str:
     return f"Last full run: {describe_run()}, {', '.join(map(' '.join, versions.items()))}."
 
 
+def describe_node() -> str:
+    package = "testing/interop/peers/node/package.json"
+    library, client = (pinned(package, f'"{name}"') for name in ("redis-semaphore", "ioredis"))
+    node = reported("node", "--version")
+    return f"redis-semaphore {library} ran with ioredis {client} on Node.js {node}."
+
+
 def reported(*command: str) -> str:
     return first_version(subprocess.check_output(command, text=True))
 

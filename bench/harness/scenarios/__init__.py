@@ -5,13 +5,14 @@ from typing import NamedTuple
 
 from ..page import Section
 from ..testbed import Testbed
-from . import contended, costs, growth, uncontended
+from . import burst, contended, costs, growth, uncontended
 
 
 class Scenario(NamedTuple):
     measure: Callable[[Testbed], Section]
     programs: list[str]
     """The arguments for bench/build."""
+    limit_seconds: int = 180
 
 
 ALL_WORKERS = ["rust", "go", "java"]
@@ -19,11 +20,12 @@ ALL_WORKERS = ["rust", "go", "java"]
 SCENARIOS = {
     "latency": Scenario(uncontended.latency, ALL_WORKERS),
     "throughput": Scenario(uncontended.throughput, ALL_WORKERS),
-    "quorum": Scenario(uncontended.quorum, ["rust", "cli"]),
+    "quorum": Scenario(uncontended.quorum, ["rust"]),
     "sqlite": Scenario(uncontended.sqlite, ["rust"]),
     "contention": Scenario(contended.contention, ALL_WORKERS),
     "local-pass": Scenario(contended.local_pass, ["rust"]),
     "wakeup": Scenario(contended.wakeup, ["rust"]),
+    "burst": Scenario(burst.burst, ["rust", "java", "node"], limit_seconds=1500),
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),
     "command": Scenario(costs.command, ["cli"]),

@@ -36,7 +36,7 @@ def throughput(testbed: Testbed) -> Section:
 
 def quorum(testbed: Testbed) -> Section:
     libraries = [FENCELOCK, PLAIN, RSLOCK]
-    groups = [testbed.start(library, *testbed.quorum()) for library in libraries]
+    groups = [testbed.start(library, *testbed.quorum(5)) for library in libraries]
     warm_up(testbed, groups, MANY_NAMES)
     tables = []
     for title, names, seconds in [("One task", ["job"], 0.1), ("64 tasks", MANY_NAMES, 0.25)]:

@@ -34,6 +34,11 @@ impl Lock for Mutex {
     async fn release(&self, _: &str, guard: Self::Guard) -> Result {
         check(guard.release().await)
     }
+
+    fn client(&self) -> Option<&Client> {
+        let (Self::Default(client) | Self::StrictFifo(client) | Self::Barging(client)) = self;
+        Some(client)
+    }
 }
 
 pub struct Reader(pub Client);
@@ -48,28 +53,43 @@ impl Lock for Reader {
     async fn release(&self, _: &str, guard: Self::Guard) -> Result {
         check(guard.release().await)
     }
+
+    fn client(&self) -> Option<&Client> {
+        Some(&self.0)
+    }
 }
 
-/// One permit of a semaphore that no scenario exhausts.
-pub struct Permit(pub Client);
+/// One permit of a semaphore with `limit` permits.
+pub struct Permit {
+    pub client: Client,
+    pub limit: u32,
+}
 
 impl Lock for Permit {
     type Guard = fencelock::Permit;
 
     async fn acquire(&self, name: &str) -> Result<Self::Guard> {
-        Ok(self.0.semaphore(name, 2_000).acquire().await?)
+        Ok(self.client.semaphore(name, self.limit).acquire().await?)
     }
 
     async fn release(&self, _: &str, guard: Self::Guard) -> Result {
         check(guard.release().await)
+    }
+
+    fn client(&self) -> Option<&Client> {
+        Some(&self.client)
     }
 }
 
 pub struct Rslock(rslock::LockManager);
 
 impl Rslock {
-    pub fn new(urls: &[String]) -> Self {
-        let mut manager = rslock::LockManager::new(urls.to_vec());
+    pub fn with_defaults(urls: &[String]) -> Self {
+        Self(rslock::LockManager::new(urls.to_vec()))
+    }
+
+    pub fn with_fast_retries(urls: &[String]) -> Self {
+        let Self(mut manager) = Self::with_defaults(urls);
         // Each retry waits for a random time below this limit.
         manager.set_retry(u32::MAX, Duration::from_millis(2));
         Self(manager)
@@ -80,7 +100,7 @@ impl Lock for Rslock {
     type Guard = rslock::Lock;
 
     async fn acquire(&self, name: &str) -> Result<Self::Guard> {
-        Ok(self.0.lock(name, TTL).await?)
+        Ok(self.0.acquire_no_guard(name, TTL).await?)
     }
 
     async fn release(&self, _: &str, guard: Self::Guard) -> Result {

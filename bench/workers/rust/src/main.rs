@@ -1,4 +1,6 @@
 //! The benchmark worker for Fencelock, rslock and the baselines: `worker KIND URL...`.
+//!
+//! `worker init URL...` prepares new servers for a quorum instead.
 
 mod baselines;
 mod libraries;
@@ -6,7 +8,7 @@ mod protocol;
 
 use std::time::Duration;
 
-use fencelock::Client;
+use fencelock::{Client, IfUsed, QuorumBuilder};
 
 use crate::{
     baselines::{BareCommits, MinimalFenced, MinimalQueue, RawClient, TokioMutex},
@@ -26,6 +28,18 @@ trait Lock: Send + Sync + 'static {
     fn acquire(&self, name: &str) -> impl Future<Output = Result<Self::Guard>> + Send;
 
     fn release(&self, name: &str, guard: Self::Guard) -> impl Future<Output = Result> + Send;
+
+    /// Returns the Fencelock client behind this lock, if it has one.
+    fn client(&self) -> Option<&Client> {
+        None
+    }
+}
+
+async fn initialise(urls: &[String]) -> Result {
+    for url in urls {
+        Client::builder(url).initialise(QuorumBuilder::MAX_TTL, IfUsed::Accept).await?;
+    }
+    Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -43,13 +57,17 @@ async fn main() -> Result {
         _ => Client::quorum_builder(urls).dialect("plain").build(),
     };
     match kind.as_str() {
+        "init" => initialise(urls).await,
         "mutex" => serve(Mutex::Default(client()?)).await,
         "strict" => serve(Mutex::StrictFifo(client()?)).await,
         "barging" => serve(Mutex::Barging(client()?)).await,
         "plain" => serve(Mutex::Default(plain()?)).await,
         "reader" => serve(Reader(client()?)).await,
-        "permit" => serve(Permit(client()?)).await,
-        "rslock" => serve(Rslock::new(urls)).await,
+        // No scenario exhausts this limit.
+        "permit" => serve(Permit { client: client()?, limit: 2_000 }).await,
+        "scarce-permit" => serve(Permit { client: client()?, limit: 50 }).await,
+        "rslock" => serve(Rslock::with_fast_retries(urls)).await,
+        "rslock-defaults" => serve(Rslock::with_defaults(urls)).await,
         "raw" => serve(RawClient::connect(url).await?).await,
         "minimal-fenced" => serve(MinimalFenced::connect(url).await?).await,
         "minimal-queue" => serve(MinimalQueue::connect(url).await?).await,

@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, stdin},
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use crate::{Lock, Result};
@@ -15,6 +15,10 @@ use crate::{Lock, Result};
 const IN_FLIGHT: usize = 64;
 /// In `pace`, a slower acquire counts as failed.
 const ACQUIRE_LIMIT: Duration = Duration::from_secs(1);
+/// How long each task of a `burst` holds its lock.
+const BURST_HOLD: Duration = Duration::from_millis(10);
+/// The TTL of the unrelated lock that a Fencelock client holds during a `burst`.
+const BYSTANDER_TTL: Duration = Duration::from_secs(3);
 
 type Held<L> = Vec<(String, <L as Lock>::Guard)>;
 
@@ -36,6 +40,9 @@ pub async fn serve<L: Lock>(lock: L) -> Result {
                 let start = now();
                 release(lock, &mut held).await?;
                 reply(&[start]);
+            }
+            ["burst", end, count, names] => {
+                burst(lock, end.parse()?, count.parse()?, names.parse()?).await?;
             }
             ["pace", rate, count] => reply(&pace(lock, rate.parse()?, count.parse()?).await),
             _ => return Err(format!("unknown command: {line}").into()),
@@ -106,6 +113,37 @@ async fn pace(lock: &'static impl Lock, rate: u32, count: u32) -> Vec<i64> {
         });
     }
     tasks.join_all().await.into_iter().flatten().collect()
+}
+
+/// Starts `count` tasks at once on `names` names, and replies when they have ended or at `end`.
+async fn burst(lock: &'static impl Lock, end: i64, count: usize, names: usize) -> Result {
+    let bystander = match lock.client() {
+        Some(client) => {
+            Some(client.mutex(format!("bystander:{end}")).ttl(BYSTANDER_TTL).lock().await?)
+        }
+        None => None,
+    };
+    let mut tasks = JoinSet::from_iter((0..count).map(|index| async move {
+        let name = format!("job:{}", index % names);
+        let guard = lock.acquire(&name).await?;
+        sleep(BURST_HOLD).await;
+        lock.release(&name, guard).await
+    }));
+    let (mut succeeded, mut first_error) = (0, None);
+    let limit = Instant::now() + Duration::from_nanos((end - now()).try_into().unwrap_or(0));
+    while let Ok(Some(result)) = timeout_at(limit, tasks.join_next()).await {
+        match result? {
+            Ok(()) => succeeded += 1,
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    if let Some(error) = first_error {
+        eprintln!("a task of the burst failed: {error}");
+    }
+    let lost = bystander.as_ref().map(|guard| i64::from(!guard.is_valid()));
+    // Reply before dropping the unfinished tasks, which takes time.
+    reply(&[&[now(), succeeded], lost.as_slice()].concat());
+    Ok(())
 }
 
 fn reply(numbers: &[i64]) {
