@@ -23,7 +23,7 @@ use crate::{
 
 /// How many tasks wait at the store.
 const AT_THE_STORE: usize = 16;
-/// The same with `strict_fifo`, whose callers want the order of arrival across clients.
+/// The same for a mutex with `strict_fifo`, whose callers want the order of arrival across clients.
 const AT_THE_STORE_STRICT: usize = 1_024;
 
 /// Waits at the store once few enough of this client's tasks do.
@@ -62,14 +62,6 @@ fn wait_at_the_store<'a>(wait: &'a mut WaitState<'_>) -> BoxFuture<'a, Result<Gu
     }
 }
 
-/// Returns the queue for this waiter, if other tasks are in it.
-pub(super) fn existing_queue(
-    wait: &WaitState<'_>,
-    queues: &LocalQueues,
-) -> Option<Arc<Gate<Queue>>> {
-    queues.find(wait.plan.names(), class(wait)?)
-}
-
 /// Returns the class of the waiter's queue, or `None` if it must go to the store at once.
 fn class(wait: &WaitState<'_>) -> Option<Class> {
     let mode = wait.plan.mode();
@@ -86,11 +78,8 @@ fn class(wait: &WaitState<'_>) -> Option<Class> {
 }
 
 /// Waits for a slot of `queue`, whose other tasks then learn what this one sees.
-pub(super) async fn enter(
-    wait: &mut WaitState<'_>,
-    queue: Arc<Gate<Queue>>,
-) -> Result<Ticket<Queue>, Error> {
-    let is_strict = wait.options.order == Order::Strict;
+async fn enter(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Ticket<Queue>, Error> {
+    let is_strict = wait.options.order == Order::Strict && !wait.options.needs_sharing;
     let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
     let ticket = match queue.try_enter(&waiter) {
         Ok(ticket) => ticket,

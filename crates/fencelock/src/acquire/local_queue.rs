@@ -43,18 +43,9 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
         unreachable!("only `hold` takes the ticket");
     };
     wait.share_with(ticket.gate());
-    let is_inherited = entry.is_some();
     let entry = entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
     let guard = {
-        let granted = async {
-            // A writer must not overtake the readers that wait in this client.
-            let readers = admission::existing_queue(wait, queues).filter(|_| !is_inherited);
-            let Some(readers) = readers else {
-                return entry.granted(wait, Some(ticket.gate())).await;
-            };
-            let slot = admission::enter(wait, readers).await?;
-            slot.keep_during(Box::pin(entry.granted(wait, Some(ticket.gate())))).await
-        };
+        let granted = entry.granted(wait, Some(ticket.gate()));
         rt::pin!(granted);
         ticket.keep_during(granted).await?
     };

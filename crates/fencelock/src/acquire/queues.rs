@@ -104,11 +104,6 @@ impl LocalQueues {
         })
     }
 
-    /// Returns a queue if it has a task.
-    pub(super) fn find(&self, names: &Names, class: Class) -> Option<Arc<Gate<Queue>>> {
-        self.map().get(&(names.clone(), class))?.upgrade()
-    }
-
     pub(crate) fn count(&self) -> usize {
         self.map().len()
     }

@@ -23,8 +23,8 @@ use crate::types::rounded;
 const INITIAL_SIZE: usize = 128;
 const MIN_SIZE: usize = 8;
 const MAX_SIZE: usize = 1_024;
-/// A reply is late if it exceeds the round trip by the request timeout divided by this.
-const TOLERANCE_DIVISOR: u32 = 16;
+/// A reply is late if it takes this much longer than the shortest round trip, or nearly times out.
+const TOLERANCE: Duration = Duration::from_millis(50);
 /// How long the shortest round trip is trusted. The route to the server may change.
 const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
 /// Idle windows are dropped when there are this many, because their runtimes may have ended.
@@ -173,7 +173,7 @@ impl Window {
             self.round_trip = Some((took, ended));
         }
         let round_trip = self.round_trip.map_or(Duration::ZERO, |(shortest, _)| shortest);
-        if took <= (round_trip + timeout / TOLERANCE_DIVISOR).min(timeout / 4 * 3) {
+        if took <= (round_trip + TOLERANCE).min(timeout / 4 * 3) {
             self.size = (self.size + usize::from(is_reply && is_full)).min(MAX_SIZE);
         } else if !is_reply && took >= timeout {
             (self.size, self.halved_at) = (MIN_SIZE, ended);
