@@ -1,0 +1,110 @@
+//! Every task of a burst completes, at a fixed number of requests each.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use fencelock::{Client, Error};
+use tokio::task::JoinSet;
+
+use crate::support::{PATIENCE, TestStore};
+
+const PERMITS: u32 = 20;
+const OWNERS: u64 = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Work {
+    Names,
+    Mutex,
+    StrictFifo,
+    Reentrant,
+    Readers,
+    Permits,
+}
+
+async fn task(client: Client, work: Work, index: u64, inside: Arc<AtomicU64>) -> Result<(), Error> {
+    let name = format!("{work:?}");
+    let hold = async |limit: u64| {
+        assert!(inside.fetch_add(1, SeqCst) < limit, "too many holders");
+        tokio::task::yield_now().await;
+        inside.fetch_sub(1, SeqCst);
+    };
+    match work {
+        Work::Names => client.mutex(format!("{name}:{index}")).run(|_| hold(u64::MAX)).await,
+        Work::Mutex => client.mutex(name).run(|_| hold(1)).await,
+        Work::StrictFifo => client.mutex(name).strict_fifo().run(|_| hold(1)).await,
+        Work::Reentrant => {
+            let owner = (index % OWNERS).to_string();
+            client.reentrant(name, owner).run(|_| hold(u64::MAX)).await
+        }
+        Work::Permits => client.semaphore(name, PERMITS).run(|_| hold(PERMITS.into())).await,
+        Work::Readers => {
+            let guard = client.rwlock(name).read().await?;
+            hold(u64::MAX).await;
+            guard.release().await;
+            Ok(())
+        }
+    }
+}
+
+/// Starts `tasks` at once on two clients, and checks that each costs at most `scripts_per_task`.
+async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64) {
+    let clients = [store.client(), store.client()];
+    let bystander = clients[0].mutex("bystander").ttl(Duration::from_secs(6));
+    // A dialect for permits has no mutexes.
+    let bystander = match store {
+        TestStore::Redis(_, "redisson-permits") => None,
+        _ => Some(bystander.lock().await.unwrap()),
+    };
+    let (before, inside) = (store.scripts(), Arc::default());
+    let all: JoinSet<_> = (0..tasks)
+        .zip(clients.iter().cycle())
+        .map(|(index, client)| task(client.clone(), work, index, Arc::clone(&inside)))
+        .collect();
+    let results = tokio::time::timeout(2 * PATIENCE, all.join_all()).await.expect("the burst ends");
+    results.into_iter().collect::<Result<(), _>>().unwrap();
+    let scripts = store.scripts() - before;
+    assert!(scripts <= tasks * scripts_per_task, "{work:?}: {scripts} scripts for {tasks} tasks");
+    if let Some(bystander) = bystander {
+        assert!(bystander.is_valid(), "{work:?}: {bystander:?}");
+        bystander.release().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stores_with_a_queue_complete_every_kind() {
+    for store in TestStore::with_queue() {
+        burst(&store, Work::Names, 5_000, 2).await;
+        burst(&store, Work::Mutex, 5_000, 1).await;
+        burst(&store, Work::StrictFifo, 2_500, 6).await;
+        burst(&store, Work::Readers, 2_000, 3).await;
+        burst(&store, Work::Permits, 2_000, 4).await;
+        burst(&store, Work::Reentrant, 1_000, 8).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quorum_completes_every_kind() {
+    let store = TestStore::quorum().await;
+    burst(&store, Work::Names, 3_000, 4).await;
+    // A lost ballot costs three scripts, and a few waiters of each client compete.
+    burst(&store, Work::Mutex, 300, 60).await;
+    burst(&store, Work::Reentrant, 300, 60).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_dialects_complete() {
+    for (dialect, work) in [
+        ("plain", Work::Mutex),
+        ("redisson", Work::Reentrant),
+        ("redisson-rw", Work::Readers),
+        ("redisson-permits", Work::Permits),
+    ] {
+        // Each release may make all 32 waiters at the store retry.
+        burst(&TestStore::redis(dialect), work, 500, 40).await;
+    }
+}

@@ -1,0 +1,112 @@
+//! A task that stops running, or whose lock was force-released, does not hold up other tasks.
+//!
+//! Each wait here is much shorter than the TTL and than the queue's heartbeat allows for.
+
+use std::{sync::mpsc, thread, time::Duration};
+
+use fencelock::{Registry, RegistrySettings, Renew, store::rt};
+
+use crate::support::{PATIENCE, TestStore, started, until, waiting};
+
+const WAIT: Duration = Duration::from_secs(20);
+const TTL: Duration = Duration::from_secs(600);
+const CLAIM: Duration = Duration::from_secs(2);
+
+#[tokio::test]
+async fn a_blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
+    for store in TestStore::with_queue() {
+        let (client, holder) = (store.client(), store.client());
+        let guard = holder.mutex("job").lock().await.unwrap();
+        let mutex = client.mutex("job").ttl(TTL).claim(CLAIM);
+        let ((blocked, is_blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+        let stalled = mutex.clone();
+        let worker = thread::spawn(move || {
+            rt::block_on(async {
+                for mutex in vec![stalled; 500] {
+                    tokio::spawn(async move { mutex.run(|_| async {}).await });
+                }
+                until("the head waits", async || waiting(&client, "job").await == 1).await;
+                blocked.send(()).unwrap();
+                let _ = resumed.recv();
+            });
+        });
+        is_blocked.recv().unwrap();
+        guard.release().await;
+        mutex.wait(WAIT).run(|_| async {}).await.unwrap();
+        drop(resume);
+        worker.join().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn unpolled_followers_are_skipped_and_served_when_polled_again() {
+    for store in TestStore::with_queue() {
+        let mutex = store.client().mutex("job").ttl(TTL);
+        let guard = mutex.lock().await.unwrap();
+        let mut parked = Vec::new();
+        for _ in 0..500 {
+            parked.push(started(mutex.run(|_| async {})).await);
+        }
+        // Let the client reserve fencing tokens, so that the release passes the lease on.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        guard.release().await;
+        mutex.clone().wait(WAIT).run(|_| async {}).await.unwrap();
+        for result in futures_util::future::join_all(parked).await {
+            result.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn unpolled_requests_do_not_fill_the_window_or_a_local_queue() {
+    let store = TestStore::redis("native");
+    let client = store.client();
+    client.connect_now().await.unwrap();
+    let mut parked = Vec::new();
+    for index in 0..2_000 {
+        let (mutex, lock) = (client.mutex(format!("job:{index}")), client.rwlock("shared"));
+        let both = async move { tokio::join!(mutex.lock(), lock.read()) };
+        parked.push(started(both).await);
+    }
+    client.mutex("free").wait(WAIT).run(|_| async {}).await.unwrap();
+    client.rwlock("shared").wait(WAIT).read().await.unwrap().release().await;
+}
+
+#[tokio::test]
+async fn a_force_released_guard_does_not_block_its_client() {
+    for store in TestStore::with_queue() {
+        for renewal in [Renew::Auto, Renew::Manual] {
+            let mutex = store.client().mutex("job").ttl(TTL).renewal(renewal);
+            let _hung = mutex.lock().await.unwrap();
+            let next = mutex.clone().wait(WAIT);
+            let waiter = started(next.lock()).await;
+            store.client().danger().force_release("job").await.unwrap();
+            waiter.await.unwrap().release().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_registry_passes_a_force_released_guard_and_an_unpolled_head() {
+    for store in [TestStore::redis("native"), TestStore::redis("plain"), TestStore::sqlite()] {
+        let settings = RegistrySettings::default().expire_after(TTL);
+        let lock = Registry::new(store.client(), "orders", settings).obtain("42");
+        let _hung = lock.lock().await.unwrap();
+        let _parked = started(lock.lock_within(PATIENCE)).await;
+        store.client().danger().force_release("orders:42").await.unwrap();
+        let runs = (0..10).map(|_| lock.run_within(WAIT, |_| async {}));
+        for result in futures_util::future::join_all(runs).await {
+            result.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() {
+    let store = TestStore::redis("native");
+    let mutex = store.client().mutex("job").ttl(TTL).renewal(Renew::Manual);
+    let _hung = mutex.lock().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    let error = mutex.clone().wait(Duration::from_millis(10)).lock().await.unwrap_err();
+    assert!(error.to_string().contains("last confirmed"), "{error}");
+}
