@@ -92,9 +92,9 @@ impl Mutex {
 
     /// Serves waiters in arrival order across all processes.
     ///
-    /// Each waiter gets its own entry in the store's queue, and the lock is never handed over
-    /// within a process. By default, arrival order holds within each process, and processes take
-    /// turns.
+    /// Each waiter gets its own entry in the store's queue, up to 1,024 for each client, and the
+    /// lock is never handed over within a process. By default, arrival order holds within each
+    /// process, and processes take turns.
     pub fn strict_fifo(mut self) -> Self {
         self.options.order = Order::Strict;
         self
@@ -358,6 +358,9 @@ impl Mutex {
     }
 
     /// Makes one attempt to acquire the lock, limited by the client's request timeout.
+    ///
+    /// If the client has too many requests in flight, the attempt first waits for up to one more
+    /// request timeout, and then fails with `Unavailable`.
     ///
     /// # Errors
     ///
