@@ -179,6 +179,7 @@ enum MissingPermission<'a> {
     /// The error is not about permissions.
     None,
     Channel,
+    Database,
     Key,
     Command(&'a str),
     /// A permission is missing, but the server did not name it.
@@ -194,6 +195,9 @@ impl<'a> MissingPermission<'a> {
             .any(|words| text.contains(words));
         if code != "NOPERM" && !in_a_script {
             return Self::None;
+        }
+        if text.contains("access database") {
+            return Self::Database;
         }
         if text.contains("channel") {
             return Self::Channel;
@@ -218,6 +222,10 @@ impl<'a> MissingPermission<'a> {
                      pattern"
                 )
             }
+            Self::Database => format!(
+                "{at} denies this user access to the database; put a permitted database number in \
+                 the URL, or grant db=N"
+            ),
             Self::Key => {
                 format!("{at} denies this user access to the lock's key; grant the key pattern")
             }
@@ -468,6 +476,7 @@ mod tests {
             describe("User app has no permissions to run the 'eval' command").contains("+eval")
         );
         assert!(describe("No permissions to access a key").contains("key pattern"));
+        assert!(describe("No permissions to access database").contains("db=N"));
         // Since Redis 7.2, script errors name the permission.
         let describe = |text| from_server("ERR", text, "x");
         let key =

@@ -47,7 +47,9 @@ pub type StoreResult<A> = Result<Reply<A>, StoreError>;
 ///    [`unordered`](fencelock_core::AcquireRequest::unordered) acquire, or a release that finds
 ///    waiters, may be overtaken by requests sent within the next round trip. Dropping a future
 ///    undoes nothing: its request may still be executed, and a release will be. A future that is
-///    no longer polled must not hold up later requests, which may therefore overtake it.
+///    no longer polled must not hold up later requests, which may therefore overtake it. A request
+///    on an existing lease, such as a renewal or release, may overtake waiting requests, except
+///    those with the same token.
 /// 7. **Waiting holds no resources.** A waiter has no dedicated connection, thread or transaction.
 ///    It keeps its queue entry by polling within the `live` time, and removes it by releasing its
 ///    token.
