@@ -1,6 +1,15 @@
 //! Credentials that change while the client runs.
 
-use std::{error::Error, fmt, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    fmt,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use fencelock_core::Moment;
 use fencelock_store::rt;
@@ -43,9 +52,17 @@ impl Credentials {
 /// until a server rejects them. Others are fetched for each connection. While the provider is slow
 /// or failing, new connections try the previous credentials. Clones share this state.
 ///
+/// If a store rejects the credentials after it has accepted some, the provider may lag behind a
+/// rotation. Requests then fail with `Unavailable`, so waiters keep trying. Until a store has
+/// accepted any, a rejection is `Denied`.
+///
 /// Sentinels never receive these credentials.
 #[derive(Clone)]
-pub struct CredentialsProvider(Arc<AssertUnwindSafe<Arc<Lookup<Credentials>>>>);
+pub struct CredentialsProvider {
+    lookup: Arc<AssertUnwindSafe<Arc<Lookup<Credentials>>>>,
+    /// Whether the store that owns this handle has ever accepted its credentials.
+    has_worked: Arc<AtomicBool>,
+}
 
 impl CredentialsProvider {
     const TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,14 +78,28 @@ impl CredentialsProvider {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         // A panic in `fetch` stays on its thread and is reported as an error.
-        Self(Arc::new(AssertUnwindSafe(Lookup::new(Self::TIMEOUT, move || {
+        let lookup = Lookup::new(Self::TIMEOUT, move || {
             let fetched = fetch();
             Box::pin(async move { fetched.await.map_err(|error| error.into().to_string()) })
-        }))))
+        });
+        Self { lookup: Arc::new(AssertUnwindSafe(lookup)), has_worked: Arc::default() }
+    }
+
+    /// Returns a handle for a new store, which may reject credentials that other stores accept.
+    pub(crate) fn for_store(self) -> Self {
+        Self { has_worked: Arc::default(), ..self }
+    }
+
+    pub(crate) fn mark_accepted(&self) {
+        self.has_worked.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_worked(&self) -> bool {
+        self.has_worked.load(Ordering::Relaxed)
     }
 
     pub(crate) fn lookup(&self) -> &Arc<Lookup<Credentials>> {
-        &self.0
+        &self.lookup
     }
 
     /// Returns the last credentials if they have an expiry and are not due yet.
@@ -88,7 +119,7 @@ impl CredentialsProvider {
 /// A provider equals only its clones.
 impl PartialEq for CredentialsProvider {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        Arc::ptr_eq(&self.lookup, &other.lookup)
     }
 }
 

@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{
     config::{
-        credentials, tls,
+        credentials::{self, CredentialsProvider},
+        tls,
         url::{Endpoint, RedisUrl},
     },
     error::{self, Credentials, Failure},
@@ -66,6 +67,7 @@ pub(super) async fn connect(
         let (url, start) = (with_credentials(url, provided.as_ref()), rt::boottime_now());
         match (dial(&url, endpoint, &resolved, scripts, within, at).await, refetch.take()) {
             (Ok((stream, cached)), _) => {
+                url.provider.iter().for_each(CredentialsProvider::mark_accepted);
                 let refresh_at = provided.and_then(|provided| provided.refresh_at);
                 let took = rt::boottime_now().saturating_since(start);
                 return Ok(Opened { stream, cached, resolved, refresh_at, took });
@@ -74,12 +76,26 @@ pub(super) async fn connect(
             (Err(failure), Some(provider)) if failure.kind == StoreErrorKind::Denied => {
                 provided = Some(provider.lookup().fresh().await.map_err(no_credentials)?);
                 if with_credentials(&url, provided.as_ref()) == url {
-                    return Err(failure);
+                    return Err(allow_for_rotation(failure, &url));
                 }
             }
-            (Err(failure), _) => return Err(failure),
+            (Err(failure), _) => return Err(allow_for_rotation(failure, &url)),
         }
     }
+}
+
+/// Makes a rejected password transient if it comes from a provider that has worked before.
+fn allow_for_rotation(failure: Failure, url: &RedisUrl) -> Failure {
+    let has_worked = url.provider.as_ref().is_some_and(CredentialsProvider::has_worked);
+    if !has_worked || !failure.cause.starts_with("WRONGPASS") {
+        return failure;
+    }
+    let message = format!(
+        "{}; an earlier login worked, so check that the password file, command or provider has \
+         the current password",
+        failure.message
+    );
+    Failure { kind: StoreErrorKind::Unavailable, message, ..failure }
 }
 
 fn with_credentials(url: &RedisUrl, provided: Option<&credentials::Credentials>) -> RedisUrl {

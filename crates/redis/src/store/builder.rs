@@ -235,6 +235,7 @@ impl RedisStoreBuilder {
     pub fn build(mut self) -> Result<RedisStore, StoreError> {
         let config =
             |message: String| StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message);
+        self.url.provider = self.url.provider.map(CredentialsProvider::for_store);
         let ops = self.dialect.ops();
         let keys = ops.keys(self.prefix.as_deref()).map_err(config)?;
         let fence_key = ops.fence_key(self.url.fence_key.as_deref()).map_err(config)?;

@@ -7,11 +7,13 @@ use std::{
 };
 
 use fencelock_redis::{Credentials, CredentialsProvider, RedisStore, RedisStoreBuilder};
-use fencelock_store::Store;
-use fencelock_testkit::{Authority, Certificate, Proxy, RedisServer, eventually};
+use fencelock_store::{Outcome, Store, StoreErrorKind};
+use fencelock_testkit::{
+    Authority, Certificate, Proxy, RedisCluster, RedisServer, Replicated, eventually,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
-use crate::support::{error_chain, renew, soon, take, token};
+use crate::support::{acquire, error_chain, renew, soon, take, token, within};
 
 fn builder(url: &str) -> RedisStoreBuilder {
     RedisStore::builder(url.parse().expect("a URL"))
@@ -57,6 +59,47 @@ async fn a_lease_survives_ten_rotations_and_a_failing_provider() {
         server.cli(&["CLIENT", "KILL", "USER", "10"]);
         assert!(renew(&store, "k", holder).await.expect("a reply").remaining().is_some());
     }
+}
+
+#[tokio::test]
+async fn a_lagging_provider_is_transient_in_every_topology() {
+    let service = Replicated::start_with(0, 1, true, |server| server);
+    let cluster = RedisCluster::start();
+    for (url, servers) in [
+        (service.primary().url(), service.servers()),
+        (service.url(), service.servers()),
+        (cluster.url(), cluster.servers()),
+    ] {
+        let (store, rotate) = rotating(&url, None);
+        servers.iter().for_each(|server| add_user(server, "old"));
+        rotate("old");
+        store.connect(soon(&store)).await.map(drop).expect("the password is right");
+        for server in servers {
+            add_user(server, "new");
+            server.cli(&["ACL", "DELUSER", "old"]);
+        }
+        // Sentinel and Cluster retry until the deadline. The first call may use a closed connection.
+        let _ = store.connect(within(&store, 100)).await.expect_err("the password is outdated");
+        let error = store.connect(within(&store, 2_000)).await.expect_err("it still is");
+        assert!(error.is_passing(), "{url}: {error}");
+        assert_eq!(error.outcome(), Outcome::NotDone, "{url}: {error}");
+        assert!(error.to_string().contains("the current password"), "{url}: {error}");
+        rotate("new");
+        let _ = take(&store, &url, token()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_provider_that_only_worked_elsewhere_is_denied() {
+    let [right, wrong] = ["a", "b"].map(|word| RedisServer::builder().password(word).start());
+    let provider = CredentialsProvider::new(|| async { Ok::<_, String>(Credentials::new("a")) });
+    let store = |server: &RedisServer| {
+        let store = builder(&format!("redis://{}", server.addr())).credentials(provider.clone());
+        store.build().expect("valid settings")
+    };
+    let _ = take(&store(&right), "k", token()).await;
+    let error = acquire(&store(&wrong), "k", token()).await.expect_err("another password");
+    assert_eq!(error.kind(), StoreErrorKind::Denied, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
