@@ -12,7 +12,7 @@ use rustls::ClientConfig;
 
 use super::{
     dns::{self, Resolved},
-    setup,
+    setup::{self, Greeting},
     stream::Stream,
 };
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     },
     error::{self, Credentials, Failure},
     notice,
-    protocol::script::{LoadedScripts, Script},
+    protocol::script::Script,
 };
 
 /// Validates the URL's TLS files without connecting.
@@ -34,8 +34,7 @@ pub(super) fn check(url: &RedisUrl, endpoint: &Endpoint, at: &str) -> Result<(),
 /// An authenticated stream.
 pub(super) struct Opened {
     pub(super) stream: Stream,
-    /// The requested scripts that the server has cached.
-    pub(super) cached: LoadedScripts,
+    pub(super) greeting: Greeting,
     pub(super) resolved: Resolved,
     /// When to re-authenticate.
     pub(super) refresh_at: Option<Moment>,
@@ -66,11 +65,11 @@ pub(super) async fn connect(
     loop {
         let (url, start) = (with_credentials(url, provided.as_ref()), rt::boottime_now());
         match (dial(&url, endpoint, &resolved, scripts, within, at).await, refetch.take()) {
-            (Ok((stream, cached)), _) => {
+            (Ok((stream, greeting)), _) => {
                 url.provider.iter().for_each(CredentialsProvider::mark_accepted);
                 let refresh_at = provided.and_then(|provided| provided.refresh_at);
                 let took = rt::boottime_now().saturating_since(start);
-                return Ok(Opened { stream, cached, resolved, refresh_at, took });
+                return Ok(Opened { stream, greeting, resolved, refresh_at, took });
             }
             // The credentials may have been rotated since they were fetched.
             (Err(failure), Some(provider)) if failure.kind == StoreErrorKind::Denied => {
@@ -114,12 +113,12 @@ async fn dial(
     scripts: &[&Script],
     within: Duration,
     at: &str,
-) -> Result<(Stream, LoadedScripts), Failure> {
+) -> Result<(Stream, Greeting), Failure> {
     let security = security(url, endpoint, at)?;
     let result = async {
         let mut stream = Stream::connect(endpoint, &resolved.addresses, security).await?;
-        let cached = setup::run(&mut stream, url, scripts).await?;
-        Ok::<_, RedisError>((stream, cached))
+        let greeting = setup::run(&mut stream, url, scripts).await?;
+        Ok::<_, RedisError>((stream, greeting))
     };
     let result = match rt::timeout(within, rt::first(result, resolved.moved())).await {
         Some(Some(result)) => result,

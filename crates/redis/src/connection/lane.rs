@@ -13,6 +13,7 @@ use super::{
     Response, Target,
     backoff::{Backoff, Dialled},
     connect_queue::ConnectQueue,
+    demoted::Demoted,
     link::{Link, once},
     replica::Replica,
     restart_guard::RestartGuard,
@@ -36,6 +37,7 @@ pub(super) struct Lane {
     /// The callers waiting for a connection, in first-poll order.
     queue: ConnectQueue,
     backoff: Mutex<Backoff>,
+    pub(super) demoted: Demoted,
 }
 
 impl Lane {
@@ -47,6 +49,7 @@ impl Lane {
 
     /// Drops the connection.
     pub(super) fn abandon(&self) {
+        self.demoted.forget();
         if let Some(link) = self.slot().take() {
             link.retire();
         }
@@ -102,8 +105,8 @@ impl Lane {
                 rt::sleep(pause).await;
             }
             let result = match lane.live().filter(|link| link.needs_check()) {
-                Some(idle) => Box::pin(idle.check_or_replace(&target)).await,
-                None => Link::dial(&target).await,
+                Some(idle) => Box::pin(idle.check_or_replace(&target, &lane.demoted)).await,
+                None => Link::dial(&target, &lane.demoted).await,
             };
             let link = result.as_ref().ok().map(Arc::clone);
             let mut load_info = link.as_ref().map(|link| Box::pin(link.load_info()));

@@ -4,6 +4,7 @@ mod info;
 
 use std::{
     future::poll_fn,
+    net::SocketAddr,
     sync::{
         Arc, Once, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -18,8 +19,10 @@ use fencelock_store::{StoreErrorKind, rt};
 use super::{
     Role, Target,
     compare_and_delete::CompareAndDelete,
+    demoted::Demoted,
     handshake,
     pipe::{PendingReply, Pipe},
+    replica,
     server_info::ServerInfo,
     subscribers::Subscribers,
     upkeep,
@@ -45,6 +48,8 @@ pub(super) struct Link {
     retry_info_at: AtomicU64,
     info_loaded: rt::sync::Notify,
     known: LoadedScripts,
+    /// The host's addresses at the time of connecting.
+    addresses: Vec<SocketAddr>,
     compare_and_delete: Arc<CompareAndDelete>,
     role: Role,
     /// Set once the server has passed the restart guard, for the rest of this connection.
@@ -69,9 +74,10 @@ impl Link {
     /// How much longer that check may take if no other connection can be opened.
     const CHECK_GRACE: Duration = Duration::from_secs(2);
 
-    pub(super) async fn dial(target: &Target) -> Result<Arc<Self>, Failure> {
+    pub(super) async fn dial(target: &Target, demoted: &Demoted) -> Result<Arc<Self>, Failure> {
         let destination = target.router.destination(&target.url, &target.at).await?;
-        target.dialled().clone_from(&destination.endpoint);
+        let endpoint = &destination.endpoint;
+        target.dialled().clone_from(endpoint);
         let default = target.router.dial_within(Self::DIAL_WITHIN);
         let limit = target.url.network.dial_timeout.unwrap_or(default);
         // With Sentinel, a retry may be directed to a working server.
@@ -79,7 +85,17 @@ impl Link {
             retire: failure.retire || target.router.must_be_primary(),
             ..failure
         };
-        let link = Self::connect(target, &destination.endpoint, limit).await.map_err(named)?;
+        demoted.check(endpoint, target).await.map_err(named)?;
+        let (link, is_replica) = Self::connect(target, endpoint, limit).await.map_err(named)?;
+        // A cluster's replica supplies slot maps and redirections.
+        if is_replica && target.role == Role::Standalone {
+            rt::timeout(limit, link.load_info()).await;
+            if let Some(refusal) = link.replica_refusal(&target.at) {
+                demoted.keep(link, endpoint.clone(), refusal.clone());
+                return Err(named(refusal));
+            }
+        }
+        demoted.forget();
         if target.router.must_be_primary() {
             let reported = rt::timeout(limit, link.verify_primary(&target.at)).await;
             reported
@@ -93,12 +109,13 @@ impl Link {
         Ok(link)
     }
 
+    /// Returns a new connection, and whether its handshake reported a replica.
     async fn connect(
         target: &Target,
         endpoint: &Endpoint,
         limit: Duration,
-    ) -> Result<Arc<Self>, Failure> {
-        let handshake::Opened { stream, cached, resolved, refresh_at, took } =
+    ) -> Result<(Arc<Self>, bool), Failure> {
+        let handshake::Opened { stream, greeting, resolved, refresh_at, took } =
             handshake::connect(&target.url, endpoint, &target.scripts, limit, &target.at).await?;
         // The server or the user's permissions may have changed.
         target.allowed.forget();
@@ -114,7 +131,8 @@ impl Link {
             retried_info: OnceLock::new(),
             retry_info_at: AtomicU64::new(1),
             info_loaded: rt::sync::Notify::new(),
-            known: cached,
+            known: greeting.cached,
+            addresses: resolved.addresses.clone(),
             compare_and_delete: Arc::clone(&target.compare_and_delete),
             role: target.role,
             is_admitted: AtomicBool::new(false),
@@ -134,7 +152,7 @@ impl Link {
                 link.retire();
             }
         });
-        Ok(link)
+        Ok((link, greeting.is_replica))
     }
 
     /// Runs `task` until this connection is dropped.
@@ -164,6 +182,16 @@ impl Link {
         reply.await.is_ok()
     }
 
+    /// Returns whether the server reports that it is a replica now.
+    pub(super) async fn is_replica(&self) -> bool {
+        let reply = self.send(Command::new("HELLO").arg("3"));
+        reply.await.is_ok_and(|hello| replica::is_in_hello(&hello))
+    }
+
+    pub(super) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
     /// Returns whether the connection has been idle so long that the network may have dropped it.
     ///
     /// Replacing such a connection is safe, because it has no request that could be overtaken.
@@ -178,10 +206,11 @@ impl Link {
     pub(super) async fn check_or_replace(
         self: Arc<Self>,
         target: &Target,
+        demoted: &Demoted,
     ) -> Result<Arc<Self>, Failure> {
         let replacement = async {
             rt::sleep(Self::CHECK_PATIENCE + self.dial_time).await;
-            let new = Self::dial(target).await;
+            let new = Self::dial(target, demoted).await;
             if new.is_err() {
                 // A server that rejects new clients may still serve this connection.
                 rt::sleep(Self::CHECK_GRACE).await;
@@ -194,7 +223,7 @@ impl Link {
             new = replacement => return new.inspect(|_| self.retire()),
         };
         if !is_alive || self.has_ended() {
-            return Self::dial(target).await;
+            return Self::dial(target, demoted).await;
         }
         self.needs_check.store(false, Ordering::Relaxed);
         self.mark_responsive();

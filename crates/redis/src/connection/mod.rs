@@ -13,6 +13,7 @@ mod admission;
 mod backoff;
 mod compare_and_delete;
 mod connect_queue;
+mod demoted;
 mod dns;
 mod eval;
 mod handshake;
@@ -214,6 +215,14 @@ impl Connections {
     /// Abandons all connections because they lead to the wrong server. The next call reconnects.
     pub(crate) fn disconnect(&self) {
         self.target.router.disconnect(None);
+    }
+
+    /// Makes this runtime's next attempt open a new connection, even if the last one reached a
+    /// replica. The address may since lead to the new primary.
+    pub(crate) fn forget_replica(&self) {
+        if let Ok(lane) = self.lane() {
+            lane.demoted.forget();
+        }
     }
 
     /// Closes all connections. Those still in use close when their calls end.

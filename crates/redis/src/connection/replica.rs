@@ -4,8 +4,34 @@
 //! connection is detected by the script wrapper (`envelope.rs`) or by its `READONLY` error.
 
 use fencelock_store::StoreErrorKind;
+use redis::Value;
 
-use crate::error::{self, Failure};
+use crate::{
+    error::{self, Failure},
+    protocol::reply,
+};
+
+/// Returns whether a reply to `HELLO` reports the replica role. Unlike `INFO`, `HELLO` needs no
+/// permission.
+pub(super) fn is_in_hello(hello: &Value) -> bool {
+    let mut fields = hello.as_map_iter().into_iter().flatten();
+    fields
+        .any(|(key, role)| reply::bytes(key) == Ok(b"role") && reply::bytes(role) == Ok(b"replica"))
+}
+
+/// Builds the error for a replica whose primary is described as `primary`.
+pub(super) fn refusal(at: &str, primary: &str) -> Failure {
+    Failure {
+        message: format!(
+            "{at} is a replica of {primary} and may return stale data; use the address of the \
+             primary or of its sentinels"
+        ),
+        kind: StoreErrorKind::Unavailable,
+        retire: true,
+        is_answered: true,
+        ..error::unreachable(at, "")
+    }
+}
 
 /// A replica's replication state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,16 +65,6 @@ impl Replica {
 
     /// Builds the error for a request that reached this replica.
     pub(super) fn refusal(&self, at: &str) -> Failure {
-        Failure {
-            message: format!(
-                "{at} is a replica of {} and may return stale data; use the address of the \
-                 primary or of its sentinels",
-                self.primary
-            ),
-            kind: StoreErrorKind::Unavailable,
-            retire: true,
-            is_answered: true,
-            ..error::unreachable(at, "")
-        }
+        refusal(at, &self.primary)
     }
 }

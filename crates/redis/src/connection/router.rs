@@ -102,7 +102,7 @@ impl Router {
     }
 
     /// Returns whether the role must be verified before the first request. At a fixed address, the
-    /// request is sent at once and the role is checked with its reply.
+    /// request is sent at once unless the handshake reported a replica.
     pub(super) fn must_be_primary(&self) -> bool {
         self.has_sentinels
     }

@@ -5,7 +5,7 @@ use std::{future::poll_fn, io, pin::Pin};
 use fencelock_store::rt::net::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use redis::{ErrorKind, RedisError, Value};
 
-use super::stream::Stream;
+use super::{replica, stream::Stream};
 use crate::{
     config::url::RedisUrl,
     protocol::{
@@ -15,12 +15,19 @@ use crate::{
     },
 };
 
-/// Authenticates, selects the database and returns those of `scripts` that the server has cached.
+/// What the handshake revealed about the server.
+pub(super) struct Greeting {
+    /// The requested scripts that the server has cached.
+    pub(super) cached: LoadedScripts,
+    pub(super) is_replica: bool,
+}
+
+/// Authenticates, selects the database and looks for `scripts` in the server's cache.
 pub(super) async fn run(
     stream: &mut Stream,
     url: &RedisUrl,
     scripts: &[&Script],
-) -> Result<LoadedScripts, RedisError> {
+) -> Result<Greeting, RedisError> {
     let mut out = Vec::new();
     let mut hello = Command::new("HELLO");
     hello.arg("3");
@@ -41,7 +48,7 @@ pub(super) async fn run(
     write_all(stream, &out).await?;
 
     let mut replies = Replies { stream, buffer: Vec::new() };
-    replies.expect_success().await?;
+    let is_replica = replica::is_in_hello(&replies.expect_success().await?);
     if url.database != 0 {
         replies.expect_success().await?;
     }
@@ -55,7 +62,7 @@ pub(super) async fn run(
             cached.add(script);
         }
     }
-    Ok(cached)
+    Ok(Greeting { cached, is_replica })
 }
 
 async fn write_all(stream: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
@@ -76,10 +83,10 @@ struct Replies<'a> {
 }
 
 impl Replies<'_> {
-    async fn expect_success(&mut self) -> Result<(), RedisError> {
+    async fn expect_success(&mut self) -> Result<Value, RedisError> {
         match self.read().await? {
             Value::ServerError(error) => Err(error.into()),
-            _ => Ok(()),
+            value => Ok(value),
         }
     }
 

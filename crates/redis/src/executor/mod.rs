@@ -201,6 +201,10 @@ impl Executor {
         if batch.whole.is_empty() && self.clock.now() < by {
             return Ok(Reply::new(Vec::new()));
         }
+        if let Topology::One(server) = &self.connections {
+            // A lease may not outlast the pause between reconnections.
+            server.forget_replica();
+        }
         let whole = batch.whole;
         if !self.is_sharded() || whole.is_empty() {
             match Self::steps(whole, &step).await {

@@ -13,6 +13,7 @@ mod hosted;
 mod listing;
 mod managed;
 mod network;
+mod replica_outage;
 mod replies;
 mod restart_guard;
 mod script_cache;

@@ -10,7 +10,11 @@ use redis::Value;
 
 use super::Link;
 use crate::{
-    connection::{Role, replica::Replica, server_info::ServerInfo},
+    connection::{
+        Role,
+        replica::{self, Replica},
+        server_info::ServerInfo,
+    },
     error::{self, Failure},
     protocol::{command::Command, reply},
 };
@@ -77,6 +81,18 @@ impl Link {
     pub(in crate::connection) async fn is_still(&self, replica: &Replica) -> bool {
         // A request rejected up front needs no check, but is too rare for a special case.
         replica.wrote_nothing() && self.fetch_info().await.replica.as_ref() == Some(replica)
+    }
+
+    /// Returns the error for a server that was a replica in the handshake, unless `INFO` shows that
+    /// it has been promoted since.
+    pub(super) fn replica_refusal(&self, at: &str) -> Option<Failure> {
+        let refusal = match self.known_server_info() {
+            Some(server_info) if server_info.is_primary => return None,
+            server_info => server_info.and_then(|server_info| server_info.refusal(at)),
+        };
+        let refusal = refusal.unwrap_or_else(|| replica::refusal(at, "another server"));
+        // The connection is new, so an immediate retry would reach the same server.
+        Some(Failure { retire: false, ..refusal })
     }
 
     /// Verifies that the server is a primary before the connection is used.

@@ -1,0 +1,70 @@
+//! Keeps the connection to a server that turned out to be a replica.
+//!
+//! No request is sent on that connection. Each later attempt to connect asks it for its role
+//! instead, which costs one command. The client connects again once the server is promoted or its
+//! host name resolves differently. A proxy or virtual address can be repointed without either sign,
+//! so the client also reconnects at growing intervals.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fencelock_core::Moment;
+use fencelock_store::rt;
+
+use super::{Target, dns, link::Link};
+use crate::{config::url::Endpoint, error::Failure};
+
+/// The replica that a runtime's last connection attempt reached, if any.
+#[derive(Debug, Default)]
+pub(super) struct Demoted(Mutex<Option<Kept>>);
+
+#[derive(Clone, Debug)]
+struct Kept {
+    link: Arc<Link>,
+    endpoint: Endpoint,
+    refusal: Failure,
+    /// When the first of the consecutive attempts reached a replica.
+    since: Moment,
+    reconnect_at: Moment,
+}
+
+impl Demoted {
+    const RECONNECT_MIN: Duration = Duration::from_millis(500);
+    const RECONNECT_MAX: Duration = Duration::from_secs(5);
+    /// How long the replica may take to report its role before another connection is opened.
+    const REPLY_WITHIN: Duration = Duration::from_millis(500);
+
+    /// Keeps a new connection to a replica.
+    pub(super) fn keep(&self, link: Arc<Link>, endpoint: Endpoint, refusal: Failure) {
+        let (now, mut kept) = (rt::boottime_now(), self.kept());
+        let since = kept.as_ref().map_or(now, |kept| kept.since);
+        let pause = now.saturating_since(since).clamp(Self::RECONNECT_MIN, Self::RECONNECT_MAX);
+        *kept =
+            Some(Kept { link, endpoint, refusal, since, reconnect_at: now.saturating_add(pause) });
+    }
+
+    /// Closes the kept connection, so that the next attempt opens a new one.
+    pub(super) fn forget(&self) {
+        self.kept().take();
+    }
+
+    /// Fails if a new connection to `endpoint` would most likely reach the same replica.
+    pub(super) async fn check(&self, endpoint: &Endpoint, target: &Target) -> Result<(), Failure> {
+        let is_current =
+            |kept: &Kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at;
+        let Some(kept) = self.kept().clone().filter(is_current) else { return Ok(()) };
+        let resolved = dns::resolve(endpoint, &target.url.network, &target.at).await?;
+        if resolved.addresses.iter().all(|address| kept.link.addresses().contains(address))
+            && rt::timeout(Self::REPLY_WITHIN, kept.link.is_replica()).await == Some(true)
+        {
+            return Err(kept.refusal);
+        }
+        Ok(())
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
