@@ -52,6 +52,7 @@ pub struct StoreError {
     is_of_a_part: bool,
     is_pending: bool,
     is_answered: bool,
+    is_grant_kept: bool,
     init_advice: Option<Box<str>>,
 }
 
@@ -71,6 +72,7 @@ impl StoreError {
             is_of_a_part: false,
             is_pending: false,
             is_answered: false,
+            is_grant_kept: false,
             init_advice: None,
         }
     }
@@ -115,6 +117,19 @@ impl StoreError {
     #[must_use]
     pub const fn is_pending(&self) -> bool {
         self.is_pending
+    }
+
+    /// Records that the store has not tried to withdraw an unacknowledged grant. The caller may
+    /// resend the same request to wait for acknowledgement again, and must release it otherwise.
+    #[must_use]
+    pub fn grant_kept(self) -> Self {
+        Self { is_grant_kept: true, ..self }
+    }
+
+    /// Returns `true` if the error is marked with [`grant_kept`](Self::grant_kept).
+    #[must_use]
+    pub const fn is_grant_kept(&self) -> bool {
+        self.is_grant_kept
     }
 
     /// Adds advice on initialising a new server. `Display` prints it after the message.

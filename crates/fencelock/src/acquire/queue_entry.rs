@@ -317,7 +317,9 @@ impl QueueEntry {
             }
             // The store withdrew the grant and retired the token, except at a latch or barrier.
             Err(error)
-                if error.kind() == StoreErrorKind::NotAcknowledged && !pending.counts_once() =>
+                if error.kind() == StoreErrorKind::NotAcknowledged
+                    && !error.is_grant_kept()
+                    && !pending.counts_once() =>
             {
                 AttemptResult::UsedUp(pending.failed(error)?)
             }

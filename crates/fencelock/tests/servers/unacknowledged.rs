@@ -1,4 +1,4 @@
-//! Retries of latch steps and barrier arrivals that a replica did not acknowledge in time.
+//! Retries of hand-offs, latch steps and barrier arrivals that a replica did not acknowledge in time.
 
 use std::time::Duration;
 
@@ -30,4 +30,41 @@ async fn steps_and_arrivals_count_once() {
     let (first, second) = (first.expect("passed"), second.expect("passed"));
     assert_eq!(first.number(), second.number());
     assert_ne!(first.is_leader(), second.is_leader());
+}
+
+#[tokio::test]
+async fn a_waiter_keeps_its_turn_while_the_replica_stalls() {
+    let service = Replicated::without_sentinels(1);
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    let limit = Duration::from_secs(60);
+    let mutex = |settings: &str| {
+        let locks = fencelock::Client::builder(format!("{}{settings}", primary.url()));
+        locks.build().expect("a client").mutex("job").ttl(limit * 2).claim(limit).wait(limit)
+    };
+    let holder = mutex("").lock().await.expect("free");
+    let observer = fencelock::connect(primary.url()).await.expect("a client");
+    let mut waiters = Vec::new();
+    // The second waiter needs no acknowledgement, so it would take a withdrawn grant.
+    for settings in ["?replicas=1", ""] {
+        let mutex = mutex(settings);
+        waiters.push(tokio::spawn(async move { mutex.lock().await.expect("granted") }));
+        while !matches!(
+            observer.inspect("job").await.expect("a reply"),
+            fencelock::Inspection::Held(holder) if holder.waiting as usize == waiters.len()
+        ) {}
+    }
+    let monitor = primary.monitor();
+    replica.stop_signal();
+    let _ = holder.release().await;
+    // One request has time for fewer rounds than this.
+    let mut rounds = 0;
+    while rounds < 12 {
+        fencelock_store::rt::sleep(Duration::from_millis(10)).await;
+        rounds += monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
+        assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "after {rounds} rounds");
+    }
+    replica.cont();
+    for waiter in waiters {
+        let _ = waiter.await.expect("no panic").release().await;
+    }
 }

@@ -3,14 +3,14 @@
 //! Releases are not acknowledged. A release lost in a failover leaves the lock held until it
 //! expires, which does not violate mutual exclusion.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    HealRequest, Healed, LockName, Mode, Moment, RaiseFenceRequest, Raised, ReleaseRequest,
-    RenewRequest, Renewed, Wakeup,
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, Grant,
+    HealRequest, Healed, LockName, Mode, Moment, Novelty, RaiseFenceRequest, Raised,
+    ReleaseRequest, RenewRequest, Renewed, Wakeup,
 };
-use fencelock_store::{Outcome, Reply, Store, StoreError, StoreResult, WakeupSink};
+use fencelock_store::{Outcome, Reply, Store, StoreError, StoreErrorKind, StoreResult, WakeupSink};
 use futures_util::future::try_join_all;
 
 use super::RedisStore;
@@ -18,6 +18,9 @@ use crate::executor::{
     Executor,
     acknowledge::{Acknowledgement, Key},
 };
+
+/// The least time between the starts of two attempts to have one grant acknowledged.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Wraps a store that does not wait for acknowledgements.
 pub(crate) struct Acknowledged<'a> {
@@ -33,18 +36,35 @@ impl Acknowledged<'_> {
         request: &AcquireRequest,
         by: Moment,
     ) -> StoreResult<Acquired> {
+        let clock = &self.executor.clock;
+        let sent = clock.now();
         let reply = self.store.acquire(request, by).await?;
-        if !matches!(reply.answer, Acquired::Granted(_)) {
-            return Ok(reply);
-        }
-        let key = match request.mode {
-            // An open latch or barrier may have no key.
-            Mode::CountDown { .. } | Mode::Opening { .. } | Mode::Meeting { .. } => Key::Optional,
-            _ => Key::Required,
+        let Acquired::Granted(grant) = &reply.answer else { return Ok(reply) };
+        let (key, retry_for) = match request.mode {
+            // An open latch or barrier may have no key, and no position to lose.
+            Mode::CountDown { .. } | Mode::Opening { .. } | Mode::Meeting { .. } => {
+                (Key::Optional, Duration::ZERO)
+            }
+            _ => (Key::Required, self.retry_time(request, grant)),
         };
         let (name, server) = (request.names.first(), reply.incarnation.as_ref());
-        let Err(error) = self.by.confirm(self.executor, name, key, server, by).await else {
-            return Ok(reply);
+        let error = loop {
+            let start = clock.now();
+            let Err(error) = self.by.confirm(self.executor, name, key, server, by).await else {
+                return Ok(reply);
+            };
+            let took = clock.now().saturating_since(start).max(RETRY_INTERVAL);
+            let next = start.saturating_add(took);
+            if error.kind() != StoreErrorKind::NotAcknowledged
+                || next >= sent.saturating_add(retry_for)
+            {
+                break error;
+            }
+            if next.saturating_add(took.saturating_mul(2)) >= by {
+                // The claim outlasts this request, so the waiter continues with another.
+                return Err(unknown(error).grant_kept());
+            }
+            clock.sleep_until(next).await;
         };
         if matches!(request.mode, Mode::CountDown { .. } | Mode::Meeting { .. }) {
             // Others may already have passed, so this cannot be undone. A retry with the same token
@@ -60,6 +80,19 @@ impl Acknowledged<'_> {
             Err(_) => (Outcome::Unknown, "the lock may or may not have been released"),
         };
         Err(StoreError::new(error.kind(), outcome, format!("{error}; {what}")).with_source(error))
+    }
+
+    /// Returns how long to keep asking for the acknowledgement of a grant whose withdrawal would
+    /// cost a waiter its position. That ends with a third of the claim left for its renewal.
+    fn retry_time(&self, request: &AcquireRequest, grant: &Grant) -> Duration {
+        let has_position = self.store.capabilities().queue
+            && !request.barging
+            && (grant.novelty == Novelty::Repeated || grant.waiting > 0);
+        let Some(place) = request.place.filter(|_| has_position) else { return Duration::ZERO };
+        let claim = place.claim.as_duration();
+        // A waiter that finds the lock free gets its whole TTL instead of a claim.
+        let granted = if grant.remaining > claim { request.ttl.as_duration() } else { claim };
+        (claim / 3 * 2).saturating_sub(granted.saturating_sub(grant.remaining))
     }
 
     /// Renews leases, with one acknowledgement for the whole batch. An unacknowledged renewal is

@@ -121,7 +121,8 @@ impl RedisStoreBuilder {
     ///
     /// An acquire that is not acknowledged in time is released and fails with `NotAcknowledged`. An
     /// unacknowledged renewal keeps the previous deadline. A waiter that receives a hand-off
-    /// proceeds only after its own request is acknowledged.
+    /// proceeds only after its own request is acknowledged. It keeps trying for two thirds of its
+    /// claim before it releases the lock and loses its position.
     ///
     /// This adds one connection per runtime, and two round trips plus replication latency per
     /// grant.

@@ -11,7 +11,8 @@ use crate::support::{
 };
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, FencingToken, HealRequest, Healed,
-    Inspection, LockName, Mode, RaiseFenceRequest, Raised, Released, RenewRequest, Renewed, Wakeup,
+    Inspection, LockName, Mode, PlaceRequest, RaiseFenceRequest, Raised, Released, RenewRequest,
+    Renewed, Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink, rt};
@@ -207,7 +208,8 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
     let _ = take(&store, "k", holder).await;
     let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
     let subscription = hasty.listen(sink, soon(&hasty)).await.expect("it listens");
-    let waiter = queued_request("k", Some(subscription.listener));
+    let mut waiter = queued_request("k", Some(subscription.listener));
+    waiter.place = Some(PlaceRequest::new(ttl(4_000), Duration::from_secs(60)));
     let placed = hasty.acquire(&waiter, soon(&hasty)).await.expect("it answers").answer;
     assert!(matches!(placed, Acquired::Queued(_)), "{placed:?}");
     replica.stop_signal();
@@ -218,7 +220,11 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
         .await;
     let told = subscriber.received();
     assert!(!told.iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(_))), "{told:?}");
+    let monitor = primary.monitor();
     assert_rolled_back(&hasty.acquire(&waiter, soon(&hasty)).await.expect_err("frozen"));
+    // Each attempt takes 50 ms, and they end after two thirds of the claim.
+    let waits = monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
+    assert!(waits <= 54, "{waits}");
     assert!(is_free(primary, "k", Dialect::Native).await);
     replica.cont();
     let _ = take(&store, "k", token()).await;
