@@ -11,7 +11,7 @@ use std::{
 use fencelock_core::{Acquired, Released};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store, StoreErrorKind};
-use fencelock_testkit::{Authority, RedisCluster, RedisServer, Replicated};
+use fencelock_testkit::{Authority, FakeServer, RedisCluster, RedisServer, Replicated, Reply};
 use support::{Subscriber, queued_request, release, soon, store_at, take, token};
 use tracing::{Event, Metadata, field, span, subscriber::set_default};
 
@@ -175,4 +175,41 @@ async fn an_evicting_policy_draws_one_warning_per_store_in_every_topology() {
             assert_eq!(warnings, count, "{url} {limit} {policy}");
         }
     }
+}
+
+#[test]
+fn stray_characters_in_a_prefix_or_fence_key_draw_a_warning() {
+    let warnings = |dialect: Dialect, prefix: &str, query: &str| {
+        let traced = Traced::default();
+        let _guard = set_default(traced.clone());
+        let url = format!("redis://127.0.0.1:7/{query}").parse().expect("a URL");
+        let store = RedisStore::builder(url).dialect(dialect).prefix(prefix).build();
+        store.map(|_| traced.of("WARN fencelock_redis::prefix").len()).ok()
+    };
+    for prefix in ["app ", " app", "\"app\"", "'app'", "\u{feff}app", "app\u{a0}"] {
+        assert_eq!(warnings(Dialect::Native, prefix, ""), Some(1), "{prefix:?}");
+    }
+    for &dialect in Dialect::ALL.iter() {
+        let expected = (dialect != Dialect::Native).then_some(1);
+        assert_eq!(warnings(dialect, "app\r", ""), expected, "{dialect}");
+        assert_eq!(warnings(dialect, "Ann's app", ""), Some(0), "{dialect}");
+    }
+    assert_eq!(warnings(Dialect::RedislockFenced, "app", "?fence_key=*:n%20"), Some(1));
+}
+
+/// A stand-in gives Garnet's `INFO`, because no package has that server.
+#[tokio::test]
+async fn garnet_draws_one_warning() {
+    let traced = Traced::default();
+    let _guard = set_default(traced.clone());
+    let server = FakeServer::start(|args| match args[0].as_slice() {
+        b"INFO" => Reply::bulk("garnet_version:1.0.46\r\nredis_version:7.2.5\r\nrole:master\r\n"),
+        b"SET" => Reply::Null,
+        _ => Reply::Usual,
+    });
+    for _ in 0..2 {
+        let _ = take(&store_at(&server.url(), Dialect::Plain), "k", token()).await;
+    }
+    let warnings = traced.of("WARN fencelock_redis::server");
+    assert!(matches!(&warnings[..], [one] if one.contains("Garnet")), "{warnings:?}");
 }

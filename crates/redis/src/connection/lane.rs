@@ -23,6 +23,7 @@ use super::{
 use crate::{
     config::tls,
     error::{self, Broken, Failure},
+    notice,
     protocol::{
         command::Command,
         request::{Order, Request},
@@ -138,8 +139,12 @@ impl Lane {
         }
     }
 
-    /// Resets the backoff unless the server is a replica, which would cause a tight reconnect loop.
+    /// Warns of an unsafe server. Resets the backoff unless the server is a replica, which would
+    /// cause a tight reconnect loop.
     fn info_loaded(&self, link: &Link, at: &str) {
+        if link.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
+            notice::once(at, notice::GARNET);
+        }
         let mut backoff = self.backoff();
         match link.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
             Some(replica) => backoff.failed(replica.refusal(at)),

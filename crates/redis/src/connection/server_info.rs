@@ -43,6 +43,8 @@ pub(crate) struct ServerInfo {
     pub(crate) is_denied: bool,
     /// The eviction policy, if it can remove a held lock.
     pub(crate) eviction: Option<String>,
+    /// The server is Garnet, which also reports a supported Redis version.
+    pub(crate) is_garnet: bool,
 }
 
 impl ServerInfo {
@@ -91,6 +93,7 @@ impl ServerInfo {
             has_failed: false,
             is_denied: false,
             eviction: eviction::policy(field),
+            is_garnet: field("garnet_version").is_some(),
             replica: Replica::read(field),
             is_primary: field("role") == Some("master"),
             is_sentinel: mode == Some("sentinel"),

@@ -28,6 +28,13 @@ const PREFIX_BYTES_MAX: usize = 128;
 /// The native dialect's default prefix.
 pub(crate) const DEFAULT_PREFIX: &str = "fencelock:";
 
+/// Returns whether part of a key has characters that careless quoting or a CRLF file leaves behind.
+pub(crate) fn has_stray_characters(text: &str) -> bool {
+    let is_invisible = |c: char| c.is_control() || matches!(c, '\u{200b}' | '\u{feff}');
+    let is_padding = |c: char| c.is_whitespace() || "\"'`‘’“”".contains(c);
+    text.contains(is_invisible) || text.starts_with(is_padding) || text.ends_with(is_padding)
+}
+
 impl KeyMapping {
     /// Creates a native mapping. Returns `None` if the prefix violates [`PREFIX_LIMITS`].
     pub(crate) fn prefixed(prefix: &str) -> Option<Self> {

@@ -18,6 +18,8 @@ use crate::{
     },
     dialects::Dialect,
     executor::{Executor, acknowledge::Acknowledgement},
+    keys::has_stray_characters,
+    notice,
     topology::Topology,
 };
 
@@ -142,7 +144,8 @@ impl RedisStoreBuilder {
     /// Sets the key prefix.
     ///
     /// The default is `fencelock:` for the native dialect, empty for the plain dialect, and
-    /// otherwise the other library's prefix.
+    /// otherwise the other library's prefix. The prefix is used exactly as given, with a warning if
+    /// it starts or ends with a space or quote, or contains an invisible character.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
@@ -283,7 +286,17 @@ impl RedisStoreBuilder {
             ..Executor::new(connections, keys)
         });
         let prefix = self.prefix.map(Arc::from);
-        Ok(RedisStore { executor, url, dialect: self.dialect, prefix, acknowledgement })
+        let store = RedisStore { executor, url, dialect: self.dialect, prefix, acknowledgement };
+        // Trimming or refusing these would separate this client from others with the same setting.
+        for (text, warning) in [
+            (store.prefix.as_deref(), notice::STRAY_PREFIX),
+            (store.url.fence_key.as_deref(), notice::STRAY_FENCE_KEY),
+        ] {
+            if text.is_some_and(has_stray_characters) {
+                notice::once(&store.to_string(), warning);
+            }
+        }
+        Ok(store)
     }
 }
 
