@@ -45,6 +45,8 @@ pub(crate) struct ServerInfo {
     pub(crate) eviction: Option<String>,
     /// The server is Garnet, which also reports a supported Redis version.
     pub(crate) is_garnet: bool,
+    /// With `appendfsync everysec`, this version answers `WAITAOF` before it syncs the file.
+    pub(crate) confirms_before_sync: bool,
 }
 
 impl ServerInfo {
@@ -76,6 +78,10 @@ impl ServerInfo {
             (None, Some(version)) => old("redis", version, Self::LEAST_REDIS),
             (None, None) => None,
         };
+        let confirms_before_sync = match (field("valkey_version"), field("redis_version")) {
+            (Some(version), _) => major(version) >= Some(8),
+            (None, version) => matches!(version, Some("7.4.0" | "7.4.1" | "7.4.2")),
+        };
         // An invalid uptime means that the clock was set back. Assume that the server just started.
         let uptime = field("uptime_in_seconds").map(|text| text.parse().unwrap_or_default());
         // The server subtracts two times in whole seconds; add the fraction of the current one.
@@ -94,6 +100,7 @@ impl ServerInfo {
             is_denied: false,
             eviction: eviction::policy(field),
             is_garnet: field("garnet_version").is_some(),
+            confirms_before_sync,
             replica: Replica::read(field),
             is_primary: field("role") == Some("master"),
             is_sentinel: mode == Some("sentinel"),

@@ -30,10 +30,10 @@ use fencelock_store::{
         sync::{mpsc, oneshot},
     },
 };
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use redis::Value;
 
-use super::Executor;
+use super::{Executor, sync_policy::SyncPolicy};
 use crate::{
     config::url::Acknowledge,
     connection::{Connections, NoResponse, Response, ServerInfo},
@@ -84,11 +84,13 @@ struct Rounds {
     within: Duration,
     /// One connection per runtime, so the keeper's renewals do not queue behind callers.
     connections: Connections,
+    sync_policy: SyncPolicy,
 }
 
 impl Acknowledgement {
     pub(crate) fn new(level: Acknowledge, within: Duration, connections: Connections) -> Self {
-        Self { rounds: Arc::new(Rounds { level, within, connections }), queues: Mutex::default() }
+        let rounds = Rounds { level, within, connections, sync_policy: SyncPolicy::new() };
+        Self { rounds: Arc::new(rounds), queues: Mutex::default() }
     }
 
     pub(crate) fn close(&self) {
@@ -150,6 +152,8 @@ impl Rounds {
             grants.iter_mut().map(|grant| self.connections.execute(&mut grant.write, clock, end));
         let writes = join_all(writes).await;
         let within = self.within.min(end.saturating_since(clock.now()) / 4 * 3);
+        let early = writes.iter().flatten().find(|write| write.server_info.confirms_before_sync);
+        let early = early.map(|write| write.connection);
         let mut written = Vec::new();
         for (grant, write) in grants.into_iter().zip(writes) {
             match self.check_write(&grant, write, within) {
@@ -160,16 +164,26 @@ impl Rounds {
         if written.is_empty() {
             return;
         }
-        let counted = self.connections.execute(&mut self.wait(within), clock, end).await;
+        // The setting can change at any time, and reading it shares the round trip.
+        let policy = async {
+            match (early, self.level) {
+                (Some(connection), Acknowledge::Disk { .. }) => {
+                    self.sync_policy.check(&self.connections, connection, clock, end).await
+                }
+                _ => Ok(()),
+            }
+        };
+        let mut wait = self.wait(within);
+        let (policy, counted) = join(policy, self.connections.execute(&mut wait, clock, end)).await;
         for (grant, connection) in written {
             let result = match &counted {
                 // `WAIT` covers only the writes of its own connection.
                 Ok(counted) if counted.connection != connection => {
                     Err(self.missing(within, RECONNECTED))
                 }
-                Ok(counted) => {
+                Ok(counted) => policy.clone().map_err(StoreError::from).and_then(|()| {
                     self.check_count(&counted.value).map_err(|why| self.missing(within, &why))
-                }
+                }),
                 Err(NoResponse::Failed(failure)) => {
                     Err(self.failed(within, failure.clone().into()))
                 }

@@ -8,6 +8,7 @@ pub(crate) mod notifications;
 mod queue_hints;
 mod restart_guard;
 pub(crate) mod scan;
+mod sync_policy;
 
 use std::sync::{
     LazyLock, OnceLock,
