@@ -111,7 +111,11 @@ impl Target {
 
     /// Explains a timeout if the server's address or the credentials are still unknown.
     fn missing_prerequisite(&self) -> Option<StoreError> {
-        let (step, is_starting) = match dns::unresolved(&self.dialled(), &self.url.network) {
+        let dialled = self.dialled().clone();
+        // One Sentinel with an address is enough to proceed.
+        let is_needless = matches!(dialled, Endpoint::Sentinels(_)) && self.router.has_reports();
+        let unresolved = dns::unresolved(&dialled, &self.url.network).filter(|_| !is_needless);
+        let (step, is_starting) = match unresolved {
             Some((host, is_starting)) => (format!("the DNS lookup of {host}"), is_starting),
             None => {
                 let lookup = self.url.provider.as_ref()?.lookup();

@@ -87,13 +87,16 @@ impl Router {
     /// Adds what the Sentinels report, if any have replied, to a failure to connect.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
         let sentinels = self.state().sentinels.clone();
-        match sentinels.and_then(|sentinels| sentinels.status()) {
-            Some(status) => {
-                let message = format!("{} ({status})", failure.message);
-                Failure { message, is_answered: true, ..failure }
-            }
+        match sentinels {
+            Some(sentinels) => sentinels.explain(failure),
             None => failure,
         }
+    }
+
+    /// Returns whether any Sentinel reports on the service.
+    pub(super) fn has_reports(&self) -> bool {
+        let sentinels = self.state().sentinels.clone();
+        sentinels.is_some_and(|sentinels| sentinels.has_reports())
     }
 
     /// Returns the timeout for one connection attempt.

@@ -18,6 +18,7 @@ mod replies;
 mod restart_guard;
 mod script_cache;
 mod sentinel;
+mod stalled_failover;
 mod sync_policy;
 mod tls;
 mod tls_topologies;

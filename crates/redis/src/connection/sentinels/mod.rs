@@ -13,6 +13,7 @@
 //! The watchers run on their own thread, because an application may block its runtime. All stores
 //! of a process with the same URL share that thread.
 
+mod promotion;
 mod session;
 mod view;
 mod watcher;
@@ -135,13 +136,33 @@ impl Sentinels {
         Err(Failure { message, retire: true, ..error::unreachable("", "") })
     }
 
-    /// Describes the service for error messages, or returns `None` if no Sentinel reports on it.
-    pub(super) fn status(&self) -> Option<String> {
-        let view = lock(&self.shared.view);
-        view.is_complete(rt::boottime_now()).then(|| match &view.primary {
-            Some((host, port)) => format!("the Sentinels name {host}:{port} as the primary"),
-            None => "a failover is in progress".to_owned(),
-        })
+    /// Returns whether any Sentinel reports on the service.
+    pub(super) fn has_reports(&self) -> bool {
+        lock(&self.shared.view).is_complete(rt::boottime_now())
+    }
+
+    /// Adds what the Sentinels report to a failure. A running failover replaces its message,
+    /// because the primary may well be reachable.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        let (view, at) = (lock(&self.shared.view), &self.shared.at);
+        if !view.is_complete(rt::boottime_now()) {
+            return failure;
+        }
+        let is_outage = failure.kind == StoreErrorKind::Unavailable;
+        let message = match &view.primary {
+            Some((host, port)) if !view.is_promoting => {
+                format!("{} (the Sentinels name {host}:{port} as the primary)", failure.message)
+            }
+            Some((host, port)) if is_outage => format!(
+                "{at} is failing over, and {host}:{port} has not been promoted yet; check that \
+                 replica, because requests wait for it until Sentinel's failover-timeout"
+            ),
+            None if is_outage => {
+                format!("{at} is failing over, and no replica has been selected yet")
+            }
+            _ => format!("{} (a failover is in progress)", failure.message),
+        };
+        Failure { message, is_answered: true, ..failure }
     }
 
     /// Returns whether `place` is still the server to use.

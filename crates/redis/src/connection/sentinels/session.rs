@@ -8,7 +8,10 @@ use fencelock_store::{StoreErrorKind, rt};
 use futures_util::future::join_all;
 use redis::Value;
 
-use super::view::{Address, Phase, Report};
+use super::{
+    promotion::Promotion,
+    view::{Address, Phase, Report},
+};
 use crate::{
     config::url::RedisUrl,
     connection::{
@@ -105,7 +108,12 @@ impl<'a> Session<'a> {
     }
 
     /// Queries the state of the service. `known` supplies the phase where only events reveal it.
-    pub(super) async fn report(&self, known: Option<&Report>) -> Result<Report, Failure> {
+    pub(super) async fn report(
+        &self,
+        known: Option<&Report>,
+        promotion: &mut Promotion,
+    ) -> Result<Report, Failure> {
+        let asked = rt::boottime_now();
         // In this order, an old address is never paired with a new epoch.
         let (state, primary) = (self.send("MASTER"), self.send("GET-MASTER-ADDR-BY-NAME"));
         let state = self.reply(state).await?;
@@ -114,23 +122,43 @@ impl<'a> Session<'a> {
         let Some(epoch) = field(&state, "config-epoch").and_then(|epoch| epoch.parse().ok()) else {
             return Ok(Report { epoch: 0, primary, phase: known.unwrap_or(Phase::Stable) });
         };
-        let phase = match field(&state, "failover-state") {
+        let step = field(&state, "failover-state");
+        let phase = match step {
             None | Some("none" | "reconf_slaves" | "update_config") => Phase::Stable,
-            // An isolated Sentinel starts elections that it cannot win.
-            Some("wait_start") if !has_flag(&state, "force_failover") => Phase::Stable,
+            // An isolated Sentinel starts elections that it cannot win, and one in TILT mode accepts
+            // a forced failover without starting it. Two more steps precede any promotion.
+            Some("wait_start")
+                if !has_flag(&state, "force_failover") || !self.is_acting().await? =>
+            {
+                Phase::Stable
+            }
             Some("wait_start" | "select_slave") => Phase::Selecting,
-            Some(_) => match known {
-                Some(phase @ Phase::Promoting(_)) => phase,
-                _ => self.selected_replica().await?.map_or(Phase::Selecting, Phase::Promoting),
-            },
+            Some(step) => {
+                let replicas = self.reply(self.send("REPLICAS")).await?;
+                let mut replicas = reply::list(&replicas).unwrap_or_default().iter();
+                let selected = replicas.find(|replica| has_flag(replica, "promoted"));
+                let is_refused = step == "wait_promotion"
+                    && promotion.is_refused(selected.and_then(info_age), rt::boottime_now());
+                match (selected.and_then(address_of), known) {
+                    _ if is_refused => Phase::Stable,
+                    (Some(replica), _) | (None, Some(Phase::Promoting(replica))) => {
+                        Phase::Promoting(replica)
+                    }
+                    _ => Phase::Selecting,
+                }
+            }
         };
+        if step != Some("wait_promotion") {
+            promotion.idle(asked);
+        }
         Ok(Report { epoch, primary, phase })
     }
 
-    async fn selected_replica(&self) -> Result<Option<Address>, Failure> {
-        let replicas = self.reply(self.send("REPLICAS")).await?;
-        let mut replicas = reply::list(&replicas).unwrap_or_default().iter();
-        Ok(replicas.find(|replica| has_flag(replica, "promoted")).and_then(address_of))
+    /// Returns whether the Sentinel reports that it is not in TILT mode.
+    async fn is_acting(&self) -> Result<bool, Failure> {
+        let info = self.reply(self.pipe.send(Command::new("INFO").arg("sentinel"))).await?;
+        let info: String = redis::from_redis_value(info).unwrap_or_default();
+        Ok(info.lines().any(|line| line == "sentinel_tilt:0"))
     }
 
     fn primary(&self, value: &Value) -> Result<Address, Failure> {
@@ -206,6 +234,13 @@ fn field<'v>(instance: &'v Value, name: &str) -> Option<&'v str> {
 
 fn has_flag(instance: &Value, flag: &str) -> bool {
     field(instance, "flags").is_some_and(|flags| flags.split(',').any(|set| set == flag))
+}
+
+/// Returns how long ago a connected instance reported that it is a replica.
+fn info_age(instance: &Value) -> Option<Duration> {
+    let is_replica = matches!(field(instance, "role-reported"), Some("slave" | "replica"));
+    let age = field(instance, "info-refresh")?.parse().ok().map(Duration::from_millis);
+    age.filter(|_| is_replica && !has_flag(instance, "disconnected"))
 }
 
 fn address_of(instance: &Value) -> Option<Address> {

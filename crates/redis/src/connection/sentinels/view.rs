@@ -49,6 +49,8 @@ pub(super) struct View {
     pub(super) members: Vec<Member>,
     /// The server to use. `None` before the first report and while a replica is being selected.
     pub(super) primary: Option<Address>,
+    /// Whether `primary` is a replica that is yet to be promoted.
+    pub(super) is_promoting: bool,
     /// How long the fastest Sentinel took to report. The others get that much longer.
     latency: Option<Duration>,
 }
@@ -129,6 +131,7 @@ impl View {
             (report.epoch, &report.phase, switched, votes)
         });
         if let Some((report, _)) = newest {
+            self.is_promoting = matches!(report.phase, Phase::Promoting(_));
             self.primary = match &report.phase {
                 Phase::Stable => Some(report.primary.clone()),
                 Phase::Selecting => None,

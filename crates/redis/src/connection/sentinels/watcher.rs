@@ -7,6 +7,7 @@ use futures_util::future::join3;
 
 use super::{
     Shared,
+    promotion::Promotion,
     session::{Peer, Session},
     view::{Address, Phase},
 };
@@ -15,7 +16,7 @@ use crate::{error::Failure, notice};
 /// The polling period while subscribed. It detects dead connections and new Sentinels.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The polling period without events. A Sentinel needs at least two timer ticks of over 50 ms each
-/// between starting a failover and promoting a replica.
+/// between winning an election and promoting a replica.
 const POLL: Duration = Duration::from_millis(75);
 const RECONNECT: Duration = Duration::from_millis(500);
 /// Limits the connections that discovery can open.
@@ -53,9 +54,10 @@ async fn watch(
     if let Some(id) = id {
         session.verify(id).await?;
     }
+    let mut promotion = Promotion::default();
     // The subscription is sent first, so no event falls between it and the report.
     let (is_subscribed, peers, report) =
-        join3(session.subscribe(), session.peers(), session.report(None)).await;
+        join3(session.subscribe(), session.peers(), session.report(None, &mut promotion)).await;
     let mut report = report?;
     if !is_subscribed {
         notice::once(&shared.at, NO_EVENTS);
@@ -74,12 +76,13 @@ async fn watch(
                     discovered = rt::boottime_now();
                 }
             }
-            session.report(Some(&report)).await
+            session.report(Some(&report), &mut promotion).await
         };
         // An event cancels the query in flight, whose reply may be older than the event.
         (report, is_due) = rt::select! {
             biased;
             Some(event) = events.recv() => {
+                promotion.restart();
                 report.phase = event.unwrap_or(report.phase);
                 (report, true)
             }
