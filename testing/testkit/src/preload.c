@@ -1,6 +1,9 @@
 /* Disk and network faults for one process. This file is appended to clock.c. */
+#include <arpa/inet.h>
+#include <dlfcn.h>
 #include <errno.h>
 #include <limits.h>
+#include <netdb.h>
 #include <netinet/in.h>
 #include <stdio.h>
 #include <string.h>
@@ -59,4 +62,17 @@ int connect(int fd, const struct sockaddr *address, socklen_t length) {
         }
     }
     return (int)syscall(SYS_connect, fd, address, length);
+}
+
+/* With TESTKIT_DNS_DELAY_MS, every host name resolves to 127.0.0.1 after that long. */
+int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
+                struct addrinfo **found) {
+    __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+    const char *delay = getenv("TESTKIT_DNS_DELAY_MS");
+    if (delay != NULL && host != NULL && inet_addr(host) == INADDR_NONE) {
+        struct timespec left = {atol(delay) / 1000, atol(delay) % 1000 * 1000000};
+        while (nanosleep(&left, &left) != 0) continue;
+        host = "127.0.0.1";
+    }
+    return real(host, service, hints, found);
 }

@@ -4,6 +4,7 @@
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::{Proxy, RedisServer, ServerClock};
 
@@ -75,4 +76,10 @@ impl Drop for Isolation<'_> {
 pub fn redirect(command: &mut Command, server: &RedisServer, proxy: &Proxy) {
     let variable = format!("TESTKIT_REDIRECT_{}", server.port());
     command.env(variable, proxy.addr().trim_start_matches("127.0.0.1:"));
+}
+
+/// Makes every host name resolve to 127.0.0.1 after `delay`. The command also needs
+/// [`ServerClock::apply_to`].
+pub fn slow_dns(command: &mut Command, delay: Duration) {
+    command.env("TESTKIT_DNS_DELAY_MS", delay.as_millis().to_string());
 }

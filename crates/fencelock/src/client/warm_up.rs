@@ -29,14 +29,20 @@ impl Client {
         // Reserve part of the connect timeout for the caller's own request.
         let patience = settings.connect_timeout.saturating_sub(settings.request_timeout);
         let start = context.clock.now();
-        while settings.needs_warm_up && !context.was_reached() && context.check_open().is_ok() {
+        // A cluster counts as reached once a seed replies, but its nodes have names of their own.
+        let mut is_pending = false;
+        while settings.needs_warm_up
+            && (is_pending || !context.was_reached())
+            && context.check_open().is_ok()
+        {
             let by = context.call_limit(Moment::NEVER);
             let response = context.call(context.store.connect(by)).await;
             let Err(error) = response.result else { return };
             let now = context.clock.now();
             let is_worth_retrying = now.saturating_since(response.sent) >= SLOW_FAILURE
                 && now.saturating_since(start.max(context.last_pending())) < patience;
-            if !error.is_pending() && !is_worth_retrying {
+            is_pending = error.is_pending();
+            if !is_pending && !is_worth_retrying {
                 return;
             }
         }

@@ -16,6 +16,9 @@ use futures_util::future::BoxFuture;
 /// connect within a quorum's node timeout.
 const PATIENCE: Duration = Duration::from_millis(100);
 
+/// How long after a slow first fetch a timeout is still attributed to it.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
 pub(crate) struct Lookup<T> {
     source: Box<dyn Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync>,
     timeout: Duration,
@@ -25,6 +28,8 @@ pub(crate) struct Lookup<T> {
 struct State<T> {
     last_good: Option<T>,
     latest: Option<Fetch<T>>,
+    /// When the first good value arrived, if its fetch was slow.
+    slow_start_ended: Option<Moment>,
 }
 
 #[derive(Clone)]
@@ -55,7 +60,7 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
         timeout: Duration,
         source: impl Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let state = Mutex::new(State { last_good: None, latest: None });
+        let state = Mutex::new(State { last_good: None, latest: None, slow_start_ended: None });
         Arc::new(Self { source: Box::new(source), timeout, state })
     }
 
@@ -66,6 +71,19 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
     /// Returns whether the very first fetch is running.
     pub(crate) fn is_starting(&self) -> bool {
         self.state().latest.as_ref().is_some_and(|fetch| fetch.is_first && fetch.is_running())
+    }
+
+    /// Returns whether a slow first fetch has only just ended, leaving little time to connect.
+    pub(crate) fn has_just_started(&self) -> bool {
+        let ended = self.state().slow_start_ended;
+        ended.is_some_and(|ended| rt::boottime_now().saturating_since(ended) < CATCH_UP)
+    }
+
+    /// Starts the very first fetch without waiting for it. A failure is left for the next caller.
+    pub(crate) fn start(self: &Arc<Self>) {
+        if self.state().latest.is_none() {
+            let _retried_later = self.join();
+        }
     }
 
     /// Fetches the value, falling back to the last good one if that is slow or fails.
@@ -93,14 +111,19 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
             return Ok(fetch.clone());
         }
         let (sender, result) = watch::channel(None);
-        let deadline = rt::boottime_now().saturating_add(self.timeout);
+        let start = rt::boottime_now();
+        let deadline = start.saturating_add(self.timeout);
         let this = Arc::clone(self);
         let run = async move {
             let result = rt::timeout(this.timeout, (this.source)()).await;
             // A source that blocks can overrun its limit, and must not replace a newer value.
             let result = result.filter(|_| rt::boottime_now() < deadline);
             if let Some(Ok(value)) = &result {
-                this.state().last_good = Some(value.clone());
+                let (mut state, now) = (this.state(), rt::boottime_now());
+                let is_first = state.last_good.replace(value.clone()).is_none();
+                if is_first && now.saturating_since(start) > PATIENCE {
+                    state.slow_start_ended = Some(now);
+                }
             }
             sender.send_replace(Some(result.unwrap_or_else(|| Err(this.timed_out()))));
         };

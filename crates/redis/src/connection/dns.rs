@@ -77,20 +77,32 @@ pub(super) async fn resolve(
     Ok(Resolved { addresses, unconfirmed })
 }
 
-/// Returns a host of `endpoint` that has never resolved, and whether its first lookup is running.
+/// Returns a host of `endpoint` whose first lookup is running, with `true`. Otherwise returns a host
+/// with `false` if none of them has ever resolved.
 pub(super) fn unresolved<'e>(endpoint: &'e Endpoint, network: &Network) -> Option<(&'e str, bool)> {
-    let check = |host: &'e str| {
-        let lookup = host.parse::<IpAddr>().is_err().then(|| lookup(host, network))?;
-        lookup.last_good().is_none().then(|| (host, lookup.is_starting()))
-    };
+    let names: Vec<_> = names(endpoint, network).collect();
+    if let Some((host, _)) = names.iter().find(|(_, lookup)| lookup.is_starting()) {
+        return Some((host, true));
+    }
+    let has_address = names.len() < hosts(endpoint).len()
+        || names.iter().any(|(_, lookup)| lookup.last_good().is_some());
+    names.first().filter(|_| !has_address).map(|(host, _)| (*host, false))
+}
+
+/// Returns the hosts of a server or its Sentinels that need a lookup.
+pub(super) fn names<'e>(
+    endpoint: &'e Endpoint,
+    network: &Network,
+) -> impl Iterator<Item = (&'e str, HostLookup)> {
+    let names = hosts(endpoint).into_iter().filter(|host| host.parse::<IpAddr>().is_err());
+    names.map(|host| (host, lookup(host, network)))
+}
+
+fn hosts(endpoint: &Endpoint) -> Vec<&str> {
     match endpoint {
-        Endpoint::Tcp(host, _) => check(host),
-        Endpoint::Sentinels(service) => {
-            // One Sentinel with an address is enough to proceed.
-            let hosts = service.sentinels.iter().map(|(host, _)| check(host));
-            hosts.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|(_, is_first)| *is_first)
-        }
-        Endpoint::Unix(_) | Endpoint::Cluster(_) => None,
+        Endpoint::Tcp(host, _) => vec![host],
+        Endpoint::Sentinels(service) => service.sentinels.iter().map(|(host, _)| &**host).collect(),
+        Endpoint::Unix(_) | Endpoint::Cluster(_) => Vec::new(),
     }
 }
 

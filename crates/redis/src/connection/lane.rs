@@ -445,7 +445,8 @@ impl<'a> Call<'a> {
         });
         // The running attempt may still succeed, so even an earlier denial is transient here.
         let (kind, outcome) = (StoreErrorKind::Unavailable, timeout.outcome());
-        self.target.router.explain(Failure { kind, outcome, ..failure }).into()
+        let error = self.target.router.explain(Failure { kind, outcome, ..failure }).into();
+        if self.target.has_just_started() { StoreError::pending(error) } else { error }
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {

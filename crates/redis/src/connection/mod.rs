@@ -126,6 +126,14 @@ impl Target {
         let error = StoreError::unavailable(message);
         Some(if is_starting { error.pending() } else { error })
     }
+
+    /// Returns whether a slow first DNS lookup or credentials fetch has only just ended.
+    fn has_just_started(&self) -> bool {
+        let dialled = self.dialled().clone();
+        let hosts = [&self.url.endpoint, &dialled].map(|it| dns::names(it, &self.url.network));
+        hosts.into_iter().flatten().any(|(_, lookup)| lookup.has_just_started())
+            || self.url.provider.as_ref().is_some_and(|it| it.lookup().has_just_started())
+    }
 }
 
 impl Connections {
@@ -219,6 +227,14 @@ impl Connections {
     /// Abandons all connections because they lead to the wrong server. The next call reconnects.
     pub(crate) fn disconnect(&self) {
         self.target.router.disconnect(None);
+    }
+
+    /// Starts the first DNS lookup without connecting. Returns a [pending](StoreError::pending)
+    /// error while that or the first credentials fetch is running.
+    pub(crate) fn look_up(&self) -> Option<StoreError> {
+        let url = &self.target.url;
+        dns::names(&url.endpoint, &url.network).for_each(|(_, lookup)| lookup.start());
+        self.target.missing_prerequisite().filter(StoreError::is_pending)
     }
 
     /// Makes this runtime's next attempt open a new connection, even if the last one reached a

@@ -136,10 +136,15 @@ impl Cluster {
         by: Moment,
     ) -> Result<Response, StoreError> {
         let asked = self.follow_redirects(request, clock, by).await;
-        asked.map_err(|error| match self.shared.is_known.load(Ordering::Acquire) {
+        asked.map_err(|error| {
+            if !self.shared.is_known.load(Ordering::Acquire) {
+                return error;
+            }
+            // A refresh may have spent the time on another node's lookup.
+            let is_overdue = error.is_pending() || clock.now() >= by;
+            let is_pending = is_overdue && self.shared.look_up_primaries();
             // A node supplied the map, so at least part of the cluster is reachable.
-            true => error.of_a_part(),
-            false => error,
+            if is_pending { error.pending() } else { error }.of_a_part()
         })
     }
 

@@ -44,11 +44,13 @@ impl Shared {
     /// How long to wait for one node before trying another.
     const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-    /// Fetches the first map. Returns the last error if no node supplies one.
+    /// Fetches the first map. If no node supplies one, returns the last error, or a pending one
+    /// while a seed's first DNS lookup is running.
     pub(super) async fn load(&self, clock: &Clock, by: Moment) -> Result<(), StoreError> {
         let mut last = None;
-        for node in self.nodes.candidates(None, rt::chance()) {
-            match self.slots_of(&node, clock, by).await {
+        let seeds = self.nodes.candidates(None, rt::chance());
+        for node in &seeds {
+            match self.slots_of(node, clock, by).await {
                 Ok(map) => {
                     self.learn(map);
                     return Ok(());
@@ -59,7 +61,24 @@ impl Shared {
                 break;
             }
         }
-        Err(last.unwrap_or_else(|| error::overdue(&self.at, false)))
+        Err(self.look_up(seeds).or(last).unwrap_or_else(|| error::overdue(&self.at, false)))
+    }
+
+    /// Looks up all primaries, and returns whether a first lookup is running.
+    pub(super) fn look_up_primaries(&self) -> bool {
+        let primaries = self.primaries.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.look_up(primaries).is_some()
+    }
+
+    /// Starts the first DNS lookups of all `nodes`, so that slow ones overlap. Returns a pending
+    /// error while any of them is running.
+    fn look_up(&self, nodes: impl IntoIterator<Item = Address>) -> Option<StoreError> {
+        if self.closed.load(Ordering::Acquire) {
+            return None;
+        }
+        let nodes = nodes.into_iter().filter_map(|address| self.nodes.at(&address).ok());
+        let mut pending: Vec<_> = nodes.filter_map(|node| node.connections.look_up()).collect();
+        pending.pop()
     }
 
     /// Fetches a new map if one is due, trying `first` first and `failed` last.
