@@ -22,4 +22,5 @@ mod stalled_failover;
 mod sync_policy;
 mod tls;
 mod tls_topologies;
+mod unnamed_nodes;
 mod unpolled;

@@ -19,6 +19,7 @@ mod gate;
 mod layout;
 mod listeners;
 mod map;
+mod migration;
 mod nodes;
 mod redirect;
 mod refresh;
@@ -197,6 +198,12 @@ impl Cluster {
                 }
                 Redirect::Ask(to) => {
                     attempt.asking = Some(to);
+                    attempt.hops > Attempt::HOPS_AT_ONCE
+                }
+                Redirect::AskUnnamed { slot, port } => {
+                    let target = self.shared.migration_target(&node, (slot, port), clock, by);
+                    let target = Box::pin(target).await;
+                    attempt.asking = target.map_err(|error| attempt.overdue(error, self.at()))?;
                     attempt.hops > Attempt::HOPS_AT_ONCE
                 }
                 Redirect::Pause => true,

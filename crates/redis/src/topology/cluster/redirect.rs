@@ -12,6 +12,8 @@ pub(super) enum Redirect {
     Moved(u16, Address),
     /// The slot is migrating, and the key, if it exists, is on the target.
     Ask(Address),
+    /// Like `Ask`, for a target that lacks the preferred kind of endpoint. Only its port is given.
+    AskUnnamed { slot: u16, port: u16 },
     /// Retry on the same node after a pause. It is loading, or the keys are split by a migration.
     Pause,
     /// The node cannot serve the slot. Refresh the map first.
@@ -27,11 +29,16 @@ impl Redirect {
         let slot = words.next().and_then(|word| word.parse().ok());
         let to = words.next().and_then(|word| {
             let (host, port) = word.trim_end().rsplit_once(':')?;
-            Some(address(host, port.parse().ok()?, asked))
+            Some((host, port.parse().ok()?))
         });
         match code {
-            "MOVED" => slot.zip(to).map(|(slot, to)| Self::Moved(slot, to)),
-            "ASK" => to.map(Self::Ask),
+            "MOVED" | "ASK" => Some(match (code, slot?, to?) {
+                // The slot map has the node's other endpoints.
+                ("MOVED", _, ("?", _)) => Self::Lost,
+                ("MOVED", slot, (host, port)) => Self::Moved(slot, address(host, port, asked)),
+                (_, slot, ("?", port)) => Self::AskUnnamed { slot, port },
+                (_, _, (host, port)) => Self::Ask(address(host, port, asked)),
+            }),
             "TRYAGAIN" | "LOADING" => Some(Self::Pause),
             "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" => Some(Self::Lost),
             // This is the right node, so a new map would not help.
@@ -60,6 +67,8 @@ mod tests {
         assert_eq!(read("MOVED", "1 :6381"), Some(Redirect::Moved(1, at("h:6381"))));
         assert_eq!(read("MOVED", "1 ::1:6381"), Some(Redirect::Moved(1, at("::1:6381"))));
         assert_eq!(read("ASK", "3999 a.b:7"), Some(Redirect::Ask(at("a.b:7"))));
+        assert_eq!(read("ASK", "9 ?:7"), Some(Redirect::AskUnnamed { slot: 9, port: 7 }));
+        assert_eq!(read("MOVED", "9 ?:7"), Some(Redirect::Lost));
         assert_eq!(read("MOVED", "nonsense"), None);
         for code in ["TRYAGAIN", "LOADING"] {
             assert_eq!(read(code, "x"), Some(Redirect::Pause), "{code}");
