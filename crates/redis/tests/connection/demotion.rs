@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, InspectRequest, ListRequest, Mode, Moment};
+use fencelock_core::{
+    AcquireRequest, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, HealRequest,
+    InspectRequest, ListRequest, Mode, Moment, RaiseFenceRequest, RevokeRequest, SetLimitRequest,
+    ShortenRequest,
+};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Outcome, Store, StoreErrorKind};
-use fencelock_testkit::{RedisServer, Replicated, eventually};
+use fencelock_store::{Action, ConditionalRequest, Outcome, Store, StoreError, StoreErrorKind};
+use fencelock_testkit::{RedisServer, Replicated, eventually, port::ReservedPort};
 
 use crate::support::{
     DIALECTS, every_mode, granted, name, queued_request, release, renew, soon, store_at, take,
@@ -85,6 +89,101 @@ async fn reads_are_rejected_after_replicaof() {
 #[tokio::test]
 async fn reads_are_rejected_after_the_failover_command() {
     reads_are_rejected_after(|old, _| drop(old.cli(&["FAILOVER"]))).await;
+}
+
+/// Operations that write nothing if the server has no lease for their token.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Release,
+    BundledRelease,
+    ForceRelease,
+    Revoke,
+    IfHeld,
+    Shorten,
+    Exchange,
+    Downgrade,
+    RaiseFence,
+    Heal,
+    SetLimit,
+}
+
+impl Change {
+    const ALL: [Self; 11] = [
+        Self::Release,
+        Self::BundledRelease,
+        Self::ForceRelease,
+        Self::Revoke,
+        Self::IfHeld,
+        Self::Shorten,
+        Self::Exchange,
+        Self::Downgrade,
+        Self::RaiseFence,
+        Self::Heal,
+        Self::SetLimit,
+    ];
+
+    async fn run(self, store: &RedisStore, at: &str) -> Result<(), StoreError> {
+        let (lock, holder, lease, by) = (name(at), token(), ttl(30_000), soon(store));
+        match self {
+            Self::Release => release(store, at, holder).await.map(drop),
+            Self::BundledRelease => {
+                let all =
+                    futures_util::future::join_all((0..4).map(|_| release(store, at, token())));
+                all.await.into_iter().reduce(Result::or).expect("four results").map(drop)
+            }
+            Self::ForceRelease => {
+                store.force_release(&ForceReleaseRequest::new(lock), by).await.map(drop)
+            }
+            Self::Revoke => store.revoke(&RevokeRequest::new(lock), by).await.map(drop),
+            Self::IfHeld => {
+                let request = ConditionalRequest::new(lock, holder.into(), Action::Revoke);
+                store.if_held(&request, by).await.map(drop)
+            }
+            Self::Shorten => {
+                store.shorten(&ShortenRequest::new(lock, holder, lease), by).await.map(drop)
+            }
+            Self::Exchange => {
+                let request = ExchangeRequest::new(lock, holder, token(), lease);
+                store.exchange_token(&request, by).await.map(drop)
+            }
+            Self::Downgrade => {
+                store.downgrade(&DowngradeRequest::new(lock, holder), by).await.map(drop)
+            }
+            Self::RaiseFence => {
+                let fence = fencelock_core::FencingToken::new(7).expect("a fencing token");
+                store.raise_fence(&RaiseFenceRequest::new(lock, holder, fence), by).await.map(drop)
+            }
+            Self::Heal => store.heal(&HealRequest::new(lock, holder, lease), by).await.map(drop),
+            Self::SetLimit => store.set_limit(&SetLimitRequest::new(lock, 2), by).await.map(drop),
+        }
+    }
+}
+
+#[tokio::test]
+async fn changes_are_rejected_by_a_stale_replica_in_every_dialect() {
+    let (server, primary) = (RedisServer::start(), ReservedPort::draw());
+    for (store, mode) in every_mode(&server.url()) {
+        let mut held = AcquireRequest::new(name("held"), token(), ttl(300_000));
+        held.mode = mode;
+        let _ = granted(store.acquire(&held, soon(&store)).await);
+    }
+    let mut believed = Vec::new();
+    for (change, at) in Change::ALL.into_iter().flat_map(|it| [(it, "held"), (it, "free")]) {
+        // Each case has its own connection, so none learns of the demotion from another.
+        let stores = every_mode(&server.url());
+        for (store, _) in &stores {
+            store.connect(soon(store)).await.map(drop).expect("a primary");
+        }
+        server.cli(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+        for (store, mode) in &stores {
+            let result = change.run(store, at).await.map_err(|error| error.kind());
+            if !matches!(result, Err(StoreErrorKind::Unavailable | StoreErrorKind::Unsupported)) {
+                believed.push(format!("{} {mode:?} {change:?} {at}: {result:?}", store.dialect()));
+            }
+        }
+        server.cli(&["REPLICAOF", "NO", "ONE"]);
+    }
+    assert!(believed.is_empty(), "{believed:#?}");
 }
 
 #[tokio::test]
