@@ -9,6 +9,7 @@ mod fork;
 mod fork_blocking;
 mod fork_waiting;
 mod redislock;
+mod reentrant;
 mod registry;
 mod restart;
 mod sharing;

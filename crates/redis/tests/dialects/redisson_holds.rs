@@ -186,8 +186,9 @@ async fn releasing_an_expired_hold_subtracts_it_once() {
     let (server, store) = start();
     let (outer, middle, inner) = (hold(&store).await, hold(&store).await, short_hold(&store).await);
     server.clock().advance(Duration::from_secs(120));
-    assert_eq!(released(&store, inner).await, Released::Expired);
-    assert_ne!(released(&store, inner).await, Released::Held);
+    for _ in 0..2 {
+        assert_eq!(released(&store, inner).await, Released::Expired);
+    }
     assert_eq!(released(&store, middle).await, Released::Held);
     assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
     assert_eq!(released(&store, outer).await, Released::Held);

@@ -90,8 +90,8 @@ local granted = ttl
 for i = 1, count do
   local index = KEYS[2 * count + i]
   -- A token that returns after its hold expired must not be counted twice.
-  if owner then
-    remove_expired_hold(KEYS[i], KEYS[count + i], index)
+  if owner and remove_expired_hold(KEYS[i], KEYS[count + i], index) then
+    redis.call('HDEL', index, KEYS[count + i])
   end
   if redis.call('HINCRBY', KEYS[i], field, 1) == 1 then
     redis.call('PEXPIRE', KEYS[i], ttl)

@@ -2,8 +2,8 @@
 --
 -- Redisson's hash only counts an owner's holds. Each of ours also has a hold key, whose value is the
 -- owner and whose ttl is the lease. The index, a hash beside the lock, has these fields:
---   <hold key>  one for each of our holds, expired or not: '' if the lock counts it, and '?' if it
---               may belong to an earlier lock of the same owner
+--   <hold key>  one for each of our holds, expired or not: '' if the lock counts it, '?' if it may
+--               belong to an earlier lock of the same owner, 'x' if it expired and was subtracted
 --   limit       '<ms> <gap>', see validity_limit; 0 ms is no limit, and absent means '0 0'
 -- A hold key that is missing from the index was written by an older client, and is valid.
 --
@@ -66,10 +66,12 @@ local function is_last_live_hold(key, hold, index, owner)
   return is_counted and are_all_holds(key, index, owner, holds)
 end
 
--- Subtracts `hold` from the lock's count if it has expired. Returns whether it did.
+-- Subtracts `hold` from the lock's count if it has expired. Returns whether it is subtracted now,
+-- so that a repeated release gets the same reply.
 local function remove_expired_hold(key, hold, index)
-  if redis.call('HGET', index, hold) ~= '' or not has_expired(hold) then
-    return false
+  local state = redis.call('HGET', index, hold)
+  if state ~= '' or not has_expired(hold) then
+    return state == 'x'
   end
   -- Only a live hold names the owner, and so shows that the index belongs to this lock.
   local holds, owner = counted_holds(index), false
@@ -79,7 +81,9 @@ local function remove_expired_hold(key, hold, index)
   if not owner or not are_all_holds(key, index, owner, holds) then
     return false
   end
+  -- First, because a full server allows it and every write after it.
   redis.call('HDEL', index, hold)
+  redis.call('HSET', index, hold, 'x')
   redis.call('HINCRBY', key, owner, -1)
   return true
 end
