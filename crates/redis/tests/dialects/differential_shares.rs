@@ -5,7 +5,8 @@
 //! a reply to a contender may differ:
 //!
 //! - The remaining time may be too short.
-//! - The metadata may be that of any hold of a re-entrant owner.
+//! - The metadata may be that of any holder with the highest fencing token, which the holds of a
+//!   re-entrant owner or the parties of a barrier share.
 //! - The unattended flag may miss a change by a released version.
 
 use std::{cell::Cell, collections::HashMap, time::Duration};
@@ -95,6 +96,8 @@ fn modes() -> impl Strategy<Value = Vec<Mode>> {
         vec![permits(1), permits(1), permits(2), permits(3)],
         [vec![Mode::Shared; 7], vec![Mode::Exclusive]].concat(),
         [vec![owned("a"); 5], vec![owned("b"), Mode::Shared, Mode::Exclusive]].concat(),
+        vec![Mode::Meeting { parties: 10 }],
+        vec![Mode::CountDown { count: 20 }, Mode::Opening { count: 20 }],
     ])
 }
 
@@ -184,7 +187,11 @@ impl Pair<'_> {
             assert!(found.remaining <= exact.remaining, "{call:?}: {found:?}, {exact:?}");
             assert_ne!(found.remaining, Some(Duration::ZERO), "{call:?}");
             exact.remaining = exact.remaining.and(found.remaining);
-            if exact.sharing.as_ref().is_some_and(|sharing| sharing.owner.is_some()) {
+            let shares = self.table.record(&name("k")).map(|record| record.live_shares(self.now));
+            let mut shares = shares.into_iter().flatten();
+            if shares.any(|share| {
+                share.fencing_token == exact.fencing_token && share.metadata == found.metadata
+            }) {
                 exact.metadata = found.metadata.clone();
             }
             if !self.releases.is_empty() {
