@@ -40,6 +40,8 @@ pub(crate) enum Disagreement {
 /// The replies show how far to raise a token, so more attempts than this imply a competing client.
 pub(crate) const RAISES_MAX: u32 = 3;
 
+const PLACEHOLDER: StoreTime = StoreTime::from_micros(1);
+
 /// Returns the token to propose, or `None` if the range of tokens is exhausted.
 pub(crate) fn propose(quorum: &Quorum, request: &AcquireRequest, now: Moment) -> Option<Proposal> {
     if !quorum.can.fencing || !request.mode.is_exclusive() {
@@ -51,12 +53,22 @@ pub(crate) fn propose(quorum: &Quorum, request: &AcquireRequest, now: Moment) ->
     let time = time_of_nodes(quorum, now);
     // Nodes refuse a token that is ahead of their clocks, and this machine's clock may be. If their
     // replies will carry their time, propose the smallest token and raise it afterwards.
-    let guess = || match quorum.nodes.iter().all(|node| node.store.capabilities().store_time) {
-        true => StoreTime::from_micros(1),
+    let guess = || match nodes_report_time(quorum) {
+        true => PLACEHOLDER,
         false => rt::wall_now(),
     };
     let token = FencingToken::mint(None, request.floor, time.unwrap_or_else(guess))?;
     Some(Proposal { token: Some(token), is_guess: time.is_none() })
+}
+
+fn nodes_report_time(quorum: &Quorum) -> bool {
+    quorum.nodes.iter().all(|node| node.store.capabilities().store_time)
+}
+
+/// Returns `true` for the token that a new client proposes, and raises before it uses the lock.
+pub(crate) fn is_placeholder(quorum: &Quorum, token: FencingToken) -> bool {
+    let knows_time = matches!(quorum.clock, Clock::Monotonic | Clock::Manual(_));
+    token.as_u64() == PLACEHOLDER.as_micros() && !knows_time && nodes_report_time(quorum)
 }
 
 /// Returns the median of the nodes' clocks, if a majority is known, to outvote a wrong clock.

@@ -3,12 +3,16 @@
 //! A lock is free only if enough nodes are free to grant it. If the busy nodes disagree on the
 //! holder, the lock is reported as held by an unidentified holder. That is the normal state of a
 //! `RedissonRedLock`, which writes a different owner to each server.
+//!
+//! An exclusive holder's fencing token is reported only if a majority has accepted it. Until then
+//! the holder has just a `last_fence`.
 
 use std::{cmp::Reverse, time::Duration};
 
-use fencelock_core::{ForeignKind, Holder, Inspection, Owner, Proof};
+use fencelock_core::{Fence, FencingToken, ForeignKind, Holder, Inspection, Owner, Proof};
 
 use crate::{
+    fence,
     quorum::Quorum,
     round::NodeResult,
     tally::{answered, answers, failed, most_common},
@@ -19,7 +23,8 @@ type Views = [Option<NodeResult<Inspection>>];
 /// Returns whether the outstanding replies can no longer change the result.
 pub(crate) fn is_decided(quorum: &Quorum, views: &Views) -> bool {
     let leading = leading(views);
-    let agreeing = |one: &Holder| leading.iter().filter(|it| holds(it) == holds(one)).count();
+    let state = |holder: &Holder| (holds(holder), accepted_token(quorum, holder));
+    let agreeing = |one: &Holder| leading.iter().filter(|it| state(it) == state(one)).count();
     leading.iter().any(|holder| agreeing(holder) >= quorum.needed)
         || free(quorum, views) >= quorum.needed
         || foreign(views).count() > quorum.spare()
@@ -86,6 +91,13 @@ fn holds(holder: &Holder) -> u32 {
     holder.sharing.as_ref().map_or(1, |sharing| sharing.holders)
 }
 
+/// Returns the fencing token that a node accepted from an exclusive holder, unless it is about to
+/// be raised.
+fn accepted_token(quorum: &Quorum, holder: &Holder) -> Option<FencingToken> {
+    let is_own = holder.sharing.is_none() && !holder.fence_inherited;
+    holder.fencing_token.filter(|&token| is_own && !fence::is_placeholder(quorum, token))
+}
+
 /// Returns every view of the holder that has the most nodes.
 fn leading(views: &Views) -> Vec<&Holder> {
     let leader = most_common(holders(views).map(identity));
@@ -99,9 +111,15 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
     let mut holder = views[last_needed].clone();
     views.sort_by_key(|view| Reverse(view.remaining.unwrap_or(Duration::MAX)));
     holder.remaining = views[last_needed].remaining;
-    // On a tie, prefer the larger token: the other node has yet to apply a raise.
-    views.sort_by_key(|view| Reverse(view.fencing_token));
-    holder.fencing_token = most_common(views.iter().map(|view| view.fencing_token)).flatten();
+    holder.fencing_token = if holder.sharing.is_none() && quorum.can.fencing {
+        let accepted = views.iter().filter_map(|view| accepted_token(quorum, view));
+        fence::agreed(quorum, accepted.map(Fence::Token))
+    } else {
+        // On a tie, prefer the larger token: the other node has yet to apply a raise.
+        views.sort_by_key(|view| Reverse(view.fencing_token));
+        most_common(views.iter().map(|view| view.fencing_token)).flatten()
+    };
+    holder.fence_inherited = false;
     // A healed node must get the highest token that any node has.
     holder.last_fence =
         views.iter().filter_map(|view| view.last_fence.max(view.fencing_token)).max();

@@ -1,7 +1,8 @@
 //! Renews leases. A lease continues if a majority still had it and extended it.
 //!
 //! A node that lost the lease is healed afterwards, and counts from the next renewal. Without a
-//! majority the lease is lost, and its remaining copies are released.
+//! majority the lease is lost. Its remaining copies are released only if they exclude no other
+//! client, because the holder's work may still be running.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +17,7 @@ use crate::{
     release::Sweeping,
     round::{Late, NodeResult},
     sweeper::After,
-    tally::{answered, answers, majority, most_common, no_quorum, outcome},
+    tally::{answered, answers, count, majority, most_common, no_quorum, outcome},
 };
 
 /// A batch of renewals in flight.
@@ -102,7 +103,10 @@ async fn ask(
     let _first = renewal.standing.set(verdicts.iter().map(stands).collect());
     for (lease, verdict) in verdicts.iter().enumerate() {
         // A second release could overtake the holder's, which would then report a lost lease.
-        if matches!(verdict, Renewed::NotHeld(_)) && !renewal.in_flight[lease].is_releasing() {
+        if matches!(verdict, Renewed::NotHeld(_))
+            && !renewal.in_flight[lease].is_releasing()
+            && !renewal.remains_exclude(lease, results)
+        {
             renewal.release_remains(lease, results).await;
         }
     }
@@ -142,6 +146,14 @@ pub(crate) fn reason<'a>(replies: impl Iterator<Item = &'a NotHeld> + Clone) -> 
 }
 
 impl Renewal {
+    /// Returns `true` if the copies of a lost lease may still keep another client out: those of a
+    /// set's other names, or those on half of an even number of nodes.
+    fn remains_exclude(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) -> bool {
+        let missing =
+            count(results, |answers| matches!(answers.get(lease), Some(Renewed::NotHeld(_))));
+        self.batch[lease].names.len() > 1 || missing < self.quorum.needed
+    }
+
     /// Releases the remaining copies of a lost lease.
     async fn release_remains(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) {
         let (quorum, renewed) = (&self.quorum, &self.batch[lease]);

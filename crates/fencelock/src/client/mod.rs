@@ -218,9 +218,15 @@ impl Client {
         N: TryInto<LockName>,
         N::Error: fmt::Display,
     {
+        self.context().check_open()?;
+        let name = parse_name(name).map_err(Error::config)?;
+        Ok(self.inspect_token(name).await?.0)
+    }
+
+    /// Inspects a lock, and also returns whether a quorum has yet to confirm its fencing token.
+    pub(crate) async fn inspect_token(&self, name: LockName) -> Result<(Inspection, bool), Error> {
         let context = self.context();
         context.check_open()?;
-        let name = parse_name(name).map_err(Error::config)?;
         let names = Names::one(name.clone());
         let named = |error: Error| error.with_lock(&names, &context.display);
         let request = InspectRequest::new(name);
@@ -228,7 +234,9 @@ impl Client {
         let response = context.call(context.store.inspect(&request, by)).await;
         let reply = response.result.map_err(|error| named(Error::from_non_acquire(error)))?;
         let unknown = || named(Error::unexpected_reply());
-        Inspection::of(reply.answer).ok_or_else(unknown)
+        let is_unconfirmed = matches!(&reply.answer, fencelock_core::Inspection::Held(holder)
+            if holder.fencing_token.is_none() && holder.last_fence.is_some());
+        Ok((Inspection::of(reply.answer).ok_or_else(unknown)?, is_unconfirmed))
     }
 
     /// Asks the store whether a name is locked by anyone. A foreign value counts as locked.

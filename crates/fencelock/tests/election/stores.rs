@@ -29,7 +29,6 @@ async fn within<F: Future>(what: &str, future: F) -> F::Output {
 async fn three_candidates_and_an_observer(clients: [Client; 4]) {
     let [observer, candidates @ ..] = clients;
     let what = observer.store_display();
-    let is_quorum = what.starts_with("quorum");
     let mut observation = observer.election("job").observe().every(Duration::from_millis(50));
     let (led, mut leaders) = mpsc::unbounded_channel::<Term>();
     let (tell, told) = watch::channel::<Vec<Term>>(Vec::new());
@@ -60,9 +59,7 @@ async fn three_candidates_and_an_observer(clients: [Client; 4]) {
             // On a busy machine a look may fail: that is an item of its own, and the stream goes on.
             let item = observation.next().await.expect("a stream");
             if let Ok(Observed::Leader(leader)) = item {
-                // A new quorum client proposes the term 1, and raises it before it leads.
-                let is_proposal = is_quorum && leader.term.is_some_and(|term| term.as_u64() == 1);
-                assert!(leader.since.is_some() || is_proposal, "{what}: {leader:?} has no start");
+                assert!(leader.since.is_some(), "{what}: {leader:?} has no start");
                 tell.send_modify(|told| told.push((leader.term, leader.info)));
             }
         }
@@ -79,15 +76,11 @@ async fn three_candidates_and_an_observer(clients: [Client; 4]) {
     let had: Vec<Term> = std::iter::from_fn(|| leaders.try_recv().ok()).collect();
     assert!(had.len() >= 3, "{what}: {had:?}");
     let mut seen = told.borrow().clone();
-    if is_quorum {
-        // A quorum can also show a term that only a minority has, and that no leader uses.
-        seen.retain(|term| had.contains(term));
-    }
-    assert!(seen.windows(2).all(|pair| pair[0].0 <= pair[1].0), "{what}: {seen:?}");
+    // The state after an error is yielded again, even if it is unchanged.
     seen.dedup();
-    seen.retain(|term| had.contains(term));
-    assert_eq!(seen, had, "{what}");
-    assert!(seen.windows(2).all(|pair| pair[0].0 < pair[1].0), "{what}: {seen:?}");
+    assert!(seen.is_sorted_by(|earlier, later| earlier.0 < later.0), "{what}: {seen:?}");
+    let mut seen = seen.iter();
+    assert!(had.iter().all(|term| seen.any(|seen| seen == term)), "{what}: {had:?} was missed");
     assert!(matches!(observer.inspect("job").await.unwrap(), Inspection::Free { .. }), "{what}");
 }
 

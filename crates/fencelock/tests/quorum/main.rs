@@ -7,6 +7,7 @@ mod timing;
 mod wakeups;
 
 #[cfg(feature = "redis")]
+mod observer;
 mod redisson;
 #[cfg(feature = "redis")]
 mod reentrant;

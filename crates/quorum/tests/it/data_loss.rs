@@ -4,7 +4,8 @@
 use fencelock_store::{
     Fault, Store as _, StoreErrorKind, Verb,
     core::{
-        Acquired, FencingToken, InspectRequest, Inspection, RaiseFenceRequest, Raised, Renewed,
+        Acquired, FencingToken, InspectRequest, Inspection, LockName, Names, RaiseFenceRequest,
+        Raised, RenewRequest, Renewed,
     },
     rt,
 };
@@ -193,4 +194,25 @@ async fn fencing_tokens_grow_though_nodes_forgot_theirs() {
         world.nodes[round % 3].inner().forget();
         world.clock.advance(ms(1));
     }
+}
+
+#[tokio::test]
+async fn lost_lease_stays_on_half_of_the_nodes() {
+    let (world, token) = (World::new(4), rt::fresh_token());
+    world.occupy(2, token).await;
+    world.occupy(3, token).await;
+    assert!(matches!(world.renew(token).await, Ok(Renewed::NotHeld(_))));
+    assert!(world.nodes.iter().all(|node| node.calls(Verb::Release) == 0));
+    assert_eq!(world.held_on(token), [2, 3]);
+}
+
+#[tokio::test]
+async fn partly_lost_set_keeps_its_other_names() {
+    let (world, token) = (World::new(3), rt::fresh_token());
+    world.hold(token).await;
+    let names = Names::new([name(), LockName::new("lost").expect("a name")]).expect("two names");
+    let batch = [RenewRequest::new(names, token, request(token).ttl)];
+    let reply = world.store.renew(&batch, world.by()).await.expect("all nodes reply");
+    assert!(matches!(reply.answer[..], [Renewed::NotHeld(_)]));
+    assert!(world.nodes.iter().all(|node| node.calls(Verb::Release) == 0));
 }

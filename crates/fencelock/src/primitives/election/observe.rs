@@ -66,8 +66,9 @@ pub enum Observed {
 /// after an error is always yielded, even if unchanged. The stream ends after a permanent error,
 /// such as an invalid name or a closed client.
 ///
-/// Terms appear in increasing order as long as the store loses no records. A quorum can also show
-/// a term that only a minority has, which may be lower or higher than the leader's own.
+/// Terms appear in increasing order as long as the store loses no records. On a quorum, a term
+/// appears only once a majority of the nodes confirm it. If they still do not after a few more
+/// queries, the stream yields a `NoQuorum` error.
 ///
 /// # Examples
 ///
@@ -209,7 +210,7 @@ impl Poller {
             self.over = true;
             Error::config(what)
         })?;
-        let seen = self.client.inspect(name.clone()).await.and_then(|seen| match seen {
+        let seen = self.inspect(&name).await.and_then(|seen| match seen {
             Inspection::Held(holder) => Ok(Some(holder)),
             Inspection::Free { .. } => Ok(None),
             Inspection::Foreign(kind) => {
@@ -237,6 +238,20 @@ impl Poller {
         // A quorum whose nodes disagree on the holder reports no token, and has no leader.
         let leading = seen?.filter(leads).filter(|holder| holder.token_hash.is_some());
         Ok(leading.map_or(Observed::Vacant, |holder| Observed::Leader(leader(holder))))
+    }
+
+    /// Inspects the lock, allowing time for a new leader to write its term to a quorum's nodes.
+    async fn inspect(&self, name: &LockName) -> Result<Inspection, Error> {
+        let clock = self.client.clock();
+        for attempt in 0..TERM_ATTEMPTS {
+            clock.sleep_until(clock.now().saturating_add(SHORTEST_PAUSE * attempt)).await;
+            if let (seen, false) = self.client.inspect_token(name.clone()).await? {
+                return Ok(seen);
+            }
+        }
+        let what = "cannot determine the leader: no majority of the nodes confirms its term";
+        Err(Error::new(ErrorKind::NoQuorum, what)
+            .with_lock(&Names::one(name.clone()), &self.client.context().display))
     }
 }
 
@@ -292,6 +307,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(40);
 /// The first waiter retries at the expiry, and becomes leader one round trip later.
 const AFTER_LEASE_END: Duration = Duration::from_millis(10);
+/// The attempts span 400 ms, which covers the round trip of a raise.
+const TERM_ATTEMPTS: u32 = 5;
 /// Limits the load from observers during an outage.
 const LONGEST_FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
