@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use fencelock_core::{InspectRequest, Inspection, LockName, Moment, Names};
+use fencelock_core::{InspectRequest, Inspection, LockName, Names};
 use fencelock_store::{Action, Conditional, ConditionalRequest};
 
+use super::one_shot;
 use crate::{
     engine::Context,
     types::{Error, ErrorKind, HolderView, hash},
@@ -28,16 +29,16 @@ pub(crate) async fn if_held(
         ));
     };
     let names = Names::one(name.clone());
-    let named = |error| Error::from_non_acquire(error).with_lock(&names, &context.display);
-    let by = || context.call_limit(Moment::NEVER);
+    let named = |error: Error| error.with_names(&names);
     // A view has only the token's hash, and the store compares the token itself.
     let inspect = InspectRequest::new(name);
-    let state = context.call(context.store.inspect(&inspect, by())).await.result.map_err(named)?;
-    let proof = match state.answer {
+    let state =
+        one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
+    let proof = match state {
         Inspection::Held(holder) => holder.proof.filter(|proof| hash(proof.reveal()) == *expected),
         _ => None,
     };
     let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
     let request = ConditionalRequest::new(inspect.name, proof, action);
-    Ok(context.call(context.store.if_held(&request, by())).await.result.map_err(named)?.answer)
+    one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
 }

@@ -2,10 +2,10 @@
 
 use std::{fmt, sync::Arc};
 
-use fencelock_core::{ForceReleaseRequest, Forced, LockName, Moment, Names};
+use fencelock_core::{ForceReleaseRequest, Forced, LockName, Names};
 use fencelock_store::{Action, Conditional};
 
-use super::conditional;
+use super::{conditional, one_shot};
 use crate::{
     engine::Context,
     types::{Error, ErrorKind, HolderView},
@@ -58,9 +58,8 @@ impl<'a> Danger<'a> {
         let named = |error: Error| error.with_lock(&names, &context.display);
         let mut request = ForceReleaseRequest::new(name);
         request.retain = context.settings.retain;
-        let by = context.call_limit(Moment::NEVER);
-        let response = context.call(context.store.force_release(&request, by)).await;
-        match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
+        let forced = one_shot::write(context, |by| context.store.force_release(&request, by));
+        match forced.await.map_err(named)? {
             Forced::Removed(holder) => Ok(Some(HolderView::of(&holder))),
             Forced::WasFree => Ok(None),
             Forced::Foreign(kind) => {

@@ -7,6 +7,7 @@ mod danger;
 pub mod fuzz;
 #[cfg(feature = "redis")]
 mod initialise;
+mod one_shot;
 #[cfg(feature = "quorum")]
 mod quorum;
 #[cfg(feature = "redis")]
@@ -18,7 +19,7 @@ mod warm_up;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use fencelock_core::{InspectRequest, LockName, Moment, Names, Token};
+use fencelock_core::{InspectRequest, LockName, Names, Token};
 use fencelock_store::{Action, Capabilities, Clock, Conditional, Store};
 
 #[cfg(feature = "redis")]
@@ -129,12 +130,7 @@ impl Client {
     pub async fn connect_now(&self) -> Result<(), Error> {
         let context = self.context();
         context.check_open()?;
-        let by = context.call_limit(Moment::NEVER);
-        let response = context.call(context.store.connect(by)).await;
-        response
-            .result
-            .map(|reply| reply.answer)
-            .map_err(|error| Error::from_non_acquire(error).with_store(&context.display))
+        one_shot::read(context, |by| context.store.connect(by)).await
     }
 
     /// Returns a handle to an existing lease, identified by its token.
@@ -230,13 +226,13 @@ impl Client {
         let names = Names::one(name.clone());
         let named = |error: Error| error.with_lock(&names, &context.display);
         let request = InspectRequest::new(name);
-        let by = context.call_limit(Moment::NEVER);
-        let response = context.call(context.store.inspect(&request, by)).await;
-        let reply = response.result.map_err(|error| named(Error::from_non_acquire(error)))?;
+        let seen = one_shot::read(context, |by| context.store.inspect(&request, by))
+            .await
+            .map_err(named)?;
         let unknown = || named(Error::unexpected_reply());
-        let is_unconfirmed = matches!(&reply.answer, fencelock_core::Inspection::Held(holder)
+        let is_unconfirmed = matches!(&seen, fencelock_core::Inspection::Held(holder)
             if holder.fencing_token.is_none() && holder.last_fence.is_some());
-        Ok((Inspection::of(reply.answer).ok_or_else(unknown)?, is_unconfirmed))
+        Ok((Inspection::of(seen).ok_or_else(unknown)?, is_unconfirmed))
     }
 
     /// Asks the store whether a name is locked by anyone. A foreign value counts as locked.

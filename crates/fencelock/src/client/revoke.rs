@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{InspectRequest, LockName, Moment, Names, RevokeRequest};
 
+use super::one_shot;
 use crate::{
     engine::Context,
     types::{Error, ErrorKind, HolderView, Inspection},
@@ -28,9 +29,7 @@ pub(crate) async fn revoke(context: &Arc<Context>, name: LockName) -> Result<Rev
     let names = Names::one(name.clone());
     let named = |error: Error| error.with_lock(&names, &context.display);
     let request = RevokeRequest::new(name);
-    let by = context.call_limit(Moment::NEVER);
-    let response = context.call(context.store.revoke(&request, by)).await;
-    match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
+    match one_shot::write(context, |by| context.store.revoke(&request, by)).await.map_err(named)? {
         fencelock_core::Revoked::Requested(holder) => {
             Ok(Revoked::Requested(HolderView::of(&holder)))
         }

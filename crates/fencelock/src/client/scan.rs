@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use fencelock_core::{ListRequest, LockName, Moment};
+use fencelock_core::{ListRequest, LockName};
 
+use super::one_shot;
 use crate::{
     engine::Context,
     types::{Error, ErrorKind, Inspection},
@@ -44,12 +45,7 @@ impl Scan {
         }
         let context = &self.context;
         context.check_open()?;
-        let by = context.call_limit(Moment::NEVER);
-        let call = context.call(context.store.list(&self.request, by)).await;
-        let page = call
-            .result
-            .map_err(|error| Error::from_non_acquire(error).with_store(&context.display))?
-            .answer;
+        let page = one_shot::read(context, |by| context.store.list(&self.request, by)).await?;
         self.is_done = page.next.is_none();
         self.request.cursor = page.next;
         let locks = page.locks.into_iter();

@@ -15,6 +15,7 @@ mod loss;
 mod loss_log;
 mod mass_release;
 mod of_mutex;
+mod one_shot;
 mod outages;
 mod ownership;
 mod queue_faults;

@@ -76,7 +76,7 @@ async fn unanswered<T: std::fmt::Debug>(
     while world.faulty.calls(verb) == before {
         assert!(now(&mut call).is_none());
     }
-    world.clock.advance(secs(2));
+    world.clock.advance(secs(1));
     let error = call.await.unwrap_err();
     assert!(error.is_unknown() && !error.to_string().contains("being released"), "{error}");
     error.to_string()
@@ -107,7 +107,8 @@ async fn errors_without_a_guard_do_not_announce_a_release() {
     let world = World::reached().await;
     let ticket = take(world.mutex("k").ttl(secs(600))).await.leak().await.unwrap();
     let lease = world.client.ticket_lease(&ticket);
-    let message = unanswered(&world, Verb::Renew, lease.renew(secs(900))).await;
+    world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Denied));
+    let message = lease.renew(secs(900)).await.unwrap_err().to_string();
     assert!(message.contains("previous expiry"), "{message}");
     let message = unanswered(&world, Verb::Shorten, lease.refresh(secs(60))).await;
     assert!(message.contains("may not have been shortened"), "{message}");

@@ -1,6 +1,7 @@
 //! The keeper thread's event loop.
 //!
-//! The loop waits for the store only to close it. It spawns each renewal batch and release as a task.
+//! The loop spawns each renewal batch and release as a task, and waits for the store only to close
+//! it.
 
 use std::{
     future::{Future, poll_fn},
