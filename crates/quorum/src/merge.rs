@@ -4,8 +4,9 @@
 //! holder, the lock is reported as held by an unidentified holder. That is the normal state of a
 //! `RedissonRedLock`, which writes a different owner to each server.
 //!
-//! An exclusive holder's fencing token is reported only if a majority has accepted it. Until then
-//! the holder has just a `last_fence`.
+//! An exclusive holder's fencing token is reported only if a majority has it. Until then the holder
+//! has just a `last_fence`. The token counts as inherited unless a majority accepted it from this
+//! holder.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -23,7 +24,7 @@ type Views = [Option<NodeResult<Inspection>>];
 /// Returns whether the outstanding replies can no longer change the result.
 pub(crate) fn is_decided(quorum: &Quorum, views: &Views) -> bool {
     let leading = leading(views);
-    let state = |holder: &Holder| (holds(holder), accepted_token(quorum, holder));
+    let state = |holder: &Holder| (holds(holder), token(quorum, holder), holder.fence_inherited);
     let agreeing = |one: &Holder| leading.iter().filter(|it| state(it) == state(one)).count();
     leading.iter().any(|holder| agreeing(holder) >= quorum.needed)
         || free(quorum, views) >= quorum.needed
@@ -91,11 +92,15 @@ fn holds(holder: &Holder) -> u32 {
     holder.sharing.as_ref().map_or(1, |sharing| sharing.holders)
 }
 
-/// Returns the fencing token that a node accepted from an exclusive holder, unless it is about to
-/// be raised.
-fn accepted_token(quorum: &Quorum, holder: &Holder) -> Option<FencingToken> {
-    let is_own = holder.sharing.is_none() && !holder.fence_inherited;
-    holder.fencing_token.filter(|&token| is_own && !fence::is_placeholder(quorum, token))
+/// Returns an exclusive holder's fencing token on one node, unless it is a placeholder.
+fn token(quorum: &Quorum, holder: &Holder) -> Option<FencingToken> {
+    let is_exclusive = holder.sharing.is_none();
+    holder.fencing_token.filter(|&token| is_exclusive && !fence::is_placeholder(quorum, token))
+}
+
+/// Returns the fencing token that a majority of the nodes show.
+fn majority_token(quorum: &Quorum, views: &[&Holder]) -> Option<FencingToken> {
+    fence::agreed(quorum, views.iter().filter_map(|view| token(quorum, view)).map(Fence::Token))
 }
 
 /// Returns every view of the holder that has the most nodes.
@@ -111,15 +116,15 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
     let mut holder = views[last_needed].clone();
     views.sort_by_key(|view| Reverse(view.remaining.unwrap_or(Duration::MAX)));
     holder.remaining = views[last_needed].remaining;
-    holder.fencing_token = if holder.sharing.is_none() && quorum.can.fencing {
-        let accepted = views.iter().filter_map(|view| accepted_token(quorum, view));
-        fence::agreed(quorum, accepted.map(Fence::Token))
+    if holder.sharing.is_none() && quorum.can.fencing {
+        let accepted: Vec<_> = views.iter().copied().filter(|view| !view.fence_inherited).collect();
+        holder.fencing_token = majority_token(quorum, &views);
+        holder.fence_inherited = holder.fencing_token != majority_token(quorum, &accepted);
     } else {
         // On a tie, prefer the larger token: the other node has yet to apply a raise.
         views.sort_by_key(|view| Reverse(view.fencing_token));
-        most_common(views.iter().map(|view| view.fencing_token)).flatten()
-    };
-    holder.fence_inherited = false;
+        holder.fencing_token = most_common(views.iter().map(|view| view.fencing_token)).flatten();
+    }
     // A healed node must get the highest token that any node has.
     holder.last_fence =
         views.iter().filter_map(|view| view.last_fence.max(view.fencing_token)).max();

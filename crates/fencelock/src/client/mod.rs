@@ -231,7 +231,7 @@ impl Client {
             .map_err(named)?;
         let unknown = || named(Error::unexpected_reply());
         let is_unconfirmed = matches!(&seen, fencelock_core::Inspection::Held(holder)
-            if holder.fencing_token.is_none() && holder.last_fence.is_some());
+            if holder.fence_inherited || holder.fencing_token.is_none() && holder.last_fence.is_some());
         Ok((Inspection::of(seen).ok_or_else(unknown)?, is_unconfirmed))
     }
 
