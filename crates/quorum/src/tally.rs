@@ -97,6 +97,9 @@ pub(crate) fn no_quorum<A>(
     if errors.clone().any(StoreError::is_pending) {
         error = error.pending();
     }
+    if errors.clone().filter(|error| error.is_login_rejected()).count() > quorum.spare() {
+        error = error.login_rejected();
+    }
     if let Some(advice) = errors.find_map(StoreError::init_advice) {
         error = error.with_init_advice(advice);
     }

@@ -51,6 +51,9 @@ impl From<Failure> for StoreError {
         if failure.is_too_soon {
             error = error.of_a_part();
         }
+        if error.is_passing() && failure.cause.starts_with("WRONGPASS") {
+            error = error.login_rejected();
+        }
         if failure.cause.is_empty() { error } else { error.with_source(Cause(failure.cause)) }
     }
 }

@@ -53,6 +53,7 @@ pub struct StoreError {
     is_pending: bool,
     is_answered: bool,
     is_grant_kept: bool,
+    is_login_rejected: bool,
     init_advice: Option<Box<str>>,
 }
 
@@ -73,6 +74,7 @@ impl StoreError {
             is_pending: false,
             is_answered: false,
             is_grant_kept: false,
+            is_login_rejected: false,
             init_advice: None,
         }
     }
@@ -130,6 +132,19 @@ impl StoreError {
     #[must_use]
     pub const fn is_grant_kept(&self) -> bool {
         self.is_grant_kept
+    }
+
+    /// Records that a transient error is a rejected password whose source may lag behind a rotation.
+    /// Waiters retry it, and a call that ends with it reports a denial.
+    #[must_use]
+    pub fn login_rejected(self) -> Self {
+        Self { is_login_rejected: true, ..self }
+    }
+
+    /// Returns `true` if the error is marked with [`login_rejected`](Self::login_rejected).
+    #[must_use]
+    pub const fn is_login_rejected(&self) -> bool {
+        self.is_login_rejected
     }
 
     /// Adds advice on initialising a new server. `Display` prints it after the message.

@@ -360,6 +360,9 @@ impl Context {
                 if let Some(advice) = previous.init_advice() {
                     error = error.with_init_advice(advice);
                 }
+                if previous.is_login_rejected() {
+                    error = error.login_rejected();
+                }
                 error.with_source(previous)
             }
             _ => last,

@@ -113,6 +113,7 @@ impl Error {
     /// The one place where failures of stores become errors of this crate.
     pub(crate) fn from_store(error: StoreError) -> Self {
         let kind = match (error.kind(), error.outcome()) {
+            _ if error.is_login_rejected() => ErrorKind::Denied,
             (StoreErrorKind::Unavailable, Outcome::NotDone) => ErrorKind::Unavailable,
             (StoreErrorKind::Unavailable, Outcome::Unknown) => ErrorKind::Unknown,
             (StoreErrorKind::NoQuorum, Outcome::NotDone) => ErrorKind::NoQuorum,
@@ -269,6 +270,9 @@ impl Error {
             | ErrorKind::QueueFull
             | ErrorKind::TooLate
             | ErrorKind::Unknown => RetryAdvice::Later,
+            ErrorKind::Denied if self.store_error().is_some_and(StoreError::is_login_rejected) => {
+                RetryAdvice::Later
+            }
             ErrorKind::Lost => RetryAdvice::Acquire,
             _ => RetryAdvice::Never,
         }
@@ -323,7 +327,11 @@ impl Error {
     /// [restart guard](crate::RestartGuard) refused the request.
     #[must_use]
     pub fn init_advice(&self) -> Option<&str> {
-        self.0.source.as_ref()?.downcast_ref::<StoreError>()?.init_advice()
+        self.store_error()?.init_advice()
+    }
+
+    fn store_error(&self) -> Option<&StoreError> {
+        self.0.source.as_ref()?.downcast_ref()
     }
 
     /// Returns `true` if the wait limit expired while the lock was busy.

@@ -3,6 +3,7 @@
 
 mod chosen_tokens;
 mod cluster;
+mod credentials;
 mod exit;
 mod failover;
 mod fork;

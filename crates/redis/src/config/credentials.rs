@@ -53,8 +53,8 @@ impl Credentials {
 /// or failing, new connections try the previous credentials. Clones share this state.
 ///
 /// If a store rejects the credentials after it has accepted some, the provider may lag behind a
-/// rotation. Requests then fail with `Unavailable`, so waiters keep trying. Until a store has
-/// accepted any, a rejection is `Denied`.
+/// rotation. The error is then transient, so waiters keep trying until their limit. Until a store
+/// has accepted any, a rejection is final.
 ///
 /// Sentinels never receive these credentials.
 #[derive(Clone)]

@@ -81,7 +81,7 @@ async fn a_lagging_provider_is_transient_in_every_topology() {
         // Sentinel and Cluster retry until the deadline. The first call may use a closed connection.
         let _ = store.connect(within(&store, 100)).await.expect_err("the password is outdated");
         let error = store.connect(within(&store, 2_000)).await.expect_err("it still is");
-        assert!(error.is_passing(), "{url}: {error}");
+        assert!(error.is_passing() && error.is_login_rejected(), "{url}: {error}");
         assert_eq!(error.outcome(), Outcome::NotDone, "{url}: {error}");
         assert!(error.to_string().contains("the current password"), "{url}: {error}");
         rotate("new");
