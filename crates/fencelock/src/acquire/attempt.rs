@@ -42,7 +42,7 @@ pub(crate) enum AttemptResult {
 /// Makes one attempt, and another if the caller's own delay spoiled it.
 pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) && wait.is_owed_an_attempt() {
+    if matches!(result, AttemptResult::Failed(_)) && wait.end_attempt() {
         result = Box::pin(attempt(wait)).await?;
     }
     Ok(match result {

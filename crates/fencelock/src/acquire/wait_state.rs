@@ -190,7 +190,9 @@ impl<'a> WaitState<'a> {
         }
     }
 
-    pub(super) fn is_owed_an_attempt(&self) -> bool {
+    /// Ends a single attempt, and returns `true` if the caller is owed another.
+    pub(super) fn end_attempt(&mut self) -> bool {
+        self.attempt_end = None;
         self.delay.extension.is_some()
     }
 
