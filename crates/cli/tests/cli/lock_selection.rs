@@ -297,3 +297,19 @@ fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
         assert_warns(&ended, &[&format!("{variable:?} (did you mean FENCELOCK_STORE?)")]);
     }
 }
+
+#[test]
+fn stray_characters_in_a_store_or_prefix_reach_the_user() {
+    let server = RedisServer::start();
+    let bench = Bench::new();
+    for store in ["sqlite:a.db\r", "sqlite:a.db ", "sqlite:'a.db'"] {
+        try_job(&bench, &["--store", store]).assert_refused(64, &["stray"]);
+    }
+    try_job(&bench, &["--store", "'sqlite:a.db'"]).assert_refused(64, &["quotes"]);
+    bench.write("b.db ", "");
+    assert_warns(&try_job(&bench, &["--store", "sqlite:b.db "]), &["stray"]);
+    for prefix in ["app: ", "\"app:\""] {
+        let ended = try_job(&Bench::on(&server), &["--key-prefix", prefix]);
+        assert_warns(&ended, &["key prefix", "stray"]);
+    }
+}
