@@ -73,6 +73,11 @@ impl Deadline {
         if self.left() <= other.left() { self } else { other }
     }
 
+    pub(super) fn earlier_by(self, time: Duration) -> Deadline {
+        let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Self::new(self.clock, self.at_ns.saturating_sub(time_ns))
+    }
+
     /// Returns the time until the deadline, or zero if it has passed.
     pub(super) fn left(self) -> Duration {
         Duration::from_nanos(self.at_ns.saturating_sub(self.clock.now_ns()))

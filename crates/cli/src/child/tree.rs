@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
+use super::clock::Deadline;
+
 /// A command and its ancestors.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lineage {
@@ -51,6 +53,9 @@ pub(super) trait Tree {
 
     /// Records the current descendants, if they could not be found after their parents exit.
     fn remember(&mut self) {}
+
+    /// Searches for descendants until `until` at most, so that an imminent kill is quick.
+    fn prepare_kill(&mut self, _until: Deadline) {}
 
     /// Returns whether a kill suspends the processes while it searches for descendants.
     fn suspends(&self) -> bool {

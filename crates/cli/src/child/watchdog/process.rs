@@ -12,6 +12,7 @@
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal};
@@ -24,12 +25,22 @@ use crate::child::sys;
 use crate::child::timer::poll_until;
 use crate::child::tree::{Lineage, Tree};
 
+/// How long before its deadline a kill is prepared, at most.
+const PREPARE_WITHIN: Duration = Duration::from_secs(2);
+
 /// Runs the watchdog. `control` is connected to the wrapper, and `hello` to each new command.
 pub(super) fn main(wrapper: Pid, control: &OwnedFd, hello: OwnedFd, commands: CommandCount) -> ! {
     isolate(control, &hello);
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let mut state =
-            State { wrapper, control, hello: Some(hello), commands, deadline: None, tree: None };
+        let mut state = State {
+            wrapper,
+            control,
+            hello: Some(hello),
+            commands,
+            deadline: None,
+            prepare_at: None,
+            tree: None,
+        };
         // Any error, including the wrapper's death, leaves the command without a trusted lease.
         if state.run().is_err()
             && let Some(tree) = &mut state.tree
@@ -53,7 +64,7 @@ fn await_exit(wrapper: Pid, deadline: Option<Deadline>) {
         if rustix::process::getppid() != Some(wrapper) || deadline.is_some_and(Deadline::is_past) {
             return;
         }
-        std::thread::sleep(std::time::Duration::from_millis(1));
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -82,6 +93,8 @@ struct State<'a> {
     hello: Option<OwnedFd>,
     commands: CommandCount,
     deadline: Option<Deadline>,
+    /// When to search for the descendants. A renewal normally arrives before then.
+    prepare_at: Option<Deadline>,
     tree: Option<Box<dyn Tree>>,
 }
 
@@ -90,15 +103,19 @@ impl State<'_> {
         loop {
             let mut sockets = vec![self.control.as_fd()];
             sockets.extend(self.hello.as_ref().map(AsFd::as_fd));
-            poll_until(&sockets, self.deadline.filter(|_| self.tree.is_some()))?;
+            let wake_at = self.prepare_at.or(self.deadline);
+            if !poll_until(&sockets, wake_at.filter(|_| self.tree.is_some()))? {
+                self.prepare_kill();
+            }
             // A command's deadline is sent before its hello, so reading in this order sees both.
             let mut registered = self.register();
             while let Some(message) = Message::receive(self.control)? {
                 match message {
-                    Message::KillAt(deadline) => self.deadline = deadline,
+                    Message::KillAt(deadline) => self.set_deadline(deadline),
                     Message::Disarm if self.commands == CommandCount::One => return Ok(()),
                     Message::Disarm => {
-                        (self.tree, self.deadline, registered) = (None, None, None);
+                        (self.tree, registered) = (None, None);
+                        self.set_deadline(None);
                         Message::Idle.send(self.control)?;
                     }
                     _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -116,6 +133,20 @@ impl State<'_> {
             } else if let (Some(pid), Some(hello)) = (registered, &self.hello) {
                 let _ = Message::Watched(pid).send(hello);
             }
+        }
+    }
+
+    fn set_deadline(&mut self, deadline: Option<Deadline>) {
+        self.deadline = deadline;
+        self.prepare_at = deadline.map(|at| at.earlier_by((at.left() / 3).min(PREPARE_WITHIN)));
+    }
+
+    /// Searches for the descendants, for at most three quarters of the time until the deadline.
+    fn prepare_kill(&mut self) {
+        if let (Some(_), Some(at), Some(tree)) =
+            (self.prepare_at.take(), self.deadline, &mut self.tree)
+        {
+            tree.prepare_kill(at.earlier_by(at.left() / 4));
         }
     }
 

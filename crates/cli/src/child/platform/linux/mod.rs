@@ -2,6 +2,7 @@
 
 mod monitor;
 mod reaper;
+mod survey;
 mod sweep;
 mod sys;
 mod tree;

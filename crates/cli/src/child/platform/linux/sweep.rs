@@ -99,7 +99,7 @@ impl Sweep {
 
 /// Returns whether a descendant created the group of `process`. Within the wrapper's session, a
 /// descendant can also join an unrelated group, such as that of the script around the wrapper.
-fn has_private_group(process: &Process) -> bool {
+pub(super) fn has_private_group(process: &Process) -> bool {
     process.group == Some(process.pid)
         || session_of(process.pid).is_some_and(|session| Some(session) != session_of(getpid()))
 }

@@ -7,8 +7,10 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open};
 
+use super::survey::Survey;
 use super::sweep::Sweep;
 use super::{WATCHDOG_NAME, reaper, sys};
+use crate::child::clock::Deadline;
 use crate::child::tree::{
     Lineage, NotPermitted, Process, Scope, Tree, parse_pid, with_descendants,
 };
@@ -20,6 +22,7 @@ pub(super) struct ProcTree {
     leader: Option<OwnedFd>,
     /// `None` once the group has ceased to exist, because its id may then be reused.
     group: Option<Pid>,
+    survey: Survey,
 }
 
 impl ProcTree {
@@ -30,6 +33,7 @@ impl ProcTree {
             reaper: read(lineage.parent).filter(|_| shown == Some(getpid())),
             leader: pidfd_open(lineage.command, PidfdFlags::empty()).ok(),
             group: Some(lineage.command),
+            survey: Survey::default(),
         }
     }
 
@@ -50,7 +54,7 @@ impl ProcTree {
     /// Lists the command and its descendants, zombies included.
     fn members(&self) -> io::Result<Vec<Process>> {
         let Some(reaper) = self.reaper else { return Ok(Vec::new()) };
-        if let Some(members) = walk(reaper.pid).filter(|_| self.live_reaper().is_some()) {
+        if let Some(members) = walk(reaper.pid, None).filter(|_| self.live_reaper().is_some()) {
             return Ok(members);
         }
         let mut table = Vec::new();
@@ -74,20 +78,22 @@ impl ProcTree {
 
 impl Tree for ProcTree {
     fn signal(&mut self, scope: Scope, signal: Signal) -> Result<(), NotPermitted> {
+        let kills_all = scope == Scope::All && signal == Signal::KILL;
+        if kills_all {
+            std::mem::take(&mut self.survey).kill();
+        }
         let group = self.group.filter(|_| scope != Scope::Detached);
         let sent = group.map(|group| sys::signal_group(self.leader.as_ref(), group, signal));
         if sent == Some(Err(Errno::SRCH)) {
             self.group = None;
         }
         let mut denied = sent == Some(Err(Errno::PERM));
-        if scope == Scope::All
-            && signal == Signal::KILL
-            && let Some(swept) = self.sweep()
-        {
+        if kills_all && let Some(swept) = self.sweep() {
             denied |= swept.is_err();
         } else if scope != Scope::Group {
             let mut members = self.members().unwrap_or_default();
             if signal != Signal::KILL {
+                self.survey = Survey::of(&members, self.lineage.command);
                 // Deliver the signal only once: a nested `run` forwards it to its own command.
                 let nested = with_descendants(&members, |process| is_named(process, reaper::NAME));
                 members.retain(|process| !self.is_in_group(process) && !nested.contains(process));
@@ -98,6 +104,12 @@ impl Tree for ProcTree {
             }
         }
         if denied { Err(NotPermitted) } else { Ok(()) }
+    }
+
+    fn prepare_kill(&mut self, until: Deadline) {
+        if let Some(members) = self.live_reaper().and_then(|it| walk(it.pid, Some(until))) {
+            self.survey = Survey::of(&members, self.lineage.command);
+        }
     }
 
     fn living(&mut self, scope: Scope) -> usize {
@@ -123,10 +135,10 @@ impl Tree for ProcTree {
 }
 
 /// Lists descendants without reading the whole process table, which would delay a TERM on a busy
-/// host. Returns `None` if the kernel does not list children.
-fn walk(reaper: Pid) -> Option<Vec<Process>> {
+/// host. Stops early at `until`. Returns `None` if the kernel does not list children.
+fn walk(reaper: Pid, until: Option<Deadline>) -> Option<Vec<Process>> {
     let (mut pending, mut found) = (children(reaper)?, Vec::new());
-    while let Some(pid) = pending.pop() {
+    while let Some(pid) = pending.pop().filter(|_| !until.is_some_and(Deadline::is_past)) {
         let Some(process) = read(pid) else { continue };
         if process.is_alive {
             pending.extend(children(pid).unwrap_or_default());
@@ -157,7 +169,7 @@ fn is_named(process: &Process, wanted: &CStr) -> bool {
 }
 
 /// Reads a process again. Returns `None` if it is gone or its pid was reused.
-fn refresh(process: &Process) -> Option<Process> {
+pub(super) fn refresh(process: &Process) -> Option<Process> {
     read(process.pid).filter(|now| now.started == process.started)
 }
 
