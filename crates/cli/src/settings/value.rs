@@ -90,7 +90,7 @@ pub(crate) fn is_store_url(text: &str) -> bool {
 fn store(text: &str) -> Result<String, String> {
     let scheme = scheme_of(text);
     if !SCHEMES.contains(&scheme.as_str()) {
-        if let Some(problem) = stray::describe(text).filter(|_| is_store_url(stray::trim(text))) {
+        if let Some(problem) = stray::describe(text) {
             return Err(format!("is not a store URL: it {problem}"));
         }
         // The library knows the URL that replaces a connection string.
