@@ -2,7 +2,7 @@
 
 use std::{
     io::PipeWriter,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
@@ -17,16 +17,34 @@ use crate::{
     servers::{PASSWORD, Servers},
     target::Target,
     time::{PATIENCE, ms, now},
-    worker,
+    worker::{self, Workload},
 };
 
 pub(crate) const WORKERS: usize = 3;
+/// The client number of the worker that runs a burst. It does not use the proxies.
+const BURST_CLIENT: usize = 1_000_001;
 
 /// Whether network faults affect a client. The others can take over its locks meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Direct,
     Proxied,
+}
+
+/// The binary that an upgrade starts from.
+pub(crate) struct Released {
+    pub(crate) path: PathBuf,
+    /// The claims of version 0.1.0 are so short that they can expire without any fault.
+    pub(crate) has_short_claims: bool,
+}
+
+impl Released {
+    fn new(path: &Path) -> Self {
+        let version = Command::new(path).arg("--version").output().expect("the binary runs").stdout;
+        let has_short_claims =
+            String::from_utf8_lossy(&version).split_whitespace().any(|it| it == "0.1.0");
+        Self { path: path.to_owned(), has_short_claims }
+    }
 }
 
 /// The state that a scenario's threads share.
@@ -39,6 +57,7 @@ pub(crate) struct Context<'a> {
     pub(crate) sentinel_proxies: Vec<Proxy>,
     pub(crate) servers: Servers,
     pub(crate) client_clock: ServerClock,
+    pub(crate) released: Option<Released>,
     /// Roles below this number use the binary under test, and the others the released one.
     pub(crate) upgraded: AtomicUsize,
     pub(crate) stopping: AtomicBool,
@@ -53,7 +72,7 @@ impl<'a> Context<'a> {
         target.set_password(PASSWORD);
         let upgraded = if scenario.faults.contains(&Fault::Upgrade) { 0 } else { Role::ALL.len() };
         if upgraded == 0 && store == Store::Quorum {
-            // The released binary assumes a maximum TTL of 60 s, and requires that much uptime.
+            // Version 0.1.0 assumes a maximum TTL of 60 s, and requires that much uptime.
             servers.all().iter().for_each(|server| server.clock().advance(ms(62_000)));
         }
         Self {
@@ -64,6 +83,7 @@ impl<'a> Context<'a> {
             sentinel_proxies: servers.sentinels().iter().map(Proxy::before).collect(),
             servers,
             client_clock: ServerClock::new(directory),
+            released: scenario.released.as_deref().map(Released::new),
             upgraded: upgraded.into(),
             stopping: false.into(),
         }
@@ -104,10 +124,19 @@ pub(crate) struct Worker {
 impl Worker {
     /// Starts a worker. One of any [`WORKERS`] consecutive client numbers uses the proxies.
     pub(crate) fn start(context: &Context<'_>, client: usize, seed: u64) -> Self {
+        Self::spawn(context, client, seed, Workload::Steady)
+    }
+
+    /// Runs a worker that exits after a burst.
+    pub(crate) fn run_burst(context: &Context<'_>, seed: u64) {
+        Self::stop_all(&mut [Self::spawn(context, BURST_CLIENT, seed, Workload::Burst)]);
+    }
+
+    fn spawn(context: &Context<'_>, client: usize, seed: u64, workload: Workload) -> Self {
         let route = if client.is_multiple_of(WORKERS) { Route::Proxied } else { Route::Direct };
         let (target, full_speed) = (context.target.clone(), context.options.grants.is_some());
         let settings =
-            serde_json::to_string(&worker::Settings { target, client, seed, full_speed });
+            serde_json::to_string(&worker::Settings { target, client, seed, full_speed, workload });
         let (reader, writer) = std::io::pipe().expect("a pipe");
         let mut command = context.command(&this_program(), route);
         command.arg("worker").arg(settings.expect("settings serialise")).stdin(reader);

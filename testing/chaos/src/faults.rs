@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering, thread::sleep, time::Duration};
 use fencelock_testkit::{Proxy, RedisServer, preload::FullDisk, process::Signal};
 
 use crate::{
-    clients::WORKERS,
+    clients::{WORKERS, Worker},
     command::{Role, signals},
     history::Event,
     plan::{Effect, Fault, Store},
@@ -84,6 +84,7 @@ impl Run<'_> {
                 self.await_rejection("CONFIG SET maxmemory 1", "errorstat_OOM");
                 servers.broadcast("CONFIG SET maxmemory 0");
             }
+            Fault::Overload => Worker::run_burst(context, self.random.next()),
             Fault::Upgrade => self.upgrade(),
         }
         if context.target.store == Store::Quorum

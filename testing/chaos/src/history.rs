@@ -29,6 +29,8 @@ pub(crate) enum Usage {
     Mutex,
     /// A mutex held for longer than its TTL.
     LongHold,
+    /// A mutex whose record expires as soon as it is released.
+    Idle,
     Set,
     AcrossSlots,
     Composite,
@@ -82,6 +84,8 @@ pub(crate) enum Failure {
     FenceAhead,
     /// A waiter in a FIFO queue was never served.
     Starved,
+    /// A holder lost its lease during a burst in its own process.
+    Displaced,
     Unexpected,
 }
 

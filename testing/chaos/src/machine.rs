@@ -1,7 +1,7 @@
 //! Measures how busy the machine is.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::Write,
     thread::{scope, sleep},
     time::Duration,
@@ -29,6 +29,19 @@ pub(crate) fn capacity() -> usize {
         threads.into_iter().filter_map(|thread| thread.join().ok()).sum()
     });
     (used.as_millis() / 100).clamp(1, 8) as usize
+}
+
+/// Returns `true` if this process's threads have had less than a tenth of the CPU time that they
+/// asked for. The probes below miss that, because the scheduler favours threads that mostly sleep.
+pub(crate) fn is_starved() -> bool {
+    let (mut ran, mut waited) = (0_u64, 0_u64);
+    for thread in fs::read_dir("/proc/self/task").expect("/proc is mounted").flatten() {
+        let text = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+        let mut nanos = text.split(' ').map(|field| field.parse().unwrap_or(0));
+        ran += nanos.next().unwrap_or(0);
+        waited += nanos.next().unwrap_or(0);
+    }
+    waited > 9 * ran
 }
 
 /// Records when the scheduler or the disk is slow, until `done`.

@@ -37,9 +37,9 @@ pub(crate) struct Options {
     /// The fencelock binary to test [default: the one next to this program]
     #[arg(long, value_parser = existing_file)]
     pub(crate) binary: Option<PathBuf>,
-    /// The binary to upgrade from; enables the upgrade fault
+    /// A binary to upgrade from; enables the upgrade fault, and can be repeated
     #[arg(long, value_parser = existing_file, required_if_eq("fault", "upgrade"))]
-    pub(crate) released: Option<PathBuf>,
+    pub(crate) released: Vec<PathBuf>,
     /// Start only command-line clients
     #[arg(long)]
     pub(crate) no_library: bool,

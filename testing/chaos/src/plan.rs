@@ -1,5 +1,7 @@
 //! The stores, dialects and faults, and what SAFETY.md promises for each combination.
 
+use std::path::PathBuf;
+
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +98,9 @@ pub enum Fault {
     FullDisk,
     /// Lower maxmemory below the memory in use.
     FullMemory,
-    /// Start with the released binary, and replace one client at a time.
+    /// Start thousands of tasks at once in a client that also holds another lock.
+    Overload,
+    /// Start with a released binary, and replace one client at a time.
     Upgrade,
 }
 
@@ -124,7 +128,7 @@ impl Fault {
                 Effect::Outage
             }
             (Self::KillClient | Self::PauseClient | Self::SignalCommand, _)
-            | (Self::ClientClock | Self::Upgrade, _)
+            | (Self::ClientClock | Self::Overload | Self::Upgrade, _)
             | (Self::Reshard, Cluster) => Effect::None,
             (_, Sqlite)
             | (Self::Reshard, _)
@@ -138,6 +142,16 @@ impl Fault {
             | (Self::PlannedFailover | Self::RollingRestart, Sentinel) => Effect::Overlap,
             _ => Effect::Outage,
         })
+    }
+
+    /// Returns `true` if the fault can move the store's time back. The next fencing token of a name
+    /// whose record has expired can then be lower than the last.
+    #[must_use]
+    pub fn sets_clock_back(self, store: Store) -> bool {
+        matches!(
+            (self, store),
+            (Self::ClockBack | Self::ClockSkew, _) | (Self::ClientClock, Store::Sqlite)
+        )
     }
 
     /// Returns `true` if the fault takes a different form in each topology.
@@ -164,13 +178,20 @@ pub(crate) struct Scenario {
     pub(crate) store: Store,
     pub(crate) dialect: Dialect,
     pub(crate) faults: Vec<Fault>,
+    /// The binary to upgrade from, if the faults include an upgrade.
+    pub(crate) released: Option<PathBuf>,
 }
 
 impl Scenario {
     /// Returns the options that select this scenario.
     pub(crate) fn flags(&self) -> String {
         let faults = self.faults.iter().map(name).collect::<Vec<_>>().join(",");
-        format!("--store {} --dialect {} --fault {faults}", name(&self.store), name(&self.dialect))
+        let (store, dialect) = (name(&self.store), name(&self.dialect));
+        let released = self.released.as_ref().map(|path| format!(" --released {}", path.display()));
+        format!(
+            "--store {store} --dialect {dialect} --fault {faults}{}",
+            released.unwrap_or_default()
+        )
     }
 }
 
@@ -184,13 +205,14 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
             let mut faults = or_all(&options.fault);
             faults.retain(|fault| match fault {
                 _ if store == Store::Sqlite && dialect != Dialect::Native => false,
-                Fault::Upgrade => options.released.is_some(),
-                Fault::KillClient | Fault::PauseClient => !options.no_library,
+                Fault::Upgrade => !options.released.is_empty(),
+                Fault::KillClient | Fault::PauseClient | Fault::Overload => !options.no_library,
                 // Other dialects have no restart guard.
                 Fault::EmptyRestart if store == Store::Quorum => dialect == Dialect::Native,
                 _ => fault.effect(store).is_some(),
             });
-            scenarios.push(Scenario { store, dialect, faults });
+            let released = options.released.first().filter(|_| faults.contains(&Fault::Upgrade));
+            scenarios.push(Scenario { store, dialect, faults, released: released.cloned() });
         }
     }
     let selected = options.store.len() + options.dialect.len() + options.fault.len();
@@ -199,7 +221,22 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
     }
     scenarios.retain(|scenario| !scenario.faults.is_empty());
     scenarios.sort_by_key(|scenario| scenario.dialect != Dialect::Native);
+    scenarios.extend(further_upgrades(&scenarios, options));
     scenarios
+}
+
+/// A store is upgraded only once, so each release after the first needs scenarios of its own.
+fn further_upgrades(scenarios: &[Scenario], options: &Options) -> Vec<Scenario> {
+    let mut upgrades = Vec::new();
+    for &Scenario { store, dialect, .. } in scenarios.iter().filter(|it| it.released.is_some()) {
+        upgrades.extend(options.released.iter().skip(1).map(|released| Scenario {
+            store,
+            dialect,
+            faults: vec![Fault::Upgrade],
+            released: Some(released.clone()),
+        }));
+    }
+    upgrades
 }
 
 /// Reduces the full matrix to about a minute by dealing out the faults that all topologies share.
@@ -245,6 +282,18 @@ mod tests {
             assert!(all().iter().all(|store| plan.iter().any(|it| it.store == *store)));
             assert!(all().iter().all(|dialect| plan.iter().any(|it| it.dialect == *dialect)));
             assert!(all().iter().all(|fault| plan.iter().any(|it| it.faults.contains(fault))));
+        }
+    }
+
+    #[test]
+    fn every_release_is_upgraded_on_every_store() {
+        let plan = plan("--dialect native --released Cargo.toml --released README.md");
+        for (store, file) in
+            all().into_iter().flat_map(|it| [(it, "Cargo.toml"), (it, "README.md")])
+        {
+            let is_from =
+                |it: &Scenario| it.released.as_ref().is_some_and(|path| path.ends_with(file));
+            assert!(plan.iter().any(|it| it.store == store && is_from(it)), "{store:?} {file}");
         }
     }
 

@@ -19,7 +19,9 @@ pub(crate) const LIMIT: u32 = 3;
 pub(crate) const HOT: &str = "{b}hot";
 /// A mutex that a command holds throughout each fault.
 pub(crate) const LEADER: &str = "{b}leader";
-pub(crate) const NAMES: [&str; 6] = [LOCKS[0], LOCKS[1], LOCKS[2], SEMAPHORE, HOT, LEADER];
+/// A mutex that is locked only without retention, so that each token comes from the clock.
+pub(crate) const IDLE: &str = "{b}idle";
+pub(crate) const NAMES: [&str; 7] = [LOCKS[0], LOCKS[1], LOCKS[2], SEMAPHORE, HOT, LEADER, IDLE];
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Target {
@@ -53,6 +55,11 @@ impl Target {
             url.push_str("request_timeout=5s");
         }
         target.client()
+    }
+
+    /// Returns a client whose records expire as soon as they are released.
+    pub(crate) fn client_without_retention(&self) -> Client {
+        Self { variant: Some(Variant::NoRetention), ..self.clone() }.client()
     }
 
     pub(crate) fn client(&self) -> Client {

@@ -34,6 +34,8 @@ pub(crate) enum Rule {
     StaleToken,
     /// The store keeps a lease for as long as its guard is valid.
     Validity,
+    /// A burst does not cost its client another lease.
+    Bystander,
     /// Latches and barriers wait for all parties.
     Rendezvous,
     /// Acquires respect their wait limit, and queued waiters are served.
@@ -115,6 +117,7 @@ fn single(event: &Event, windows: &Windows) -> Option<Finding> {
                     during(&[Fault::ClockBack, Fault::ClockForward, Fault::ClockSkew]),
                 ),
                 Failure::Starved => (Rule::BoundedWait, windows.is_mostly_stalled(from, to)),
+                Failure::Displaced => (Rule::Bystander, windows.is_mostly_stalled(from, to)),
                 Failure::Unexpected => (Rule::Errors, false),
             }
         }

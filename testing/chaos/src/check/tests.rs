@@ -24,8 +24,12 @@ fn grant(mode: Mode, fencing_token: u64, from: u64, until: u64) -> Grant {
 }
 
 fn violations_with(faults: &[Fault], grants: &[Grant], events: &[Event]) -> Vec<Rule> {
-    let scenario =
-        Scenario { store: Store::Redis, dialect: Dialect::Native, faults: faults.into() };
+    let scenario = Scenario {
+        store: Store::Redis,
+        dialect: Dialect::Native,
+        faults: faults.into(),
+        released: None,
+    };
     let history: Vec<_> =
         grants.iter().cloned().map(Event::Granted).chain(events.to_vec()).collect();
     let findings = check(&scenario, &history);
@@ -220,4 +224,31 @@ fn a_run_must_inject_its_faults_and_make_progress() {
     assert_eq!(run(Fault::Crash, 150), [Rule::Progress]);
     assert_eq!(violations(&[], &[]), [Rule::Progress]);
     assert_eq!(violations_of(&[Event::Aborted(String::new())]), [Rule::Progress]);
+}
+
+#[test]
+fn only_an_idle_token_may_fall_and_only_across_a_backward_clock_step() {
+    let rules = |usage, fault, first, second| {
+        let grants = [(2, first), (1, second)];
+        let grants =
+            grants.map(|(token, at)| Grant { usage, ..grant(Exclusive, token, at, at + 5) });
+        violations(&grants, &[injected(fault)])
+    };
+    let fell = [Rule::TokenOrder, Rule::StaleToken];
+    assert_eq!(rules(Usage::Idle, Fault::ClockBack, 50, 400), []);
+    assert_eq!(rules(Usage::Idle, Fault::ClockBack, 350, 400), fell);
+    assert_eq!(rules(Usage::Mutex, Fault::ClockBack, 50, 400), fell);
+    assert_eq!(rules(Usage::Idle, Fault::ClockForward, 50, 400), fell);
+    assert_eq!(rules(Usage::Idle, Fault::ClientClock, 50, 400), fell);
+}
+
+#[test]
+fn a_bystander_may_lose_its_lock_only_to_a_long_stall() {
+    let rules = |stall| {
+        let (failure, message) = (Failure::Displaced, String::new());
+        let lost = Event::Failed { failure, from: ms(0), to: ms(2000), message };
+        violations_of(&[lost, Event::Stalled { from: ms(0), to: ms(stall) }])
+    };
+    assert_eq!(rules(900), [Rule::Bystander]);
+    assert_eq!(rules(1100), []);
 }

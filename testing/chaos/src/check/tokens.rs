@@ -10,7 +10,7 @@ pub(super) fn check(holds: &[Hold<'_>], store: Store, windows: &Windows) -> Vec<
     let mut findings = request_order(&holds, store, windows);
     let is_writer = |hold: &&Hold<'_>| matches!(hold.lock.mode, Mode::Exclusive | Mode::Owner(_));
     let mut writers: Vec<_> = holds.into_iter().filter(is_writer).collect();
-    findings.extend(grant_order(&writers, windows));
+    findings.extend(grant_order(&writers, store, windows));
     writers.sort_by_key(|hold| hold.lock.fencing_token);
     for pair in writers.windows(2) {
         if pair[0].lock.fencing_token == pair[1].lock.fencing_token
@@ -45,8 +45,9 @@ fn request_order(holds: &[&Hold<'_>], store: Store, windows: &Windows) -> Vec<Fi
             }
             // A local pass or re-entry continues a lost lease. The resource rejects its token.
             let continues = hold.grant.lease.is_some() || hold.owner().is_some();
-            let admitted = continues && windows.admits_stale(hold, requested, requested);
-            let rule = if admitted { Rule::StaleToken } else { Rule::TokenOrder };
+            let is_stale = continues && windows.admits_stale(hold, requested, requested);
+            let rule = if is_stale { Rule::StaleToken } else { Rule::TokenOrder };
+            let admitted = is_stale || windows.admits_lower_token(store, earlier, hold);
             findings.push(Finding {
                 rule,
                 admitted,
@@ -58,7 +59,7 @@ fn request_order(holds: &[&Hold<'_>], store: Store, windows: &Windows) -> Vec<Fi
 }
 
 /// While exclusion holds, each writer has a larger token than all writers before it.
-fn grant_order(writers: &[&Hold<'_>], windows: &Windows) -> Vec<Finding> {
+fn grant_order(writers: &[&Hold<'_>], store: Store, windows: &Windows) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut highest = None;
     for hold in writers.iter().filter(|hold| hold.was_valid()) {
@@ -66,7 +67,8 @@ fn grant_order(writers: &[&Hold<'_>], windows: &Windows) -> Vec<Finding> {
         if hold.lock.fencing_token >= highest.lock.fencing_token {
             *highest = hold;
         } else if !hold.shares_owner(highest) {
-            let admitted = windows.admits_stale(hold, hold.grant.from, hold.until);
+            let admitted = windows.admits_stale(hold, hold.grant.from, hold.until)
+                || windows.admits_lower_token(store, highest, hold);
             let detail = format!("{hold:?} after {highest:?}");
             findings.push(Finding { rule: Rule::StaleToken, admitted, detail });
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::holds::Hold;
 use crate::{
-    history::Event,
-    plan::{Effect, Fault},
+    history::{Event, Usage},
+    plan::{Effect, Fault, Store},
     time::{MAX_TTL, Time, ms},
 };
 
@@ -50,6 +50,22 @@ impl Windows {
         };
         self.covers(Effect::Overlap, from, to, hold.grant.ttl)
             || hold.grant.is_command() && !hold.ended && killed_late()
+    }
+
+    /// Returns `true` if the record of `earlier` had expired and the store's time went back between
+    /// the two grants.
+    pub(super) fn admits_lower_token(
+        &self,
+        store: Store,
+        earlier: &Hold<'_>,
+        hold: &Hold<'_>,
+    ) -> bool {
+        earlier.grant.usage == Usage::Idle
+            && self.faults.iter().any(|&(fault, start, end)| {
+                fault.sets_clock_back(store)
+                    && earlier.grant.requested <= end
+                    && start <= hold.grant.from
+            })
     }
 
     pub(super) fn explains_outage(&self, from: Time, to: Time) -> bool {

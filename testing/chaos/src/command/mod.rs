@@ -109,9 +109,10 @@ impl<'a> Job<'a> {
     fn start(&self, context: &Context<'_>) -> Running {
         let (target, client, from) = (&context.target, self.role as usize, now());
         let is_old = client >= context.upgraded.load(Ordering::Relaxed);
-        let released = context.options.released.clone().filter(|_| is_old);
+        let released = context.released.as_ref().filter(|_| is_old);
+        let binary = released.map_or_else(|| context.options.binary(), |it| it.path.clone());
         let route = if self.role == Role::Leader { Route::Proxied } else { Route::Direct };
-        let mut command = context.command(&released.unwrap_or(context.options.binary()), route);
+        let mut command = context.command(&binary, route);
         command.args(self.flags().split(' '));
         command.args(target.urls.iter().flat_map(|url| ["--store", url]));
         if target.store != Store::Sqlite {
@@ -148,7 +149,8 @@ impl<'a> Job<'a> {
         command.arg(serde_json::to_string(&settings).expect("settings serialise"));
         // All scenarios share one spawning thread. Time spent waiting for it is not the command's.
         let process = Process::spawn(command);
-        Running { process, from: now(), wait: self.wait, label: self.flags(), is_old }
+        let has_short_claims = released.is_some_and(|it| it.has_short_claims);
+        Running { process, from: now(), wait: self.wait, label: self.flags(), has_short_claims }
     }
 }
 
@@ -157,8 +159,7 @@ struct Running {
     from: Time,
     wait: Duration,
     label: String,
-    /// Whether this is the released binary of an upgrade.
-    is_old: bool,
+    has_short_claims: bool,
 }
 
 impl Running {
@@ -189,8 +190,7 @@ impl Running {
         if code == BUSY {
             context.recorder.record(&Event::Overdue { deadline: self.from + self.wait, at: to });
         }
-        // The released binary's short claims can expire without any fault.
-        let is_expected = expected.contains(&code) || self.is_old && code == LOST;
+        let is_expected = expected.contains(&code) || self.has_short_claims && code == LOST;
         if !is_expected {
             // Short waits and a quorum's node timeout can expire without a measurable stall.
             let is_hurried = self.wait < PATIENCE || context.target.store == Store::Quorum;

@@ -147,6 +147,10 @@ impl Hold {
         }
     }
 
+    pub(super) fn is_valid(&self) -> bool {
+        !self.guard.validity_left().is_zero()
+    }
+
     pub(super) async fn renew(&mut self) {
         let (ttl, from) = (self.request.ttl, now());
         match dispatch!(&self.guard, it => it.renew(ttl).await, it.guard().renew(ttl).await) {
@@ -164,7 +168,7 @@ impl Hold {
     }
 
     pub(super) fn record_end(&self) {
-        let (at, valid) = (now(), !self.guard.validity_left().is_zero());
+        let (at, valid) = (now(), self.is_valid());
         self.worker.recorder.record(&Event::Ended { id: self.id, at, valid });
     }
 

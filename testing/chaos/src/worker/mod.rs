@@ -1,5 +1,6 @@
-//! A process that uses the library from several tasks until its standard input closes.
+//! A process that uses the library from several tasks.
 
+mod burst;
 mod hold;
 mod rendezvous;
 mod request;
@@ -33,12 +34,22 @@ pub(crate) struct Settings {
     pub(crate) client: usize,
     pub(crate) seed: u64,
     pub(crate) full_speed: bool,
+    pub(crate) workload: Workload,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Workload {
+    /// A few tasks that run until standard input closes.
+    Steady,
+    /// Thousands of tasks that start at once.
+    Burst,
 }
 
 /// The state that a worker's tasks share.
 struct Worker {
     settings: Settings,
     client: Client,
+    idle_client: Client,
     recorder: Recorder,
     stopping: AtomicBool,
 }
@@ -84,6 +95,7 @@ pub(crate) fn usages(client: &Client, store: Store) -> Vec<Usage> {
     let modes = client.capabilities().modes;
     let optional = [
         (Usage::AcrossSlots, store == Store::Cluster),
+        (Usage::Idle, client.capabilities().fencing),
         (Usage::Read, modes.shared),
         (Usage::Write, modes.shared),
         (Usage::Downgrade, modes.downgrade),
@@ -108,6 +120,7 @@ pub(crate) fn main(settings: Settings) {
     let mut random = Random(settings.seed);
     let worker = Arc::new(Worker {
         client: settings.target.client(),
+        idle_client: settings.target.client_without_retention(),
         recorder: Recorder::open(&settings.target.directory),
         stopping: AtomicBool::new(false),
         settings,
@@ -118,17 +131,27 @@ pub(crate) fn main(settings: Settings) {
         listener.stopping.store(true, Ordering::Relaxed);
     });
     runtime.block_on(async {
-        let mut tasks = tokio::task::JoinSet::new();
-        for index in 0..MIXED_TASKS + HOT_TASKS {
-            let task = Task { worker: Arc::clone(&worker), random: Random(random.next()) };
-            if index < MIXED_TASKS {
-                tasks.spawn(task.run_mixed());
-            } else {
-                tasks.spawn(task.run_hot());
-            }
+        match worker.settings.workload {
+            Workload::Steady => run_steadily(&worker, &mut random).await,
+            Workload::Burst => burst::run(&worker, &mut random).await,
         }
-        tasks.join_all().await;
         worker.recorder.record(&Event::Closed { client: worker.settings.client, at: now() });
-        worker.client.clone().close().await;
+        tokio::join!(worker.client.clone().close(), worker.idle_client.clone().close());
     });
+}
+
+async fn run_steadily(worker: &Arc<Worker>, random: &mut Random) {
+    let mut tasks = tokio::task::JoinSet::new();
+    for index in 0..MIXED_TASKS + HOT_TASKS {
+        let task = Task { worker: Arc::clone(worker), random: Random(random.next()) };
+        if index < MIXED_TASKS {
+            tasks.spawn(task.run_mixed());
+        } else {
+            tasks.spawn(task.run_hot());
+        }
+    }
+    if worker.client.capabilities().fencing {
+        tasks.spawn(Task { worker: Arc::clone(worker), random: Random(random.next()) }.run_idle());
+    }
+    tasks.join_all().await;
 }

@@ -24,6 +24,7 @@ pub(super) enum Order {
 pub(super) struct Request {
     pub(super) usage: Usage,
     pub(super) name: &'static str,
+    pub(super) semaphore: &'static str,
     pub(super) owner: u8,
     pub(super) permits: u32,
     pub(super) ttl: Duration,
@@ -60,6 +61,7 @@ impl Request {
         Self {
             usage,
             name,
+            semaphore: SEMAPHORE,
             owner: 0,
             permits: 1,
             ttl: ms(1000),
@@ -98,7 +100,7 @@ impl Request {
         let mutex = |name| configure!(self, client.mutex(name));
         let set = |names: [&str; 2]| configure!(self, client.mutexes(names));
         let rwlock = |name| configure!(self, client.rwlock(name));
-        let semaphore = || configure!(self, client.semaphore(SEMAPHORE, LIMIT));
+        let semaphore = || configure!(self, client.semaphore(self.semaphore, LIMIT));
         let [first, second, third] = LOCKS;
         Ok(Some(match self.usage {
             Usage::Set => acquire!(Mutex, set([first, second])),

@@ -16,7 +16,7 @@ use crate::{
     pacing::pause,
     plan::Variant,
     random::Random,
-    target::{HOT, LEADER, LIMIT, LOCKS, NAMES},
+    target::{HOT, IDLE, LEADER, LIMIT, LOCKS, NAMES},
     time::{PATIENCE, ms, now},
 };
 
@@ -70,10 +70,24 @@ impl Task {
             match usage {
                 Usage::Latch => self.latch().await,
                 Usage::Barrier => self.barrier().await,
+                Usage::Idle => continue,
                 Usage::LongHold if !self.random.one_in(3) => {}
                 _ => self.hold(usage).await,
             }
             pause(self.random.millis(0..if worker.settings.full_speed { 10 } else { 600 })).await;
+        }
+    }
+
+    /// Locks the idle name often enough to straddle every clock step.
+    pub(super) async fn run_idle(mut self) {
+        while self.worker.is_running() {
+            self.worker.await_turn().await;
+            let request = Request { wait: ms(1000), ..Request::new(Usage::Idle, IDLE) };
+            // The guard is dropped, because a resent release finds no record and looks like a loss.
+            if let Some(hold) = self.acquire(request).await {
+                hold.record_end();
+            }
+            pause(self.random.millis(400..1000)).await;
         }
     }
 
@@ -130,9 +144,11 @@ impl Task {
         }
     }
 
-    async fn acquire(&mut self, request: Request) -> Option<Hold> {
+    pub(super) async fn acquire(&mut self, request: Request) -> Option<Hold> {
         let (worker, requested) = (&self.worker, now());
-        let pending = Box::pin(request.send(&worker.client));
+        let client =
+            if request.usage == Usage::Idle { &worker.idle_client } else { &worker.client };
+        let pending = Box::pin(request.send(client));
         let result = match request.cancel_after {
             Some(delay) => timeout(delay, pending).await.ok()?,
             None => pending.await,

@@ -1,6 +1,8 @@
 //! Runs short campaigns with other client configurations. The unsafe ones show that the workload,
 //! faults and checker together detect a broken lock.
 
+mod idle_names;
+
 use std::{process::Command, sync::Mutex};
 
 #[track_caller]

@@ -7,6 +7,7 @@ use fencelock_chaos::plan::{Effect, Fault, Store, all, name};
 struct Row {
     stores: Vec<Store>,
     excludes: bool,
+    fences: bool,
     tests: Vec<String>,
 }
 
@@ -23,7 +24,9 @@ fn rows() -> Vec<Row> {
 
 fn parse(line: &str) -> Row {
     let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [_, label, exclusion, _, _, tests] = cells[..] else { panic!("not six cells: {line}") };
+    let [_, label, exclusion, fencing, _, tests] = cells[..] else {
+        panic!("not six cells: {line}")
+    };
     let mut stores = all::<Store>();
     stores.retain(|store| match label {
         "All" => true,
@@ -32,7 +35,7 @@ fn parse(line: &str) -> Row {
     });
     assert!(!stores.is_empty(), "no store: {line}");
     let tests = tests.split(", ").map(|test| test.replace('`', "")).collect();
-    Row { stores, excludes: exclusion.starts_with("Yes"), tests }
+    Row { stores, excludes: exclusion.starts_with("Yes"), fences: fencing == "Yes", tests }
 }
 
 #[test]
@@ -44,6 +47,10 @@ fn every_named_test_exists_and_enforces_its_row() {
             for store in &row.stores {
                 let enforced = fault.effect(*store).map(|effect| effect < Effect::Overlap);
                 assert_eq!(enforced, Some(row.excludes), "exclusion for {test} on {store:?}");
+                assert!(
+                    !(row.fences && fault.sets_clock_back(*store)),
+                    "fencing for {test} on {store:?}"
+                );
             }
         }
     }
