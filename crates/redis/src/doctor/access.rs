@@ -64,7 +64,7 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         Acknowledge::None | Acknowledge::Replicas(0) => "",
         Acknowledge::Replicas(_) => "wait pexpiretime pexpireat info",
         // The acknowledgement check reports a server that predates `WAITAOF`.
-        Acknowledge::Disk { .. } if server.version().is_some_and(|it| it < (7, 2, 0)) => "",
+        Acknowledge::Disk { .. } if server.version().is_some_and(|it| it < (7, 2)) => "",
         Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
     };
     let mut missing = denied(server, own, &key).await?;

@@ -36,7 +36,7 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
             "no-appendfsync-on-rewrite suspends syncing during snapshots and rewrites".to_owned()
         }
         Some("always") => return Some(Check::ok(NAME, "AOF is on and every write is synced")),
-        Some("everysec") | None if awaits_disk && !confirms_before_sync(server) => {
+        Some("everysec") | None if awaits_disk && !server.confirms_before_sync() => {
             return Some(Check::ok(NAME, "AOF is on and grants wait for the disk"));
         }
         Some("everysec") if awaits_disk => {
@@ -70,15 +70,6 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
 fn has_aof(server: &Server) -> Option<bool> {
     let enabled = server.info("aof_enabled").or_else(|| server.config("appendonly"))?;
     Some(matches!(enabled, "1" | "yes"))
-}
-
-/// Returns whether `WAITAOF` may reply before the sync unless `appendfsync` is `always`.
-fn confirms_before_sync(server: &Server) -> bool {
-    match server.product().zip(server.version()) {
-        Some((("Valkey", _), version)) => version >= (8, 0, 0),
-        Some((_, version)) => ((7, 4, 0)..=(7, 4, 2)).contains(&version),
-        None => true,
-    }
 }
 
 /// Warns if the server accepts writes as a replica, now or after it is demoted.
@@ -127,7 +118,7 @@ pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Chec
     let level = setup.url.acknowledge.level;
     let required = usize::from(match level {
         Acknowledge::None => 0,
-        Acknowledge::Disk { .. } if server.version()? < (7, 2, 0) => {
+        Acknowledge::Disk { .. } if server.version()? < (7, 2) => {
             let fix = "upgrade, or remove fsync= from the URL";
             return Some(Check::fail(NAME, "fsync=yes needs Redis 7.2 or newer", fix));
         }

@@ -24,7 +24,7 @@ pub(super) fn version(server: &Server) -> Option<Check> {
         return Some(Check::fail(NAME, detail, SUPPORTED));
     }
     let (product, version) = server.product()?;
-    let is_too_old = server.version()? < (7, 0, 0);
+    let is_too_old = server.version()? < (7, 0);
     let imitation = [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")]
         .iter()
         .find_map(|(name, field)| Some(format!("{name} {}", server.reported(field)?)));

@@ -10,7 +10,7 @@ use redis::Value;
 use super::advice::{Advice, Storage};
 use crate::{
     config::url::{Endpoint, RedisUrl},
-    connection::Probe,
+    connection::{Probe, ServerInfo},
     protocol::reply,
 };
 
@@ -33,7 +33,7 @@ pub(super) struct Server {
     pub(super) advice: Advice,
     /// The local wall time around the `INFO` request.
     pub(super) sampled: Range<StoreTime>,
-    info: Result<String, String>,
+    info: Result<Value, String>,
     hello: Value,
     settings: Vec<Result<Value, String>>,
     /// The key that scripts declare, if the server rejects those without one.
@@ -63,7 +63,7 @@ impl Server {
         let info = async {
             let sent = rt::wall_now();
             let info = probe.call(&["INFO"]).await;
-            (info.map(|it| text(&it).unwrap_or_default().to_owned()), sent..rt::wall_now())
+            (info, sent..rt::wall_now())
         };
         // A service may hide some settings, and reject a request that includes one of them.
         let get = async |name| probe.call(&["CONFIG", "GET", name]).await;
@@ -137,7 +137,9 @@ impl Server {
 
     /// Returns a field of `INFO`.
     pub(super) fn info(&self, name: &str) -> Option<&str> {
-        self.info.as_ref().ok()?.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
+        text(self.info.as_ref().ok()?)?
+            .lines()
+            .find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -159,10 +161,15 @@ impl Server {
         info("Valkey", "valkey_version").or_else(|| info("Redis", "redis_version")).or_else(hello)
     }
 
-    /// Returns the product's major, minor and patch number.
-    pub(super) fn version(&self) -> Option<(u32, u32, u32)> {
-        let mut parts = self.product()?.1.split(['.', '-']).map(|part| part.parse().ok());
-        Some((parts.next()??, parts.next()??, parts.next().flatten().unwrap_or(0)))
+    /// Returns the product's major and minor number.
+    pub(super) fn version(&self) -> Option<(u32, u32)> {
+        let mut parts = self.product()?.1.split('.');
+        Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    }
+
+    /// Returns whether `WAITAOF` replies before the sync under `appendfsync everysec`.
+    pub(super) fn confirms_before_sync(&self) -> bool {
+        self.info.iter().filter_map(ServerInfo::read).any(|info| info.confirms_before_sync)
     }
 
     /// Returns one of [`SETTINGS`], or `None` if the server withholds it.
