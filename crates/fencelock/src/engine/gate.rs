@@ -20,10 +20,14 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_store::{Clock, rt};
 
 use super::{context::Context, stalls::Monitored};
 use crate::types::sync::{Mutex, MutexGuard};
+
+/// Roll calls wake at most this many tasks per check on average. On a starved machine every task
+/// looks stalled, and waking a long queue each time would starve it further.
+const WAKEUPS_PER_CHECK: usize = 500;
 
 /// Decides how many tasks a gate admits.
 pub(crate) trait Policy: Send + 'static {
@@ -64,6 +68,8 @@ struct State<P: Policy> {
     /// Whether a task joined, or rejoined after a roll call, since the last check.
     joined: bool,
     rejoined: bool,
+    /// The number of checks until another roll call is allowed.
+    cooldown: usize,
 }
 
 struct Slot<B> {
@@ -101,6 +107,7 @@ impl<P: Policy> Gate<P> {
             is_monitored: false,
             joined: false,
             rejoined: false,
+            cooldown: 0,
         };
         Arc::new(Self { process: rt::process_id(), state: Mutex::new(state) })
     }
@@ -231,7 +238,7 @@ impl<P: Policy> Ticket<P> {
         if end == Moment::NEVER {
             return admitted.await;
         }
-        rt::first(admitted, context.clock.sleep_until(end)).await.unwrap_or(false)
+        rt::first(admitted, sleep_until(&context.clock, end)).await.unwrap_or(false)
     }
 
     /// Runs `future`, and keeps the slot for as long as it is polled.
@@ -291,6 +298,15 @@ impl<P: Policy> Ticket<P> {
     }
 }
 
+/// Works like [`Clock::sleep_until`], but does not wake every second to look for a system suspend,
+/// which would cost a long queue more than its requests. The tasks ahead notice it instead.
+async fn sleep_until(clock: &Clock, end: Moment) {
+    if !matches!(clock, Clock::Manual(_)) {
+        rt::sleep(end.saturating_since(clock.now())).await;
+    }
+    clock.sleep_until(end).await;
+}
+
 impl<P: Policy> Drop for Ticket<P> {
     fn drop(&mut self) {
         self.leave();
@@ -313,12 +329,17 @@ impl<P: Policy> Monitored for Gate<P> {
                 woken.extend(slot.waker.take());
             }
             // More waiters of the same runtime or future may follow, so skip all of them at once.
-            if stalled.iter().any(|slot| !slot.is_running) {
+            state.cooldown = state.cooldown.saturating_sub(1);
+            if state.cooldown == 0 && stalled.iter().any(|slot| !slot.is_running) {
+                state.cooldown = state.waiting() / WAKEUPS_PER_CHECK;
                 woken.extend(state.roll_call());
             }
             state.is_monitored = std::mem::take(&mut state.joined)
                 || state.waiting() > 0
                 || state.slots.values().any(|slot| !slot.is_running);
+            if !state.is_monitored {
+                state.cooldown = 0;
+            }
             (stalled, state.is_monitored)
         });
         drop(stalled);
