@@ -63,7 +63,8 @@ fn assert_finds(bench: &Bench, status: &str, name: &str, detail: &str) -> String
 #[track_caller]
 fn apply(fix: &str) {
     let mut shell = Command::new("sh");
-    shell.args(["-c", fix]);
+    let alias = "command -v redis-cli >/dev/null || alias redis-cli=valkey-cli";
+    shell.args(["-c", &format!("{alias}\n{fix}")]);
     let ended = finish(&mut Process::spawn(shell));
     assert!(ended.code == 0 && ended.stdout.lines().all(|it| it == "OK"), "{fix}: {ended:?}");
 }
