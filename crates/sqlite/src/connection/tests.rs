@@ -1,0 +1,125 @@
+//! Tests that need access to the SQLite connection.
+
+use fencelock_core::{
+    AcquireRequest, LockName, Mode, Owner, PlaceRequest, ReleaseRequest, Released, RenewRequest,
+    Rules, Ttl,
+};
+
+use super::*;
+
+fn options() -> Options {
+    Options {
+        durability: Durability::Process,
+        pages_max: None,
+        clock: Clock::Monotonic,
+        surroundings: None,
+    }
+}
+
+#[test]
+fn a_connection_of_another_process_or_to_another_file_is_not_used() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("locks.db");
+    let mut connection = Connection::open(&path, &options()).expect("it opens");
+    assert!(connection.is_usable(&path));
+    // Simulate a forked child.
+    connection.opened_by += 1;
+    assert!(!connection.is_usable(&path));
+    connection.opened_by -= 1;
+    std::fs::rename(&path, folder.path().join("moved.db")).expect("it moves");
+    assert!(!connection.is_usable(&path));
+    assert!(matches!(Connection::open_existing(&path, &options()), Err(Failure::NotOpen)));
+    assert!(!path.exists());
+}
+
+#[test]
+fn the_length_of_the_log_is_told_once_for_each_commit() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let connection =
+        Connection::open(&folder.path().join("locks.db"), &options()).expect("it opens");
+    let insert = "INSERT INTO lock VALUES (x'00', 'mutex', 0, NULL, NULL, 0, 0, 0, x'', 0, 0, \
+                  x'', NULL, NULL, 0, NULL, NULL, 0, 0, 0, NULL)";
+    let steps: [(&str, bool); 3] = [("SELECT 1", false), (insert, true), ("SELECT 1", false)];
+    for (sql, writes) in steps {
+        let step = |transaction: &Transaction<'_>| transaction.sql.prepare(sql)?.exists([]);
+        let done = connection.attempt(Access::Write, &Clock::Monotonic, &step);
+        done.expect("it commits");
+        assert_eq!(connection.take_log_frames() > 0, writes, "{sql}");
+    }
+}
+
+#[test]
+fn each_durability_requests_full_syncs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (durability, pragma) in
+        [(Durability::Power, "fullfsync"), (Durability::Process, "checkpoint_fullfsync")]
+    {
+        let options = Options { durability, ..options() };
+        let connection = Connection::open(&folder.path().join("db"), &options).expect("it opens");
+        assert_eq!(connection.sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
+    }
+}
+
+/// Counts SQLite's instructions for cycles of acquire, renew and release among `holders`.
+fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut connection = Connection::open(&folder.path().join("db"), &options()).expect("it opens");
+    let steps = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&steps);
+    let count = move || counter.fetch_add(1, Ordering::Relaxed) == u32::MAX;
+    connection.sql.progress_handler(1, Some(count)).expect("a handler");
+    let (name, rules) = (LockName::new("x").expect("a name"), Rules::default());
+    let ttl = Ttl::from_millis(60_000).expect("a ttl");
+    let cost = |transaction: &Transaction<'_>| {
+        let join = || {
+            let mut request = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
+            request.mode = mode.clone();
+            request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+            transaction.acquire(rules, &request).map(|_| request.token)
+        };
+        let mut tokens: Vec<_> =
+            (0..holders + waiters).map(|_| join()).collect::<Result<_, _>>()?;
+        steps.store(0, Ordering::Relaxed);
+        for oldest in 0..20 {
+            tokens.push(join()?);
+            let token = tokens[oldest];
+            transaction.renew(rules, &[RenewRequest::new(name.clone(), token, ttl)])?;
+            let release = ReleaseRequest::new(name.clone(), token);
+            assert_eq!(transaction.release(rules, &release)?, Released::Held);
+        }
+        Ok(steps.load(Ordering::Relaxed))
+    };
+    connection.attempt(Access::Write, &Clock::Monotonic, &cost).expect("it commits").answer
+}
+
+#[test]
+fn share_costs_no_more_among_1000_holders_than_among_10() {
+    let owned = Mode::Owned(Owner::new("job").expect("an owner"));
+    let permits = |limit| Mode::Permits { permits: 1, limit };
+    for (few, many, waiters) in [
+        (Mode::Shared, Mode::Shared, 0),
+        (owned.clone(), owned, 0),
+        (permits(2_000), permits(2_000), 0),
+        (permits(10), permits(1_000), 3),
+    ] {
+        let costs = [cycle_cost(&few, 10, waiters), cycle_cost(&many, 1_000, waiters)];
+        assert!(costs[1] <= costs[0], "{many:?}: {costs:?}");
+    }
+}
+
+#[test]
+fn statements_are_prepared_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let connection =
+        Connection::open(&folder.path().join("locks.db"), &options()).expect("it opens");
+    let planned_again = || {
+        let again = rusqlite::StatementStatus::RePrepare;
+        let sql = "SELECT name FROM lock WHERE sweep_at_us < ?1";
+        let mut statement = connection.sql.prepare_cached(sql).expect("it is cached");
+        assert!(!statement.exists([connection.take_log_frames()]).expect("it runs"));
+        statement.get_status(again)
+    };
+    planned_again();
+    assert_eq!(planned_again(), 0);
+    assert_eq!(planned_again(), 0);
+}
