@@ -260,3 +260,19 @@ async fn a_hold_adopted_by_version_0_1_0_keeps_the_lock() {
         assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
     }
 }
+
+#[tokio::test]
+async fn a_leaked_hold_never_counts_as_expired() {
+    let (server, store) = start();
+    let (outer, leaked) = (hold(&store).await, short_hold(&store).await);
+    let mut last = RenewRequest::new(name("n"), leaked, ttl(60_000));
+    last.unattended = true;
+    store.renew(&[last], soon(&store)).await.expect("a reply");
+    // Version 0.1.0 adopts the hold and renews it within the lock's TTL, which leaves no trace.
+    let key = format!("{{n}}:fencelock_hold:{}", String::from_utf8_lossy(&leaked.to_hex()));
+    server.cli(&["RENAME", &key, "{n}:fencelock_hold:adopter"]);
+    server.cli(&["PEXPIRE", "{n}:fencelock_hold:adopter", "600000"]);
+    server.clock().advance(Duration::from_secs(120));
+    assert_eq!(released(&store, outer).await, Released::Held);
+    assert_eq!(server.cli(&["HGET", "n", OWNER]), Value::BulkString(b"1".to_vec()));
+}

@@ -70,7 +70,7 @@ for i = 1, count do
     local limit = validity_limit(KEYS[i], index, owner)
     extend_hold(KEYS[i], to, index, owner, math.max(redis.call('PTTL', from), ttl), limit, from)
     delete_hold(from)
-    redis.call('HDEL', index, from)
+    redis.call('HDEL', index, from, marker(from))
   else
     redis.call('HSET', KEYS[i], ARGV[3], '1')
     redis.call('HDEL', KEYS[i], ARGV[2])

@@ -43,7 +43,7 @@ for i = 1, count do
   end
   if owner then
     delete_hold(KEYS[count + i])
-    redis.call('HDEL', index, KEYS[count + i])
+    redis.call('HDEL', index, KEYS[count + i], marker(KEYS[count + i]))
   end
 end
 wrote = worst == 'h'
