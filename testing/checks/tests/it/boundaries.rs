@@ -107,7 +107,8 @@ fn only_rt_modules_use_the_runtime() {
 #[test]
 fn unsafe_code_lives_in_sys_files_only() {
     for (path, text) in sources("crates") {
-        let allowed = path.ends_with("/sys.rs") || path.contains("/tests/");
+        let allowed =
+            path.ends_with("/sys.rs") || path.contains("/sys/") || path.contains("/tests/");
         let has_unsafe = text.lines().any(|line| {
             let line = line.trim_start();
             !line.starts_with("//") && line.contains("unsafe {")

@@ -1,3 +1,5 @@
+//! Tests the parsing of setting values.
+
 use super::*;
 
 #[test]
