@@ -252,7 +252,7 @@ impl Executor {
         let mut guard = self
             .reservation
             .lock(call, rt::runtime_id(), rt::monotonic_now, || self.try_connection())
-            .ok_or(Failure::Busy)?;
+            .ok_or(Failure::InUse)?;
         // `close` sets this flag before it takes the connection.
         if self.closed.load(Ordering::Acquire) {
             return Err(Failure::NotOpen);
@@ -287,7 +287,7 @@ impl Executor {
     }
 
     fn open(self: &Arc<Self>) -> Result<(), Failure> {
-        let Some(mut guard) = self.try_connection() else { return Err(Failure::Busy) };
+        let Some(mut guard) = self.try_connection() else { return Err(Failure::InUse) };
         if guard.is_none() && !self.closed.load(Ordering::Acquire) {
             *guard = Some(self.watched(Connection::open(&self.path, &self.options)?));
         }

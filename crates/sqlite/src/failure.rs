@@ -13,8 +13,10 @@ pub(crate) const PERMISSION_DENIED: &str = "permission denied: this user must be
 /// The reason that an attempt failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Another process or task has the file locked. The attempt had no effect; retry soon.
+    /// Another connection has the file locked. The attempt had no effect; retry soon.
     Busy,
+    /// Another request of this store has the connection. Retried like `Busy`.
+    InUse,
     /// There is no open connection. The attempt had no effect; open one and retry.
     NotOpen,
     /// Another process has the database open, but its log is missing. Retried like `Busy`, because
@@ -29,7 +31,9 @@ pub(crate) enum Failure {
 /// A failure that is retried until the request's deadline.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Delay {
+    /// Only this store's other requests are in the way.
     #[default]
+    InUse,
     Busy,
     LogMissing,
 }
@@ -37,6 +41,7 @@ pub(crate) enum Delay {
 impl From<Delay> for Failure {
     fn from(delay: Delay) -> Self {
         match delay {
+            Delay::InUse => Self::InUse,
             Delay::Busy => Self::Busy,
             Delay::LogMissing => Self::LogMissing,
         }
@@ -86,6 +91,7 @@ impl Failure {
     pub(crate) fn delay(&self) -> Option<Delay> {
         match self {
             Self::Busy | Self::NotOpen => Some(Delay::Busy),
+            Self::InUse => Some(Delay::InUse),
             Self::LogMissing => Some(Delay::LogMissing),
             Self::Sql { .. } | Self::Store(_) => None,
         }
@@ -94,7 +100,9 @@ impl Failure {
     pub(crate) fn phase(&self) -> Phase {
         match self {
             Self::Sql { phase, .. } => *phase,
-            Self::Busy | Self::NotOpen | Self::LogMissing | Self::Store(_) => Phase::Working,
+            Self::Busy | Self::InUse | Self::NotOpen | Self::LogMissing | Self::Store(_) => {
+                Phase::Working
+            }
         }
     }
 
@@ -106,7 +114,7 @@ impl Failure {
     /// Whether the connection must not be used again.
     pub(crate) fn breaks_connection(&self) -> bool {
         match self {
-            Self::Busy | Self::NotOpen | Self::LogMissing => false,
+            Self::Busy | Self::InUse | Self::NotOpen | Self::LogMissing => false,
             Self::Sql { .. } => !self.is_full(),
             Self::Store(_) => true,
         }
@@ -114,17 +122,22 @@ impl Failure {
 
     /// Converts this into the error returned to the caller.
     ///
-    /// A file that another process is using proves that the path is right. Such errors count as
-    /// answered, so that an explicit wait continues.
+    /// A busy file shows that the store exists, so every wait continues. A missing log may need an
+    /// operator, so only an explicit wait does.
     pub(crate) fn into_store_error(self, path: &Path) -> StoreError {
         let path = path.display();
         match self {
             Self::Store(error) => error,
             Self::Busy | Self::NotOpen => StoreError::unavailable(format!(
-                "sqlite:{path}: the file is busy: other processes kept it locked until the \
-                 request timed out (is one of them stopped?)"
+                "sqlite:{path}: the file is busy: it was locked when the request timed out (is a \
+                 process that uses it stopped, or in a long transaction?)"
             ))
-            .answered(),
+            .of_a_part(),
+            Self::InUse => StoreError::unavailable(format!(
+                "sqlite:{path}: the file is busy: the request timed out behind other requests of \
+                 this process; make fewer at once, or raise the request timeout"
+            ))
+            .of_a_part(),
             Self::LogMissing => StoreError::unavailable(format!(
                 "sqlite:{path}: another process has the file open, but its -wal or -shm file was \
                  removed: restart that process"

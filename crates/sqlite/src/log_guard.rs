@@ -15,7 +15,7 @@ use std::{
     fs::File,
     io,
     ops::Range,
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::Path,
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -82,7 +82,11 @@ impl LogGuard {
             return Err(self.conflict());
         }
         if log.is_none() && self.find_lock(&own.database, SQLITE_SHARED)?.is_some() {
-            return Err(Failure::LogMissing);
+            return Err(if has_wal_mode(&own.database) {
+                Failure::LogMissing
+            } else {
+                Failure::Busy
+            });
         }
         Ok(log)
     }
@@ -205,6 +209,14 @@ fn open(path: &Path, expected: FileId) -> Result<File, Failure> {
     })?;
     let is_expected = rustix::fs::fstat(&file).is_ok_and(|stat| FileId::of(&stat) == expected);
     if is_expected { Ok(file) } else { Err(Failure::Busy) }
+}
+
+/// Returns whether the database's header selects WAL mode. A new, empty file has no header.
+fn has_wal_mode(database: &File) -> bool {
+    const WRITE_VERSION_OFFSET: u64 = 18;
+    const WAL: u8 = 2;
+    let mut version = [0];
+    database.read_exact_at(&mut version, WRITE_VERSION_OFFSET).is_ok() && version == [WAL]
 }
 
 /// Hashes a log to a byte in [`MARKERS`]. Every version that shares a file must agree on the result.

@@ -43,8 +43,17 @@ struct State {
     /// A request is `None` while the task attempts it.
     queues: HashMap<RuntimeId, RequestQueue<Option<Waiting>>>,
     last_number: Number,
-    /// Why the latest attempt had to be repeated.
+    /// What keeps the queued requests waiting, according to the latest attempt on the file.
     delay: Delay,
+}
+
+impl State {
+    /// Records why an attempt failed. One that did not get the connection says nothing of the file.
+    fn note(&mut self, delay: Delay) {
+        if !matches!(delay, Delay::InUse) {
+            self.delay = delay;
+        }
+    }
 }
 
 impl Scheduler {
@@ -142,12 +151,14 @@ impl Task {
             match request.attempt(&executor) {
                 Ok(()) => {
                     self.remove(number);
+                    executor.scheduler.state().delay = Delay::InUse;
                     backoff = Backoff::default();
                 }
                 Err(Failure::NotOpen) => {
                     self.put_back(number, request, Delay::Busy);
-                    if let Err(failure) = executor.open_in_background().await {
-                        self.open_failed(number, failure, &mut backoff).await;
+                    match executor.open_in_background().await {
+                        Ok(()) => executor.scheduler.state().delay = Delay::InUse,
+                        Err(failure) => self.open_failed(number, failure, &mut backoff).await,
                     }
                 }
                 Err(failure) => match failure.delay() {
@@ -172,7 +183,7 @@ impl Task {
     /// Backs off if the failure is temporary, and otherwise reports it to one request.
     async fn open_failed(&self, number: Number, failure: Failure, backoff: &mut Backoff) {
         if let Some(delay) = failure.delay() {
-            self.executor.scheduler.state().delay = delay;
+            self.executor.scheduler.state().note(delay);
             backoff.wait(&Call::Admin).await;
         } else if let Some(mut request) = self.remove(number) {
             request.job.fail(self.executor.fail(failure));
@@ -194,7 +205,7 @@ impl Task {
     /// Returns a request to its position, or fails it if its deadline has passed.
     fn put_back(&self, number: Number, mut request: Waiting, delay: Delay) {
         let mut state = self.executor.scheduler.state();
-        state.delay = delay;
+        state.note(delay);
         // The clock is read under the lock, so a caller that failed to withdraw gets a reply now.
         if self.executor.options.clock.now() < request.by
             && !request.job.is_abandoned(&request.call)
@@ -204,6 +215,7 @@ impl Task {
             *slot = Some(request);
             return;
         }
+        let delay = state.delay;
         drop(state);
         self.remove(number);
         request.job.fail(self.executor.fail(delay.into()));

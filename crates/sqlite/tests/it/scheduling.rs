@@ -6,7 +6,7 @@ use fencelock_core::{
     AcquireRequest, Acquired, Moment, ReleaseRequest, Released, RenewRequest, Renewed,
 };
 use fencelock_sqlite::SqliteStore;
-use fencelock_store::{BoxFuture, Clock, Store, StoreErrorKind, rt};
+use fencelock_store::{BoxFuture, Clock, ManualClock, Store, StoreErrorKind, rt};
 
 use crate::common::{is_free, name, open_raw, soon, take, ttl};
 
@@ -109,7 +109,7 @@ async fn close_fails_waiting_requests() {
 }
 
 #[tokio::test]
-async fn busy_file_counts_as_answered_also_when_opening() {
+async fn busy_file_counts_as_reached_also_when_opening() {
     for (exists, lock) in [
         (true, "BEGIN IMMEDIATE"),
         (true, "PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE"),
@@ -127,8 +127,27 @@ async fn busy_file_counts_as_answered_also_when_opening() {
         let (store, request) = (SqliteStore::open(&path).unwrap(), request("a"));
         let by = Clock::Monotonic.now().saturating_add(Duration::from_millis(300));
         let error = store.acquire(&request, by).await.unwrap_err();
-        assert!(error.is_answered() && error.is_passing(), "{lock}: {error}");
+        assert!(error.is_of_a_part() && error.is_passing(), "{lock}: {error}");
+        assert!(error.to_string().contains("the file is busy: it was locked"), "{lock}: {error}");
         drop(blocker);
         assert!(is_free(&store, "a").await);
     }
+}
+
+#[tokio::test]
+async fn timeout_behind_own_requests_does_not_blame_other_processes() {
+    let (folder, clock) = (tempfile::tempdir().unwrap(), ManualClock::new());
+    let store =
+        SqliteStore::builder(folder.path().join("db")).manual(clock.clone()).build().unwrap();
+    let _ = store.connect(Moment::NEVER).await.unwrap();
+    let blocker = block(store.path());
+    let (first, late, timeout) = (request("first"), request("late"), Duration::from_secs(1));
+    let first = start(store.acquire(&first, Moment::NEVER)).await;
+    let late = start(store.acquire(&late, clock.now().saturating_add(timeout))).await;
+    rt::yield_now().await;
+    drop(blocker);
+    clock.advance(timeout);
+    assert!(matches!(first.await.unwrap().answer, Acquired::Granted(_)));
+    let error = late.await.unwrap_err();
+    assert!(error.to_string().contains("behind other requests of this process"), "{error}");
 }
