@@ -2,7 +2,11 @@
 //!
 //! Only the store may open the file: closing another descriptor would drop SQLite's POSIX locks.
 
-use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
+use std::{
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use fencelock_core::{Moment, Wakeup};
 use fencelock_store::{
@@ -20,8 +24,8 @@ const CONDITION: &str = "among this machine's processes that use this file, unle
 
 pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diagnosis {
     let mut checks = vec![location(file)];
-    if matches!(path::inspect(file), Ok(Present::Nothing)) && ownership::would_exclude_others(file)
-    {
+    let is_new = matches!(path::inspect(file), Ok(Present::Nothing));
+    if is_new && ownership::would_exclude_others(file) {
         checks.push(Check::unknown(
             Check::CONNECTION,
             "the file was not created, because it would belong to root and shut other users out",
@@ -33,7 +37,7 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
     // SQLite keeps its log beside the target of a symbolic link.
     let file = &file.canonicalize().unwrap_or_else(|_| file.to_owned());
     checks.extend(links(file));
-    checks.push(permissions(file));
+    checks.push(permissions(file, is_new));
     match opened {
         Ok(_) => {
             checks.push(Check::ok(Check::CONNECTION, "the file is a lock database"));
@@ -55,6 +59,13 @@ fn location(file: &Path) -> Check {
             return Check::fail("location", error.to_string(), "use a file on a local disk");
         }
     };
+    if let Some((_, cause)) = path::find_stray(file) {
+        return Check::warn(
+            "location",
+            format!("the path {:?} may be wrong: {cause}", file.display()),
+            "correct the path on all clients together, because each spelling has its own locks",
+        );
+    }
     Check::ok("location", format!("{} {state} on a local file system", file.display()))
 }
 
@@ -69,18 +80,24 @@ fn links(file: &Path) -> Option<Check> {
     })
 }
 
-fn permissions(file: &Path) -> Check {
+fn permissions(file: &Path, is_new: bool) -> Check {
     const NAME: &str = "permissions";
     const WORLD_WRITABLE: u32 = 0o002;
+    const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
     let folder = path::folder(file).ancestors().find(|it| it.exists()).unwrap_or(file);
-    let paths = [folder, file, &path::beside(file, "-wal"), &path::beside(file, "-shm")];
-    for path in paths {
-        if !matches!(rustix::fs::access(path, Access::WRITE_OK), Ok(()) | Err(Errno::NOENT)) {
-            let detail = format!("this user cannot write to {}", path.display());
-            let fix = format!("chown \"$USER\" {0} && chmod u+rw {0}", quoted(path));
-            return Check::fail(NAME, detail, fix);
-        }
+    let files = ["", "-wal", "-shm", ".wake"].map(|suffix| path::beside(file, suffix));
+    let paths = [folder, &files[0], &files[1], &files[2]];
+    if let Some(path) = paths.into_iter().find(|it| is_denied(it)) {
+        let user = rustix::process::geteuid().as_raw();
+        let detail = format!("this user cannot write to {}; run the fix as root", path.display());
+        let fix = if folder == path::folder(file) {
+            let folder = is_denied(folder).then_some(folder);
+            transfer(user, folder, files.iter().filter(|it| is_denied(it)))
+        } else {
+            format!("install -d -o {user} -m 700 {}", quoted(path::folder(file)))
+        };
+        return Check::fail(NAME, detail, fix);
     }
     for path in paths {
         if path.metadata().is_ok_and(|it| it.mode() & (WORLD_WRITABLE | STICKY) == WORLD_WRITABLE) {
@@ -88,7 +105,45 @@ fn permissions(file: &Path) -> Check {
             return Check::warn(NAME, detail, format!("chmod o-w {}", quoted(path)));
         }
     }
+    let is_roots_alone =
+        file.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & GROUP_WRITE == 0);
+    let folder_owner = folder.metadata().map_or(0, |it| it.uid());
+    if is_roots_alone && folder_owner != 0 {
+        let detail = format!("only root can use the file, but its folder is user {folder_owner}'s");
+        let fix = transfer(folder_owner, None, files.iter().filter(|it| it.exists()));
+        return Check::warn(NAME, detail, fix);
+    }
+    if is_roots_alone && is_new {
+        // Removing the file would be unsafe, because a client may have opened it already.
+        return Check::ok(
+            NAME,
+            format!(
+                "this check created the file, and only root can use it; for another user, change \
+                 the owner of its folder and of {}*",
+                quoted(file)
+            ),
+        );
+    }
     Check::ok(NAME, "the files are writable by this user, but not by everyone")
+}
+
+fn is_denied(path: &Path) -> bool {
+    !matches!(rustix::fs::access(path, Access::WRITE_OK), Ok(()) | Err(Errno::NOENT))
+}
+
+/// Returns the commands by which root gives a folder and the store's files to `user`.
+///
+/// Files in a folder that this user cannot enter may not exist, so errors are silenced.
+fn transfer<'a>(
+    user: u32,
+    folder: Option<&Path>,
+    files: impl Iterator<Item = &'a PathBuf>,
+) -> String {
+    let files = files.map(|it| quoted(it)).collect::<Vec<_>>().join(" ");
+    let folder = folder.map(|it| format!("chown {user} {0}; chmod u+rwx {0}", quoted(it)));
+    let files =
+        (!files.is_empty()).then(|| format!("chown -fhR {user} {files}; chmod -f u+rwX {files}"));
+    folder.into_iter().chain(files).collect::<Vec<_>>().join("; ")
 }
 
 async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {

@@ -34,9 +34,13 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     if bytes.ends_with(b"/") || path.file_name().is_none() {
         return wrong("it refers to a folder");
     }
-    if let Some((part, stray)) = find_stray(path) {
-        let cause = format!("it has a stray {stray:?}, as left by a CRLF or quoted setting");
+    if let Some((part, cause)) = find_stray(path) {
         if !part.exists() {
+            // Such a prefix turns an absolute path into a relative one, which is never intended.
+            let is_prefix = |it: char| is_quote(it) || is_invisible(it) || it.is_whitespace();
+            if path.to_string_lossy().starts_with(is_prefix) {
+                return wrong(&format!("{cause}; remove it"));
+            }
             return wrong(&format!("{cause}; remove it, or create {:?} first", part.display()));
         }
         tracing::warn!(
@@ -50,20 +54,43 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
         .map_err(|error| config("cannot determine the current directory").with_source(error))
 }
 
-/// Finds a character that is unlikely to be intended: an invisible one, white space around a
-/// component, or a quote around the path. Returns it with the path up to its component.
-fn find_stray(path: &Path) -> Option<(&Path, char)> {
+/// Finds text that is unlikely to be intended: an invisible character, white space around a
+/// component, a quote around the path, or a comment. Returns the path up to its component, and a
+/// description.
+pub(crate) fn find_stray(path: &Path) -> Option<(&Path, String)> {
     let ends = |text: &str| [text.chars().next(), text.chars().next_back()].into_iter().flatten();
-    let is_invisible =
-        |it: &char| it.is_control() || matches!(it, '\u{200b}' | '\u{2060}' | '\u{feff}');
-    if let Some(quote) = ends(&path.to_string_lossy()).find(|it| matches!(it, '"' | '\'')) {
-        return Some((path, quote));
+    let describe = |it: char| format!("it has a stray {it:?}, as left by a CRLF or quoted setting");
+    if let Some(quote) = ends(&path.to_string_lossy()).find(|it| is_quote(*it)) {
+        return Some((path, describe(quote)));
     }
     path.ancestors().find_map(|part| {
         let name = part.file_name()?.to_string_lossy();
+        if let Some(comment) = find_comment(&name) {
+            return Some((
+                part,
+                format!("it has a stray {comment:?}, as left by an inline comment"),
+            ));
+        }
         let space = ends(&name).find(|it| it.is_whitespace());
-        Some((part, space.or_else(|| name.chars().find(is_invisible))?))
+        Some((part, describe(space.or_else(|| name.chars().find(|it| is_invisible(*it)))?)))
     })
+}
+
+/// Finds a `#` after white space, and returns the text from there. A name like `Disk #2` has none.
+fn find_comment(name: &str) -> Option<&str> {
+    name.match_indices('#').find_map(|(at, _)| {
+        let (before, comment) = name.split_at(at);
+        let is_number = comment[1..].starts_with(|it: char| it.is_ascii_digit());
+        (before.ends_with(char::is_whitespace) && !is_number).then_some(comment)
+    })
+}
+
+fn is_quote(character: char) -> bool {
+    matches!(character, '"' | '\'')
+}
+
+fn is_invisible(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
 }
 
 /// Whether a file exists at a path.
@@ -224,9 +251,25 @@ mod tests {
             parse(&path).expect(parent);
         }
         for path in [" /var/db", "\"/var/db\"", "'/var/db"] {
-            parse(Path::new(path)).expect_err(path);
+            let error = parse(Path::new(path)).expect_err(path).to_string();
+            assert!(error.ends_with("remove it"), "{error}");
         }
         parse(Path::new("/Application Support/it's/lock file.db")).expect("a usual path");
+    }
+
+    #[test]
+    fn inline_comment_is_refused_unless_the_path_exists() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for file in ["db # shared locks", "db\t#shared", "db #", "db # app/locks"] {
+            let path = folder.path().join(file);
+            let error = parse(&path).expect_err(file).to_string();
+            assert!(error.contains("inline comment"), "{error}");
+            fs::create_dir_all(&path).expect("the path is created");
+            parse(&path).expect(file);
+        }
+        for file in ["Disk #2/db", "c#/db", "#db#"] {
+            parse(&folder.path().join(file)).expect(file);
+        }
     }
 
     #[test]

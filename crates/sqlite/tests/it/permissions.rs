@@ -3,13 +3,15 @@
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
+    path::Path,
+    process::Command,
 };
 
 use fencelock_core::{InspectRequest, Inspection, ListRequest};
 use fencelock_sqlite::SqliteStore;
 use fencelock_store::{
     Store,
-    doctor::{DiagnoseRequest, Status},
+    doctor::{Check, DiagnoseRequest, Status},
 };
 
 use crate::common::{Subscriber, name, soon, take};
@@ -85,4 +87,40 @@ async fn diagnosis_creates_nothing_in_a_public_folder_needs_root() {
         assert_eq!(checks.iter().map(|check| check.status).max(), Some(Status::Unknown));
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
     }
+}
+
+async fn diagnose(path: &Path, check: &str) -> Check {
+    let store = SqliteStore::open(path).unwrap();
+    let checks = store.diagnose(&DiagnoseRequest::new(name("x")), soon()).await.checks;
+    store.close().await;
+    checks.into_iter().find(|it| it.name == check).unwrap()
+}
+
+#[tokio::test]
+async fn diagnosis_warns_of_an_existing_file_with_a_stray_name() {
+    let folder = tempfile::tempdir().unwrap();
+    for (file, status) in [("db", Status::Ok), ("db ", Status::Warn), ("db # x", Status::Warn)] {
+        let path = folder.path().join(file);
+        fs::write(&path, "").unwrap();
+        assert_eq!(diagnose(&path, "location").await.status, status, "{file:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn diagnosis_reports_roots_files_and_one_fix_transfers_them_needs_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let state = folder.path().join("it's state");
+    let path = state.join("db");
+    let created = diagnose(&path, "permissions").await;
+    assert!(created.detail.contains("only root can use it"), "{created:?}");
+
+    chown(&state, Some(SERVICE), None).unwrap();
+    let excluded = diagnose(&path, "permissions").await;
+    assert_eq!(excluded.status, Status::Warn);
+    assert!(Command::new("sh").args(["-c", &excluded.fix.unwrap()]).status().unwrap().success());
+    for file in ["db", "db-wal", "db-shm", "db.wake"] {
+        assert_eq!(state.join(file).metadata().unwrap().uid(), SERVICE, "{file}");
+    }
+    assert_eq!(diagnose(&path, "permissions").await.status, Status::Ok);
 }
