@@ -11,7 +11,7 @@ use fencelock_store::{BoxFuture, Hints, rt};
 use super::{
     ballots, hinted, polling,
     queue_entry::QueueEntry,
-    queues::{Class, LocalQueues, Queue, Waiter},
+    queues::{Baton, Class, LocalQueues, Queue, Waiter},
     wait_state::WaitState,
 };
 use crate::{
@@ -29,7 +29,7 @@ const AT_THE_STORE_STRICT: usize = 1_024;
 /// Waits at the store once few enough of this client's tasks do.
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let plan = wait.plan;
-    let Some(class) = class(wait) else { return wait_at_the_store(wait).await };
+    let Some(class) = class(wait) else { return wait_at_the_store(wait, None).await };
     let in_turn = |wait| through(wait, queues.get(plan.names(), class));
     let Mode::Owned(owner) = plan.mode() else { return in_turn(wait).await };
     // An owner's tasks skip that queue when it gets the lock, so limit their number first.
@@ -39,7 +39,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
 
 async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
     let ticket = enter(wait, queue).await?;
-    let guard = ticket.keep_during(wait_at_the_store(wait)).await?;
+    let guard = ticket.keep_during(wait_at_the_store(wait, Some(&ticket))).await?;
     if !wait.was_refused {
         wait.share(Queue::add_slot);
     }
@@ -48,13 +48,20 @@ async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Gu
 
 /// Starts the strategy that suits the store. It is boxed so that a task that still waits locally
 /// stays small.
-fn wait_at_the_store<'a>(wait: &'a mut WaitState<'_>) -> BoxFuture<'a, Result<Guard, Error>> {
+fn wait_at_the_store<'a>(
+    wait: &'a mut WaitState<'_>,
+    ticket: Option<&Ticket<Queue>>,
+) -> BoxFuture<'a, Result<Guard, Error>> {
     let WaitState { context, plan, .. } = *wait;
     let can = context.store.capabilities();
     if can.hints != Hints::None {
         Box::pin(hinted::lock(wait, can.hints))
     } else if can.queue {
-        Box::pin(async move { QueueEntry::new(context, plan).granted(wait, None).await })
+        let mut entry = QueueEntry::new(context, plan);
+        if let Some(ticket) = ticket {
+            ticket.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+        }
+        Box::pin(async move { entry.granted(wait, None).await })
     } else if can.wakeups {
         Box::pin(ballots::lock(wait))
     } else {
@@ -140,7 +147,9 @@ pub(super) async fn wait_locally(
         is_admitted = ticket.admitted(context, waiter, Lane::Normal, wait.end).await;
         context.check_open()?;
     }
-    if !is_admitted && let Some((view, at)) = queue.update(|queue, _| queue.holder()) {
+    if (!is_admitted || wait.is_over())
+        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
+    {
         wait.see(view, at);
     }
     wait.last_error = queue.update(|queue, _| queue.last_error.clone());

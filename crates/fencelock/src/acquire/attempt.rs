@@ -16,13 +16,13 @@ use fencelock_core::{
 };
 use fencelock_store::{Outcome, Reply, StoreError, rt};
 
-use super::{plan::LeaseOptions, retake, wait_state::WaitState};
+use super::{plan::LeaseOptions, retake, wait_state::WaitState, withdrawal::TokenOffer};
 use crate::{
     engine::{
-        Context, InFlight, Permit, REQUEST_IN_FLIGHT, Response, Traffic, release_unconfirmed,
+        Context, InFlight, Job, Permit, REQUEST_IN_FLIGHT, Response, Traffic, release_unconfirmed,
     },
     guard::Guard,
-    lease::{Granted, LeaseCell, LeaseInfo, StrayCopies, Subscriber},
+    lease::{Copies, Granted, LeaseCell, LeaseInfo, Mailbox, StrayCopies, Subscriber},
     types::{Error, ErrorKind, limits, metadata, sync::try_spawn},
 };
 
@@ -120,6 +120,8 @@ pub(crate) struct PendingAcquire {
     in_flight: InFlight,
     /// Kept until the store has certainly read the request.
     permit: Option<Permit>,
+    /// Set if the keeper may release the token of a stalled task.
+    offer: Option<TokenOffer>,
     /// Whether the token is in the store's queue.
     queued: bool,
     /// The value that the request writes, if the store compares whole values.
@@ -142,6 +144,7 @@ impl PendingAcquire {
             subscriber: None,
             in_flight: InFlight::default(),
             permit: None,
+            offer: None,
             queued: false,
             latest: None,
         }
@@ -180,6 +183,24 @@ impl PendingAcquire {
         }
     }
 
+    /// Lets the keeper release this token if the task stalls.
+    pub(super) fn offer(&mut self, offer: &TokenOffer, mailbox: &Arc<Mailbox>) {
+        // One attempt is enough, because the entry expires and the task cleans up when it resumes.
+        offer.offer(Job::of_request(self.release_request(), Copies::None, Moment::START), mailbox);
+        self.offer = Some(offer.clone());
+    }
+
+    /// Takes the token back from the keeper. Returns `false` if the keeper has released it.
+    fn keep_token(&self) -> bool {
+        self.offer.as_ref().is_none_or(TokenOffer::keep)
+    }
+
+    fn release_request(&self) -> ReleaseRequest {
+        let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.token);
+        release.retain = self.request.retain;
+        release
+    }
+
     /// Directs this token's wakeups to `subscriber`.
     pub(crate) fn set_subscriber(&mut self, subscriber: Option<Arc<Subscriber>>) {
         self.request.listener = subscriber.as_ref().and_then(|subscriber| subscriber.listener());
@@ -216,9 +237,7 @@ impl PendingAcquire {
         if self.in_flight.count > 0 || !self.queued || self.context.is_forked() {
             return;
         }
-        let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.token);
-        release.retain = self.request.retain;
-        let context = Arc::clone(&self.context);
+        let (release, context) = (self.release_request(), Arc::clone(&self.context));
         let by = context.clock.now().saturating_add(context.settings.request_timeout);
         self.queued = !try_spawn(async move {
             let _best_effort = context.call(context.store.release(&release, by)).await;
@@ -230,7 +249,8 @@ impl PendingAcquire {
         let is_follow_up = self.queued || self.is_uncertain();
         if self.permit.is_none() || is_follow_up {
             self.permit = None;
-            let traffic = if is_follow_up { Traffic::FollowUp } else { Traffic::Acquire };
+            let is_urgent = is_follow_up || self.is_from_a_holder();
+            let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
             let (names, limit) = (&self.request.names, wait.admission_limit());
             self.permit = Some(Permit::acquire(&self.context, names, traffic, limit).await?);
         }
@@ -259,6 +279,14 @@ impl PendingAcquire {
         }
         wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_passing));
         response
+    }
+
+    /// Returns `true` for a re-entry or a latch step, which other tasks may be waiting for.
+    fn is_from_a_holder(&self) -> bool {
+        match &self.request.mode {
+            Mode::Owned(owner) => self.context.owners.was_last_granted(&self.request.names, owner),
+            mode => matches!(mode, Mode::CountDown { .. }),
+        }
     }
 
     fn is_uncertain(&self) -> bool {
@@ -335,6 +363,10 @@ impl PendingAcquire {
                 format!("the grant arrived too late, after {:?}", now.saturating_since(sent));
             return Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)));
         }
+        if !self.keep_token() {
+            let what = "the request was withdrawn, because its task did not run";
+            return Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)));
+        }
         if let Fence::Behind(_) = grant.fence {
             return Err(self.error(ErrorKind::Internal, "the fencing token was not written"));
         }
@@ -361,7 +393,7 @@ impl PendingAcquire {
         notified_at: Moment,
     ) -> Result<Option<Guard>, Error> {
         let now = self.context.clock.now();
-        if self.is_too_late(left, sent, now) {
+        if self.is_too_late(left, sent, now) || !self.keep_token() {
             return Ok(None);
         }
         self.in_flight.count += 1;
@@ -413,7 +445,7 @@ impl PendingAcquire {
         }
         let guard = Guard::new(Arc::clone(context), cell)?;
         if let Mode::Owned(owner) = &request.mode {
-            context.owners.wake(request.names.first(), owner);
+            context.owners.granted(&request.names, owner);
         }
         self.in_flight.count = 0;
         Ok(guard)
@@ -447,15 +479,19 @@ impl PendingAcquire {
 
 impl Drop for PendingAcquire {
     fn drop(&mut self) {
-        if (self.in_flight.count == 0 && !self.queued) || self.context.is_forked() {
+        if self.context.is_forked() {
+            return;
+        }
+        // Clean up even after a withdrawal, which may have overtaken the request.
+        self.keep_token();
+        if self.in_flight.count == 0 && !self.queued {
             return;
         }
         // A latch step is never undone, because waiters may have proceeded.
         if matches!(self.request.mode, Mode::CountDown { .. }) {
             return;
         }
-        let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.token);
-        release.retain = self.request.retain;
+        let mut release = self.release_request();
         release.value = self.value.take();
         self.become_latest();
         let (ttl, permit) = (self.request.ttl, self.permit.take());

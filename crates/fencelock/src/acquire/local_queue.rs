@@ -36,7 +36,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
     let entered = queues.get(plan.names(), Class::Passing).try_enter(&Waiter::Among(1));
     let is_head = entered.is_ok();
     let mut place = Place::new(context, entered.unwrap_or_else(|ticket| ticket));
-    if !is_head && let Some(guard) = Box::pin(place.follow(wait)).await? {
+    if !is_head && let Some(guard) = place.follow(wait).await? {
         return Ok(place.hold(guard));
     }
     let Place { ticket: Some(ticket), entry, .. } = &mut place else {
@@ -110,7 +110,7 @@ impl Drop for Place {
         let mut entry = match ticket.take_baton() {
             Some(Baton::Guard(guard)) => return drop(self.hold(*guard)),
             Some(Baton::Entry(entry)) => Some(entry),
-            None => self.entry.take().filter(|entry| entry.is_queued()),
+            _ => self.entry.take().filter(|entry| entry.is_queued()),
         };
         ticket.pass(|_, next| match next {
             Waiter::Follower(plan) => entry.take_if(|entry| entry.fits(plan)).map(Baton::Entry),

@@ -27,6 +27,7 @@ mod queue_entry;
 mod queues;
 mod retake;
 mod wait_state;
+mod withdrawal;
 
 use std::sync::Arc;
 

@@ -21,6 +21,8 @@ pub(crate) struct LockOptions {
     pub(crate) ttl: Duration,
     /// `None` waits without a limit, but gives up sooner on a store that cannot be used.
     pub(crate) wait: Option<Wait>,
+    /// How long the caller has already waited elsewhere, for the error message.
+    pub(crate) waited: Duration,
     pub(crate) claim: Option<Duration>,
     /// If set, the waiter polls with this strategy instead of queueing.
     pub(crate) retry: Option<RetryStrategy>,
@@ -50,6 +52,7 @@ impl LockOptions {
             needs_sharing: false,
             ttl,
             wait: None,
+            waited: Duration::ZERO,
             claim: None,
             retry: None,
             order: Order::default(),

@@ -24,6 +24,7 @@ use super::{
     queues::Queue,
     retake,
     wait_state::WaitState,
+    withdrawal::{TokenOffer, Withdrawal},
 };
 use crate::{
     engine::{Context, Gate, Registration},
@@ -39,6 +40,8 @@ pub(crate) struct QueueEntry {
     /// The queued request. `None` before the first request and after a refusal.
     pending: Option<PendingAcquire>,
     mailbox: Arc<Mailbox>,
+    /// Set while the keeper may withdraw the entry.
+    offer: Option<TokenOffer>,
     _registration: Option<Registration>,
     route: Option<RouteGuard>,
     /// When the store executed the last answered request, and when it was sent.
@@ -80,6 +83,7 @@ impl QueueEntry {
             pending: None,
             _registration: context.owners.register(plan.names(), plan.mode(), &mailbox),
             mailbox,
+            offer: None,
             route: None,
             last_request: None,
             poll_at: Moment::START,
@@ -91,6 +95,12 @@ impl QueueEntry {
             position: None,
             short: None,
         }
+    }
+
+    /// Returns a value that withdraws the entry when dropped. A task that then resumes queues again.
+    pub(super) fn withdrawal(&mut self) -> Withdrawal {
+        let offer = self.offer.insert(TokenOffer::default()).clone();
+        Withdrawal { context: Arc::clone(&self.context), offer }
     }
 
     /// Returns `true` if a waiter with `plan` can inherit this entry.
@@ -160,6 +170,10 @@ impl QueueEntry {
         self.context.check_open()?;
         if self.short.is_some() {
             return self.extend_claim(wait).await;
+        }
+        if self.offer.take_if(|offer| offer.is_withdrawn()).is_some() {
+            self.finish();
+            self.poll_at = Moment::START;
         }
         if let Some(guard) = self.read_mailbox(wait).await? {
             return Ok(Some(guard));
@@ -280,7 +294,12 @@ impl QueueEntry {
         let barges = self.should_barge();
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
-            PendingAcquire::new(&context, plan.fresh_request(), plan.lease_options)
+            let mut pending =
+                PendingAcquire::new(&context, plan.fresh_request(), plan.lease_options);
+            if let Some(offer) = &self.offer {
+                pending.offer(offer, &self.mailbox);
+            }
+            pending
         });
         if let Some(subscriber) = &subscriber
             && self.route.as_ref().is_none_or(|route| !Arc::ptr_eq(route.subscriber(), subscriber))

@@ -8,7 +8,7 @@ use std::{
 use fencelock_core::{Kind, Mode, Moment, Names, Owner};
 use fencelock_store::rt;
 
-use super::{plan::Plan, queue_entry::QueueEntry, wait_state::LAST_CHECK};
+use super::{plan::Plan, queue_entry::QueueEntry, wait_state::LAST_CHECK, withdrawal::Withdrawal};
 use crate::{
     engine::{Gate, Policy},
     guard::Guard,
@@ -71,10 +71,12 @@ pub(crate) enum Waiter {
     Among(usize),
 }
 
-/// What the head of a queue passes to its follower.
+/// What a slot carries: the head's lease or store entry for its follower, or else the means to
+/// withdraw the slot's own store entry.
 pub(crate) enum Baton {
     Guard(Box<Guard>),
     Entry(Box<QueueEntry>),
+    Withdrawal { _on_drop: Withdrawal },
 }
 
 impl LocalQueues {
@@ -151,6 +153,8 @@ impl Policy for Queue {
     type Waiter = Waiter;
     type Baton = Baton;
     const ORDERED: bool = true;
+    /// A task that waits at the store loses its position, so allow it most of a default claim.
+    const PATIENCE: u8 = 4;
 
     fn capacity(&self, waiter: &Waiter) -> usize {
         match waiter {

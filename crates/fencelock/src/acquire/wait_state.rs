@@ -340,7 +340,8 @@ impl<'a> WaitState<'a> {
     /// Builds a `WaitExpired` error that names the last holder seen.
     fn still_busy(&mut self) -> Error {
         let (context, plan) = (self.context, self.plan);
-        let waited = rounded(context.clock.now().saturating_since(self.start));
+        let waited = context.clock.now().saturating_since(self.start);
+        let waited = rounded(waited.saturating_add(self.options.waited));
         let Some((BusyView { name, holder, .. }, at)) = self.seen.take() else {
             let why =
                 if self.was_queued { ": earlier tasks of this client were waiting" } else { "" };

@@ -2,7 +2,8 @@
 //!
 //! On a quorum, a client that releases and immediately re-acquires would always win, because the
 //! others have not been notified yet. It therefore backs off once, long enough for them to react.
-//! On a store with a queue, a barging client requests hand-offs for these names.
+//! On a store with a queue, a barging client requests hand-offs for these names. The same bounded
+//! map records the last owner of each re-entrant mutex.
 
 use std::{
     collections::HashMap,
@@ -23,7 +24,7 @@ impl<T> Default for Contested<T> {
     }
 }
 
-impl<T: Copy> Contested<T> {
+impl<T: Clone> Contested<T> {
     /// Enough for callers that lock in a loop. Forgetting a name costs other clients one turn.
     const MOST: usize = 1_000;
 
@@ -45,7 +46,7 @@ impl<T: Copy> Contested<T> {
     /// Returns the value of a contended name.
     pub(crate) fn wanted(&self, names: &Names) -> Option<T> {
         let known = self.names();
-        if known.is_empty() { None } else { known.get(names.first()).copied() }
+        if known.is_empty() { None } else { known.get(names.first()).cloned() }
     }
 
     fn names(&self) -> MutexGuard<'_, HashMap<LockName, T>> {

@@ -8,7 +8,7 @@
 //!
 //! A task stalls if its runtime is blocked or its future is kept but not polled. While others wait,
 //! the [`StallMonitor`](super::stalls::StallMonitor) wakes every task that has a slot, and reclaims
-//! the slots of those that have not run by its next check. Gates only pace and order requests, so
+//! the slots of those that have not run by a later check. Gates only pace and order requests, so
 //! exclusion never depends on them.
 
 use std::{
@@ -38,6 +38,8 @@ pub(crate) trait Policy: Send + 'static {
     /// Whether a task is admitted only after the previous one has started. Otherwise tasks are
     /// woken in order, but a multi-threaded runtime may run them in another.
     const ORDERED: bool;
+    /// The number of checks that a task may miss in [`Ticket::keep_during`].
+    const PATIENCE: u8 = 1;
 
     /// Returns the number of slots, as seen by `waiter`.
     fn capacity(&self, waiter: &Self::Waiter) -> usize;
@@ -77,15 +79,18 @@ struct Slot<B> {
     baton: Option<B>,
     /// Whether the task has noticed its admission.
     is_running: bool,
-    /// Whether the monitor has woken the task, and it has not run since.
-    is_probed: bool,
+    /// The number of checks since the task last ran.
+    missed: u8,
+    /// The number of checks that it may miss.
+    patience: u8,
 }
 
 impl<B> Slot<B> {
-    const RUNNING: Self = Self { waker: None, baton: None, is_running: true, is_probed: false };
+    const RUNNING: Self =
+        Self { waker: None, baton: None, is_running: true, missed: 0, patience: 1 };
 
     fn admitted(baton: Option<B>) -> Self {
-        Self { waker: None, baton, is_running: false, is_probed: false }
+        Self { waker: None, baton, is_running: false, missed: 0, patience: 1 }
     }
 }
 
@@ -220,7 +225,7 @@ impl<P: Policy> Ticket<P> {
                 }
             }
             if let Some(slot) = state.slots.get_mut(&self.number) {
-                (slot.is_running, slot.is_probed) = (true, false);
+                (slot.is_running, slot.missed) = (true, 0);
                 return Poll::Ready(true);
             }
             state.lanes[lane].insert(self.number, (waiter.clone(), cx.waker().clone()));
@@ -249,7 +254,8 @@ impl<P: Policy> Ticket<P> {
                 self.gate.change(|state| {
                     state.starting.take_if(|starting| *starting == self.number);
                     if let Some(slot) = state.slots.get_mut(&self.number) {
-                        slot.is_probed = false;
+                        slot.missed = 0;
+                        slot.patience = if poll.is_pending() { P::PATIENCE } else { 1 };
                         slot.waker = poll.is_pending().then(|| cx.waker().clone());
                     }
                 });
@@ -257,6 +263,18 @@ impl<P: Policy> Ticket<P> {
             poll
         })
         .await
+    }
+
+    /// Stores `baton` in the slot, so that it is dropped when the slot is freed or reclaimed. The
+    /// gate is monitored meanwhile if several tasks have slots.
+    pub(crate) fn attach(&self, context: &Context, baton: P::Baton) {
+        let mut state = self.gate.state();
+        let Some(slot) = state.slots.get_mut(&self.number) else { return };
+        slot.baton = Some(baton);
+        if state.slots.len() > 1 && !std::mem::replace(&mut state.is_monitored, true) {
+            drop(state);
+            context.stalls.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
+        }
     }
 
     /// Gives the slot to the first waiter, if `baton` returns one for it. Returns `true` if it did.
@@ -321,11 +339,11 @@ impl<P: Policy> Monitored for Gate<P> {
             if std::mem::take(&mut state.rejoined) {
                 return (Vec::new(), true);
             }
-            let probed = state.slots.iter().filter(|(_, slot)| slot.is_probed);
+            let probed = state.slots.iter().filter(|(_, slot)| slot.missed >= slot.patience);
             let stalled: Vec<_> = probed.map(|(number, _)| *number).collect();
             let stalled: Vec<_> = stalled.into_iter().filter_map(|it| state.free(it)).collect();
             for slot in state.slots.values_mut() {
-                slot.is_probed = true;
+                slot.missed += 1;
                 woken.extend(slot.waker.take());
             }
             // More waiters of the same runtime or future may follow, so skip all of them at once.
@@ -336,7 +354,7 @@ impl<P: Policy> Monitored for Gate<P> {
             }
             state.is_monitored = std::mem::take(&mut state.joined)
                 || state.waiting() > 0
-                || state.slots.values().any(|slot| !slot.is_running);
+                || state.slots.values().any(|slot| !slot.is_running || slot.baton.is_some());
             if !state.is_monitored {
                 state.cooldown = 0;
             }

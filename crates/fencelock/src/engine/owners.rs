@@ -10,14 +10,18 @@ use std::{
 
 use fencelock_core::{Inspection, LockName, Mode, Moment, Names, Owner};
 
-use super::{context::Context, window::inspect};
+use super::{contested::Contested, context::Context, window::inspect};
 use crate::lease::Mailbox;
 
 type Waiters = HashMap<LockName, HashMap<Owner, Vec<Arc<Mailbox>>>>;
 
 /// A client's waiters for re-entrant mutexes. Empty lists and maps are removed.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Owners(Arc<Mutex<Waiters>>);
+#[derive(Debug, Default)]
+pub(crate) struct Owners {
+    waiters: Arc<Mutex<Waiters>>,
+    /// The owner that this client last acquired each name for.
+    granted: Contested<Owner>,
+}
 
 impl Owners {
     /// Registers a waiter's mailbox. Returns `None` if the lock is not re-entrant.
@@ -36,7 +40,18 @@ impl Owners {
             .entry(owner.clone())
             .or_default()
             .push(Arc::clone(&mailbox));
-        Some(Registration { owners: self.clone(), name, owner, mailbox })
+        Some(Registration { waiters: Arc::clone(&self.waiters), name, owner, mailbox })
+    }
+
+    /// Records a grant to `owner`, and wakes its waiters.
+    pub(crate) fn granted(&self, names: &Names, owner: &Owner) {
+        self.granted.note(names, Some(owner.clone()));
+        self.wake(names.first(), owner);
+    }
+
+    /// Returns `true` if `owner` probably holds the lock through this client.
+    pub(crate) fn was_last_granted(&self, names: &Names, owner: &Owner) -> bool {
+        self.granted.wanted(names).as_ref() == Some(owner)
     }
 
     /// Makes every waiter of `owner` retry.
@@ -46,7 +61,7 @@ impl Owners {
     }
 
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -80,7 +95,7 @@ async fn current_owner(context: &Context, names: &Names) -> Option<Owner> {
 /// Unregisters a waiter when dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
-    owners: Owners,
+    waiters: Arc<Mutex<Waiters>>,
     name: LockName,
     owner: Owner,
     mailbox: Arc<Mailbox>,
@@ -88,7 +103,7 @@ pub(crate) struct Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut waiters = self.owners.waiters();
+        let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(owners) = waiters.get_mut(&self.name) else { return };
         let Some(mailboxes) = owners.get_mut(&self.owner) else { return };
         mailboxes.retain(|mailbox| !Arc::ptr_eq(mailbox, &self.mailbox));

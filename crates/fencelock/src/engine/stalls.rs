@@ -12,7 +12,7 @@ use fencelock_store::{Clock, rt};
 
 use crate::types::sync::{Mutex, MutexGuard};
 
-/// The time between checks. A stalled task loses its slot at the second check.
+/// The time between checks. A stalled task loses its slot at the second check at the earliest.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A gate at which tasks wait.

@@ -34,8 +34,8 @@ const MAX_IDLE_WINDOWS: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Acquire,
-    /// An acquire whose token may already have a lease or queue entry.
-    FollowUp,
+    /// An acquire from a holder, or whose token may already have a lease or queue entry.
+    Urgent,
     Release,
 }
 
@@ -83,7 +83,7 @@ impl Permit {
             Ok(ticket) => return Ok(Self(ticket)),
             Err(ticket) => ticket,
         };
-        let lane = if traffic == Traffic::FollowUp { Lane::Express } else { Lane::Normal };
+        let lane = if traffic == Traffic::Urgent { Lane::Express } else { Lane::Normal };
         let start = context.clock.now();
         while !ticket.admitted(context, &(), lane, limit()).await {
             if context.is_closed() || context.is_forked() {
@@ -93,9 +93,7 @@ impl Permit {
             let now = context.clock.now();
             if now >= limit() {
                 let waited = now.saturating_since(start);
-                return Err(ticket
-                    .gate()
-                    .update(|window, waiting| window.overload(waiting, waited)));
+                return Err(ticket.gate().update(|window, _| window.overload(waited)));
             }
         }
         Ok(Self(ticket))
@@ -183,7 +181,7 @@ impl Window {
         }
     }
 
-    fn overload(&self, waiting: usize, waited: Duration) -> StoreError {
+    fn overload(&self, waited: Duration) -> StoreError {
         let store = match self.last {
             None => "the store has not replied yet".to_owned(),
             Some(Sample { sent, ended, is_reply }) => format!(
@@ -193,8 +191,8 @@ impl Window {
             ),
         };
         StoreError::unavailable(format!(
-            "the client is overloaded: the request was not sent within {}, because {waiting} \
-             requests are waiting for the store and {store}",
+            "the client is overloaded: the request was not sent within {}, because earlier \
+             requests were waiting for the store and {store}",
             rounded(waited)
         ))
     }

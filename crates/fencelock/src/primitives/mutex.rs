@@ -36,7 +36,7 @@ use crate::{
 #[must_use = "a mutex does nothing until you call `lock`, `try_lock` or `run`"]
 pub struct Mutex {
     client: Client,
-    pub(super) options: LockOptions,
+    pub(crate) options: LockOptions,
 }
 
 impl Mutex {

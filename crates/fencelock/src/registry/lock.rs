@@ -214,9 +214,12 @@ impl RegistryLock {
         let (context, clock) = (mutex.context(), &mutex.context().clock);
         context.check_open().map_err(|error| error.with_names(names))?;
         context.keeper.start()?;
-        let end = clock.now().saturating_add(wait);
+        let start = clock.now();
+        let end = start.saturating_add(wait);
         let place = self.shared.queue.head(context, end).await;
         let left = end.saturating_since(clock.now());
-        Ok((mutex.clone().wait(Wait::For(left)), place))
+        let mut mutex = mutex.clone().wait(Wait::For(left));
+        mutex.options.waited = clock.now().saturating_since(start);
+        Ok((mutex, place))
     }
 }

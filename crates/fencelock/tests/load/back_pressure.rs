@@ -162,3 +162,17 @@ async fn a_burst_recovers_from_a_frozen_server() {
     results.into_iter().collect::<Result<(), _>>().unwrap();
     assert!(count() < 2_500, "{} requests were resent", count());
 }
+
+#[tokio::test]
+async fn a_reentry_and_a_latch_step_overtake_waiting_acquires() {
+    let it = Fixture::new().await;
+    let (lock, latch) = (it.client.reentrant("held", "owner"), it.client.latch("latch", 2));
+    let _outer = lock.lock().await.unwrap();
+    let _tasks = it.overload(INITIAL_WINDOW).await;
+    let (inner, step) = (started(lock.lock()).await, started(latch.count_down()).await);
+    it.store.let_go();
+    let before = it.store.calls(Verb::Acquire);
+    let (inner, step) = tokio::join!(inner, step);
+    let sent = it.store.calls(Verb::Acquire) - before;
+    assert!(inner.is_ok() && step.is_ok() && sent < TASKS / 2, "after {sent} requests");
+}

@@ -2,9 +2,9 @@
 //!
 //! Each wait here is much shorter than the TTL and than the queue's heartbeat allows for.
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{cell::Cell, sync::mpsc, thread, time::Duration};
 
-use fencelock::{Registry, RegistrySettings, Renew, store::rt};
+use fencelock::{Client, Registry, RegistrySettings, Renew, store::rt};
 
 use crate::support::{PATIENCE, TestStore, started, until, waiting};
 
@@ -109,4 +109,36 @@ async fn an_error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() 
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let error = mutex.clone().wait(Duration::from_millis(10)).lock().await.unwrap_err();
     assert!(error.to_string().contains("last confirmed"), "{error}");
+}
+
+#[tokio::test]
+async fn stalled_waiters_are_withdrawn_from_the_store_and_served_later() {
+    for store in TestStore::with_queue() {
+        // One claim of this length would outlast the wait.
+        let semaphore = |client: Client| client.semaphore("job", 1).ttl(TTL).claim(PATIENCE);
+        let (stalled, other) = (semaphore(store.client()), semaphore(store.client()));
+        let permit = other.acquire().await.unwrap();
+        let runs = Cell::new(0);
+        let run = |_| stalled.run(|_| async { runs.set(runs.get() + 1) });
+        let mut parked = futures_util::future::join_all((0..20).map(run));
+        let observer = store.client();
+        let queued = until("they wait", async || waiting(&observer, "job").await == 16);
+        assert!(rt::first(&mut parked, queued).await.is_none());
+        permit.release().await;
+        let permit = other.clone().wait(WAIT).acquire().await.unwrap();
+        // A hand-off that arrived before the withdrawal must not be used now.
+        let resumed = tokio::time::timeout(Duration::from_millis(500), &mut parked).await;
+        assert!(resumed.is_err() && runs.get() == 0);
+        permit.release().await;
+        parked.await.into_iter().collect::<Result<(), _>>().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_registry_error_states_the_whole_wait() {
+    let lock = fencelock::connect("memory:").await.unwrap().registry("orders").obtain("42");
+    let _guard = lock.lock().await.unwrap();
+    let error = lock.lock_within(Duration::from_secs(1)).await.unwrap_err().to_string();
+    let waited = error.split_once("within ").and_then(|(_, rest)| rest.split_once("s:"));
+    assert!(waited.unwrap().0.parse::<f64>().is_ok_and(|seconds| seconds >= 1.0), "{error}");
 }
