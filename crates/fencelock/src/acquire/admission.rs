@@ -15,7 +15,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Gate, Lane, Ticket, is_held_by},
+    engine::{Gate, Ticket, is_held_by},
     guard::Guard,
     lease::Mailbox,
     types::{Error, Order},
@@ -139,12 +139,12 @@ pub(super) async fn wait_locally(
         wait.see(view, at);
     }
     let last_check = wait.last_check(Moment::START).min(wait.end);
-    let mut is_admitted = ticket.admitted(context, waiter, Lane::Normal, last_check).await;
+    let mut is_admitted = ticket.admitted(context, waiter, last_check).await;
     context.check_open()?;
     if !is_admitted && !wait.is_over() {
         let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
         checker.inspect(|checker| checker.request_retry());
-        is_admitted = ticket.admitted(context, waiter, Lane::Normal, wait.end).await;
+        is_admitted = ticket.admitted(context, waiter, wait.end).await;
         context.check_open()?;
     }
     if (!is_admitted || wait.is_over())

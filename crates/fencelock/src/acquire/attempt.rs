@@ -8,6 +8,8 @@
 //! After a lost reply, the request is resent with the *same* token to learn whether it was granted.
 //! After a definite reply, the token is never reused.
 
+mod single;
+
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
@@ -16,6 +18,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Outcome, Reply, StoreError, rt};
 
+pub(super) use self::single::{attempt, once};
 use super::{plan::LeaseOptions, retake, wait_state::WaitState, withdrawal::TokenOffer};
 use crate::{
     engine::{
@@ -38,78 +41,6 @@ pub(crate) enum AttemptResult {
     /// The token is retired, so a retry needs a fresh one.
     UsedUp(Error),
 }
-
-/// Makes one attempt, and another if the caller's own delay spoiled it.
-pub(super) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-    let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) && wait.end_attempt() {
-        result = Box::pin(attempt(wait)).await?;
-    }
-    Ok(match result {
-        AttemptResult::Failed(error) => AttemptResult::Failed(wait.explain(error)),
-        other => other,
-    })
-}
-
-/// Makes one attempt with a fresh token.
-pub(super) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-    let WaitState { context, plan, .. } = *wait;
-    context.keeper.start()?;
-    let mut pending = PendingAcquire::new(context, plan.fresh_request(), plan.lease_options);
-    if let Err(error) = pending.admit(wait).await {
-        return pending.failed(error).map(AttemptResult::Failed);
-    }
-    let limit = wait.begin_attempt();
-    pending.set_subscriber(context.subscriptions.live());
-    if let Some(chosen) = plan.chosen_token() {
-        if pending.value.is_some() && !plan.is_raw() {
-            pending.make_value_unique()?;
-        }
-        let by = context.call_limit(limit);
-        if let Err(error) = Box::pin(pending.prepare_retake(chosen, plan.is_raw(), limit)).await {
-            wait.note_delay(by);
-            // No acquire has been sent, whatever became of the inspection.
-            let error = match error.outcome() {
-                Outcome::NotDone => error,
-                _ => StoreError::new(error.kind(), Outcome::NotDone, error.to_string()),
-            };
-            return pending.failed(error).map(AttemptResult::Failed);
-        }
-    }
-    let mut pause = FIRST_PAUSE;
-    let mut previous = None;
-    loop {
-        if context.is_closed() {
-            // The client was closed while this call waited.
-            context.check_open()?;
-        }
-        let response = pending.send(wait).await;
-        match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| context.clock.now());
-                return Ok(match pending.answered(reply, response.sent, received)? {
-                    AttemptResult::UsedUp(error) => AttemptResult::Failed(error),
-                    tried => tried,
-                });
-            }
-            Err(error) => {
-                let (transient, limit) = (error.is_passing(), wait.request_limit());
-                let next = context.clock.now().saturating_add(pause);
-                if !transient || !pending.is_uncertain() || next >= limit {
-                    let error = context.last_cause(error, previous, limit);
-                    return pending.failed(error).map(AttemptResult::Failed);
-                }
-                previous = Some(error);
-                context.clock.sleep_until(next).await;
-                pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
-            }
-        }
-    }
-}
-
-/// The first delay between resends, while the connection is restored.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// An acquire request that releases its lease or queue entry, if any, on drop.
 pub(crate) struct PendingAcquire {

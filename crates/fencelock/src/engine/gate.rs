@@ -43,13 +43,20 @@ pub(crate) trait Policy: Send + 'static {
 
     /// Returns the number of slots, as seen by `waiter`.
     fn capacity(&self, waiter: &Self::Waiter) -> usize;
+
+    fn lane(_waiter: &Self::Waiter) -> Lane {
+        Lane::Normal
+    }
 }
 
-/// Which of a gate's two queues a task joins. They are served alternately, so neither can starve.
+/// Which of a gate's queues a task joins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     Normal,
+    /// Alternates with `Normal`, so that neither can starve.
     Express,
+    /// Is served first, and does not count the slots of the other lanes against its capacity.
+    Priority,
 }
 
 pub(crate) struct Gate<P: Policy> {
@@ -61,9 +68,11 @@ struct State<P: Policy> {
     policy: P,
     tickets: u64,
     /// The waiters of each lane, by ticket number.
-    lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 2],
+    lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 3],
     next_lane: usize,
     slots: BTreeMap<u64, Slot<P::Baton>>,
+    /// How many of them belong to the priority lane.
+    priority_slots: usize,
     /// The admitted ticket that must start before the next is admitted.
     starting: Option<u64>,
     is_monitored: bool,
@@ -75,6 +84,7 @@ struct State<P: Policy> {
 }
 
 struct Slot<B> {
+    lane: Lane,
     waker: Option<Waker>,
     baton: Option<B>,
     /// Whether the task has noticed its admission.
@@ -83,15 +93,6 @@ struct Slot<B> {
     missed: u8,
     /// The number of checks that it may miss.
     patience: u8,
-}
-
-impl<B> Slot<B> {
-    const RUNNING: Self =
-        Self { waker: None, baton: None, is_running: true, missed: 0, patience: 1 };
-
-    fn admitted(baton: Option<B>) -> Self {
-        Self { waker: None, baton, is_running: false, missed: 0, patience: 1 }
-    }
 }
 
 /// A position in a gate's queue, and then a slot. Dropping it admits the next task.
@@ -105,9 +106,10 @@ impl<P: Policy> Gate<P> {
         let state = State {
             policy,
             tickets: 0,
-            lanes: [BTreeMap::new(), BTreeMap::new()],
+            lanes: Default::default(),
             next_lane: 0,
             slots: BTreeMap::new(),
+            priority_slots: 0,
             starting: None,
             is_monitored: false,
             joined: false,
@@ -123,10 +125,7 @@ impl<P: Policy> Gate<P> {
         let mut state = self.state();
         state.tickets += 1;
         let number = state.tickets;
-        let is_free = state.waiting() == 0 && state.has_room(waiter);
-        if is_free {
-            state.slots.insert(number, Slot::RUNNING);
-        }
+        let is_free = state.enter_if_free(number, waiter);
         drop(state);
         let ticket = Ticket { gate: self, number };
         if is_free { Ok(ticket) } else { Err(ticket) }
@@ -166,25 +165,50 @@ impl<P: Policy> State<P> {
     }
 
     fn has_room(&self, waiter: &P::Waiter) -> bool {
-        self.starting.is_none() && self.slots.len() < self.policy.capacity(waiter)
+        let is_priority = P::lane(waiter) == Lane::Priority;
+        let used = if is_priority { self.priority_slots } else { self.slots.len() };
+        self.starting.is_none() && used < self.policy.capacity(waiter)
+    }
+
+    fn enter_if_free(&mut self, number: u64, waiter: &P::Waiter) -> bool {
+        let lane = P::lane(waiter);
+        let is_first = match lane {
+            Lane::Priority => self.lanes[lane as usize].is_empty(),
+            _ => self.waiting() == 0,
+        };
+        let is_free = is_first && self.has_room(waiter);
+        if is_free {
+            self.occupy(number, lane).is_running = true;
+        }
+        is_free
     }
 
     fn admit_next(&mut self) -> Option<Waker> {
-        let lane = self.next_lane ^ usize::from(self.lanes[self.next_lane].is_empty());
+        let order = [Lane::Priority as usize, self.next_lane, self.next_lane ^ 1];
+        let lane = order.into_iter().find(|lane| !self.lanes[*lane].is_empty())?;
         let (_, (waiter, _)) = self.lanes[lane].first_key_value()?;
         if !self.has_room(waiter) {
             return None;
         }
-        let (number, (_, waker)) = self.lanes[lane].pop_first()?;
-        self.next_lane = lane ^ 1;
-        self.slots.insert(number, Slot::admitted(None));
+        let (number, (waiter, waker)) = self.lanes[lane].pop_first()?;
+        self.next_lane ^= usize::from(lane == self.next_lane);
+        self.occupy(number, P::lane(&waiter));
         self.starting = P::ORDERED.then_some(number);
         Some(waker)
     }
 
+    fn occupy(&mut self, number: u64, lane: Lane) -> &mut Slot<P::Baton> {
+        self.priority_slots += usize::from(lane == Lane::Priority);
+        let slot =
+            Slot { lane, waker: None, baton: None, is_running: false, missed: 0, patience: 1 };
+        self.slots.entry(number).or_insert(slot)
+    }
+
     fn free(&mut self, number: u64) -> Option<Slot<P::Baton>> {
         self.starting.take_if(|starting| *starting == number);
-        self.slots.remove(&number)
+        let slot = self.slots.remove(&number)?;
+        self.priority_slots -= usize::from(slot.lane == Lane::Priority);
+        Some(slot)
     }
 
     /// Empties the queue and returns its wakers. Each task that still runs rejoins at its position.
@@ -205,7 +229,6 @@ impl<P: Policy> Ticket<P> {
         &self,
         context: &Context,
         waiter: &P::Waiter,
-        lane: Lane,
         end: Moment,
     ) -> bool {
         let mut is_first_poll = true;
@@ -215,14 +238,12 @@ impl<P: Policy> Ticket<P> {
             }
             let is_first_poll = std::mem::take(&mut is_first_poll);
             let mut state = self.gate.state();
-            let lane = lane as usize;
+            let lane = P::lane(waiter) as usize;
             let is_known = state.lanes[lane].contains_key(&self.number);
             if !is_known && !state.slots.contains_key(&self.number) {
                 state.joined = true;
                 state.rejoined |= !is_first_poll;
-                if state.waiting() == 0 && state.has_room(waiter) {
-                    state.slots.insert(self.number, Slot::RUNNING);
-                }
+                state.enter_if_free(self.number, waiter);
             }
             if let Some(slot) = state.slots.get_mut(&self.number) {
                 (slot.is_running, slot.missed) = (true, 0);
@@ -287,7 +308,7 @@ impl<P: Policy> Ticket<P> {
         {
             let (number, (_, waker)) = first.remove_entry();
             let own = state.free(self.number);
-            state.slots.insert(number, Slot::admitted(Some(baton)));
+            state.occupy(number, Lane::Normal).baton = Some(baton);
             drop(guard);
             drop(own);
             waker.wake();

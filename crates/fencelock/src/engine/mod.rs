@@ -15,7 +15,7 @@ mod window;
 pub(crate) use self::{
     cleanup::{InFlight, REQUEST_IN_FLIGHT, release_unconfirmed, send_release},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
-    gate::{Gate, Lane, Policy, Ticket},
+    gate::{Gate, Policy, Ticket},
     keeper::Job,
     owners::{Registration, is_held_by, wake_winner},
     reserve::reserve_more,

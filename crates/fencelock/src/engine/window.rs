@@ -1,9 +1,9 @@
 //! Back-pressure: limits the requests that a client has in flight.
 //!
-//! Each runtime has one window for acquires and one for releases at each server, so a release never
-//! waits behind an acquire, and a blocked runtime or a frozen cluster node affects only its own
-//! requests. Renewals bypass the windows. A window grows while replies are prompt and halves when
-//! they are late, which keeps the server's backlog well below the request timeout.
+//! Each runtime has one window for each server, so a blocked runtime or a frozen cluster node affects
+//! only its own requests. Releases take room from acquires but not the reverse, and renewals bypass
+//! the window. A window grows while replies are prompt and halves when they are late, which keeps
+//! the server's backlog well below the request timeout.
 
 use std::{
     collections::HashMap,
@@ -30,7 +30,7 @@ const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
 /// Idle windows are dropped when there are this many, because their runtimes may have ended.
 const MAX_IDLE_WINDOWS: usize = 256;
 
-/// The purpose of a request, which selects its window and lane.
+/// The purpose of a request, which selects its lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Acquire,
@@ -43,7 +43,6 @@ pub(crate) enum Traffic {
 struct Key {
     runtime: Option<rt::RuntimeId>,
     shard: u64,
-    is_release: bool,
 }
 
 /// The windows of a client.
@@ -74,18 +73,15 @@ impl Permit {
         traffic: Traffic,
         limit: impl Fn() -> Moment,
     ) -> Result<Self, StoreError> {
-        let window = context.windows.get(Key {
-            runtime: rt::runtime_id(),
-            shard: context.store.shard(names.first()),
-            is_release: traffic == Traffic::Release,
-        });
-        let ticket = match window.try_enter(&()) {
+        let window = context
+            .windows
+            .get(Key { runtime: rt::runtime_id(), shard: context.store.shard(names.first()) });
+        let ticket = match window.try_enter(&traffic) {
             Ok(ticket) => return Ok(Self(ticket)),
             Err(ticket) => ticket,
         };
-        let lane = if traffic == Traffic::Urgent { Lane::Express } else { Lane::Normal };
         let start = context.clock.now();
-        while !ticket.admitted(context, &(), lane, limit()).await {
+        while !ticket.admitted(context, &traffic, limit()).await {
             if context.is_closed() || context.is_forked() {
                 let what = "the client was closed";
                 return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, what));
@@ -150,12 +146,20 @@ impl Default for Window {
 }
 
 impl Policy for Window {
-    type Waiter = ();
+    type Waiter = Traffic;
     type Baton = ();
     const ORDERED: bool = false;
 
-    fn capacity(&self, (): &()) -> usize {
+    fn capacity(&self, _: &Traffic) -> usize {
         self.size
+    }
+
+    fn lane(traffic: &Traffic) -> Lane {
+        match traffic {
+            Traffic::Acquire => Lane::Normal,
+            Traffic::Urgent => Lane::Express,
+            Traffic::Release => Lane::Priority,
+        }
     }
 }
 

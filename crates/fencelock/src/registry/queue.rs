@@ -9,7 +9,7 @@ use fencelock_core::{Inspection, Moment};
 use fencelock_store::rt::{self, sync::watch};
 
 use crate::{
-    engine::{Context, Gate, Lane, Policy, Ticket, inspect},
+    engine::{Context, Gate, Policy, Ticket, inspect},
     guard::Held,
 };
 
@@ -47,7 +47,7 @@ impl Queue {
     pub(super) async fn head(&self, context: &Context, end: Moment) -> Place {
         let ticket = match Arc::clone(&self.0).try_enter(&()) {
             Ok(ticket) => ticket,
-            Err(ticket) if ticket.admitted(context, &(), Lane::Normal, end).await => ticket,
+            Err(ticket) if ticket.admitted(context, &(), end).await => ticket,
             Err(ticket) => {
                 ticket.leave();
                 return Place(ticket);

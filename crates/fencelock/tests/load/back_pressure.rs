@@ -90,7 +90,7 @@ async fn releases_and_renewals_bypass_waiting_acquires() {
 }
 
 #[tokio::test]
-async fn releases_have_a_window_of_their_own() {
+async fn releases_are_limited_too_and_go_before_acquires() {
     let it = Fixture::new().await;
     let mut guards = Vec::new();
     for index in 0..TASKS {
@@ -100,7 +100,11 @@ async fn releases_have_a_window_of_their_own() {
     let releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
     settle().await;
     assert_eq!(it.store.calls(Verb::Release), INITIAL_WINDOW);
+    let mutex = it.client.mutex("free");
+    let acquire = started(mutex.lock()).await;
+    assert_eq!(it.store.calls(Verb::Acquire), TASKS);
     it.store.let_go();
+    let _guard = acquire.await.unwrap();
     assert!(releases.join_all().await.iter().all(|released| *released == Released::Held));
 }
 
