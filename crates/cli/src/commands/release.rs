@@ -66,7 +66,7 @@ async fn release(context: &Context, client: &Client, lease: &TokenLease) -> Resu
             return Err(Failure::new(Exit::Unavailable, message));
         }
         Released::Taken => {
-            let foreign = loss::foreign_value(client, names).await.unwrap_or_default();
+            let foreign = loss::foreign_value(client, names).await;
             return not_held(foreign.as_deref().unwrap_or("another holder has acquired it"));
         }
         _ => return not_held("it expired or was already released"),

@@ -22,7 +22,7 @@ impl Runner<'_> {
         self.unconfirmed.set(released == Released::Unknown);
         self.release_problem.set(match result {
             Ok(Released::Expired | Released::Taken) if was_valid => {
-                loss::cause(self.client, self.job.names).await
+                loss::foreign_value(self.client, self.job.names).await
             }
             result => result.err().as_ref().map(cause_of),
         });

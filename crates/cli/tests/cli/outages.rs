@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Bench, Finished, LIMIT, finish, wait_for_stderr};
 
 #[test]
 fn only_an_explicit_wait_outlasts_a_replica() {
@@ -115,36 +115,49 @@ fn a_foreign_value_can_have_its_own_exit_code() {
     assert_eq!(code("busy --foreign-exit-code 65"), 0);
 }
 
+/// Runs a command during which the lock is deleted and `fault` is applied.
+fn release_after(server: &RedisServer, dialect: &str, fault: &str) -> Finished {
+    let bench = Bench::on(server);
+    let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
+    redis(server, "FLUSHALL");
+    redis(server, fault);
+    bench.release_holders();
+    finish(&mut holder)
+}
+
 #[test]
 fn a_loss_found_at_release_names_its_cause() {
     for (dialect, key) in [("native", "fencelock:job"), ("plain", "job")] {
-        let (server, primary) = (RedisServer::start(), RedisServer::start());
-        // A replica refuses these commands without reading the key, so the loss stays unknown.
-        let deletes_directly = dialect == "plain"
-            && [&["DELEX", key][..], &["DELIFEQ", key, ""]]
-                .iter()
-                .any(|it| server.try_cli(it).is_ok());
-        for (fault, cause, code) in [
-            (format!("RPUSH {key} junk"), "type list", 79),
-            (
-                format!("REPLICAOF 127.0.0.1 {}", primary.port()),
-                "replica",
-                if deletes_directly { 0 } else { 79 },
-            ),
-        ] {
-            let bench = Bench::on(&server);
-            // A synchronisation would make the server reply LOADING for a moment.
-            redis(&primary, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 600");
-            redis(&server, "FLUSHALL");
-            let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
-            redis(&server, "FLUSHALL");
-            redis(&server, &fault);
-            bench.release_holders();
-            let ended = finish(&mut holder);
-            // A renewal may notice the loss first.
-            let was_stopped = ended.code == 79 && ended.stderr.contains("stopping");
-            assert!(was_stopped || ended.code == code && ended.stderr.contains(cause), "{ended:?}");
+        let server = RedisServer::start();
+        for (fault, cause) in
+            [("PING".to_owned(), "lease ended"), (format!("RPUSH {key} junk"), "type list")]
+        {
+            let ended = release_after(&server, dialect, &fault);
+            // The holder may notice the loss before its command ends.
+            let is_explained = ended.stderr.contains(cause) || ended.stderr.contains("stopping");
+            assert!(ended.code == 79 && is_explained, "{ended:?}");
         }
+    }
+}
+
+#[test]
+fn a_release_on_a_demoted_server_warns_and_keeps_the_exit_code() {
+    let primary = RedisServer::start();
+    // A synchronisation would make the server reply LOADING for a moment.
+    redis(&primary, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 600");
+    for dialect in ["native", "plain"] {
+        let server = RedisServer::start();
+        let bench = Bench::on(&server);
+        let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
+        // The key is absent on the replica, which proves nothing about the new primary.
+        redis(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        redis(&server, "CONFIG SET replica-read-only no");
+        redis(&server, "FLUSHALL");
+        redis(&server, "CONFIG SET replica-read-only yes");
+        bench.release_holders();
+        let ended = finish(&mut holder);
+        assert_eq!(ended.code, 0, "{ended:?}");
+        ended.assert_one_line(&["cannot release", "replica", "expires within"]);
     }
 }
 

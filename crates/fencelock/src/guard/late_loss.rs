@@ -1,7 +1,7 @@
 //! Explains a loss that only the release after scoped work revealed.
 //!
-//! The reply to a release does not distinguish a foreign value from another holder, or a demoted
-//! server from an expired lease. An inspection does.
+//! The reply to a release does not distinguish a foreign value from another holder. An inspection
+//! does.
 
 use fencelock_core::{ForeignKind, InspectRequest, Inspection, LossReason, Moment};
 
@@ -29,9 +29,7 @@ pub(crate) async fn check_released(
                     return Err(error(LossReason::Foreign));
                 }
                 Ok(_) => {}
-                Err(cause) => {
-                    return Err(error(reason).caused_by(cause.is_answered().then_some(cause)));
-                }
+                Err(_) => return Err(error(reason)),
             }
         }
     }

@@ -202,15 +202,6 @@ impl Error {
         self
     }
 
-    /// Adds a store failure that was found after a loss and may explain it.
-    pub(crate) fn caused_by(mut self, cause: Option<StoreError>) -> Self {
-        if let Some(cause) = cause {
-            self.0.what = format!("{} ({})", self.0.what, cause.message());
-            self.0.source = Some(Arc::new(cause));
-        }
-        self
-    }
-
     /// Attributes a timeout to the caller, which ran `late` after the request's deadline.
     pub(crate) fn blocked(mut self, late: Duration) -> Self {
         self.0.what = format!(
