@@ -51,10 +51,12 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
 impl Files {
     fn read_user_file(&mut self) -> Result<Layer, Failure> {
         let UserPath { path, mistake } = UserPath::config(FILE_NAME);
-        if let Some(Mistake { cause, intended }) = mistake.filter(|it| it.intended.exists()) {
+        // A relative path may be meant for another working directory, so it always warns.
+        let mistake = mistake.filter(|it| it.is_relative || it.intended.exists());
+        if let Some(Mistake { cause, intended, .. }) = mistake {
             let problem = format!("{} is not read because {cause}", intended.display());
             // Existing calls may depend on the file that is found instead.
-            match path.as_deref().is_some_and(Path::exists) {
+            match !intended.exists() || path.as_deref().is_some_and(Path::exists) {
                 true => self.warnings.push(problem),
                 false => self.inaccessible.push(problem),
             }

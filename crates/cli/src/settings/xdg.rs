@@ -2,7 +2,7 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::base::stray;
 
@@ -11,16 +11,18 @@ use crate::base::stray;
 pub(crate) struct UserPath {
     /// `None` if no variable has an absolute path.
     pub(crate) path: Option<PathBuf>,
-    /// Set if stray characters in a variable change the path.
+    /// Set if a mistake in a variable changes the path.
     pub(crate) mistake: Option<Mistake>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Mistake {
-    /// Names the variable and its stray characters.
+    /// Names the variable and its mistake.
     pub(crate) cause: String,
-    /// The path without those characters.
+    /// The path without that mistake.
     pub(crate) intended: PathBuf,
+    /// Whether the value is relative or unexpanded, as opposed to having only stray characters.
+    pub(crate) is_relative: bool,
 }
 
 impl UserPath {
@@ -46,7 +48,19 @@ impl UserPath {
                 && let Some(intended) = path(stray::trim(text).into())
             {
                 let cause = format!("{variable} {problem}");
-                found.mistake.get_or_insert(Mistake { cause, intended });
+                found.mistake.get_or_insert(Mistake { cause, intended, is_relative: false });
+            } else if let Some(text) = value.to_str().map(stray::trim)
+                && variable != "HOME"
+                && !text.is_empty()
+                && Path::new(text).is_relative()
+            {
+                found.mistake = Some(Mistake {
+                    cause: format!(
+                        "{variable} is not an absolute path (`~` and variables are not expanded)"
+                    ),
+                    intended: expand_home(text).join("fencelock").join(name),
+                    is_relative: true,
+                });
             }
             found.path = path(value);
             if found.path.is_some() {
@@ -55,5 +69,15 @@ impl UserPath {
         }
         found.mistake.take_if(|mistake| found.path.as_ref() == Some(&mistake.intended));
         found
+    }
+}
+
+/// Replaces a leading `~` or `$HOME`, as a shell would have.
+fn expand_home(text: &str) -> PathBuf {
+    let path = Path::new(text);
+    let rest = ["~", "$HOME", "${HOME}"].iter().find_map(|home| path.strip_prefix(home).ok());
+    match (env::var_os("HOME"), rest) {
+        (Some(home), Some(rest)) => Path::new(&home).join(rest),
+        _ => path.to_owned(),
     }
 }

@@ -313,3 +313,28 @@ fn stray_characters_in_a_store_or_prefix_reach_the_user() {
         assert_warns(&ended, &["key prefix", "stray"]);
     }
 }
+
+#[test]
+fn unexpanded_config_home_does_not_select_the_default_store() {
+    let bench = Bench::new();
+    fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
+    fs::write(bench.user_file(), "store = 'redis+unix:///no/such/socket'").unwrap();
+    let run = |value| bench.run_with(&[("XDG_CONFIG_HOME", value)], &["run", "job", "--", "true"]);
+    for value in ["~/config", "$HOME/config", "${HOME}/config/", "'~/config'", "../config"] {
+        run(value).assert_refused(78, &["XDG_CONFIG_HOME is not an absolute path"]);
+    }
+    run("absent").assert_refused(0, &["warning", "XDG_CONFIG_HOME is not an absolute path"]);
+    for value in ["", "~/.config"] {
+        assert_eq!(run(value).stderr, "");
+    }
+}
+
+#[test]
+fn unexpanded_state_home_warns() {
+    let bench = Bench::new();
+    let run = |value| bench.run_with(&[("XDG_STATE_HOME", value)], &["run", "job", "--", "true"]);
+    for value in ["~/state", "$HOME/state", "state"] {
+        run(value).assert_refused(0, &["warning: XDG_STATE_HOME is not an absolute path"]);
+    }
+    assert_eq!(run("~/.local/state").stderr, "");
+}

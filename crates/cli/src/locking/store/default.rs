@@ -33,7 +33,8 @@ pub(super) fn url(distributed: bool) -> Result<String, Failure> {
 }
 
 /// Refuses to create a default store that stray characters in a variable have moved. If it exists,
-/// other calls depend on it, so this only returns a warning.
+/// other calls depend on it, so this only returns a warning. So does a relative path, which the
+/// XDG specification says to ignore.
 pub(super) fn check_path() -> Result<Option<String>, Failure> {
     let UserPath { path, mistake: Some(mistake) } = UserPath::state(DEFAULT_FILE) else {
         return Ok(None);
@@ -42,7 +43,7 @@ pub(super) fn check_path() -> Result<Option<String>, Failure> {
     let message = format!(
         "{cause}, so the default store is not {intended}; correct the variable or pass --store"
     );
-    match path.is_some_and(|path| path.exists()) {
+    match mistake.is_relative || path.is_some_and(|path| path.exists()) {
         true => Ok(Some(message)),
         false => Err(Failure::new(Exit::Config, message)),
     }
