@@ -176,7 +176,7 @@ impl Lease<'_> {
         let message = format!("{} was lost in {}: {reason}; {rest}{cause}", self.what, self.store);
         self.lost.set(true);
         if self.on_lost == OnLost::Ignore {
-            self.console.notice(&message);
+            self.console.error(&message);
             return;
         }
         let grace_over = self.clock.now().saturating_add(self.timing.grace);

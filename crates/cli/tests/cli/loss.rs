@@ -128,7 +128,7 @@ fn ignored_a_loss_is_told_and_counts_only_when_the_command_succeeds() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4), ("kill -KILL $$", 137)] {
         let bench = Bench::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
-        let mut run = start(&bench, &["--ttl", "1s", "--on-lost", "ignore"], &wait);
+        let mut run = start(&bench, &["--ttl", "1s", "--on-lost", "ignore", "-q"], &wait);
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
         wait_for_stderr(&mut run, "the command continues without it");
         bench.release_holders();
