@@ -102,9 +102,10 @@ fn interrupted_wait_is_reported() {
 fn unusable_path_is_refused_before_the_command_runs() {
     let bench = Bench::new();
     symlink(bench.write("target", ""), bench.path("link")).unwrap();
-    for path in ["missing/report.json", "missing/", ".", "link"] {
+    for path in ["missing/report.json", "missing/", ".", "link", "-"] {
         let ended = bench.run(["run", "job", "--report", path, "--", "echo", "ran"]);
         ended.assert_refused(64, &["--report", path]);
+        assert!(!ended.stderr.contains(".fencelock"), "{ended:?}");
     }
 }
 

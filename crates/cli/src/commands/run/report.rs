@@ -1,8 +1,7 @@
 //! `--report`: records the outcome of a run in a file, for monitoring.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -83,6 +82,11 @@ impl<'a> Report<'a> {
     /// Returns the requested report, if any. Fails if its file cannot be written.
     pub(super) fn prepare(arguments: &'a Run) -> Result<Option<Self>, Failure> {
         let Some(path) = &arguments.report else { return Ok(None) };
+        if path.as_os_str() == "-" {
+            return Err(Failure::usage(
+                "--report needs a file, not `-`: standard output belongs to the command",
+            ));
+        }
         let report = Self { path, arguments, started_at: SystemTime::now() };
         report.temporary_file().map_err(|error| Failure::usage(report.describe(&error)))?;
         Ok(Some(report))
@@ -110,8 +114,8 @@ impl<'a> Report<'a> {
     }
 
     fn replace(&self, line: &Line) -> io::Result<()> {
-        let mut file = self.temporary_file()?;
-        writeln!(file, "{}", escape_invisible(&serde_json::to_string(line)?))?;
+        let file = self.temporary_file()?;
+        writeln!(file.as_file(), "{}", escape_invisible(&serde_json::to_string(line)?))?;
         file.as_file().sync_all()?;
         file.persist(self.path)?;
         Ok(())
@@ -124,12 +128,8 @@ impl<'a> Report<'a> {
         let is_directory = self.path.as_os_str().as_encoded_bytes().ends_with(b"/");
         let directory = self.path.parent().filter(|_| !is_other && !is_directory);
         let directory = directory.ok_or_else(|| io::Error::other("not a regular file"))?;
-        // The umask applies, as for a shell redirection.
-        let permissions = Permissions::from_mode(0o666);
-        tempfile::Builder::new()
-            .prefix(".fencelock")
-            .permissions(permissions)
-            .tempfile_in(directory)
+        // Unlike `tempfile_in`, this applies the umask and keeps the temporary name out of errors.
+        tempfile::Builder::new().prefix(".fencelock").make_in(directory, |it| File::create_new(it))
     }
 
     fn describe(&self, error: &io::Error) -> String {

@@ -111,9 +111,13 @@ fn table(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     let rows = rows.into_iter().map(|(is_selected, cells)| {
         let row =
             Row::new(cells.iter().zip(&*columns).enumerate().map(|(column, (text, area))| {
-                // Related names usually differ at the end, as in `invoice:123`.
                 let width = usize::from(area.width);
-                fit(text, width, if column == NAME { width * 2 / 3 } else { 0 })
+                match column {
+                    // Related names usually differ at the end, as in `invoice:123`.
+                    NAME => fit(text, width, width * 2 / 3),
+                    HOLDER => fit_holder(text, width),
+                    _ => fit(text, width, 0),
+                }
             }));
         if is_selected { row.style(Style::new().reversed()) } else { row }
     });
@@ -153,6 +157,14 @@ fn cells(name: &LockName, entry: &Entry, is_selected: bool) -> [String; 7] {
     ]
 }
 
+/// Cuts a holder's summary. The final `pid@host` goes first, and then the middle of the label.
+fn fit_holder(text: &str, width: usize) -> String {
+    match text.rsplit_once(' ') {
+        Some((label, _)) if display_safe(label).width() >= width => fit(label, width, width / 2),
+        _ => fit(text, width, 0),
+    }
+}
+
 /// Cuts text to `width` columns, keeping up to `tail` columns of its end. `~` marks the cut.
 fn fit(text: &str, width: usize, tail: usize) -> String {
     let text = display_safe(text);
@@ -179,6 +191,15 @@ fn line(text: &str) -> Line<'static> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cut_holder_keeps_the_end_of_its_label() {
+        let holder = "nightly-eu-west-1 42@web";
+        assert_eq!(fit_holder(holder, 14), "nightl~-west-1");
+        assert_eq!(fit_holder(holder, 17), "nightly-eu-west-1");
+        assert_eq!(fit_holder(holder, 21), "nightly-eu-west-1 42~");
+        assert_eq!(fit_holder(holder, 24), holder);
+    }
 
     #[test]
     fn cut_text_keeps_its_end_and_fits() {
