@@ -35,7 +35,7 @@ impl Flags for OutageArgs {
 
 impl Flags for ModeArgs {
     fn add_to(&self, layer: &mut Layer) {
-        layer.flag(Key::Shared, self.exclusive.then(|| "false".to_owned()).as_ref());
+        layer.set(Origin::ExclusiveFlag, Key::Shared, self.exclusive.then(|| "false".to_owned()));
         layer.flag(Key::Shared, self.shared.as_ref());
         layer.flag(Key::Permits, self.permits.as_ref());
         layer.flag(Key::Limit, self.limit.as_ref());
@@ -57,7 +57,7 @@ impl Flags for StoreArgs {
         for url in &self.store {
             layer.add_store(Origin::Flag(Key::Store), url.clone());
         }
-        // The timeout applies to every connection, although only some commands have its flag.
+        // The timeout also limits `Client::warm_up`, although only some commands have its flag.
         layer.used.insert(Key::ConnectTimeout);
         layer.flag(Key::StorePasswordFile, self.store_password_file.as_ref());
         layer.flag(Key::StorePasswordCommand, self.store_password_command.as_ref());
@@ -155,6 +155,7 @@ impl Flags for Init {
     fn add_to(&self, layer: &mut Layer) {
         layer.is_for_quorum = true;
         add_all(layer, &[&self.store, &self.output]);
+        layer.used.remove(&Key::ConnectTimeout);
     }
 }
 

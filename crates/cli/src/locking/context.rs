@@ -60,8 +60,15 @@ impl Context {
         if let Some(origin) = store.password_override() {
             console.warning(&format!("{origin} replaces the password in the store URL"));
         }
+        let never_waits = used.contains(&Key::NoWait)
+            && settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
         let why_ignored = |key| match key {
             _ if !used.contains(&key) => Some("this command does not use it"),
+            // Only the commands that acquire have `--claim`.
+            Key::ConnectTimeout if !used.contains(&Key::Claim) && !store.needs_warm_up() => {
+                Some("this command uses it only for a host name or a quorum")
+            }
+            Key::Claim if never_waits => Some("this call does not wait"),
             Key::MaxTtl if is_for_quorum => None,
             _ => store.why_ignored(key),
         };

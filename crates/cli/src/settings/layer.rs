@@ -26,6 +26,8 @@ pub(crate) enum Config {
 pub(crate) enum Origin {
     /// On the command line.
     Flag(Key),
+    /// `--exclusive`, which sets `shared` to false.
+    ExclusiveFlag,
     /// In the environment.
     Variable(Key),
     /// Inherited from the enclosing `run` or `elect`.
@@ -56,7 +58,7 @@ impl Origin {
     /// Returns the exit code for an invalid value from this source.
     pub(crate) fn exit(&self) -> Exit {
         match self {
-            Origin::Flag(_) => Exit::Usage,
+            Origin::Flag(_) | Origin::ExclusiveFlag => Exit::Usage,
             _ => Exit::Config,
         }
     }
@@ -66,6 +68,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Origin::Flag(key) => write!(f, "--{}", key.name()),
+            Origin::ExclusiveFlag => f.write_str("--exclusive"),
             Origin::Variable(key) => write!(f, "{}", key.variable()),
             Origin::Parent(Key::Store) => f.write_str("the inherited FENCELOCK_STORE"),
             Origin::Parent(key) => write!(f, "the enclosing fencelock's {}", key.name()),

@@ -258,3 +258,31 @@ fn a_host_without_a_store_refuses_to_lock_only_itself() {
     let off = bench.run_with(&[("FENCELOCK_DISTRIBUTED", "0")], &["run", "x", "--", "true"]);
     assert_eq!(off.code, 0, "{off:?}");
 }
+
+#[test]
+fn verbose_names_the_exclusive_flag_and_an_unused_claim() {
+    let bench = Bench::new();
+    for (flag, line) in [
+        ("-x", "setting shared = false (from --exclusive)"),
+        ("-n", "ignoring claim = 2s (from --claim): this call does not wait"),
+        ("-w1", "setting claim = 2s (from --claim)"),
+    ] {
+        let ended = bench.run(["run", "job", "-v", "--claim=2s", flag, "--", "true"]);
+        assert!(ended.stderr.contains(line), "{ended:?}");
+    }
+}
+
+#[test]
+fn verbose_lists_connect_timeout_only_where_it_applies() {
+    let server = fencelock_testkit::RedisServer::start();
+    let bench = Bench::new().set("FENCELOCK_CONNECT_TIMEOUT", "5s");
+    for (host, verb) in [("127.0.0.1", "ignoring"), ("localhost", "setting")] {
+        let store = format!("--store=redis://{host}:{}", server.port());
+        for (command, verb) in
+            [("show", verb), ("ls", verb), ("revoke", verb), ("acquire", "setting")]
+        {
+            let ended = bench.run([command, host, "-v", &store]);
+            assert!(ended.stderr.contains(&format!("{verb} connect-timeout")), "{ended:?}");
+        }
+    }
+}

@@ -10,6 +10,13 @@ use super::Client;
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
 impl Client {
+    /// Returns `false` if [`Client::warm_up`] does nothing for this store.
+    #[doc(hidden)] // For the command line's `--verbose`.
+    #[must_use]
+    pub fn needs_warm_up(&self) -> bool {
+        self.context().settings.needs_warm_up
+    }
+
     /// Waits for the parts of a first connection that can outlast one request.
     ///
     /// Calls that do not wait, such as `try_lock` and `inspect`, must connect and finish within the
