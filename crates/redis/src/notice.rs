@@ -52,11 +52,11 @@ pub(crate) const GARNET: &str = "Garnet does not run scripts atomically by defau
     lock to two holders; use Redis or Valkey";
 
 /// The warning for a key prefix that looks like a mistake.
-pub(crate) const STRAY_PREFIX: &str = "the key prefix has a stray space, quote or invisible character, \
-    so these locks do not exclude clients whose prefix lacks it; check the setting's quoting and \
-    line endings";
+pub(crate) const STRAY_PREFIX: &str = "the key prefix has a stray space, quote, comment or invisible \
+    character, so these locks do not exclude clients whose prefix lacks it; check the setting's \
+    quoting and line endings";
 
 /// The warning for a fence key that looks like a mistake.
-pub(crate) const STRAY_FENCE_KEY: &str = "the fence key has a stray space, quote or invisible \
-    character, so clients whose key lacks it use another counter; check the setting's quoting and \
-    line endings";
+pub(crate) const STRAY_FENCE_KEY: &str = "the fence key has a stray space, quote, comment or \
+    invisible character, so clients whose key lacks it use another counter; check the setting's \
+    quoting and line endings";

@@ -80,7 +80,13 @@ impl Client {
             diagnosis.checks.iter().any(|it| it.name == Check::CONNECTION && it.status == status)
         };
         if !connection(Status::Fail) && (connection(Status::Ok) || !connection(Status::Unknown)) {
-            diagnosis.checks.extend(trial::run(self, &request.scratch, options.ttl).await);
+            let has_failed = diagnosis.checks.iter().any(|it| it.status == Status::Fail);
+            for mut check in trial::run(self, &request.scratch, options.ttl).await {
+                if has_failed && check.fix.as_deref() == Some(trial::REPAIR) {
+                    check.fix = Some("start with the failed checks above".to_owned());
+                }
+                diagnosis.checks.push(check);
+            }
         }
         Ok(Report::new(diagnosis, self.capabilities().fencing))
     }

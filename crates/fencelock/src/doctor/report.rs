@@ -26,8 +26,12 @@ impl Report {
             true => "check fencing tokens to reject a stale holder's writes",
             false => "this dialect has no fencing tokens to reject a stale holder's writes",
         };
+        let is_untested = checks.iter().any(|it| it.name == "version" && it.status == Status::Warn);
         let guarantee = match checks.iter().any(|check| check.status == Status::Fail) {
             true => "This set-up gives no guarantee until the failed checks are fixed.".to_owned(),
+            false if is_untested => {
+                "This set-up gives no guarantee, because a server is not supported.".to_owned()
+            }
             false => format!("Locks are exclusive {condition}; {fencing}."),
         };
         Self { checks, guarantee }

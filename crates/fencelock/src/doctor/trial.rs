@@ -7,7 +7,8 @@ use fencelock_store::doctor::Check;
 
 use crate::{client::Client, guard::Released, types::ErrorKind};
 
-const REPAIR: &str = "resolve this error, starting with any failed check above";
+/// The fix for a failed operation, whose error gives the details.
+pub(super) const REPAIR: &str = "resolve this error, then run the checks again";
 
 /// Runs the trials, adding a hash tag to the name if the dialect needs one on this store.
 pub(super) async fn run(client: &Client, name: &LockName, ttl: Duration) -> [Check; 2] {

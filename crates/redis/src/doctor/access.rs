@@ -1,6 +1,6 @@
 //! Checks scripting, ACL permissions and pub/sub for the store's dialect.
 //!
-//! The command lists follow `docs/operating/acl.md`. The scratch lock covers auxiliary keys.
+//! The command lists follow `docs/operating/acl.md`.
 
 use fencelock_store::doctor::Check;
 use futures_util::future::join_all;
@@ -9,6 +9,7 @@ use redis::Value;
 use super::{
     Setup,
     advice::{ENABLE, quoted},
+    keys::{self, Key},
     server::Server,
 };
 use crate::{config::url::Acknowledge, dialects::Dialect};
@@ -23,7 +24,7 @@ pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Vec<Check> {
     };
     if let Some(error) = &server.script_error {
         let fix = match error.starts_with("NOPERM") && error.contains(" key") {
-            true => allow_keys(setup, server, &[]),
+            true => allow_keys(server, &keys::required(setup), &[]),
             false => server.advice.remedy(error, "+eval +evalsha"),
         };
         let detail = format!("EVAL failed: {error}");
@@ -44,15 +45,13 @@ pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Vec<Check> {
     ]
 }
 
-/// Suggests how to make the store's keys accessible, along with these commands.
-fn allow_keys(setup: &Setup<'_>, server: &Server, commands: &[&str]) -> String {
-    match String::from_utf8_lossy(&setup.executor.keys.pattern(b"")).as_ref() {
-        "*" => "pass a permitted name prefix: fencelock doctor PREFIX".to_owned(),
-        keys => {
-            let rules = format!("{} {}", quoted(&format!("~{keys}")), rules(commands));
-            server.advice.grant(rules.trim_end())
-        }
+/// Suggests how to make these keys accessible, along with these commands.
+fn allow_keys(server: &Server, keys: &[Key], commands: &[&str]) -> String {
+    if keys.iter().any(|key| key.pattern == "*") {
+        return "pass the prefix of your lock names: fencelock doctor PREFIX".to_owned();
     }
+    let patterns: Vec<_> = keys.iter().map(|key| quoted(&format!("~{}", key.pattern))).collect();
+    server.advice.grant(format!("{} {}", patterns.join(" "), rules(commands)).trim_end())
 }
 
 async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
@@ -68,9 +67,16 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
     };
     let mut missing = denied(server, own, &key).await?;
-    if own.split(' ').all(|command| command == "time" || missing.contains(&command)) {
-        let fix = allow_keys(setup, server, &missing);
-        return Some(Check::fail(NAME, format!("the user cannot access the key {key}"), fix));
+    let mut barred = Vec::new();
+    for key in keys::required(setup) {
+        let denied = denied(server, own, &key.name).await?;
+        if own.split(' ').all(|command| command == "time" || denied.contains(&command)) {
+            barred.push(key);
+        }
+    }
+    if let Some(first) = barred.first() {
+        let detail = format!("the user cannot access the key {}", first.name);
+        return Some(Check::fail(NAME, detail, allow_keys(server, &barred, &missing)));
     }
     missing.extend(denied(server, extra, &key).await?);
     if !missing.is_empty() {

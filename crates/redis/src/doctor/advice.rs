@@ -13,6 +13,9 @@ use crate::{
 /// The fix for a command that the server does not know.
 pub(super) const ENABLE: &str = "enable the command on the server (see rename-command)";
 
+/// The fix for rejected credentials.
+pub(super) const CREDENTIALS: &str = "correct the user name and password";
+
 /// Where a server keeps settings or users across restarts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
@@ -116,7 +119,7 @@ impl Advice {
             // `SELECT` is the only part of the handshake that an ACL can deny.
             Some("NOPERM") => self.remedy(&failure.cause, "+select"),
             Some("DENIED") => "give the default user a password, or disable protected-mode".into(),
-            Some("NOAUTH" | "WRONGPASS") => "correct the user name and password".into(),
+            Some("NOAUTH" | "WRONGPASS") => CREDENTIALS.into(),
             _ if failure.kind == StoreErrorKind::Unavailable && !failure.is_answered => {
                 format!("correct the URL or start the server, then try: {ping}")
             }

@@ -3,8 +3,10 @@
 mod access;
 mod advice;
 mod cluster;
+mod credentials;
 mod durability;
 mod health;
+mod keys;
 mod sentinel;
 mod server;
 
@@ -26,6 +28,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) executor: &'a Executor,
     pub(crate) url: &'a RedisUrl,
     pub(crate) dialect: Dialect,
+    pub(crate) prefix: Option<&'a str>,
     pub(crate) request: &'a DiagnoseRequest,
     pub(crate) by: Moment,
 }
@@ -56,13 +59,21 @@ impl Setup<'_> {
             join_all(members.replicas.iter().map(|url| self.connect(url, None))),
         )
         .await;
-        let mut checks = members.checks;
+        let mut checks = keys::stray_characters(self);
+        checks.extend(members.checks);
         let primaries = reachable(primaries, |failure| checks.push(failure));
-        let replicas = reachable(replicas, |failure| checks.push(failure.tolerated()));
+        let replicas = replicas.into_iter().zip(&members.replicas).map(|(result, url)| {
+            result.map_err(|check| credentials::replica_failure(check, url, primaries.first()))
+        });
+        let replicas = reachable(replicas.collect(), |failure| checks.push(failure));
         if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
             checks.push(cluster::slots(assigned, node));
         }
         checks.extend(join_all(primaries.iter().map(|it| self.primary(it))).await.concat());
+        if !members.replicas.is_empty() {
+            let demoted = primaries.iter().map(|it| credentials::rejoin(it, &replicas));
+            checks.extend(join_all(demoted).await.into_iter().flatten());
+        }
         let promoted = replicas.iter().map(|it| self.replica(it, &replicas));
         checks.extend(join_all(promoted).await.concat());
         let condition = self.condition(&checks, !members.replicas.is_empty());
@@ -156,7 +167,9 @@ impl Setup<'_> {
         if is_open("eviction") {
             risks.push("a key is evicted");
         }
-        if self.url.acknowledge.level != Acknowledge::None {
+        if let Acknowledge::Replicas(1..) | Acknowledge::Disk { replicas: 1.. } =
+            self.url.acknowledge.level
+        {
             risks.push("a replica that did not acknowledge is promoted");
         } else if has_replicas || is_open("acknowledgement") {
             risks.push("a failover drops the latest grants");

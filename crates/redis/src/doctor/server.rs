@@ -46,11 +46,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn connect(url: &RedisUrl, by: Moment) -> Result<Self, Check> {
-        let address = match &url.endpoint {
-            Endpoint::Tcp(host, port) => format!("{host}:{port}"),
-            Endpoint::Unix(path) => path.display().to_string(),
-            _ => url.to_string(),
-        };
+        let address = address(url);
         let advice = Advice::new(url);
         let probe = Probe::open(url, by).await.map_err(|failure| {
             let fix = advice.reconnect(&failure);
@@ -187,6 +183,14 @@ impl Server {
                 Check::unknown(name, format!("INFO failed: {error}"), fix)
             }
         })
+    }
+}
+
+pub(super) fn address(url: &RedisUrl) -> String {
+    match &url.endpoint {
+        Endpoint::Tcp(host, port) => format!("{host}:{port}"),
+        Endpoint::Unix(path) => path.display().to_string(),
+        _ => url.to_string(),
     }
 }
 

@@ -28,11 +28,15 @@ const PREFIX_BYTES_MAX: usize = 128;
 /// The native dialect's default prefix.
 pub(crate) const DEFAULT_PREFIX: &str = "fencelock:";
 
-/// Returns whether part of a key has characters that careless quoting or a CRLF file leaves behind.
+/// Returns whether part of a key has characters that careless quoting, an inline comment or a CRLF
+/// file leaves behind.
 pub(crate) fn has_stray_characters(text: &str) -> bool {
     let is_invisible = |c: char| c.is_control() || matches!(c, '\u{200b}' | '\u{feff}');
     let is_padding = |c: char| c.is_whitespace() || "\"'`‘’“”".contains(c);
-    text.contains(is_invisible) || text.starts_with(is_padding) || text.ends_with(is_padding)
+    text.contains(is_invisible)
+        || text.contains(" #")
+        || text.starts_with(is_padding)
+        || text.ends_with(is_padding)
 }
 
 impl KeyMapping {

@@ -145,7 +145,7 @@ impl RedisStoreBuilder {
     ///
     /// The default is `fencelock:` for the native dialect, empty for the plain dialect, and
     /// otherwise the other library's prefix. The prefix is used exactly as given, with a warning if
-    /// it starts or ends with a space or quote, or contains an invisible character.
+    /// it starts or ends with a space or quote, or contains an invisible character or ` #`.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self

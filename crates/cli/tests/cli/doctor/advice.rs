@@ -75,3 +75,61 @@ fn settings_and_role_are_found_without_info() {
     redis(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     assert_finds(&bench, "fail", "role", "a replica");
 }
+
+#[test]
+fn acl_fixes_lead_to_a_working_user_in_every_dialect() {
+    let server = durable().start();
+    for dialect in fencelock::dialects() {
+        for key_prefix in [None, Some("keys"), Some("{keys}")] {
+            let mut bench = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", dialect);
+            match (key_prefix, dialect) {
+                (None, "spring" | "laravel") => continue,
+                (None, _) => {}
+                (Some(prefix), _) if dialect.starts_with("redisson") || prefix == "keys" => {
+                    bench = bench.set("FENCELOCK_KEY_PREFIX", prefix);
+                }
+                _ => continue,
+            }
+            redis(&server, "ACL SETUSER app reset on >s3cret +info +eval +evalsha");
+            let checks = bench.run(["doctor", "app:", "--json"]).objects();
+            let check = checks.iter().find(|it| it["check"] == "permissions");
+            apply(check.expect(dialect)["fix"].as_str().unwrap());
+            let ended = bench.run(["doctor", "app:"]);
+            assert_eq!(ended.code, 0, "{ended:?}");
+            redis(&server, "FLUSHALL");
+        }
+    }
+}
+
+#[test]
+fn a_denied_auxiliary_key_gets_only_its_own_pattern() {
+    let server = durable().acl_user("app", "on >s3cret ~lock:* &* +@all").start();
+    let bench = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", "python-redis-lock");
+    let fix = assert_finds(&bench, "fail", "permissions", "lock-signal:fencelock-doctor");
+    assert!(fix.contains("SETUSER app '~lock-signal:*' &&"), "{fix}");
+    assert!(assert_finds(&bench, "fail", "lock", "denies").contains("above"));
+    apply(&fix);
+    assert_sound(&bench);
+}
+
+#[test]
+fn a_lone_failure_does_not_refer_to_other_checks() {
+    let server = durable().start();
+    redis(&server, "SET fencelock-doctor:fence text");
+    let bench = at(&server.url()).set("FENCELOCK_DIALECT", "redislock-fenced");
+    assert!(!assert_finds(&bench, "fail", "lock", "acquire failed").contains("above"));
+}
+
+#[test]
+fn a_stray_character_in_the_key_prefix_fails_a_strict_check() {
+    let server = durable().start();
+    let bench = |prefix: &str| at(&server.url()).set("FENCELOCK_KEY_PREFIX", prefix);
+    for prefix in ["app: ", "app: # ours"] {
+        assert!(assert_finds(&bench(prefix), "warn", "keys", "stray").contains(prefix));
+        let ended = bench(prefix).run(["doctor", "--strict"]);
+        assert!(ended.code == 1 && ended.stderr.contains("stray"), "{ended:?}");
+    }
+    assert_sound(&bench("app#1:"));
+    let ended = bench("app:\r").run(["doctor"]);
+    assert!(ended.code != 0 && ended.stderr.contains("carriage return"), "{ended:?}");
+}

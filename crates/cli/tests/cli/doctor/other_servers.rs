@@ -71,6 +71,24 @@ fn other_implementations_are_named() {
 }
 
 #[test]
+fn an_unsupported_server_gets_no_guarantee() {
+    let server = stand_in("redis_version:7.4.0 dragonfly_version:df-v1.34", &[]);
+    // This dialect skips the scratch lock, which the stand-in cannot grant.
+    let ended = at(&server.url()).run(["doctor", "--dialect", "redisson-latch"]);
+    assert!(ended.stdout.ends_with("because a server is not supported.\n"), "{ended:?}");
+}
+
+#[test]
+fn a_guarantee_mentions_replicas_only_if_grants_wait_for_one() {
+    let info = "redis_version:8.0.0 aof_enabled:1 connected_slaves:0";
+    let server = stand_in(info, &[]);
+    let ended =
+        at(&format!("{}?fsync=yes", server.url())).run(["doctor", "--dialect", "redisson-latch"]);
+    let last = ended.stdout.lines().last().unwrap_or_default();
+    assert!(last.starts_with("Locks are exclusive") && !last.contains("replica"), "{ended:?}");
+}
+
+#[test]
 fn versions_that_confirm_before_syncing_need_appendfsync_always() {
     const EVERYSEC: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "everysec")];
     for (info, settings, expected) in [

@@ -33,6 +33,30 @@ fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
 }
 
 #[test]
+fn a_primary_without_masterauth_is_found_and_fixed() {
+    let service = service(1);
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    redis(primary, "ACL SETUSER copier on >s3cret +@all");
+    redis(replica, "CONFIG SET masteruser copier masterauth s3cret");
+    let bench = at(&format!("{}?replicas=1", service.url()));
+    let detail = format!("{}: without masterauth", primary.addr());
+    let fix = assert_finds(&bench, "warn", "failover", &detail);
+    assert!(fix.contains("masteruser copier"), "{fix}");
+    apply(&format!("REPLICATION_PASSWORD=s3cret\n{fix}"));
+    assert_sound(&bench);
+}
+
+#[test]
+fn a_user_that_a_replica_lacks_is_to_be_created_there() {
+    let service = service(1);
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    redis(primary, "ACL SETUSER app on >s3cret ~* &* +@all");
+    let bench = at(&service.url().replace("://", "://app:s3cret@"));
+    let fix = assert_finds(&bench, "warn", "connection", &format!("replica {}", replica.addr()));
+    assert!(fix.contains("create this user on that replica"), "{fix}");
+}
+
+#[test]
 fn a_barred_replica_matters_only_if_its_acknowledgement_can_stand_alone() {
     let service = service(2);
     redis(service.replicas()[0], "CONFIG SET replica-priority 0");

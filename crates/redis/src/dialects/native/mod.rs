@@ -71,8 +71,20 @@ impl DialectOps for Native {
     }
 
     fn keys(&self, prefix: Option<&str>) -> Result<KeyMapping, String> {
-        KeyMapping::prefixed(prefix.unwrap_or(keys::DEFAULT_PREFIX))
-            .ok_or_else(|| keys::PREFIX_LIMITS.into())
+        let prefix = prefix.unwrap_or(keys::DEFAULT_PREFIX);
+        KeyMapping::prefixed(prefix).ok_or_else(|| {
+            match prefix.chars().find(char::is_ascii_control) {
+                Some('\r') => {
+                    "a key prefix must not contain a carriage return ('\\r'); check for CRLF \
+                     line endings"
+                        .into()
+                }
+                Some(control) => {
+                    format!("a key prefix must not contain the control character {control:?}")
+                }
+                None => keys::PREFIX_LIMITS.into(),
+            }
+        })
     }
 
     fn has_marker(&self) -> bool {
