@@ -267,7 +267,7 @@ async fn a_leaked_hold_never_counts_as_expired() {
     let (outer, leaked) = (hold(&store).await, short_hold(&store).await);
     let mut last = RenewRequest::new(name("n"), leaked, ttl(60_000));
     last.unattended = true;
-    store.renew(&[last], soon(&store)).await.expect("a reply");
+    let _ = store.renew(&[last], soon(&store)).await.expect("a reply");
     // Version 0.1.0 adopts the hold and renews it within the lock's TTL, which leaves no trace.
     let key = format!("{{n}}:fencelock_hold:{}", String::from_utf8_lossy(&leaked.to_hex()));
     server.cli(&["RENAME", &key, "{n}:fencelock_hold:adopter"]);
