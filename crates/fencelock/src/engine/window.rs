@@ -82,6 +82,10 @@ impl Permit {
         };
         let start = context.clock.now();
         while !ticket.admitted(context, &traffic, limit()).await {
+            if context.is_closed() && traffic == Traffic::Release {
+                // The store is about to close, so this is the last chance to free the lock.
+                break;
+            }
             if context.is_closed() || context.is_forked() {
                 let what = "the client was closed";
                 return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, what));

@@ -109,6 +109,23 @@ async fn releases_are_limited_too_and_go_before_acquires() {
 }
 
 #[tokio::test]
+async fn closing_sends_the_releases_that_wait_locally() {
+    let it = Fixture::new().await;
+    let mut guards = Vec::new();
+    for index in 0..=2 * INITIAL_WINDOW {
+        guards.push(it.client.mutex(format!("job:{index}")).lock().await.unwrap());
+    }
+    // Closing waits for this lease's release, as it would for a round trip to a real store.
+    let _held = guards.pop();
+    it.store.plan_for_all(Some(Fault::HoldRequest));
+    let _releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
+    settle().await;
+    assert_eq!(it.store.calls(Verb::Release), INITIAL_WINDOW);
+    it.client.clone().close().await;
+    assert!(it.store.calls(Verb::Release) >= 2 * INITIAL_WINDOW);
+}
+
+#[tokio::test]
 async fn bounded_calls_end_on_time_and_name_the_overload() {
     let it = Fixture::new().await;
     let _tasks = it.overload(TASKS).await;
