@@ -109,7 +109,15 @@ pub(crate) async fn agree(
             (None, None) => Fence::None,
         });
     }
-    let time = time_of_nodes(quorum, quorum.clock.now()).filter(|_| proposal.is_guess);
+    // While the request was in flight, the nodes may have granted a higher token and forgotten it,
+    // unless their records outlast that delay.
+    let is_outdated = |time: &StoreTime| {
+        let proposed = proposal.token.map_or(0, FencingToken::as_u64);
+        proposal.is_guess
+            || time.saturating_since(StoreTime::from_micros(proposed))
+                > request.retain.as_duration()
+    };
+    let time = time_of_nodes(quorum, quorum.clock.now()).filter(is_outdated);
     let too_low =
         |agreed: FencingToken| time.is_some_and(|time| agreed.as_u64() < time.as_micros());
     match agreed {

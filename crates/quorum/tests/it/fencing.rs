@@ -5,11 +5,11 @@ use std::sync::Arc;
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
     Fault, ManualClock, MemoryStore, Store, StoreErrorKind, Verb,
-    core::{FencingToken, Released},
+    core::{FencingToken, ReleaseRequest, Released, Retain},
     rt,
 };
 
-use crate::world::{World, fenced, granted, ms, request};
+use crate::world::{World, fenced, granted, ms, name, poll_times, request};
 
 /// The run that breaks "each node counts, the client takes the highest": one slow node each time.
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn nodes_whose_clocks_differ_by_seconds_agree_on_growing_numbers() {
         let fence = fenced(&granted(answer));
         assert!(last < Some(fence), "{last:?} {fence}");
         last = Some(fence);
-        let release = fencelock_store::core::ReleaseRequest::new(asked.names, asked.token);
+        let release = ReleaseRequest::new(asked.names, asked.token);
         let _ = client.release(&release, by).await.expect("all answer");
     }
 }
@@ -106,4 +106,29 @@ async fn a_floor_is_kept_and_one_too_far_ahead_is_refused() {
     let refused = fencelock_store::core::Refusal::FenceAhead;
     assert_eq!(reply.answer, fencelock_store::core::Acquired::Refused(refused));
     assert_eq!(world.held_on(asked.token), []);
+}
+
+#[tokio::test]
+async fn a_delayed_proposal_does_not_undercut_a_forgotten_token() {
+    let world = World::new(3);
+    let [mut delayed, mut prompt] = [(); 2].map(|()| request(rt::fresh_token()));
+    (delayed.retain, prompt.retain) = (Retain::NOTHING, Retain::NOTHING);
+    world.nodes.iter().for_each(|node| node.plan(Verb::Acquire, Fault::HoldRequest));
+    let mut waiting = world.store.acquire(&delayed, world.by());
+    assert!(poll_times(&mut waiting, 3).await.is_none());
+
+    world.clock.advance(ms(10));
+    let reply = world.store.acquire(&prompt, world.by()).await.expect("all reply");
+    let earlier = fenced(&granted(reply.answer));
+    let mut release = ReleaseRequest::new(prompt.names.clone(), prompt.token);
+    release.retain = Retain::NOTHING;
+    let _ = world.store.release(&release, world.by()).await.expect("all reply");
+    world.clock.advance(ms(10));
+    // Retention may be rounded up, so make sure that the records are gone.
+    for node in &world.nodes {
+        node.inner().current().with_table(|table| table.delete(&name()));
+        node.let_go();
+    }
+    let later = fenced(&granted(waiting.await.expect("all reply").answer));
+    assert!(later > earlier, "{later} after {earlier}");
 }
