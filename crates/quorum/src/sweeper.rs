@@ -293,12 +293,15 @@ mod tests {
                 store.inner().inspect(&inspect_request, by).await.expect("it answers").answer;
             matches!(seen, Inspection::Free { .. })
         };
+        // A call is counted before it runs, so wait for its effect on a lease instead.
+        let late = AcquireRequest::new(name.clone(), token, Ttl::MAX);
+        let _first = store.inner().acquire(&late, by).await.expect("it answers");
         store.plan(Verb::Release, Fault::HoldReply);
         push();
-        while store.calls(Verb::Release) == 0 {
+        while !free().await {
             rt::yield_now().await;
         }
-        let late = AcquireRequest::new(name.clone(), token, Ttl::MAX);
+        store.inner().with_table(|table| table.delete(&name));
         let granted = store.inner().acquire(&late, by).await.expect("it answers").answer;
         assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
         push();

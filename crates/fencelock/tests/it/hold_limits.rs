@@ -150,6 +150,9 @@ async fn validity_ends_at_the_hold_limit_whatever_is_renewed() {
         // The store keeps it for little longer: what the drift takes.
         assert!(world.left("job") <= left + left / 50 + millis(10), "{:?}", world.left("job"));
     }
+    // The keeper sends the renewals that it has already started before this release.
+    drop(take(world.mutex("other")).await);
+    until("the keeper has caught up", || !world.is_held("other")).await;
     let renewals = world.faulty.calls(Verb::Renew);
     world.clock.advance(guard.validity_left() - millis(1));
     assert!(guard.is_valid());
