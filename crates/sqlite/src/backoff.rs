@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_store::rt;
-
-use crate::call::Call;
+use fencelock_store::{rt, transactional::Call};
 
 /// The pauses between attempts while the file is busy.
 #[derive(Debug, Default)]

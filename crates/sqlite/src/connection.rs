@@ -14,7 +14,7 @@ use std::{
 };
 
 use fencelock_core::{Incarnation, StoreNow, StoreTime};
-use fencelock_store::{Clock, rt};
+use fencelock_store::{Clock, rt, transactional::Call};
 use rusqlite::{Connection as Sql, config::DbConfig, hooks::Wal};
 
 use crate::{
@@ -53,6 +53,12 @@ pub(crate) enum Access {
     Read,
     /// Excludes other writers.
     Write,
+}
+
+impl Access {
+    pub(crate) fn of(call: &Call) -> Self {
+        if matches!(call, Call::Read) { Self::Read } else { Self::Write }
+    }
 }
 
 /// A transaction's result, with the store's time and incarnation.

@@ -16,13 +16,14 @@ use std::{
 };
 
 use fencelock_core::{Moment, Rules};
-use fencelock_store::{BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, rt};
+use fencelock_store::{
+    BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, rt, transactional::Call,
+};
 
 use crate::{
     backlog::Backlog,
     backoff::Backoff,
     builder::Options,
-    call::Call,
     checkpoint::Checkpointer,
     connection::{Access, Connection, Done, store_now},
     failure::{Failure, shutting_down},
@@ -248,7 +249,7 @@ impl Executor {
         if call.grants() && stat.is_some_and(|stat| stat.st_nlink > 1) {
             hard_links::check(&self.path, Search::Folder)?;
         }
-        let (file, access) = (stat.as_ref().map(FileId::of), call.access());
+        let (file, access) = (stat.as_ref().map(FileId::of), Access::of(call));
         let mut guard = self
             .reservation
             .lock(call, rt::runtime_id(), rt::monotonic_now, || self.try_connection())

@@ -9,10 +9,10 @@
 use std::{collections::BTreeMap, io, os::unix::net::UnixDatagram, path::Path};
 
 use fencelock_core::{ListenerId, LockName, ReleaseRequest, Retain, Token, Told, Wakeup};
+use fencelock_store::transactional::message;
 
 use crate::{
     backlog::{self, Backlog},
-    message,
     wake_folder::{ListenerState, WakeFolder, is_listener_gone},
 };
 

@@ -9,9 +9,7 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt::RuntimeId;
-
-use crate::call::Call;
+use fencelock_store::{rt::RuntimeId, transactional::Call};
 
 /// Covers a holder's longest pause between attempts.
 const LIFETIME: Duration = Duration::from_millis(8);

@@ -17,14 +17,13 @@ use fencelock_core::{Moment, Rules};
 use fencelock_store::{
     StoreError, StoreResult,
     rt::{self, RuntimeId, sync::oneshot},
+    transactional::{Call, Number, RequestQueue},
 };
 
 use crate::{
     backoff::Backoff,
-    call::Call,
     executor::Executor,
     failure::{Delay, Failure, shutting_down},
-    request_queue::{Number, RequestQueue},
     transaction::Transaction,
 };
 
@@ -107,7 +106,7 @@ impl<'a> Entry<'a> {
         let mut state = scheduler.state();
         state.last_number += 1;
         let (number, has_task) = (state.last_number, state.queues.contains_key(&runtime));
-        let queue = state.queues.entry(runtime).or_insert_with(RequestQueue::new);
+        let queue = state.queues.entry(runtime).or_default();
         queue.push(number, &call, Some(request));
         // A runtime that is shutting down drops the task at once, which locks the state.
         drop(state);

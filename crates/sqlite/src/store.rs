@@ -18,12 +18,12 @@ use fencelock_store::{
     StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     rt,
+    transactional::Call,
 };
 
 use crate::{
     Builder,
     builder::Options,
-    call::Call,
     connection::store_now,
     doctor,
     executor::Executor,

@@ -16,13 +16,12 @@ use std::{
     time::Duration,
 };
 
-use fencelock_store::{StoreError, Subscription, WakeupSink, rt};
-
-use crate::{
-    message::{self, BUFFER_BYTES},
-    platform::platform,
-    wake_folder::SocketFile,
+use fencelock_store::{
+    StoreError, Subscription, WakeupSink, rt,
+    transactional::message::{self, BUFFER_BYTES},
 };
+
+use crate::{platform::platform, wake_folder::SocketFile};
 
 /// Begins to read the socket, in the caller's runtime.
 pub(crate) fn listen(

@@ -22,6 +22,8 @@ mod restart;
 pub mod rt;
 mod store;
 mod sys;
+#[doc(hidden)]
+pub mod transactional;
 mod wakeup;
 
 pub use fencelock_core as core;

@@ -3,14 +3,12 @@
 //! Each function panics if its property does not hold for the input. The properties that need a
 //! library's private items are in that library's `fuzz` module.
 
-// These two files are self-contained, which spares the targets a build of their crates.
-#[path = "../../../crates/sqlite/src/message.rs"]
-mod message;
+// This file is self-contained, which spares the targets a build of the command line.
 #[allow(dead_code)]
 #[path = "../../../crates/cli/src/base/redact.rs"]
 mod redact;
 
-use fencelock::Ticket;
+use fencelock::{Ticket, store::transactional::message};
 use fencelock_redis::RedisUrl;
 
 use self::redact::{redact, without_password};
@@ -67,7 +65,7 @@ pub fn ticket(input: &[u8]) {
     assert!(is_in_a_name || !format!("{ticket} {ticket:?}").contains(&token));
 }
 
-/// Checks that a SQLite wakeup is accepted only in its exact encoding.
+/// Checks that a SQLite or PostgreSQL wakeup is accepted only in its exact encoding.
 pub fn wakeup(input: &[u8]) {
     if let Some(wakeup) = message::decode(input) {
         assert_eq!(message::encode(&wakeup).as_deref(), Some(input));

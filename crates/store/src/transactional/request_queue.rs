@@ -1,4 +1,4 @@
-//! Orders the waiting requests of one runtime.
+//! Orders waiting requests.
 //!
 //! Holders' requests come first, and each of the two lanes is FIFO. A holder's request moves earlier
 //! acquires with the same token into its lane, so that requests for one token keep their order.
@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fencelock_core::Token;
 
-use crate::call::Call;
+use super::Call;
 
 /// Identifies a request. Later requests have higher numbers.
-pub(crate) type Number = u64;
+pub type Number = u64;
 
+/// Requests of type `T`, in the order in which they should run.
 #[derive(Debug)]
-pub(crate) struct RequestQueue<T> {
+pub struct RequestQueue<T> {
     holders: BTreeMap<Number, T>,
     /// Each acquire is stored with its token.
     others: BTreeMap<Number, (Option<Token>, T)>,
@@ -21,12 +22,15 @@ pub(crate) struct RequestQueue<T> {
     acquires: BTreeSet<(Token, Number)>,
 }
 
-impl<T> RequestQueue<T> {
-    pub(crate) const fn new() -> Self {
+impl<T> Default for RequestQueue<T> {
+    fn default() -> Self {
         Self { holders: BTreeMap::new(), others: BTreeMap::new(), acquires: BTreeSet::new() }
     }
+}
 
-    pub(crate) fn push(&mut self, number: Number, call: &Call, request: T) {
+impl<T> RequestQueue<T> {
+    /// Adds a request.
+    pub fn push(&mut self, number: Number, call: &Call, request: T) {
         if !call.is_from_holder() {
             let token = call.tokens().first().copied();
             self.acquires.extend(token.map(|token| (token, number)));
@@ -44,16 +48,18 @@ impl<T> RequestQueue<T> {
     }
 
     /// Returns the request to run next.
-    pub(crate) fn first(&self) -> Option<Number> {
+    pub fn first(&self) -> Option<Number> {
         self.holders.keys().chain(self.others.keys()).next().copied()
     }
 
-    pub(crate) fn get_mut(&mut self, number: Number) -> Option<&mut T> {
+    /// Returns a waiting request.
+    pub fn get_mut(&mut self, number: Number) -> Option<&mut T> {
         let other = self.others.get_mut(&number).map(|(_, request)| request);
         other.or_else(|| self.holders.get_mut(&number))
     }
 
-    pub(crate) fn remove(&mut self, number: Number) -> Option<T> {
+    /// Removes and returns a waiting request.
+    pub fn remove(&mut self, number: Number) -> Option<T> {
         let Some((token, request)) = self.others.remove(&number) else {
             return self.holders.remove(&number);
         };
@@ -69,7 +75,7 @@ mod tests {
     use super::*;
 
     fn order(calls: &[Call]) -> Vec<Number> {
-        let mut queue = RequestQueue::new();
+        let mut queue = RequestQueue::default();
         (0..).zip(calls).for_each(|(number, call)| queue.push(number, call, number));
         let order = std::iter::from_fn(|| queue.remove(queue.first()?)).collect();
         assert!(queue.acquires.is_empty());

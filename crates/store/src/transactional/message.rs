@@ -1,4 +1,4 @@
-//! Encodes wakeup messages. The format is versioned because different releases can share a file.
+//! Encodes wakeup messages. The format is versioned because different releases can share a store.
 //! Messages are only hints, so readers ignore anything that they do not recognise.
 //!
 //! ```text
@@ -22,10 +22,10 @@ const WAITING: u8 = b'w';
 const REVOKED: u8 = b'r';
 
 /// Larger than the longest message, so a datagram that fills the buffer is invalid.
-pub(crate) const BUFFER_BYTES: usize = 128;
+pub const BUFFER_BYTES: usize = 128;
 
 /// Encodes a wakeup, or returns `None` if this version has no encoding for it.
-pub(crate) fn encode(wakeup: &Wakeup) -> Option<Vec<u8>> {
+pub fn encode(wakeup: &Wakeup) -> Option<Vec<u8>> {
     let kind = match wakeup {
         Wakeup::Granted(_) => GRANTED,
         Wakeup::Turn(_) => TURN,
@@ -53,7 +53,7 @@ pub(crate) fn encode(wakeup: &Wakeup) -> Option<Vec<u8>> {
 }
 
 /// Decodes a message, or returns `None` if it is malformed or has another version.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Wakeup> {
+pub fn decode(bytes: &[u8]) -> Option<Wakeup> {
     let mut rest = Rest(bytes);
     if rest.take::<1>()? != [VERSION] {
         return None;
@@ -132,18 +132,18 @@ mod tests {
     }
 
     #[test]
-    fn each_message_is_read_as_it_was_written() {
+    fn wakeups_round_trip() {
         for wakeup in all() {
-            let bytes = encode(&wakeup).expect("it has words");
+            let bytes = encode(&wakeup).expect("an encoding");
             assert!(bytes.len() < BUFFER_BYTES);
             assert_eq!(decode(&bytes), Some(wakeup));
         }
     }
 
     #[test]
-    fn what_is_no_message_is_left_alone() {
+    fn malformed_messages_are_ignored() {
         for wakeup in all() {
-            let bytes = encode(&wakeup).expect("it has words");
+            let bytes = encode(&wakeup).expect("an encoding");
             for end in 0..bytes.len() {
                 assert_eq!(decode(&bytes[..end]), None, "cut at {end}");
             }
