@@ -1,6 +1,7 @@
 //! Checks crate dependencies, module headers, and which files use the runtime or unsafe code.
 //!
-//! Dependencies point left: `core <- store <- redis | sqlite | quorum <- fencelock <- cli`.
+//! Dependencies point left:
+//! `core <- store <- redis | postgres | sqlite | quorum <- fencelock <- cli | python`.
 //! `core` has no dependencies.
 
 use std::{
@@ -15,6 +16,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("fencelock-core", &[]),
     ("fencelock-store", &["fencelock-core"]),
     ("fencelock-redis", &["fencelock-core", "fencelock-store"]),
+    ("fencelock-postgres", &["fencelock-core", "fencelock-store"]),
     ("fencelock-sqlite", &["fencelock-core", "fencelock-store"]),
     ("fencelock-quorum", &["fencelock-core", "fencelock-store"]),
     (
@@ -23,11 +25,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "fencelock-core",
             "fencelock-store",
             "fencelock-redis",
+            "fencelock-postgres",
             "fencelock-sqlite",
             "fencelock-quorum",
         ],
     ),
     ("fencelock-cli", &["fencelock"]),
+    ("fencelock-python", &["fencelock"]),
 ];
 
 fn root() -> PathBuf {
@@ -84,6 +88,7 @@ fn only_rt_modules_use_the_runtime() {
     for folder in [
         "crates/store/src",
         "crates/redis/src",
+        "crates/postgres/src",
         "crates/sqlite/src",
         "crates/quorum/src",
         "crates/fencelock/src",

@@ -1,11 +1,11 @@
 //! Checks that the modules of the large crates import in one direction.
 //!
-//! A module may name only the top-level modules listed before it. Imports through the crate root's
-//! re-exports are rejected, because they would hide the direction.
+//! A module may name only the sibling modules listed before it. Imports through the re-exports of
+//! their parent are rejected, because they would hide the direction.
 
 use std::{fs, path::Path};
 
-/// The top-level modules of each crate, from the bottom up.
+/// The modules of a crate, or of a folder such as `"redis/connection"`, from the bottom up.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "redis",
@@ -75,10 +75,11 @@ fn tokenize(source: &str, depth: usize) -> Vec<(&str, usize)> {
     tokens
 }
 
-/// Returns the items of the crate root that `source` names through `crate` or `super`.
+/// Returns the items of `parent` that `source` names through `crate` or `super`.
 ///
-/// A glob import of the root is reported as `*`, and an alias of the root as `self`.
-fn root_items(source: &str, depth: usize) -> Vec<&str> {
+/// `parent` is the path from the crate root to a module that contains `source`. A glob import of
+/// it is reported as `*`, and an import of the module itself as `self`.
+fn parent_items<'a>(source: &'a str, depth: usize, parent: &[&str]) -> Vec<&'a str> {
     let mut items = Vec::new();
     // The depth of the module that the current path has reached, until the path names an item.
     let mut reached: Option<usize> = None;
@@ -90,6 +91,10 @@ fn root_items(source: &str, depth: usize) -> Vec<&str> {
         reached = match token {
             "crate" => continues.then_some(0),
             "super" => continues.then_some(reached.unwrap_or(depth).saturating_sub(1)),
+            "self" if reached == Some(parent.len()) && matches!(next, "," | "}") => {
+                items.push("self");
+                None
+            }
             "self" | "::" => reached,
             "{" => {
                 groups.push(reached);
@@ -102,8 +107,15 @@ fn root_items(source: &str, depth: usize) -> Vec<&str> {
             }
             // Macros build documentation links from strings that end in `crate::`.
             "\"" => None,
+            _ if reached.is_some_and(|level| parent.get(level) == Some(&token)) => {
+                let level = reached.map(|level| level + 1);
+                if level == Some(parent.len()) && matches!(next, ";" | "," | "}") {
+                    items.push("self");
+                }
+                level.filter(|_| continues)
+            }
             _ => {
-                if reached == Some(0) {
+                if reached == Some(parent.len()) {
                     items.push(if token == "as" { "self" } else { token });
                 }
                 None
@@ -114,16 +126,25 @@ fn root_items(source: &str, depth: usize) -> Vec<&str> {
 }
 
 /// Collects the imports under `path`, which is `depth` modules below the root, that are not allowed.
-fn find_violations(path: &Path, depth: usize, allowed: &[&str], found: &mut Vec<String>) {
+fn find_violations(
+    path: &Path,
+    depth: usize,
+    parent: &[&str],
+    allowed: &[&str],
+    found: &mut Vec<String>,
+) {
     if path.is_dir() {
         for entry in fs::read_dir(path).expect("a folder") {
             let path = entry.expect("an entry").path();
-            find_violations(&path, depth + usize::from(!path.ends_with("mod.rs")), allowed, found);
+            let depth = depth + usize::from(!path.ends_with("mod.rs"));
+            find_violations(&path, depth, parent, allowed, found);
         }
     } else if path.extension().is_some_and(|extension| extension == "rs") {
         let text = fs::read_to_string(path).expect("a source file");
-        let upward = root_items(&text, depth).into_iter().filter(|item| !allowed.contains(item));
-        found.extend(upward.map(|item| format!("{}: crate::{item}", path.display())));
+        let upward =
+            parent_items(&text, depth, parent).into_iter().filter(|item| !allowed.contains(item));
+        let parent = [&["crate"], parent].concat().join("::");
+        found.extend(upward.map(|item| format!("{}: {parent}::{item}", path.display())));
     }
 }
 
@@ -131,19 +152,44 @@ fn find_violations(path: &Path, depth: usize, allowed: &[&str], found: &mut Vec<
 fn modules_import_only_lower_layers() {
     let mut found = Vec::new();
     for (name, layers) in LAYERS {
-        assert!(layers.len() <= 16, "{name} has {} top-level modules", layers.len());
+        assert!(layers.len() <= 16, "{name} has {} modules", layers.len());
+        let parts: Vec<_> = name.split('/').collect();
+        let (package, parent) = (parts[0], &parts[1..]);
         // Cargo runs a test in the folder of its package.
-        for entry in fs::read_dir(format!("../../crates/{name}/src")).expect("a crate") {
+        let folder = format!("../../crates/{package}/src/{}", parent.join("/"));
+        for entry in fs::read_dir(folder).expect("a folder") {
             let path = entry.expect("an entry").path();
             let module = path.file_stem().expect("a name").to_string_lossy();
             match layers.iter().position(|layer| *layer == module) {
-                Some(index) => find_violations(&path, 1, &layers[..=index], &mut found),
-                None if ["lib", "main", "scripts"].contains(&&*module) => {}
+                Some(index) => {
+                    find_violations(&path, parent.len() + 1, parent, &layers[..=index], &mut found);
+                }
+                None if ["lib", "main", "mod", "scripts"].contains(&&*module) => {}
                 None => found.push(format!("{} is in no layer", path.display())),
             }
         }
     }
     assert!(found.is_empty(), "{found:#?}");
+}
+
+fn root_items(source: &str, depth: usize) -> Vec<&str> {
+    parent_items(source, depth, &[])
+}
+
+#[test]
+fn siblings_in_a_nested_folder_are_found() {
+    for (code, depth, items) in [
+        ("use super::a::X;", 2, &["a"][..]),
+        ("use super::{sibling, super::a};", 3, &["a"]),
+        ("use crate::{other::b, outer::{a::{X, Y}, Facade}};", 2, &["a", "Facade"]),
+        ("fn f() { super::super::outer::a::g(x) }", 2, &["a"]),
+        ("use crate::outer;", 2, &["self"]),
+        ("use crate::outer::{self, a};", 2, &["self", "a"]),
+        ("use crate::other::outer::a;", 2, &[]),
+        ("pub(in crate::outer) struct S;", 2, &[]),
+    ] {
+        assert_eq!(parent_items(code, depth, &["outer"]), items, "{code}");
+    }
 }
 
 #[test]
@@ -209,7 +255,7 @@ fn violations_are_reported_for_files_at_every_depth() {
         fs::write(layer.join(file), code).expect("a source file");
     }
     let mut found = Vec::new();
-    find_violations(&layer, 1, &["lower"], &mut found);
+    find_violations(&layer, 1, &[], &["lower"], &mut found);
     fs::remove_dir_all(layer).expect("cleanup");
     assert_eq!(found.len(), 4, "{found:#?}");
     assert!(found.iter().all(|line| line.ends_with(": crate::upper")), "{found:#?}");
