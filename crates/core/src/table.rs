@@ -226,6 +226,16 @@ impl LockTable {
         self.foreign.insert(name, kind);
     }
 
+    /// Replaces the record and wait queue of a name, so that a store can apply operations to state
+    /// that it keeps elsewhere. [`record`](Self::record) and [`line`](Self::line) read the result.
+    pub fn load(&mut self, name: &LockName, record: Option<Record>, queue: Vec<Place>) {
+        self.delete(name);
+        self.records.extend(record.map(|record| (name.clone(), record)));
+        if !queue.is_empty() {
+            self.lines.insert(name.clone(), queue.into());
+        }
+    }
+
     /// Deletes everything stored for a name, as an operator or an eviction might.
     pub fn delete(&mut self, name: &LockName) {
         self.records.remove(name);

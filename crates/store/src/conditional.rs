@@ -1,7 +1,8 @@
 //! Operator actions that apply only while a given holder has the lock.
 
 use fencelock_core::{
-    ForceReleaseRequest, Inspection, LockName, Proof, Retain, RevokeRequest, Revoked,
+    ForceReleaseRequest, InspectRequest, Inspection, LockName, LockTable, Proof, Retain,
+    RevokeRequest, Revoked, StoreNow,
 };
 
 /// A request for [`Store::if_held`](crate::Store::if_held).
@@ -50,6 +51,20 @@ impl ConditionalRequest {
     #[must_use]
     pub fn matches(&self, state: &Inspection) -> bool {
         matches!(state, Inspection::Held(holder) if holder.proof.as_ref() == Some(&self.holder))
+    }
+
+    /// Applies the request to a table.
+    pub fn apply_to(&self, table: &mut LockTable, now: StoreNow) -> Conditional {
+        if !self.matches(&table.inspect(&InspectRequest::new(self.name.clone()), now)) {
+            return Conditional::HolderChanged;
+        }
+        match self.action {
+            Action::Revoke => table.revoke(&self.to_revoke(), now).into(),
+            Action::ForceRelease(retain) => {
+                let _ = table.force_release(&self.to_force_release(retain), now);
+                Conditional::Applied
+            }
+        }
     }
 
     /// Returns an unconditional revocation of the same lock.

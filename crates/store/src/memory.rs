@@ -20,8 +20,8 @@ use fencelock_core::{
 };
 
 use crate::{
-    Action, BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, ManualClock, Modes,
-    Outcome, Reply, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
+    BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, ManualClock, Modes, Outcome,
+    Reply, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     rt,
 };
@@ -303,18 +303,7 @@ impl Store for MemoryStore {
         request: &'a ConditionalRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
-        self.step(by, |table, now| {
-            if !request.matches(&table.inspect(&InspectRequest::new(request.name.clone()), now)) {
-                return Conditional::HolderChanged;
-            }
-            match request.action {
-                Action::Revoke => table.revoke(&request.to_revoke(), now).into(),
-                Action::ForceRelease(retain) => {
-                    let _ = table.force_release(&request.to_force_release(retain), now);
-                    Conditional::Applied
-                }
-            }
-        })
+        self.step(by, |table, now| request.apply_to(table, now))
     }
 
     fn diagnose<'a>(&'a self, _: &'a DiagnoseRequest, _: Moment) -> BoxFuture<'a, Diagnosis> {

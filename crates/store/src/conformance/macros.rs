@@ -17,11 +17,15 @@
 /// harness can plant foreign values).
 ///
 /// Without `lacks`, such a case checks only the refusal and is reported as passed.
+///
+/// For a store that lacks nothing but needs a server that may not be installed, pass
+/// `ignored: needs_server` instead. Every test is then marked as ignored, and its path ends in
+/// `needs_server`.
 #[macro_export]
 macro_rules! conformance_suite {
-    ($harness:expr $(, lacks: [$($lack:ident),* $(,)?])?) => {
+    ($harness:expr $(, lacks: [$($lack:ident),* $(,)?])? $(, ignored: $suffix:ident)?) => {
         // The brackets after a case list the capabilities that it needs.
-        $crate::conformance_cases! { ($harness) $([$($lack)*])?
+        $crate::conformance_cases! { ($harness) $([$($lack)*])? $((ignored $suffix))?
             acquire {
                 a_free_name_is_granted_for_its_whole_ttl
                 a_held_name_is_busy_and_says_for_how_long_and_by_whom
@@ -304,6 +308,30 @@ macro_rules! conformance_suite {
 macro_rules! conformance_cases {
     (($harness:expr) $($group:ident { $($cases:tt)* })*) => {
         $($crate::conformance_group! { ($harness) $group { $($cases)* } })*
+    };
+    (($harness:expr) (ignored $suffix:ident)
+        $($group:ident { $($case:ident $([$($need:ident)*])?)* })*
+    ) => {
+        $(mod $group {
+            $(mod $case {
+                #[allow(unused_imports)] // The harness expression may not use this import.
+                use super::super::*;
+
+                #[test]
+                #[ignore = "needs a server"]
+                fn $suffix() {
+                    let harness = $harness;
+                    $crate::rt::block_on($crate::conformance::$group::$case(&harness));
+                }
+            })*
+        })*
+
+        #[test]
+        #[ignore = "needs a server"]
+        fn $suffix() {
+            let harness = $harness;
+            $crate::rt::block_on($crate::conformance::check_lacks(&harness, &[]));
+        }
     };
     (($harness:expr) $lacks:tt $($group:ident { $($case:ident $([$($need:ident)*])?)* })*) => {
         $($crate::conformance_group! { ($harness) $lacks $group { $($case $([$($need)*])?)* } })*
