@@ -79,7 +79,7 @@ fn permits_must_not_exceed_the_limit() {
 }
 
 #[test]
-fn a_hold_lasts_until_its_release_expiry_or_bound_process_ends() {
+fn hold_ends_at_release_expiry_or_process_exit() {
     let until = |bound, events: &[Event]| {
         let granted = Event::Granted(Grant { bound, ..grant(Exclusive, 1, 10, 20) });
         holds::by_name(&[&[granted], events].concat())["a"][0].until.as_millis()
@@ -96,7 +96,7 @@ fn a_hold_lasts_until_its_release_expiry_or_bound_process_ends() {
 }
 
 #[test]
-fn an_overlap_is_admitted_only_within_one_ttl_of_data_loss() {
+fn overlap_is_admitted_only_within_one_ttl_of_data_loss() {
     let overlap = |effect, from, to| {
         violations(
             &[grant(Exclusive, 1, 10, to), grant(Exclusive, 2, from, 9000)],
@@ -110,7 +110,7 @@ fn an_overlap_is_admitted_only_within_one_ttl_of_data_loss() {
 }
 
 #[test]
-fn a_stall_admits_only_the_slightly_late_kill_of_a_command() {
+fn stall_admits_only_a_slightly_late_kill() {
     let overlap = |usage, until, events: &[Event]| {
         let first = Grant { usage, ..grant(Exclusive, 1, 10, until) };
         violations(&[first, grant(Exclusive, 2, 100, 110)], events)
@@ -227,7 +227,7 @@ fn a_run_must_inject_its_faults_and_make_progress() {
 }
 
 #[test]
-fn only_an_idle_token_may_fall_and_only_across_a_backward_clock_step() {
+fn only_idle_tokens_may_fall_after_a_backward_step() {
     let rules = |usage, fault, first, second| {
         let grants = [(2, first), (1, second)];
         let grants =
@@ -243,7 +243,7 @@ fn only_an_idle_token_may_fall_and_only_across_a_backward_clock_step() {
 }
 
 #[test]
-fn a_bystander_may_lose_its_lock_only_to_a_long_stall() {
+fn bystander_loss_needs_a_long_stall() {
     let rules = |stall| {
         let (failure, message) = (Failure::Displaced, String::new());
         let lost = Event::Failed { failure, from: ms(0), to: ms(2000), message };

@@ -56,7 +56,7 @@ fn tokens_increase_without_retention() {
 }
 
 #[test]
-fn a_selection_that_would_test_nothing_is_rejected() {
+fn empty_selection_is_rejected() {
     campaign("--store sqlite --fault reshard", 2);
     campaign("--fault upgrade", 2);
 }
