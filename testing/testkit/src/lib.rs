@@ -13,6 +13,7 @@ pub mod fake;
 mod isolation;
 pub mod monitor;
 pub mod port;
+mod postgres;
 pub mod preload;
 pub mod process;
 pub mod proxy;
@@ -27,6 +28,7 @@ pub use clock::ServerClock;
 pub use fake::{FakeServer, Reply};
 pub use isolation::in_own_process;
 pub use monitor::{Monitor, Seen};
+pub use postgres::{PgBouncer, Postgres, PostgresBuilder};
 pub use process::{Process, eventually, process_exists};
 pub use proxy::Proxy;
 pub use redis::{

@@ -1,0 +1,294 @@
+//! A private PostgreSQL server that a test can kill, freeze, replicate and promote.
+
+mod bouncer;
+mod programs;
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Child, Command},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tempfile::TempDir;
+
+pub use self::bouncer::PgBouncer;
+use crate::{
+    Certificate, eventually,
+    port::ReservedPort,
+    process::{self, Signal},
+};
+
+/// The limit of each step, sized for a loaded machine.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// Configures a [`Postgres`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct PostgresBuilder {
+    settings: Vec<(String, String)>,
+    hba: Vec<String>,
+    /// Files to copy into the data directory, by their name there.
+    files: Vec<(&'static str, PathBuf)>,
+}
+
+impl PostgresBuilder {
+    /// Adds a line to `postgresql.conf`, overriding the defaults, such as `fsync = off`.
+    pub fn setting(mut self, name: &str, value: &str) -> Self {
+        self.settings.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Adds a line to `pg_hba.conf`, before the lines that trust every local connection.
+    pub fn hba(mut self, line: &str) -> Self {
+        self.hba.push(line.to_owned());
+        self
+    }
+
+    /// Offers TLS with this certificate.
+    pub fn tls(mut self, certificate: &Certificate) -> Self {
+        self.files.push(("server.crt", certificate.certificate.clone()));
+        self.files.push(("server.key", certificate.key.clone()));
+        self.setting("ssl", "on")
+    }
+
+    /// Trusts client certificates that the authority in this file has signed.
+    pub fn client_authority(mut self, file: &Path) -> Self {
+        self.files.push(("clients.crt", file.to_owned()));
+        self.setting("ssl_ca_file", "clients.crt")
+    }
+
+    /// Starts the server and waits until it accepts connections.
+    #[must_use]
+    pub fn start(self) -> Postgres {
+        let server = Postgres::stopped(self);
+        let mut copy = Command::new("cp");
+        copy.arg("-a").arg(programs::template()).arg(server.data());
+        programs::run(copy);
+        server.configure();
+        server.restart();
+        server
+    }
+}
+
+/// A server on a loopback port and a Unix socket. It stops when dropped or when this process ends.
+///
+/// Every method panics if its step fails.
+#[derive(Debug)]
+pub struct Postgres {
+    postmaster: Mutex<Option<Child>>,
+    options: PostgresBuilder,
+    port: ReservedPort,
+    folder: TempDir,
+}
+
+impl Postgres {
+    /// Starts a server that trusts every local connection and runs with `fsync = off`.
+    #[must_use]
+    pub fn start() -> Self {
+        Self::builder().start()
+    }
+
+    /// Returns a builder for a server with other settings.
+    pub fn builder() -> PostgresBuilder {
+        PostgresBuilder::default()
+    }
+
+    /// Returns the URL for the superuser `postgres` and the database `postgres`, without a query.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("postgres://postgres@127.0.0.1:{}/postgres", self.port())
+    }
+
+    /// Returns the port, which stays the same across restarts.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port.port()
+    }
+
+    /// Returns the directory of the Unix socket.
+    #[must_use]
+    pub fn socket_directory(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Returns a `psql` command for the superuser, with unaligned output and no headers.
+    #[must_use]
+    pub fn psql(&self) -> Command {
+        let mut psql = programs::postgres("psql");
+        psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-d", &self.superuser()]);
+        psql
+    }
+
+    /// Runs `script` as the superuser and returns its rows, without the last newline.
+    ///
+    /// Several statements run as one transaction.
+    #[track_caller]
+    #[allow(clippy::must_use_candidate)] // Many statements return nothing.
+    pub fn sql(&self, script: &str) -> String {
+        let mut psql = self.psql();
+        psql.arg("-c").arg(script);
+        programs::run(psql).trim_end_matches('\n').to_owned()
+    }
+
+    /// Returns the server's log, including that of earlier runs.
+    #[must_use]
+    pub fn log(&self) -> String {
+        programs::log(self.folder.path())
+    }
+
+    /// Kills the postmaster and all its children with SIGKILL.
+    pub fn kill(&self) {
+        let Some(mut postmaster) = self.postmaster().take() else { return };
+        // A stopped postmaster can neither fork nor react to the death of a child.
+        process::stop(postmaster.id());
+        let children = children(postmaster.id());
+        for signal in [Signal::STOP, Signal::KILL] {
+            children.iter().for_each(|child| _ = process::send(*child, signal));
+        }
+        children.into_iter().for_each(process::kill);
+        postmaster.kill().and_then(|()| postmaster.wait()).expect("the postmaster is our child");
+    }
+
+    /// Shuts the server down in fast mode, which ends all sessions and writes a checkpoint.
+    pub fn stop(&self) {
+        self.shut_down(Signal::INT);
+    }
+
+    /// Stops the server if it runs, starts it on the same data and waits until it is ready.
+    pub fn restart(&self) {
+        self.stop();
+        let mut command = programs::postgres("postgres");
+        command.arg("-D").arg(self.data()).arg("-k").arg(self.folder.path());
+        command.args(["-p", &self.port().to_string()]);
+        let mut postmaster = programs::serve(command, self.folder.path());
+        eventually(LIMIT, "PostgreSQL is ready", || {
+            let status = postmaster.try_wait().expect("the postmaster is our child");
+            assert!(status.is_none(), "PostgreSQL exited: {}", self.log());
+            // Unlike a connection attempt, reading this file adds nothing to the log.
+            let file = fs::read_to_string(self.data().join("postmaster.pid")).unwrap_or_default();
+            file.starts_with(&format!("{}\n", postmaster.id())) && file.contains("\nready")
+        });
+        *self.postmaster() = Some(postmaster);
+    }
+
+    /// Pauses the postmaster and all its children with SIGSTOP.
+    pub fn freeze(&self) {
+        let postmaster = self.postmaster().as_ref().expect("the server is running").id();
+        process::stop(postmaster);
+        children(postmaster).into_iter().for_each(|child| _ = process::send(child, Signal::STOP));
+    }
+
+    /// Resumes the server after [`freeze`](Self::freeze).
+    pub fn thaw(&self) {
+        let Some(postmaster) = self.postmaster().as_ref().map(Child::id) else { return };
+        for pid in children(postmaster).into_iter().chain([postmaster]) {
+            process::send(pid, Signal::CONT);
+        }
+    }
+
+    /// Starts a standby with `name` as its `application_name`, and waits until it is streaming.
+    ///
+    /// It inherits the builder's settings, except `synchronous_standby_names`.
+    #[must_use]
+    pub fn standby(&self, name: &str) -> Self {
+        let standby = Self::stopped(self.options.clone().setting("synchronous_standby_names", ""));
+        let mut backup = programs::postgres("pg_basebackup");
+        backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-d"]);
+        backup.arg(format!("{} application_name={name}", self.superuser()));
+        backup.arg("-D").arg(standby.data());
+        programs::unprivileged(&mut backup);
+        programs::run(backup);
+        standby.configure();
+        standby.restart();
+        let state = format!(
+            "SELECT 1 FROM pg_stat_replication
+             WHERE application_name = '{name}' AND state = 'streaming' AND flush_lsn IS NOT NULL"
+        );
+        eventually(LIMIT, "the standby is streaming", || !self.sql(&state).is_empty());
+        standby
+    }
+
+    /// Promotes a standby and waits until it accepts writes.
+    pub fn promote(&self) {
+        assert_eq!(self.sql("SELECT pg_promote(true, 100)"), "t", "{}", self.log());
+    }
+
+    fn stopped(options: PostgresBuilder) -> Self {
+        let (port, folder) = (ReservedPort::draw(), programs::folder());
+        Self { postmaster: Mutex::new(None), options, port, folder }
+    }
+
+    fn configure(&self) {
+        let defaults = [
+            ("listen_addresses", "127.0.0.1"),
+            ("fsync", "off"),
+            ("shared_buffers", "16MB"),
+            // Other kinds would outlive a killed server.
+            ("dynamic_shared_memory_type", "mmap"),
+        ];
+        let given = self.options.settings.iter().map(|(name, value)| (&**name, &**value));
+        let settings: Vec<String> = (defaults.into_iter().chain(given))
+            .map(|(name, value)| format!("{name} = '{}'\n", value.replace('\'', "''")))
+            .collect();
+        self.write("postgresql.conf", settings.concat().as_bytes());
+        let hba = format!(
+            "local all,replication postgres trust\n{}\nlocal all all trust\n\
+             host all,replication all samehost trust\n",
+            self.options.hba.join("\n")
+        );
+        self.write("pg_hba.conf", hba.as_bytes());
+        for (name, source) in &self.options.files {
+            self.write(name, &fs::read(source).expect("the file is readable"));
+        }
+    }
+
+    fn write(&self, name: &str, contents: &[u8]) {
+        let path = self.data().join(name);
+        fs::write(&path, contents).expect("the data directory is writable");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
+        programs::give_away(&path);
+    }
+
+    fn shut_down(&self, signal: Signal) {
+        self.thaw();
+        if let Some(mut postmaster) = self.postmaster().take() {
+            process::send(postmaster.id(), signal);
+            postmaster.wait().expect("the postmaster is our child");
+        }
+    }
+
+    fn superuser(&self) -> String {
+        let (host, port) = (self.folder.path().display(), self.port());
+        format!("host={host} port={port} user=postgres dbname=postgres")
+    }
+
+    fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    fn postmaster(&self) -> MutexGuard<'_, Option<Child>> {
+        self.postmaster.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.shut_down(Signal::QUIT);
+    }
+}
+
+/// Lists the children of a process. Each backend leads its own process group.
+fn children(parent: u32) -> Vec<u32> {
+    let parent_of = |pid: u32| -> Option<u32> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
+    };
+    fs::read_dir("/proc")
+        .expect("/proc is mounted")
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .filter(|pid| parent_of(*pid) == Some(parent))
+        .collect()
+}
