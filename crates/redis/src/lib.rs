@@ -32,11 +32,10 @@ mod protocol;
 mod store;
 mod topology;
 
+pub use fencelock_store::{Credentials, CredentialsProvider};
+
 pub use self::{
-    config::{
-        credentials::{Credentials, CredentialsProvider},
-        url::{Acknowledge, RedisUrl, url_from_connection_info},
-    },
+    config::url::{Acknowledge, RedisUrl, url_from_connection_info},
     dialects::{
         Dialect, UnknownDialect,
         native::{IfUsed, Initialised},

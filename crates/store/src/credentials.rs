@@ -12,20 +12,44 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
 
-use super::{
+use crate::{
     lookup::{Found, Lookup},
-    url::Password,
+    rt,
 };
+
+/// A secret that is never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(String);
+
+impl Password {
+    /// Wraps a secret.
+    pub fn new(secret: impl Into<String>) -> Self {
+        Self(secret.into())
+    }
+
+    /// Returns the secret.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "***")
+    }
+}
 
 /// A password or access token from a [`CredentialsProvider`]. `Debug` omits the password.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Credentials {
-    pub(crate) user: Option<String>,
-    pub(crate) password: Password,
-    pub(crate) refresh_at: Option<Moment>,
+    #[doc(hidden)]
+    pub user: Option<String>,
+    #[doc(hidden)]
+    pub password: Password,
+    #[doc(hidden)]
+    pub refresh_at: Option<Moment>,
 }
 
 impl Credentials {
@@ -39,14 +63,14 @@ impl Credentials {
         Self { user: Some(user.into()), ..self }
     }
 
-    /// Sets the remaining lifetime. After half of it, the client fetches new credentials and
-    /// re-authenticates its open connections.
+    /// Sets the remaining lifetime. After half of it, the client fetches new credentials. A
+    /// Redis client also re-authenticates its open connections.
     pub fn expires_in(self, lifetime: Duration) -> Self {
         Self { refresh_at: Some(rt::boottime_now().saturating_add(lifetime / 2)), ..self }
     }
 }
 
-/// An async source of rotating Redis credentials, such as IAM or Entra tokens.
+/// An async source of rotating credentials, such as IAM or Entra tokens.
 ///
 /// Credentials with an [expiry](Credentials::expires_in) are reused for half their lifetime, or
 /// until a server rejects them. Others are fetched for each connection. While the provider is slow
@@ -86,29 +110,35 @@ impl CredentialsProvider {
     }
 
     /// Returns a handle for a new store, which may reject credentials that other stores accept.
-    pub(crate) fn for_store(self) -> Self {
+    #[doc(hidden)]
+    pub fn for_store(self) -> Self {
         Self { has_worked: Arc::default(), ..self }
     }
 
-    pub(crate) fn mark_accepted(&self) {
+    #[doc(hidden)]
+    pub fn mark_accepted(&self) {
         self.has_worked.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn has_worked(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_worked(&self) -> bool {
         self.has_worked.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn lookup(&self) -> &Arc<Lookup<Credentials>> {
+    #[doc(hidden)]
+    pub fn lookup(&self) -> &Arc<Lookup<Credentials>> {
         &self.lookup
     }
 
     /// Returns the last credentials if they have an expiry and are not due yet.
-    pub(crate) fn cached(&self) -> Option<Credentials> {
+    #[doc(hidden)]
+    pub fn cached(&self) -> Option<Credentials> {
         self.lookup().last_good().filter(|last| last.refresh_at > Some(rt::boottime_now()))
     }
 
     /// Returns the credentials for a new connection.
-    pub(crate) async fn get(&self) -> Result<Credentials, String> {
+    #[doc(hidden)]
+    pub async fn get(&self) -> Result<Credentials, String> {
         match self.cached() {
             Some(cached) => Ok(cached),
             None => self.lookup().get().await.map(|(Found::Fresh(it) | Found::Stale(it))| it),

@@ -12,10 +12,14 @@ mod clock;
 mod conditional;
 #[cfg(feature = "conformance")]
 pub mod conformance;
+#[doc(hidden)]
+pub mod credentials;
 pub mod doctor;
 mod error;
 mod failovers;
 mod faulty;
+#[doc(hidden)]
+pub mod lookup;
 mod memory;
 mod reply;
 mod restart;
@@ -32,6 +36,7 @@ pub use self::{
     capabilities::{Capabilities, Hints, Modes},
     clock::{Clock, ManualClock},
     conditional::{Action, Conditional, ConditionalRequest},
+    credentials::{Credentials, CredentialsProvider},
     error::{Outcome, StoreError, StoreErrorKind},
     failovers::Failovers,
     faulty::{Fault, FaultyStore, Verb},

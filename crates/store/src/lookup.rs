@@ -4,13 +4,17 @@
 //! runtime cannot keep the keeper from reconnecting.
 
 use std::{
+    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt::{self, sync::watch};
-use futures_util::future::BoxFuture;
+
+use crate::{
+    BoxFuture,
+    rt::{self, sync::watch},
+};
 
 /// How long a fetch may run before callers fall back to the last good value. This leaves time to
 /// connect within a quorum's node timeout.
@@ -19,7 +23,8 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// How long after a slow first fetch a timeout is still attributed to it.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-pub(crate) struct Lookup<T> {
+/// A value that is fetched on demand.
+pub struct Lookup<T> {
     source: Box<dyn Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync>,
     timeout: Duration,
     state: Mutex<State<T>>,
@@ -49,14 +54,16 @@ impl<T> Fetch<T> {
 
 /// The result of [`Lookup::get`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found<T> {
+pub enum Found<T> {
+    /// The result of a fetch that has just ended.
     Fresh(T),
     /// The last good value, because the fetch failed or is still running.
     Stale(T),
 }
 
 impl<T: Clone + Send + Sync + 'static> Lookup<T> {
-    pub(crate) fn new(
+    /// Creates a lookup that gives each call of `source` at most `timeout`.
+    pub fn new(
         timeout: Duration,
         source: impl Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -64,37 +71,38 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
         Arc::new(Self { source: Box::new(source), timeout, state })
     }
 
-    pub(crate) fn last_good(&self) -> Option<T> {
+    /// Returns the result of the last successful fetch.
+    pub fn last_good(&self) -> Option<T> {
         self.state().last_good.clone()
     }
 
     /// Returns whether the very first fetch is running.
-    pub(crate) fn is_starting(&self) -> bool {
+    pub fn is_starting(&self) -> bool {
         self.state().latest.as_ref().is_some_and(|fetch| fetch.is_first && fetch.is_running())
     }
 
     /// Returns whether a slow first fetch has only just ended, leaving little time to connect.
-    pub(crate) fn has_just_started(&self) -> bool {
+    pub fn has_just_started(&self) -> bool {
         let ended = self.state().slow_start_ended;
         ended.is_some_and(|ended| rt::boottime_now().saturating_since(ended) < CATCH_UP)
     }
 
     /// Starts the very first fetch without waiting for it. A failure is left for the next caller.
-    pub(crate) fn start(self: &Arc<Self>) {
+    pub fn start(self: &Arc<Self>) {
         if self.state().latest.is_none() {
             let _retried_later = self.join();
         }
     }
 
     /// Fetches the value, falling back to the last good one if that is slow or fails.
-    pub(crate) async fn get(self: &Arc<Self>) -> Result<Found<T>, String> {
+    pub async fn get(self: &Arc<Self>) -> Result<Found<T>, String> {
         let Some(last) = self.last_good() else { return self.fresh().await.map(Found::Fresh) };
         let fresh = rt::timeout(PATIENCE, self.fresh()).await.and_then(Result::ok);
         Ok(fresh.map_or(Found::Stale(last), Found::Fresh))
     }
 
     /// Waits for the running fetch, or for a new one. Cancellation does not stop the fetch.
-    pub(crate) async fn fresh(self: &Arc<Self>) -> Result<T, String> {
+    pub async fn fresh(self: &Arc<Self>) -> Result<T, String> {
         let mut fetch = self.join()?;
         let left = fetch.deadline.saturating_since(rt::boottime_now());
         match rt::timeout(left, fetch.result.wait_for(Option::is_some)).await {
@@ -138,6 +146,12 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> fmt::Debug for Lookup<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lookup").finish_non_exhaustive()
     }
 }
 

@@ -29,7 +29,7 @@ pub mod sync {
 /// Asynchronous sockets and file descriptors.
 pub mod net {
     pub use tokio::{
-        io::{AsyncRead, AsyncWrite, ReadBuf, split, unix::AsyncFd},
+        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, split, unix::AsyncFd},
         net::{TcpStream, UnixDatagram, UnixStream, lookup_host, tcp, unix},
     };
 }

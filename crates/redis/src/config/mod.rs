@@ -1,6 +1,6 @@
 //! Connection settings: URLs, credentials and TLS.
 
-pub(crate) mod credentials;
-pub(crate) mod lookup;
 pub(crate) mod tls;
 pub(crate) mod url;
+
+pub(crate) use fencelock_store::{credentials, lookup};

@@ -22,6 +22,7 @@ pub(crate) use self::{
     acknowledge::AckSettings, aliases::boolean, network::Network, sentinel::Service,
 };
 pub use self::{acknowledge::Acknowledge, connection_info::url_from_connection_info};
+pub(crate) use super::credentials::Password;
 use super::{credentials::CredentialsProvider, tls::Tls};
 
 /// The address, database and credentials of a Redis or Valkey deployment.
@@ -97,26 +98,6 @@ impl Endpoint {
                     || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
             }
         }
-    }
-}
-
-/// A secret that is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Password(String);
-
-impl Password {
-    pub(crate) fn new(secret: impl Into<String>) -> Self {
-        Self(secret.into())
-    }
-
-    pub(crate) fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "***")
     }
 }
 
