@@ -1,0 +1,219 @@
+//! Connection settings, from a libpq URL and the `PG*` environment variables.
+
+mod parameters;
+pub(crate) mod passfile;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tls;
+mod url;
+
+use std::{
+    borrow::Cow,
+    env,
+    ffi::OsString,
+    fmt,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use fencelock_store::{
+    CredentialsProvider, Outcome, StoreError, StoreErrorKind, credentials::Password,
+};
+use tokio_postgres::config::ChannelBinding;
+
+use self::{parameters::Parameters, tls::Tls};
+
+const DEFAULT_PORT: u16 = 5432;
+const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const DISCOVERY_MAX: Duration = Duration::from_secs(60);
+/// PostgreSQL truncates longer identifiers.
+const SCHEMA_BYTES_MAX: usize = 63;
+
+/// Where and how to connect. `Debug` and `Display` show no secrets.
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    /// Never empty.
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) database: String,
+    pub(crate) user: String,
+    pub(crate) password: Option<Password>,
+    pub(crate) provider: Option<CredentialsProvider>,
+    pub(crate) passfile: Option<PathBuf>,
+    pub(crate) channel_binding: ChannelBinding,
+    pub(crate) tls: Tls,
+    pub(crate) application_name: String,
+    pub(crate) options: Option<String>,
+    /// The limit for each address.
+    pub(crate) connect_timeout: Duration,
+    /// How much longer than other requests the first one may take.
+    pub(crate) discovery: Duration,
+    pub(crate) tcp: Tcp,
+    schema: Option<String>,
+}
+
+/// One of the servers to try.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Host {
+    /// A host name, an IP address or the directory of a Unix socket.
+    pub(crate) name: String,
+    /// The address to use without looking the name up.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) port: u16,
+}
+
+/// Socket options. `None` keeps Fencelock's default.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tcp {
+    pub(crate) keepalives: bool,
+    pub(crate) idle: Option<Duration>,
+    pub(crate) interval: Option<Duration>,
+    pub(crate) count: Option<u32>,
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+    pub(crate) user_timeout_ms: Option<u32>,
+}
+
+impl Config {
+    /// Parses `url`, and takes what it omits from this process's environment.
+    pub(crate) fn parse(url: &str) -> Result<Self, StoreError> {
+        Self::parse_in(url, |name| env::var_os(name), env::home_dir().as_deref())
+    }
+
+    fn parse_in(
+        url: &str,
+        environment: impl Fn(&str) -> Option<OsString>,
+        home: Option<&Path>,
+    ) -> Result<Self, StoreError> {
+        let mut given = url::parse(url)?;
+        given.complete(environment)?;
+        let text = |name: &str| given.text(name).map(str::to_owned);
+        let user = text("user").or_else(|| whoami::username().ok()).ok_or_else(|| {
+            invalid("this process has no user name; add a user to the PostgreSQL URL")
+        })?;
+        let bindings = [
+            ("disable", ChannelBinding::Disable),
+            ("prefer", ChannelBinding::Prefer),
+            ("require", ChannelBinding::Require),
+        ];
+        if given.raw("schema").is_some_and(|it| !(1..=SCHEMA_BYTES_MAX).contains(&it.len())) {
+            return Err(given.error("schema", &format!("must have 1 to {SCHEMA_BYTES_MAX} bytes")));
+        }
+        let (hosts, seconds) = (hosts(&given)?, given.number::<i32>("connect_timeout")?);
+        let connect_timeout = match seconds {
+            None => DEFAULT_CONNECT_TIMEOUT,
+            Some(..=0) => Duration::MAX,
+            Some(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
+        };
+        // The last host gets the request's own limit, unless the user has set one for connecting.
+        let slow_hosts = hosts.iter().skip(usize::from(seconds.is_none()));
+        let discovery =
+            slow_hosts.fold(Duration::ZERO, |sum, _| sum.saturating_add(connect_timeout));
+        Ok(Self {
+            hosts,
+            database: text("dbname").unwrap_or_else(|| user.clone()),
+            user,
+            password: text("password").map(Password::new),
+            provider: None,
+            passfile: text("passfile").map(PathBuf::from).or_else(|| Some(home?.join(".pgpass"))),
+            channel_binding: (given.choice("channel_binding", &bindings)?)
+                .unwrap_or(ChannelBinding::Prefer),
+            tls: Tls::new(&given, home)?,
+            application_name: (text("application_name"))
+                .or_else(|| text("fallback_application_name"))
+                .unwrap_or_else(|| "fencelock".into()),
+            options: text("options"),
+            connect_timeout,
+            discovery: discovery.min(DISCOVERY_MAX),
+            tcp: Tcp::new(&given)?,
+            schema: text("schema"),
+        })
+    }
+
+    /// Returns the unquoted name of the table's schema, or `None` for `public`.
+    pub(crate) fn schema(&self) -> Option<&str> {
+        self.schema.as_deref()
+    }
+}
+
+/// Shows the hosts, ports, database and schema as a URL.
+impl fmt::Display for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hosts: Vec<String> = self.hosts.iter().map(|host| host.to_string()).collect();
+        let (hosts, database) = (hosts.join(",").replace('/', "%2F"), self.database.escape_debug());
+        write!(f, "postgres://{hosts}/{database}")?;
+        self.schema().map_or(Ok(()), |schema| write!(f, "?schema={}", schema.escape_debug()))
+    }
+}
+
+impl Host {
+    /// Returns the path of the Unix socket, unless the host is reached over TCP.
+    pub(crate) fn socket(&self) -> Option<PathBuf> {
+        (self.address.is_none() && self.name.starts_with('/'))
+            .then(|| Path::new(&self.name).join(format!(".s.PGSQL.{}", self.port)))
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, port) = (self.name.escape_debug(), self.port);
+        if self.name.contains(':') {
+            write!(f, "[{name}]:{port}")
+        } else {
+            write!(f, "{name}:{port}")
+        }
+    }
+}
+
+impl Tcp {
+    fn new(given: &Parameters) -> Result<Self, StoreError> {
+        let positive = |name: &str| Ok(given.number::<u16>(name)?.filter(|number| *number > 0));
+        let seconds = |name: &str| -> Result<_, StoreError> {
+            Ok(positive(name)?.map(|seconds| Duration::from_secs(seconds.into())))
+        };
+        Ok(Self {
+            keepalives: given.number::<i32>("keepalives")? != Some(0),
+            idle: seconds("keepalives_idle")?,
+            interval: seconds("keepalives_interval")?,
+            count: positive("keepalives_count")?.map(u32::from),
+            user_timeout_ms: given.number("tcp_user_timeout")?,
+        })
+    }
+}
+
+/// Pairs the lists `host`, `hostaddr` and `port`. One port applies to every host.
+fn hosts(given: &Parameters) -> Result<Vec<Host>, StoreError> {
+    let [names, addresses, ports] = ["host", "hostaddr", "port"].map(|name| given.list(name));
+    let count = names.len().max(addresses.len()).max(1);
+    if !names.is_empty() && !addresses.is_empty() && names.len() != addresses.len() {
+        return Err(given.error("hostaddr", "must have one address for each host"));
+    }
+    if ports.len() > 1 && ports.len() != count {
+        return Err(given.error("port", "must have one port, or one for each host"));
+    }
+    let host = |index: usize| {
+        let [name, address, port] = [names.get(index), addresses.get(index), ports.get(index)];
+        let [name, address, port] = [name, address, port.or(ports.first())]
+            .map(|item| item.copied().filter(|item| !item.is_empty()));
+        let port = port.map_or(Some(DEFAULT_PORT), |port| port.trim().parse().ok());
+        if name.is_some_and(|name| name.starts_with('@')) {
+            return Err(given.error("host", "names an abstract socket, which is not supported"));
+        }
+        Ok(Host {
+            name: name.or(address).unwrap_or_else(|| default_socket_directory()).to_owned(),
+            address: (address.map(str::parse).transpose())
+                .map_err(|_| given.error("hostaddr", "must be a numeric IP address"))?,
+            port: (port.filter(|port| *port > 0))
+                .ok_or_else(|| given.error("port", "must be a number from 1 to 65535"))?,
+        })
+    };
+    (0..count).map(host).collect()
+}
+
+/// libpq's default is fixed when it is built: Linux distributions use the first, and others `/tmp`.
+fn default_socket_directory() -> &'static str {
+    if cfg!(target_os = "linux") { "/var/run/postgresql" } else { "/tmp" }
+}
+
+pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> StoreError {
+    StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)
+}

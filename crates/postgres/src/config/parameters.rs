@@ -1,0 +1,165 @@
+//! The connection parameters, their environment variables and their values.
+
+use std::{collections::BTreeMap, ffi::OsString, str::FromStr};
+
+use fencelock_store::StoreError;
+
+use super::invalid;
+
+/// What Fencelock does with a parameter.
+#[derive(Clone, Copy)]
+enum Support {
+    Used,
+    /// Affects neither security nor the choice of database.
+    Ignored,
+    /// Cannot be honoured, except for these values.
+    Only(&'static [&'static str]),
+}
+use Support::{Ignored, Only, Used};
+
+/// Each parameter with its variable, if it has one. All except `schema` are libpq's.
+const TABLE: &[(&str, &str, Support)] = &[
+    ("application_name", "PGAPPNAME", Used),
+    ("channel_binding", "PGCHANNELBINDING", Used),
+    ("client_encoding", "", Ignored),
+    ("connect_timeout", "PGCONNECT_TIMEOUT", Used),
+    ("dbname", "PGDATABASE", Used),
+    ("fallback_application_name", "", Used),
+    ("gssdelegation", "", Ignored),
+    ("gssencmode", "PGGSSENCMODE", Only(&["disable", "prefer"])),
+    ("gsslib", "", Ignored),
+    ("host", "PGHOST", Used),
+    ("hostaddr", "PGHOSTADDR", Used),
+    ("keepalives", "", Used),
+    ("keepalives_count", "", Used),
+    ("keepalives_idle", "", Used),
+    ("keepalives_interval", "", Used),
+    ("krbsrvname", "", Ignored),
+    ("load_balance_hosts", "", Ignored),
+    ("max_protocol_version", "", Ignored),
+    ("min_protocol_version", "PGMINPROTOCOLVERSION", Only(&["3.0"])),
+    ("options", "PGOPTIONS", Used),
+    ("passfile", "PGPASSFILE", Used),
+    ("password", "PGPASSWORD", Used),
+    ("port", "PGPORT", Used),
+    ("replication", "", Only(&["0", "false", "no", "off"])),
+    ("require_auth", "PGREQUIREAUTH", Only(&[])),
+    ("requirepeer", "PGREQUIREPEER", Only(&[])),
+    ("requiressl", "PGREQUIRESSL", Only(&["0"])),
+    ("schema", "", Used),
+    ("service", "PGSERVICE", Only(&[])),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Used),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Used),
+    ("sslcert", "PGSSLCERT", Used),
+    ("sslcertmode", "PGSSLCERTMODE", Only(&["allow"])),
+    ("sslcompression", "", Ignored),
+    ("sslcrl", "PGSSLCRL", Used),
+    ("sslcrldir", "PGSSLCRLDIR", Only(&[])),
+    ("sslkey", "PGSSLKEY", Used),
+    ("sslmode", "PGSSLMODE", Used),
+    ("sslnegotiation", "PGSSLNEGOTIATION", Used),
+    ("sslpassword", "", Only(&[])),
+    ("sslrootcert", "PGSSLROOTCERT", Used),
+    ("sslsni", "PGSSLSNI", Used),
+    // Only a writable primary is ever used, and it satisfies each of these.
+    (
+        "target_session_attrs",
+        "PGTARGETSESSIONATTRS",
+        Only(&["any", "read-write", "primary", "prefer-standby"]),
+    ),
+    ("tcp_user_timeout", "", Used),
+    ("user", "PGUSER", Used),
+];
+
+pub(super) fn known(name: &str) -> Option<&'static str> {
+    TABLE.iter().map(|(known, ..)| *known).find(|known| *known == name)
+}
+
+/// Returns the parameter that `name` probably means.
+pub(super) fn similar(name: &str) -> Option<&'static str> {
+    match &*name.to_ascii_lowercase() {
+        "currentschema" | "search_path" => Some("schema"),
+        "database" => Some("dbname"),
+        "ssl" => Some("sslmode"),
+        name => (TABLE.iter().map(|(known, ..)| (strsim::osa_distance(name, known), *known)).min())
+            .filter(|(distance, known)| *distance <= known.len() / 4)
+            .map(|(_, known)| known),
+    }
+}
+
+/// The given parameters, each with its value and the variable that supplied it, if any.
+#[derive(Default)]
+pub(super) struct Parameters(BTreeMap<&'static str, (String, Option<&'static str>)>);
+
+impl Parameters {
+    pub(super) fn set(&mut self, name: &'static str, value: String) {
+        self.0.insert(name, (value, None));
+    }
+
+    /// Fills in what the URL omits, and rejects what cannot be honoured.
+    pub(super) fn complete(
+        &mut self,
+        environment: impl Fn(&str) -> Option<OsString>,
+    ) -> Result<(), StoreError> {
+        for &(name, variable, support) in TABLE {
+            if !self.0.contains_key(name)
+                && !variable.is_empty()
+                && let Some(value) = environment(variable).filter(|value| !value.is_empty())
+            {
+                let value = value.into_string();
+                let value = value.map_err(|_| invalid(format!("{variable} is not UTF-8 text")))?;
+                self.0.insert(name, (value, Some(variable)));
+            }
+            match (support, self.text(name)) {
+                (Only([]), Some(_)) => return Err(self.error(name, "is not supported; remove it")),
+                (Only(allowed), Some(value)) if !allowed.contains(&value) => {
+                    let allowed = allowed.join(", ");
+                    return Err(self.error(name, &format!("is supported only as: {allowed}")));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the value, even if it is empty.
+    pub(super) fn raw(&self, name: &str) -> Option<&str> {
+        debug_assert!(known(name).is_some(), "{name}");
+        self.0.get(name).map(|(value, _)| &**value)
+    }
+
+    /// Returns the value, unless it is empty and so stands for the default.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.raw(name).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+        self.text(name).map_or_else(Vec::new, |list| list.split(',').collect())
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, StoreError> {
+        let number = self.text(name).map(|value| value.trim().parse()).transpose();
+        number.map_err(|_| self.error(name, "must be a whole number in the valid range"))
+    }
+
+    pub(super) fn choice<T: Copy>(
+        &self,
+        name: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, StoreError> {
+        let Some(value) = self.raw(name) else { return Ok(None) };
+        let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value));
+        found.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
+            let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+            self.error(name, &format!("must be one of: {}", words.join(", ")))
+        })
+    }
+
+    /// Names the parameter where the user set it. Its value is omitted, as it may be a secret.
+    pub(super) fn error(&self, name: &str, problem: &str) -> StoreError {
+        invalid(match self.0.get(name) {
+            Some((_, Some(variable))) => format!("the environment variable {variable} {problem}"),
+            _ => format!("{name} in the PostgreSQL URL {problem}"),
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! Looks a password up in libpq's password file, by default `~/.pgpass`.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+};
+
+use super::{Config, Host, default_socket_directory};
+
+/// A larger file is not a password file.
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Returns the password of the first matching line, or why an existing file was ignored.
+pub(crate) fn find(config: &Config, host: &Host, user: &str) -> Result<Option<Vec<u8>>, String> {
+    let Some(path) = &config.passfile else { return Ok(None) };
+    let name = if host.name == default_socket_directory() { "localhost" } else { &host.name };
+    match read(path) {
+        Ok(text) => Ok(search(&text, [name, &host.port.to_string(), &config.database, user])),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("the password file {} was ignored: {error}", path.display())),
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a named pipe would block.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other("it is not a regular file of at most 4 MiB"));
+    }
+    if metadata.permissions().mode() & 0o077 != 0 {
+        return Err(io::Error::other("other users have access to it; run `chmod 600` on it"));
+    }
+    let mut text = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut text)?;
+    Ok(text)
+}
+
+/// Searches lines of the form `host:port:database:user:password`.
+pub(super) fn search(text: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
+    // Some editors add a byte order mark.
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let mut lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
+    let password = lines.find_map(|line| {
+        let rest = wanted.iter().try_fold(line, |line, wanted| skip_field(line, wanted))?;
+        (!line.starts_with(b"#")).then(|| unescape_password(rest))
+    });
+    password.filter(|password| !password.is_empty())
+}
+
+/// Returns the rest of the line if its first field is `*` or `wanted`.
+///
+/// As in libpq, the colons of an IPv6 address match with or without a backslash.
+fn skip_field<'l>(mut line: &'l [u8], wanted: &str) -> Option<&'l [u8]> {
+    if let Some(rest) = line.strip_prefix(b"*:") {
+        return Some(rest);
+    }
+    for byte in wanted.bytes() {
+        line = line.strip_prefix(b"\\").unwrap_or(line).strip_prefix(&[byte])?;
+    }
+    line.strip_prefix(b":")
+}
+
+fn unescape_password(field: &[u8]) -> Vec<u8> {
+    let mut bytes = field.iter().copied();
+    let next = || match bytes.next()? {
+        b':' => None,
+        b'\\' => bytes.next().or(Some(b'\\')),
+        byte => Some(byte),
+    };
+    std::iter::from_fn(next).collect()
+}

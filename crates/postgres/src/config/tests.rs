@@ -1,0 +1,1 @@
+//! Parsing of URLs, variables and password files.

@@ -1,0 +1,105 @@
+//! Splits a libpq connection URL into parameters.
+//!
+//! The grammar is libpq's, which differs from the web's: several hosts are allowed, and `+` and `#`
+//! are ordinary characters. No error repeats text that could be part of a password.
+
+use fencelock_store::StoreError;
+use percent_encoding::percent_decode_str;
+
+use super::{
+    invalid,
+    parameters::{self, Parameters},
+};
+
+const ESCAPE: &str = "percent-encode special characters in the user name and password, such as \
+                      %40 for @, %2F for /, %3F for ?, %26 for & and %25 for %";
+
+pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
+    let is_ours = |scheme: &str| matches!(&*scheme.to_ascii_lowercase(), "postgres" | "postgresql");
+    let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_ours(scheme)) else {
+        return Err(invalid("a PostgreSQL URL must start with postgres:// or postgresql://"));
+    };
+    if rest.contains(char::is_control) || rest.ends_with(char::is_whitespace) {
+        return Err(invalid("the PostgreSQL URL has a control character or a trailing space"));
+    }
+    let (login, rest) =
+        rest.split_once('@').filter(|(login, _)| !login.contains('/')).unwrap_or(("", rest));
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    // In `host:5432?password=a@b`, the `@` does not end a login.
+    let login_has_query =
+        user.contains('?') || password.split_once('?').is_some_and(|(_, tail)| tail.contains('='));
+    if login_has_query || location.contains('@') {
+        return Err(invalid(format!("the PostgreSQL URL has a misplaced @; {ESCAPE}")));
+    }
+    let (authority, database) = location.split_once('/').unwrap_or((location, ""));
+    let (hosts, ports): (Vec<_>, Vec<_>) =
+        authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
+
+    let mut found = Parameters::default();
+    for (name, value) in [
+        ("user", user),
+        ("password", password),
+        ("host", &hosts.join(",")),
+        ("port", &ports.join(",")),
+        ("dbname", database),
+    ] {
+        if !value.is_empty() {
+            found.set(name, decode(value)?);
+        }
+    }
+    add_query(&mut found, query)?;
+    Ok(found)
+}
+
+fn host_and_port(text: &str) -> Result<(&str, &str), StoreError> {
+    let Some(bracketed) = text.strip_prefix('[') else {
+        return Ok(text.split_once(':').unwrap_or((text, "")));
+    };
+    (bracketed.split_once("]:").or_else(|| Some((bracketed.strip_suffix(']')?, ""))))
+        .filter(|(address, _)| !address.is_empty())
+        .ok_or_else(|| invalid("the PostgreSQL URL has a malformed IPv6 address; write [::1]:5432"))
+}
+
+fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
+    let mut may_be_secret = false;
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let Some((name, value)) = pair.split_once('=') else {
+            return Err(invalid(format!("a PostgreSQL URL parameter has no value; {ESCAPE}")));
+        };
+        // Names are not decoded, so that whatever hides `password=` in a URL finds every password.
+        match (name, decode(value)?) {
+            // JDBC's spelling, which libpq also accepts.
+            ("ssl", value) if value == "true" => found.set("sslmode", "require".into()),
+            (name, value) => {
+                let Some(known) = parameters::known(name) else {
+                    return Err(unknown(name, may_be_secret || query.contains('@')));
+                };
+                may_be_secret |= known.ends_with("password");
+                found.set(known, value);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn unknown(name: &str, may_be_secret: bool) -> StoreError {
+    let subject = "the PostgreSQL URL has an unknown parameter";
+    invalid(match parameters::similar(name) {
+        Some(similar) => format!("{subject} {name:?}; did you mean {similar}?"),
+        None if may_be_secret => {
+            format!("{subject}, which may be part of a password; remove it, or {ESCAPE}")
+        }
+        None => format!("{subject} {name:?}; remove it"),
+    })
+}
+
+fn decode(text: &str) -> Result<String, StoreError> {
+    let is_escape = |tail: &str| tail.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) if text.split('%').skip(1).all(is_escape) && !decoded.contains('\0') => {
+            Ok(decoded.into_owned())
+        }
+        _ => Err(invalid(format!("the PostgreSQL URL has an invalid percent escape; {ESCAPE}"))),
+    }
+}

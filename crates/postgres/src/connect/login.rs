@@ -1,0 +1,175 @@
+//! Negotiates TLS with one address, logs in and checks that the server accepts writes.
+
+use std::{io, net::SocketAddr};
+
+use fencelock_store::{
+    Credentials, Outcome, StoreError, StoreErrorKind,
+    rt::net::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, TcpStream, UnixStream},
+};
+use tokio_postgres::{
+    NoTls, SimpleQueryMessage,
+    config::{SslMode, SslNegotiation},
+    tls::{MakeTlsConnect, TlsConnect},
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{
+    Connection,
+    socket::{self, Address},
+    tls,
+};
+use crate::{
+    config::{Config, Host, invalid, passfile, tls::Mode},
+    error,
+};
+
+/// The protocol's `SSLRequest`: its length, and the code 1234.5679.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+const WRITABLE: &str =
+    "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only')";
+
+pub(super) struct Login<'a> {
+    pub(super) config: &'a Config,
+    pub(super) host: &'a Host,
+    pub(super) address: &'a Address,
+    pub(super) credentials: Option<&'a Credentials>,
+}
+
+struct Failure {
+    error: StoreError,
+    /// Whether the login might work with TLS if it was off, or without it if it was on.
+    depends_on_tls: bool,
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        Self { error, depends_on_tls: false }
+    }
+}
+
+impl Login<'_> {
+    pub(super) async fn run(&self) -> Result<Connection, StoreError> {
+        let connection = match self.address {
+            Address::Tcp(address) => self.over_tcp(*address).await,
+            // libpq ignores `sslmode` on a Unix socket.
+            Address::Unix(path) => {
+                let stream = UnixStream::connect(path).await.map_err(|it| self.unreachable(&it))?;
+                self.start(stream, NoTls, SslMode::Disable).await
+            }
+        };
+        self.require_writable(connection.map_err(|failure| failure.error)?).await
+    }
+
+    /// Tries the transport that `sslmode` prefers, and then the other one if the mode allows it.
+    async fn over_tcp(&self, address: SocketAddr) -> Result<Connection, Failure> {
+        let mode = self.config.tls.mode();
+        let open = || async {
+            socket::tcp(address, self.config.tcp).await.map_err(|error| self.unreachable(&error))
+        };
+        let mut stream = open().await?;
+        if mode >= Mode::Prefer && self.offers_tls(&mut stream).await? {
+            return match self.start_tls(stream).await {
+                Err(first) if first.depends_on_tls && mode == Mode::Prefer => {
+                    let second = self.start(open().await?, NoTls, SslMode::Disable).await;
+                    second.map_err(|second| if second.depends_on_tls { first } else { second })
+                }
+                result => result,
+            };
+        }
+        if mode >= Mode::Require {
+            let message = "does not offer TLS, which sslmode requires; enable ssl on the server";
+            return Err(invalid(format!("{} {message}", self.config)).answered().into());
+        }
+        match self.start(stream, NoTls, SslMode::Disable).await {
+            Err(first) if first.depends_on_tls && mode == Mode::Allow => {
+                let mut stream = open().await?;
+                let offers_tls = self.offers_tls(&mut stream).await?;
+                if offers_tls { self.start_tls(stream).await } else { Err(first) }
+            }
+            result => result,
+        }
+    }
+
+    async fn offers_tls(&self, stream: &mut TcpStream) -> Result<bool, StoreError> {
+        if self.config.tls.is_direct {
+            return Ok(true);
+        }
+        stream.write_all(&SSL_REQUEST).await.map_err(|error| self.unreachable(&error))?;
+        // Reading exactly one byte keeps unencrypted data out of the TLS session.
+        match stream.read_u8().await.map_err(|error| self.unreachable(&error))? {
+            b'S' => Ok(true),
+            b'N' => Ok(false),
+            b'E' => Err(error::unreachable(self.config, "the server cannot start a session")),
+            _ => {
+                let message = format!("{} is not a PostgreSQL server; check the port", self.host);
+                Err(StoreError::new(StoreErrorKind::Protocol, Outcome::NotDone, message))
+            }
+        }
+    }
+
+    async fn start_tls(&self, stream: TcpStream) -> Result<Connection, Failure> {
+        let settings = tls::settings(&self.config.tls)
+            .map_err(|why| invalid(format!("cannot set up TLS for {}: {why}", self.config)))?;
+        let mut rustls = MakeRustlsConnect::new(settings);
+        let Ok(tls) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut rustls, &self.host.name);
+        self.start(stream, tls, SslMode::Require).await
+    }
+
+    /// Sends the startup message and authenticates. TLS has already been negotiated.
+    async fn start<S, T>(&self, stream: S, tls: T, mode: SslMode) -> Result<Connection, Failure>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: TlsConnect<S, Stream: Send + 'static>,
+    {
+        let config = self.config;
+        let user = self.credentials.and_then(|it| it.user.as_ref()).unwrap_or(&config.user);
+        let password = match self.credentials.map(|it| &it.password).or(config.password.as_ref()) {
+            Some(password) => Ok(Some(password.reveal().into())),
+            None => passfile::find(config, self.host, user),
+        };
+        let mut startup = tokio_postgres::Config::new();
+        startup.user(user).dbname(&config.database).application_name(&config.application_name);
+        startup.ssl_mode(mode).ssl_negotiation(SslNegotiation::Direct);
+        startup.channel_binding(config.channel_binding);
+        if let Ok(Some(password)) = &password {
+            startup.password(password);
+        }
+        if let Some(options) = &config.options {
+            startup.options(options);
+        }
+        let error = match startup.connect_raw(stream, tls).await {
+            Ok((client, driver)) => return Ok(Connection::spawn(client, driver)),
+            Err(error) => error,
+        };
+        let depends_on_tls = error::depends_on_tls(&error);
+        let mut error = error::from_driver(config, error, Outcome::NotDone);
+        if let (Err(ignored), StoreErrorKind::Denied, false) =
+            (password, error.kind(), depends_on_tls)
+        {
+            error = error.with_source(ignored);
+        }
+        Err(Failure { error, depends_on_tls })
+    }
+
+    async fn require_writable(&self, connection: Connection) -> Result<Connection, StoreError> {
+        let reply = (connection.client.simple_query(WRITABLE).await)
+            .map_err(|error| error::from_driver(self.config, error, Outcome::NotDone))?;
+        let state = reply.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some((row.try_get(0).ok()??, row.try_get(1).ok()??)),
+            _ => None,
+        });
+        let cause = match state {
+            Some(("f", "off")) => return Ok(connection),
+            Some(("t", _)) => "the server is a standby",
+            _ => "default_transaction_read_only is on",
+        };
+        connection.close().await;
+        let message = format!("{} is read-only; list the primary in the URL", self.config);
+        Err(StoreError::unavailable(message).with_source(cause).answered())
+    }
+
+    fn unreachable(&self, cause: &io::Error) -> StoreError {
+        error::unreachable(self.config, cause)
+    }
+}

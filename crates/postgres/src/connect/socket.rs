@@ -1,0 +1,80 @@
+//! Resolves a host and opens sockets to it.
+
+use std::{
+    io,
+    net::{SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use fencelock_store::{
+    StoreError,
+    lookup::{Found, Lookup},
+    rt::{self, net::TcpStream},
+};
+use rustix::net::sockopt;
+
+use crate::{
+    config::{Config, Host, Tcp},
+    error,
+};
+
+/// A lookup may outlast `connect_timeout`, so that the next attempt can use its result.
+const DNS_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(super) enum Address {
+    Tcp(SocketAddr),
+    Unix(PathBuf),
+}
+
+#[derive(Debug)]
+pub(super) enum Resolver {
+    Fixed(Address),
+    /// Looks the name up for each connection, because managed services fail over by changing DNS.
+    Dns(Arc<Lookup<Vec<Address>>>),
+}
+
+impl Resolver {
+    pub(super) fn new(host: &Host) -> Self {
+        if let Some(path) = host.socket() {
+            return Self::Fixed(Address::Unix(path));
+        }
+        if let Some(ip) = host.address.or_else(|| host.name.parse().ok()) {
+            return Self::Fixed(Address::Tcp(SocketAddr::new(ip, host.port)));
+        }
+        let target = (host.name.clone(), host.port);
+        Self::Dns(Lookup::new(DNS_TIMEOUT, move || {
+            let found = target.to_socket_addrs().map(|found| found.map(Address::Tcp).collect());
+            Box::pin(async { found.map_err(|error| error.to_string()) })
+        }))
+    }
+
+    /// Returns the host's addresses, or the previous ones while DNS is slow or failing.
+    pub(super) async fn resolve(&self, config: &Config) -> Result<Vec<Address>, StoreError> {
+        let lookup = match self {
+            Self::Fixed(address) => return Ok(vec![address.clone()]),
+            Self::Dns(lookup) => lookup,
+        };
+        match rt::timeout(config.connect_timeout, lookup.get()).await {
+            Some(Ok(Found::Fresh(addresses) | Found::Stale(addresses))) => Ok(addresses),
+            Some(Err(cause)) => Err(error::unreachable(config, format!("DNS: {cause}"))),
+            None => Err(error::unreachable(config, "DNS: no reply yet").pending()),
+        }
+    }
+}
+
+pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    if options.keepalives {
+        rt::keep_alive(&stream)?;
+        options.idle.map_or(Ok(()), |idle| sockopt::set_tcp_keepidle(&stream, idle))?;
+        options.interval.map_or(Ok(()), |pause| sockopt::set_tcp_keepintvl(&stream, pause))?;
+        options.count.map_or(Ok(()), |count| sockopt::set_tcp_keepcnt(&stream, count))?;
+    }
+    #[cfg(target_os = "linux")]
+    options.user_timeout_ms.map_or(Ok(()), |ms| sockopt::set_tcp_user_timeout(&stream, ms))?;
+    Ok(stream)
+}

@@ -1,0 +1,159 @@
+//! Configures rustls. The files are read for each connection, so renewed ones take effect.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    sync::Arc,
+};
+
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
+    },
+    crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms, ring},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    server::ParsedCertificate,
+    version::{TLS12, TLS13},
+};
+
+use crate::config::tls::{Mode, Pem, Roots, Tls, Version};
+
+/// Far larger than any CA bundle, so a bigger file is the wrong one.
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Loads the files, or says which one is missing or invalid.
+pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
+    // Newer rustls versions prefer another provider; DESIGN.md explains the choice of ring.
+    #[allow(deprecated)]
+    let ours = || Arc::new(ring::default_provider());
+    let provider = CryptoProvider::get_default().map_or_else(ours, Arc::clone);
+    let versions = tls.versions.map(|it| if it == Version::Tls12 { &TLS12 } else { &TLS13 });
+    let verifier = Arc::new(Verifier::new(tls, &provider)?);
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    let mut settings = match load(tls.certificate.as_ref(), "certificate")? {
+        None => builder.with_no_client_auth(),
+        Some(chain) => {
+            let keys = load::<PrivateKeyDer<'_>>(tls.key.as_ref(), "unencrypted private key")?;
+            let key = keys.into_iter().flatten().next();
+            builder
+                .with_client_auth_cert(chain, key.ok_or("the client certificate needs an sslkey")?)
+                .map_err(|error| format!("cannot use the client certificate and key: {error}"))?
+        }
+    };
+    settings.enable_sni = tls.sends_name;
+    settings.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(settings)
+}
+
+/// Returns the items in `pem`, or `None` if it is a default file that does not exist.
+fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, String> {
+    let Some(pem) = pem else { return Ok(None) };
+    let mut bytes = Vec::new();
+    let read = match pem {
+        Pem::Memory(data) => (&**data).read_to_end(&mut bytes),
+        Pem::Default(path) if !path.exists() => return Ok(None),
+        Pem::File(path) | Pem::Default(path) => {
+            File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        }
+    };
+    read.map_err(|error: io::Error| format!("cannot read {pem:?}: {error}"))?;
+    match T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>() {
+        Ok(items) if !items.is_empty() => Ok(Some(items)),
+        _ => Err(format!("found no {what} in PEM format in {pem:?}")),
+    }
+}
+
+/// Verifies as libpq does: the chain whenever there are roots, and the name under `verify-full`.
+#[derive(Debug)]
+struct Verifier {
+    chain: Option<Arc<WebPkiServerVerifier>>,
+    roots: Vec<CertificateDer<'static>>,
+    mode: Mode,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    fn new(tls: &Tls, provider: &Arc<CryptoProvider>) -> Result<Self, String> {
+        let (mode, algorithms) = (tls.mode(), provider.signature_verification_algorithms);
+        let roots = match &tls.roots {
+            Roots::System => Some(rustls_native_certs::load_native_certs().certs),
+            Roots::Given(pem) => load(pem.as_ref(), "certificate")?,
+        };
+        let Some(roots) = roots else {
+            if mode >= Mode::VerifyCa {
+                return Err("~/.postgresql/root.crt does not exist; set sslrootcert to the file \
+                            of the server's certificate authority, or to `system`"
+                    .into());
+            }
+            return Ok(Self { chain: None, roots: Vec::new(), mode, algorithms });
+        };
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(roots.iter().cloned());
+        let chain = WebPkiServerVerifier::builder_with_provider(store.into(), Arc::clone(provider))
+            .with_crls(load(tls.revocations.as_ref(), "revocation list")?.unwrap_or_default())
+            .enforce_revocation_expiration()
+            .build()
+            .map_err(|error| format!("cannot use sslrootcert or sslcrl: {error}"))?;
+        Ok(Self { chain: Some(chain), roots, mode, algorithms })
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
+        // webpki checks the dates first, then the chain, and the name last.
+        match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            Ok(_)
+            | Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => {}
+            // `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects for
+            // a server. rustls does not export the type of that error.
+            Err(Error::InvalidCertificate(CertificateError::Other(other)))
+                if format!("{:?}", other.0) == "CaUsedAsEndEntity"
+                    && self.roots.contains(certificate) => {}
+            Err(error) => return Err(error),
+        }
+        if self.mode == Mode::VerifyFull {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    // Channel binding relies on these signatures even if the certificate is not verified.
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

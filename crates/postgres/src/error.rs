@@ -1,0 +1,119 @@
+//! Classifies the errors of the driver and the server.
+
+use std::{error::Error, fmt, io};
+
+use fencelock_store::{
+    Outcome, StoreError,
+    StoreErrorKind::{self, Config as Invalid, Denied, Full, Protocol, Unavailable, Unsupported},
+};
+use tokio_postgres::error::DbError;
+
+use crate::config::Config;
+
+/// The kind of an error, and the words that follow the store's name.
+type Class = (StoreErrorKind, &'static str);
+
+const LOGIN: Class = (Denied, "rejected the login; check the user, the password and pg_hba.conf");
+const NO_DATABASE: Class = (Invalid, "has no such database; create it, or correct the URL");
+
+/// Converts the driver's error. `outcome` says whether the request may have taken effect.
+pub(crate) fn from_driver(
+    config: &Config,
+    error: tokio_postgres::Error,
+    outcome: Outcome,
+) -> StoreError {
+    if let Some(reply) = error.as_db_error() {
+        // The reply's detail is omitted because it can quote a row, including a holder's token.
+        let cause = format!("{} (SQLSTATE {})", reply.message(), reply.code().code());
+        return classified(config, of_reply(reply), outcome, cause).answered();
+    }
+    let summary = error.to_string();
+    let is_broken = error.is_closed() || error.source().is_some_and(|it| it.is::<io::Error>());
+    // The driver reveals the kind of these errors only through their text.
+    let class = match (tls_error(&error), &*summary) {
+        (Some(tls), _) => of_tls(tls),
+        (_, "invalid configuration") => {
+            (Denied, "requires a password; put it in the URL, PGPASSWORD or ~/.pgpass")
+        }
+        (_, "authentication error") => (
+            Denied,
+            "offers no acceptable way to log in; check channel_binding, sslmode and pg_hba.conf",
+        ),
+        _ if is_broken => (Unavailable, "can't be reached: the connection broke"),
+        _ => (Protocol, "sent an unexpected reply"),
+    };
+    classified(config, class, outcome, error.into_source().unwrap_or_else(|| summary.into()))
+}
+
+/// Returns the error for a server that could not be contacted.
+pub(crate) fn unreachable(config: &Config, cause: impl fmt::Display) -> StoreError {
+    classified(config, (Unavailable, "can't be reached"), Outcome::NotDone, cause.to_string())
+}
+
+fn classified(
+    config: &Config,
+    (kind, text): Class,
+    outcome: Outcome,
+    cause: impl Into<Box<dyn Error + Send + Sync>>,
+) -> StoreError {
+    StoreError::new(kind, outcome, format!("{config} {text}")).with_source(cause)
+}
+
+fn of_reply(reply: &DbError) -> Class {
+    let (code, says) = (reply.code().code(), |text: &str| reply.message().contains(text));
+    match (code.get(..2).unwrap_or_default(), code) {
+        ("28", _) => LOGIN,
+        (_, "3D000") => NO_DATABASE,
+        // PgBouncer uses one code for all its errors.
+        (_, "08P01") if says("authentication failed") || says("no such user") => LOGIN,
+        (_, "08P01") if says("SSL required") || says("login rejected") => LOGIN,
+        (_, "08P01") if says("no such database") => NO_DATABASE,
+        (_, "08P01") if says("unsupported startup parameter") => {
+            (Invalid, "rejected a startup parameter; remove `options` and PGOPTIONS")
+        }
+        (_, "42501") => (Denied, "denied a privilege; grant it to this role"),
+        (_, "3F000") => (Invalid, "has no such schema; create it, or correct the URL"),
+        (_, "42601" | "42704" | "22023" | "55P02") if reply.severity() != "ERROR" => {
+            (Invalid, "rejected a setting; check `options` and PGOPTIONS")
+        }
+        ("42", _) => (Invalid, "rejected a statement; check that Fencelock's table is unchanged"),
+        (_, "53100" | "53200") => (Full, "is out of disk space or memory; free some"),
+        (_, "53300") => (Unavailable, "has too many connections; raise the limit or use a pooler"),
+        (_, "25006") => (Unavailable, "is read-only; list the primary in the URL"),
+        ("0A", _) => (Unsupported, "lacks a feature that Fencelock needs"),
+        ("08" | "25" | "40" | "53" | "55" | "57" | "58" | "72" | "XX", _) => {
+            (Unavailable, "can't serve the request now")
+        }
+        _ => (Protocol, "rejected the request"),
+    }
+}
+
+fn of_tls(error: &rustls::Error) -> Class {
+    match error {
+        rustls::Error::InvalidCertificate(_) => (
+            Invalid,
+            "has a certificate that cannot be verified; check sslrootcert and the host name",
+        ),
+        rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_) => {
+            (Denied, "rejected the TLS handshake; check sslcert and the protocol versions")
+        }
+        _ => (Unavailable, "can't be reached: TLS failed"),
+    }
+}
+
+/// Returns whether the server itself refused a connection, so that another password may help.
+pub(crate) fn is_rejected_login(error: &StoreError) -> bool {
+    error.kind() == Denied && error.is_answered()
+}
+
+/// Returns whether a login failed in TLS itself or for lack of a `pg_hba.conf` line.
+pub(crate) fn depends_on_tls(error: &tokio_postgres::Error) -> bool {
+    match error.as_db_error() {
+        Some(reply) => reply.code().code() == "28000" || reply.message() == "SSL required",
+        None => tls_error(error).is_some(),
+    }
+}
+
+fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
+    error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+}
