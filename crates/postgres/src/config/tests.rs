@@ -1,1 +1,159 @@
-//! Parsing of URLs, variables and password files.
+//! Parsing of URLs, variables and password files. Nothing here connects.
+
+use super::{tls::Mode, *};
+
+fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Config, StoreError> {
+    let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
+    Config::parse_in(url, variable, Some(Path::new("/home/me")))
+}
+
+fn valid(url: &str, variables: &[(&str, &str)]) -> Config {
+    parse(url, variables).unwrap_or_else(|error| panic!("{url}: {error}"))
+}
+
+#[test]
+fn urls_select_hosts_ports_and_database() {
+    for (url, shown) in [
+        ("postgres://me@h", "h:5432/me"),
+        ("POSTGRESQL://me:pw@h:1/db", "h:1/db"),
+        ("postgres://a:1,b,[::1]:3,[::2]/db", "a:1,b:5432,[::1]:3,[::2]:5432/db"),
+        ("postgres://%2Frun%2Fpg:7/db", "%2Frun%2Fpg:7/db"),
+        ("postgres:///db?host=/run/pg,b&port=7", "%2Frun%2Fpg:7,b:7/db"),
+        ("postgres://h:1/db?host=other&dbname=a+b%20c", "other:1/a+b c"),
+        ("postgres:///db?hostaddr=10.0.0.1", "10.0.0.1:5432/db"),
+        ("postgres://h/db?schema=My%20locks", "h:5432/db?schema=My locks"),
+    ] {
+        assert_eq!(valid(url, &[]).to_string(), format!("postgres://{shown}"));
+    }
+}
+
+#[test]
+fn defaults_are_those_of_libpq() {
+    let config = valid("postgres://", &[]);
+    let socket = Path::new(default_socket_directory()).join(".s.PGSQL.5432");
+    assert_eq!(config.hosts[0].socket(), Some(socket));
+    assert_eq!(Some(&config.user), whoami::username().ok().as_ref());
+    assert_eq!(config.database, config.user);
+    assert_eq!(config.passfile, Some("/home/me/.pgpass".into()));
+    assert_eq!((config.tls.mode(), config.schema()), (Mode::Prefer, None));
+}
+
+#[test]
+fn variables_fill_in_what_the_url_omits() {
+    let variables = [("PGHOST", "v"), ("PGPORT", "9"), ("PGDATABASE", "vdb"), ("PGSSLMODE", "")];
+    for (url, shown) in [
+        ("postgres://", "v:9/vdb"),
+        ("postgres://h/db", "h:9/db"),
+        ("postgres://h:1", "h:1/vdb"),
+        // libpq gives a list of hosts a list of empty ports, which hides the variable.
+        ("postgres://a,b", "a:5432,b:5432/vdb"),
+    ] {
+        assert_eq!(valid(url, &variables).to_string(), format!("postgres://{shown}"));
+    }
+    let variables = [("PGPASSWORD", "variable"), ("PGSSLMODE", "require")];
+    for (url, password) in [("postgres://h", "variable"), ("postgres://me:a%40:?#b@h", "a@:?#b")] {
+        let config = valid(url, &variables);
+        assert_eq!(config.password.as_ref().map(Password::reveal), Some(password));
+        assert_eq!(config.tls.mode(), Mode::Require);
+        assert!(!format!("{config} {config:?}").contains(password));
+    }
+}
+
+#[test]
+fn first_request_has_time_for_silent_hosts() {
+    for (url, seconds) in [
+        ("postgres://a", 0),
+        ("postgres://a,b,c", 10),
+        ("postgres://a,b?connect_timeout=3", 6),
+        ("postgres://a,b?connect_timeout=0", 60),
+    ] {
+        assert_eq!(valid(url, &[]).discovery, Duration::from_secs(seconds), "{url}");
+    }
+}
+
+#[test]
+fn invalid_parameters_are_refused_by_name() {
+    let long_schema = format!("schema={}", "x".repeat(64));
+    for (query, expected) in [
+        ("pgbouncer=true", "\"pgbouncer\""),
+        ("sslmod=require", "did you mean sslmode"),
+        ("password=x&sslmod=require", "\"sslmod\""),
+        ("currentSchema=s", "did you mean schema"),
+        ("sslmode=", "sslmode in"),
+        ("sslmode=verify", "verify-full"),
+        ("sslrootcert=system&sslmode=require", "verify-full"),
+        ("sslnegotiation=direct", "sslmode=require"),
+        ("ssl_min_protocol_version=TLSv1.3&ssl_max_protocol_version=TLSv1.2", "maximum"),
+        ("gssencmode=require", "gssencmode"),
+        ("require_auth=scram-sha-256", "require_auth"),
+        ("target_session_attrs=standby", "target_session_attrs"),
+        ("port=0", "port"),
+        ("port=1,2", "port"),
+        ("hostaddr=name", "hostaddr"),
+        ("connect_timeout=5s", "connect_timeout"),
+        ("schema=", "schema"),
+        ("schema=a%00", "escape"),
+        ("schema=locks\r", "control character"),
+        (&long_schema, "63 bytes"),
+    ] {
+        let error = parse(&format!("postgres://h/db?{query}"), &[]).expect_err(query);
+        assert_eq!(error.kind(), StoreErrorKind::Config);
+        assert!(error.to_string().contains(expected), "{query}: {error}");
+    }
+}
+
+#[test]
+fn unsupported_security_variables_are_refused() {
+    for variable in [
+        ("PGSERVICE", "main"),
+        ("PGREQUIRESSL", "1"),
+        ("PGREQUIREPEER", "postgres"),
+        ("PGREQUIREAUTH", "scram-sha-256"),
+        ("PGGSSENCMODE", "require"),
+        ("PGSSLCRLDIR", "/crl"),
+        ("PGSSLCERTMODE", "require"),
+    ] {
+        let error = parse("postgres://h/db", &[variable]).expect_err(variable.0);
+        assert!(error.to_string().contains(variable.0), "{error}");
+    }
+}
+
+#[test]
+fn errors_omit_unescaped_passwords() {
+    for url in [
+        "postgres://me:a@s3cret@h/db",
+        "postgres://me:s3cret/s3cret@h/db",
+        "postgres://me:1/a?s3cret=s3cret@h/db",
+        "postgres://me:s3cret%@h/db",
+        "postgres://me:s3cret/db",
+        "postgres://h:1?password=a@s3cret",
+        "postgres://h/db?password=a&s3cret=b",
+        "postgres://h/db?password=a&s3cret",
+        "postgres://h/db?pass%77ord=s3cret",
+        "postgres://h/db?sslpassword=s3cret",
+        "host=h password=s3cret",
+    ] {
+        let error = parse(url, &[]).expect_err(url);
+        assert!(!format!("{error} {error:?}").contains("s3cret"), "{error}");
+    }
+}
+
+#[test]
+fn password_file_uses_the_first_matching_line() {
+    for (text, host, expected) in [
+        ("h:1:db:me:pw", "h", Some("pw")),
+        ("#h:1:db:me:no\nh:2:*:*:no\nhh:*:*:*:no\n*:*:*:*:pw\nh:1:db:me:no", "h", Some("pw")),
+        ("\u{feff}h:1:db:me: p w \r\n", "h", Some(" p w ")),
+        (r"h:1:db:me:a\:b\\c:comment", "h", Some(r"a:b\c")),
+        (r"h:1:db:me:a\", "h", Some(r"a\")),
+        (r"\:\:1:1:db:me:pw", "::1", Some("pw")),
+        ("::1:1:db:me:pw", "::1", Some("pw")),
+        (r"\*:1:db:me:no", "h", None),
+        ("h*:1:db:me:no", "host", None),
+        ("h:1:db:me", "h", None),
+        ("h:1:db:me:\n*:*:*:*:no", "h", None),
+    ] {
+        let found = passfile::search(text.as_bytes(), [host, "1", "db", "me"]);
+        assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{text:?}");
+    }
+}

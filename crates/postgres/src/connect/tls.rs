@@ -7,7 +7,7 @@ use std::{
 };
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -16,7 +16,13 @@ use rustls::{
     crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms, ring},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
+};
+use x509_cert::{
+    Certificate,
+    der::{Decode, Encode, oid::db::rfc4519::COMMON_NAME},
+    ext::pkix::SubjectAltName,
 };
 
 use crate::config::tls::{Mode, Pem, Roots, Tls, Version};
@@ -32,7 +38,7 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
     let provider = CryptoProvider::get_default().map_or_else(ours, Arc::clone);
     let versions = tls.versions.map(|it| if it == Version::Tls12 { &TLS12 } else { &TLS13 });
     let verifier = Arc::new(Verifier::new(tls, &provider)?);
-    let builder = ClientConfig::builder_with_provider(provider)
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)
         .map_err(|error| error.to_string())?
         .dangerous()
@@ -42,9 +48,15 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
         Some(chain) => {
             let keys = load::<PrivateKeyDer<'_>>(tls.key.as_ref(), "unencrypted private key")?;
             let key = keys.into_iter().flatten().next();
-            builder
-                .with_client_auth_cert(chain, key.ok_or("the client certificate needs an sslkey")?)
-                .map_err(|error| format!("cannot use the client certificate and key: {error}"))?
+            let key = (provider.key_provider)
+                .load_private_key(key.ok_or("the client certificate needs an sslkey")?)
+                .map_err(|error| format!("cannot use the client's key: {error}"))?;
+            let identity = CertifiedKey::new(chain, key);
+            // Other errors only mean that webpki cannot parse a certificate of X.509 version 1.
+            if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+                return Err("the client's key does not match its certificate".into());
+            }
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         }
     };
     settings.enable_sni = tls.sends_name;
@@ -74,6 +86,7 @@ fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, S
 #[derive(Debug)]
 struct Verifier {
     chain: Option<Arc<WebPkiServerVerifier>>,
+    /// The roots that the user named. Empty for the system's.
     roots: Vec<CertificateDer<'static>>,
     mode: Mode,
     algorithms: WebPkiSupportedAlgorithms,
@@ -101,6 +114,7 @@ impl Verifier {
             .enforce_revocation_expiration()
             .build()
             .map_err(|error| format!("cannot use sslrootcert or sslcrl: {error}"))?;
+        let roots = if tls.roots == Roots::System { Vec::new() } else { roots };
         Ok(Self { chain: Some(chain), roots, mode, algorithms })
     }
 }
@@ -128,7 +142,8 @@ impl ServerCertVerifier for Verifier {
                     && self.roots.contains(certificate) => {}
             Err(error) => return Err(error),
         }
-        if self.mode == Mode::VerifyFull {
+        let is_named = || !self.roots.is_empty() && has_common_name(certificate, &name.to_str());
+        if self.mode == Mode::VerifyFull && !is_named() {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -150,10 +165,31 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        // Unlike webpki, this parser accepts version 1, which `openssl x509 -req` can produce.
+        let key = Certificate::from_der(certificate)
+            .and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
+        let algorithms = &self.algorithms;
+        match key {
+            Ok(key) => {
+                crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, algorithms)
+            }
+            Err(_) => crypto::verify_tls13_signature(message, certificate, signed, algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+/// Returns whether a certificate without alternative names has `host` as its common name. libpq
+/// accepts that, and PostgreSQL's manual creates such certificates.
+fn has_common_name(certificate: &[u8], host: &str) -> bool {
+    let Ok(Certificate { tbs_certificate: parsed, .. }) = Certificate::from_der(certificate) else {
+        return false;
+    };
+    let mut subject = parsed.subject.0.iter().flat_map(|part| part.0.iter());
+    matches!(parsed.get::<SubjectAltName>(), Ok(None))
+        && (subject.find(|attribute| attribute.oid == COMMON_NAME))
+            .is_some_and(|name| name.value.value().eq_ignore_ascii_case(host.as_bytes()))
 }
