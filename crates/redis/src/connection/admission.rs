@@ -10,10 +10,10 @@ use fencelock_store::Outcome;
 use redis::Value;
 
 use super::{
-    lane::Call,
-    link::Link,
+    manager::Call,
     restart_guard::{Form, Marker, RestartGuard},
     server_info::ServerInfo,
+    session::Session,
 };
 use crate::{
     error::{self, Failure},
@@ -33,10 +33,10 @@ enum Verdict {
 
 impl Call<'_> {
     /// Returns whether the request can be sent on this connection without further checks.
-    pub(super) fn is_admitted(&self, link: &Link, request: &mut Request) -> bool {
+    pub(super) fn is_admitted(&self, session: &Session, request: &mut Request) -> bool {
         match self.guard() {
             Some(guard) if request.admission != Admission::Any => {
-                matches!(verdict(guard, link, request), Verdict::Admitted)
+                matches!(verdict(guard, session, request), Verdict::Admitted)
             }
             _ => true,
         }
@@ -45,19 +45,19 @@ impl Call<'_> {
     /// Waits until the restart guard admits the request. On error, the request was not sent.
     pub(super) async fn admit(
         &self,
-        link: &Arc<Link>,
+        session: &Arc<Session>,
         request: &mut Request,
     ) -> Result<(), Failure> {
         let Some(guard) = self.guard().filter(|_| request.admission != Admission::Any) else {
             return Ok(());
         };
         // A timeout here must count against the connection like that of any request.
-        self.wait_on(link);
-        let server_info = link.server_info().await;
-        if link.has_ended() {
+        self.wait_on(session);
+        let server_info = session.server_info().await;
+        if session.has_ended() {
             return Err(error::unreachable(self.at(), "the connection was lost"));
         }
-        if matches!(verdict(guard, link, request), Verdict::Admitted) {
+        if matches!(verdict(guard, session, request), Verdict::Admitted) {
             return Ok(());
         }
         let (Form::Uptime, Some(run_id), Some(uptime)) =
@@ -67,7 +67,7 @@ impl Call<'_> {
                 return Err(RestartGuard::no_uptime(self.at()));
             }
             // The server is busy or the connection is failing. The next connection checks again.
-            link.retire();
+            session.retire();
             return Err(error::unreachable(self.at(), "the server did not report its run ID"));
         };
         if let Some(replica) = &server_info.replica {
@@ -75,9 +75,9 @@ impl Call<'_> {
             return Err(replica.refusal(self.at()));
         }
         let left = left(guard, uptime, &server_info);
-        let value = self.read_marker(guard, link, left).await?;
-        if is_initialised(guard, link, &value, run_id.as_str()).await {
-            link.admit();
+        let value = self.read_marker(guard, session, left).await?;
+        if is_initialised(guard, session, &value, run_id.as_str()).await {
+            session.admit();
             return Ok(());
         }
         Err(guard.restarted(self.at(), uptime + server_info.age(), left))
@@ -87,12 +87,12 @@ impl Call<'_> {
     async fn read_marker(
         &self,
         guard: &RestartGuard,
-        link: &Link,
+        session: &Session,
         left: Duration,
     ) -> Result<Value, Failure> {
         let mut get = Command::with_capacity(2, guard.marker.len() + 16);
         get.arg("GET").arg(&guard.marker[..]);
-        match link.send(&get).await {
+        match session.send(&get).await {
             Err(_) => Err(error::unreachable(self.at(), "the connection was lost")),
             Ok(Value::ServerError(refused)) => match refused.code() {
                 // An ACL may allow the lock keys but not the marker.
@@ -111,15 +111,15 @@ impl Call<'_> {
     }
 }
 
-fn verdict(guard: &RestartGuard, link: &Link, request: &mut Request) -> Verdict {
-    if guard.form == Form::Durable || guard.form == Form::Uptime && link.is_admitted() {
+fn verdict(guard: &RestartGuard, session: &Session, request: &mut Request) -> Verdict {
+    if guard.form == Form::Durable || guard.form == Form::Uptime && session.is_admitted() {
         return Verdict::Admitted;
     }
     // Strict scripts check the marker themselves, so they publish no invalid hand-off.
     if guard.form == Form::Scripts && !request.is_script() {
         return Verdict::Admitted;
     }
-    let Some(server_info) = link.known_server_info() else { return Verdict::Open };
+    let Some(server_info) = session.known_server_info() else { return Verdict::Open };
     match (guard.form, &server_info.incarnation, server_info.uptime) {
         (Form::Scripts, Some(run_id), _) => {
             request.set_run_id(run_id.clone());
@@ -131,7 +131,7 @@ fn verdict(guard: &RestartGuard, link: &Link, request: &mut Request) -> Verdict 
             Verdict::Admitted
         }
         (Form::Uptime, _, Some(uptime)) if left(guard, uptime, server_info).is_zero() => {
-            link.admit();
+            session.admit();
             Verdict::Admitted
         }
         _ => Verdict::Open,
@@ -143,12 +143,17 @@ fn left(guard: &RestartGuard, uptime: Duration, server_info: &ServerInfo) -> Dur
 }
 
 /// Returns whether the marker names this incarnation and is already in effect.
-async fn is_initialised(guard: &RestartGuard, link: &Link, value: &Value, run_id: &str) -> bool {
+async fn is_initialised(
+    guard: &RestartGuard,
+    session: &Session,
+    value: &Value,
+    run_id: &str,
+) -> bool {
     let Some(marker) = reply::bytes(value).ok().and_then(Marker::read) else { return false };
     if marker.run_id != run_id || !marker.is_good_for(guard) {
         return false;
     }
-    let Ok(Value::Array(time)) = link.send(&Command::new("TIME")).await else { return false };
+    let Ok(Value::Array(time)) = session.send(&Command::new("TIME")).await else { return false };
     let number = |index: usize| time.get(index).and_then(|part| reply::number(part).ok());
     let (Some(seconds), Some(micros)) = (number(0), number(1)) else { return false };
     let now = seconds.saturating_mul(1_000_000).saturating_add(micros);

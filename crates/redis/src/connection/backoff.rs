@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::link::Link;
+use super::session::Session;
 use crate::error::Failure;
 
 /// The result of a connection attempt.
-pub(super) type Dialled = Result<Arc<Link>, Failure>;
+pub(super) type Dialled = Result<Arc<Session>, Failure>;
 
 /// The running attempt and the record of failed ones.
 #[derive(Debug, Default)]

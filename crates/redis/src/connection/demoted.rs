@@ -13,7 +13,7 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::{Target, dns, link::Link};
+use super::{Target, dns, session::Session};
 use crate::{config::url::Endpoint, error::Failure};
 
 /// The replica that a runtime's last connection attempt reached, if any.
@@ -22,7 +22,7 @@ pub(super) struct Demoted(Mutex<Option<Kept>>);
 
 #[derive(Clone, Debug)]
 struct Kept {
-    link: Arc<Link>,
+    session: Arc<Session>,
     endpoint: Endpoint,
     refusal: Failure,
     /// When the first of the consecutive attempts reached a replica.
@@ -37,12 +37,17 @@ impl Demoted {
     const REPLY_WITHIN: Duration = Duration::from_millis(500);
 
     /// Keeps a new connection to a replica.
-    pub(super) fn keep(&self, link: Arc<Link>, endpoint: Endpoint, refusal: Failure) {
+    pub(super) fn keep(&self, session: Arc<Session>, endpoint: Endpoint, refusal: Failure) {
         let (now, mut kept) = (rt::boottime_now(), self.kept());
         let since = kept.as_ref().map_or(now, |kept| kept.since);
         let pause = now.saturating_since(since).clamp(Self::RECONNECT_MIN, Self::RECONNECT_MAX);
-        *kept =
-            Some(Kept { link, endpoint, refusal, since, reconnect_at: now.saturating_add(pause) });
+        *kept = Some(Kept {
+            session,
+            endpoint,
+            refusal,
+            since,
+            reconnect_at: now.saturating_add(pause),
+        });
     }
 
     /// Closes the kept connection, so that the next attempt opens a new one.
@@ -56,8 +61,8 @@ impl Demoted {
             |kept: &Kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at;
         let Some(kept) = self.kept().clone().filter(is_current) else { return Ok(()) };
         let resolved = dns::resolve(endpoint, &target.url.network, &target.at).await?;
-        if resolved.addresses.iter().all(|address| kept.link.addresses().contains(address))
-            && rt::timeout(Self::REPLY_WITHIN, kept.link.is_replica()).await == Some(true)
+        if resolved.addresses.iter().all(|address| kept.session.addresses().contains(address))
+            && rt::timeout(Self::REPLY_WITHIN, kept.session.is_replica()).await == Some(true)
         {
             return Err(kept.refusal);
         }

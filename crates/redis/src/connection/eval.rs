@@ -116,8 +116,8 @@ async fn send_with_retry(
     let mut resent = false;
     loop {
         let sent = match first.take() {
-            Some(Received { link, by_text, reply }) => {
-                call.receive(&link, request, by_text, reply).await
+            Some(Received { session, by_text, reply }) => {
+                call.receive(&session, request, by_text, reply).await
             }
             None => call.send(request, form).await,
         };

@@ -1,6 +1,6 @@
 //! Maintains one multiplexed connection per runtime, opened lazily and reopened after a failure.
 //!
-//! A connection cannot outlive the runtime that drives it, so each runtime has its own (a *lane*).
+//! A connection cannot outlive the runtime that drives it, so each runtime has its own manager.
 //! Connecting runs in a separate task, with a pause after each failure, so a caller that times out
 //! or cancels neither aborts nor duplicates the attempt. Callers queue and submit one at a time,
 //! which preserves their first-poll order.
@@ -17,9 +17,8 @@ mod demoted;
 mod dns;
 mod eval;
 mod handshake;
-mod lane;
-mod link;
-mod pipe;
+mod manager;
+mod pipeline;
 mod probe;
 mod replica;
 mod response;
@@ -27,6 +26,7 @@ pub(crate) mod restart_guard;
 mod router;
 mod sentinels;
 mod server_info;
+mod session;
 mod setup;
 mod stream;
 mod subscribers;
@@ -48,14 +48,14 @@ use redis::Value;
 pub(crate) use self::{
     compare_and_delete::CompareAndDelete,
     connect_queue::ConnectQueue,
-    lane::{Call, Received},
+    manager::{Call, Received},
     probe::Probe,
     response::{NoResponse, Response},
     server_info::ServerInfo,
     subscribers::{ChannelGuard, ChannelKind, Subscriber},
 };
 use self::{
-    lane::{Lane, Prepared},
+    manager::{ConnectionManager, Prepared},
     restart_guard::RestartGuard,
     router::Router,
 };
@@ -71,8 +71,8 @@ use crate::{
 };
 
 /// All connections to one server of a store.
-pub(crate) struct Connections {
-    lanes: Mutex<Vec<(rt::RuntimeId, Arc<Lane>)>>,
+pub(crate) struct Pool {
+    managers: Mutex<Vec<(rt::RuntimeId, Arc<ConnectionManager>)>>,
     target: Arc<Target>,
     closed: AtomicBool,
 }
@@ -136,12 +136,12 @@ impl Target {
     }
 }
 
-impl Connections {
+impl Pool {
     /// Up to this timeout, a timer that stops during system suspend is precise enough. It equals
     /// the interval at which `Clock::until` rechecks the clock.
     const ONE_TIMER: Duration = Duration::from_secs(1);
     /// The limit on runtimes with their own connection. Beyond it, the oldest is evicted.
-    const LANES_MAX: usize = 256;
+    const RUNTIMES_MAX: usize = 256;
 
     /// Creates the connections to a standalone or Sentinel-managed server.
     pub(crate) fn new(
@@ -153,7 +153,7 @@ impl Connections {
     }
 
     /// Creates the connections to one cluster node.
-    pub(crate) fn in_a_cluster(
+    pub(crate) fn for_cluster_node(
         url: &RedisUrl,
         scripts: &[&'static Script],
     ) -> Result<Self, StoreError> {
@@ -176,7 +176,7 @@ impl Connections {
             endpoint => handshake::check(url, endpoint, &at)?,
         }
         Ok(Self {
-            lanes: Mutex::default(),
+            managers: Mutex::default(),
             target: Arc::new(Target {
                 url: url.clone(),
                 router: Arc::new(Router::new(url)),
@@ -240,8 +240,8 @@ impl Connections {
     /// Makes this runtime's next attempt open a new connection, even if the last one reached a
     /// replica. The address may since lead to the new primary.
     pub(crate) fn forget_replica(&self) {
-        if let Ok(lane) = self.lane() {
-            lane.demoted.forget();
+        if let Ok(manager) = self.manager() {
+            manager.demoted.forget();
         }
     }
 
@@ -249,8 +249,8 @@ impl Connections {
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.target.router.close();
-        for (_, lane) in self.lanes().drain(..) {
-            lane.abandon();
+        for (_, manager) in self.managers().drain(..) {
+            manager.abandon();
         }
     }
 
@@ -262,22 +262,22 @@ impl Connections {
         by: Moment,
     ) -> Result<Response, NoResponse> {
         let left = self.left(clock, by)?;
-        let call = Call::new(self.lane()?, &self.target);
+        let call = Call::new(self.manager()?, &self.target);
         let mut first = None;
         // The fast path sends one request, gets a successful reply and reads the clock once, where
         // `Clock::until` reads it twice. All other paths are boxed to keep this future small.
         let is_short = left <= Self::ONE_TIMER;
         let prepared = if is_short { call.try_prepare(request)? } else { None };
-        if let Some(Prepared { link, command, by_text }) = prepared {
-            let asking = link.send_until(&command, by);
+        if let Some(Prepared { session, command, by_text }) = prepared {
+            let asking = session.send_until(&command, by);
             drop(command);
             let reply = asking.await;
             if let Err(Broken::Overdue) = reply {
                 return Err(call.overdue(clock.now()).into());
             }
-            match call.try_complete(&link, request, by_text, reply) {
+            match call.try_complete(&session, request, by_text, reply) {
                 Ok(response) => return Ok(response),
-                Err(reply) => first = Some(Received { link, by_text, reply }),
+                Err(reply) => first = Some(Received { session, by_text, reply }),
             }
         }
         let asked = self.follow(request, &call, first);
@@ -297,7 +297,7 @@ impl Connections {
         by: Moment,
     ) -> Result<ChannelGuard, NoResponse> {
         self.left(clock, by)?;
-        let call = Call::new(self.lane()?, &self.target);
+        let call = Call::new(self.manager()?, &self.target);
         // Publish first, while the channel has no subscriber. If this user's scripts cannot
         // publish, no wakeup would ever arrive.
         let mut probe = Command::with_capacity(3, 64);
@@ -316,7 +316,7 @@ impl Connections {
         by: Moment,
     ) -> Result<ChannelGuard, NoResponse> {
         self.left(clock, by)?;
-        let call = Call::new(self.lane()?, &self.target);
+        let call = Call::new(self.manager()?, &self.target);
         self.subscribe(&call, kind, (channel, subscriber), clock, by).await
     }
 
@@ -408,35 +408,35 @@ impl Connections {
         }
     }
 
-    /// Returns this runtime's lane, creating it if necessary.
-    fn lane(&self) -> Result<Arc<Lane>, StoreError> {
+    /// Returns this runtime's manager, creating it if necessary.
+    fn manager(&self) -> Result<Arc<ConnectionManager>, StoreError> {
         let Some(id) = rt::runtime_id() else {
             let message = format!("{} was used outside a tokio runtime", self.at());
             return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
         };
-        let mut lanes = self.lanes();
-        if let Some((_, lane)) = lanes.iter().find(|(known, _)| *known == id) {
-            return Ok(Arc::clone(lane));
+        let mut managers = self.managers();
+        if let Some((_, manager)) = managers.iter().find(|(known, _)| *known == id) {
+            return Ok(Arc::clone(manager));
         }
         // New runtimes are rare, so this is a cheap time to remove those that have ended.
-        lanes.retain(|(_, lane)| lane.is_alive());
-        if lanes.len() >= Self::LANES_MAX {
-            lanes.remove(0);
+        managers.retain(|(_, manager)| manager.is_alive());
+        if managers.len() >= Self::RUNTIMES_MAX {
+            managers.remove(0);
         }
-        let lane = Arc::new(Lane::default());
-        lanes.push((id, Arc::clone(&lane)));
-        Ok(lane)
+        let manager = Arc::new(ConnectionManager::default());
+        managers.push((id, Arc::clone(&manager)));
+        Ok(manager)
     }
 
-    fn lanes(&self) -> MutexGuard<'_, Vec<(rt::RuntimeId, Arc<Lane>)>> {
+    fn managers(&self) -> MutexGuard<'_, Vec<(rt::RuntimeId, Arc<ConnectionManager>)>> {
         // No critical section can panic and leave the state inconsistent.
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.managers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl fmt::Debug for Connections {
+impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lanes = self.lanes().len();
-        f.debug_struct("Connections").field("at", &self.at()).field("runtimes", &lanes).finish()
+        let managers = self.managers().len();
+        f.debug_struct("Pool").field("at", &self.at()).field("runtimes", &managers).finish()
     }
 }

@@ -6,7 +6,7 @@ use fencelock_core::Moment;
 use fencelock_store::rt;
 use redis::Value;
 
-use super::{handshake, pipe::Pipe};
+use super::{handshake, pipeline::Pipeline};
 use crate::{
     config::url::RedisUrl,
     error::{self, Failure},
@@ -18,7 +18,7 @@ const STEP: Duration = Duration::from_secs(3);
 
 /// A connection to one server or Sentinel.
 pub(crate) struct Probe {
-    pipe: Pipe,
+    pipeline: Pipeline,
     by: Moment,
     step: Duration,
 }
@@ -31,7 +31,7 @@ impl Probe {
         let opening = Box::pin(handshake::connect(url, &url.endpoint, &[], limit, &at));
         let opened = rt::timeout(by.saturating_since(rt::boottime_now()), opening).await;
         let stream = opened.ok_or_else(|| error::unreachable(&at, "timed out"))??.stream;
-        Ok(Self { pipe: Pipe::new(stream, Arc::default()), by, step })
+        Ok(Self { pipeline: Pipeline::new(stream, Arc::default()), by, step })
     }
 
     /// Runs a command. The error is the server's message, or describes a transport failure.
@@ -41,7 +41,7 @@ impl Probe {
             command.arg(*word);
         }
         let limit = self.by.saturating_since(rt::boottime_now()).min(self.step);
-        match rt::timeout(limit, self.pipe.send(&command)).await {
+        match rt::timeout(limit, self.pipeline.send(&command)).await {
             Some(Ok(Value::ServerError(error))) => {
                 Err(error::cut(error.code(), error.details().unwrap_or_default()))
             }

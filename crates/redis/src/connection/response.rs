@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fencelock_store::{Reply, StoreError};
 use redis::Value;
 
-use super::{link::Link, server_info::ServerInfo};
+use super::{server_info::ServerInfo, session::Session};
 use crate::error::Failure;
 
 /// A reply from the server, which may be an error.
@@ -26,9 +26,9 @@ impl Response {
         value: Value,
         server_info: Arc<ServerInfo>,
         by_text: bool,
-        link: &Link,
+        session: &Session,
     ) -> Self {
-        Self { value, server_info, resent: false, by_text, connection: link.number() }
+        Self { value, server_info, resent: false, by_text, connection: session.number() }
     }
 
     /// Wraps a decoded result with this response's server information.

@@ -10,7 +10,7 @@ use std::{
 
 use fencelock_store::{Failovers, Outcome, StoreErrorKind, rt};
 
-use super::{link::Link, sentinels::Sentinels};
+use super::{sentinels::Sentinels, session::Session};
 use crate::{
     config::url::{Endpoint, RedisUrl},
     error::{self, Failure},
@@ -32,7 +32,7 @@ struct State {
     sentinels: Option<Arc<Sentinels>>,
     /// How often all connections were abandoned because of the server's role.
     left: u64,
-    links: Vec<Weak<Link>>,
+    sessions: Vec<Weak<Session>>,
     /// Prevents new connections.
     closed: bool,
 }
@@ -117,7 +117,7 @@ impl Router {
     pub(super) fn take(
         &self,
         destination: &Destination,
-        link: &Arc<Link>,
+        session: &Arc<Session>,
         at: &str,
     ) -> Result<(), Failure> {
         let mut state = self.state();
@@ -130,15 +130,15 @@ impl Router {
         {
             return Err(error::unreachable(at, "the primary changed while connecting"));
         }
-        state.links.retain(|link| link.strong_count() > 0);
-        state.links.push(Arc::downgrade(link));
+        state.sessions.retain(|session| session.strong_count() > 0);
+        state.sessions.push(Arc::downgrade(session));
         Ok(())
     }
 
     /// Closes all connections because the Sentinels are replacing their server.
     pub(super) fn depose(&self) {
-        let links = std::mem::take(&mut self.state().links);
-        links.iter().filter_map(Weak::upgrade).for_each(|link| link.abort());
+        let sessions = std::mem::take(&mut self.state().sessions);
+        sessions.iter().filter_map(Weak::upgrade).for_each(|session| session.abort());
         self.failovers.record(rt::boottime_now());
     }
 
@@ -147,7 +147,7 @@ impl Router {
         let mut state = self.state();
         state.closed = true;
         state.sentinels = None;
-        let left = std::mem::take(&mut state.links);
+        let left = std::mem::take(&mut state.sessions);
         drop(state);
         abandon(&left);
     }
@@ -156,23 +156,24 @@ impl Router {
     ///
     /// A report from an already abandoned connection is ignored, because newer connections have
     /// checked the role themselves.
-    pub(super) fn disconnect(&self, reported_on: Option<&Arc<Link>>) {
+    pub(super) fn disconnect(&self, reported_on: Option<&Arc<Session>>) {
         let mut state = self.state();
         let is_news = match reported_on {
-            Some(link) => state.links.iter().any(|known| known.as_ptr() == Arc::as_ptr(link)),
-            None => !state.links.is_empty(),
+            Some(session) => {
+                state.sessions.iter().any(|known| known.as_ptr() == Arc::as_ptr(session))
+            }
+            None => !state.sessions.is_empty(),
         };
         if !is_news {
             return;
         }
         state.left += 1;
-        let left = std::mem::take(&mut state.links);
+        let left = std::mem::take(&mut state.sessions);
         drop(state);
         // Reconnecting to a server that is still a replica is not another failover.
-        let was_primary = left
-            .iter()
-            .filter_map(Weak::upgrade)
-            .any(|link| link.known_server_info().is_some_and(|server_info| server_info.is_primary));
+        let was_primary = left.iter().filter_map(Weak::upgrade).any(|session| {
+            session.known_server_info().is_some_and(|server_info| server_info.is_primary)
+        });
         abandon(&left);
         if was_primary {
             self.failovers.record(rt::boottime_now());
@@ -199,6 +200,6 @@ impl Router {
 }
 
 /// Call this without the lock, because notified subscribers may use the store immediately.
-fn abandon(links: &[Weak<Link>]) {
-    links.iter().filter_map(Weak::upgrade).for_each(|link| link.retire());
+fn abandon(sessions: &[Weak<Session>]) {
+    sessions.iter().filter_map(Weak::upgrade).for_each(|session| session.retire());
 }

@@ -12,7 +12,7 @@ use std::{
 
 use redis::{PushKind, Value};
 
-use super::link::Link;
+use super::session::Session;
 use crate::protocol::command::Command;
 
 /// The two kinds of channels.
@@ -139,30 +139,30 @@ impl fmt::Debug for Subscribers {
 #[derive(Debug)]
 pub(crate) struct ChannelGuard {
     kind: ChannelKind,
-    link: Weak<Link>,
+    session: Weak<Session>,
     channel: Vec<u8>,
 }
 
 impl ChannelGuard {
     /// Registers a confirmed subscription. Returns `None` if the connection has since ended.
     pub(super) fn new(
-        link: &Arc<Link>,
+        session: &Arc<Session>,
         kind: ChannelKind,
         channel: &[u8],
         subscriber: Arc<dyn Subscriber>,
     ) -> Option<Self> {
-        link.start_heartbeat();
-        let added = link.subscribers().add(channel.to_vec(), subscriber);
-        added.then(|| Self { kind, link: Arc::downgrade(link), channel: channel.to_vec() })
+        session.start_heartbeat();
+        let added = session.subscribers().add(channel.to_vec(), subscriber);
+        added.then(|| Self { kind, session: Arc::downgrade(session), channel: channel.to_vec() })
     }
 }
 
 impl ChannelGuard {
     /// Unsubscribes and waits for confirmation, so that the channel can be subscribed again.
     pub(crate) async fn end(self) {
-        let Some(link) = self.link.upgrade() else { return };
-        if link.subscribers().remove(&self.channel) {
-            let _ = link.send(&self.unsubscribe()).await;
+        let Some(session) = self.session.upgrade() else { return };
+        if session.subscribers().remove(&self.channel) {
+            let _ = session.send(&self.unsubscribe()).await;
         }
     }
 
@@ -175,11 +175,11 @@ impl ChannelGuard {
 
 impl Drop for ChannelGuard {
     fn drop(&mut self) {
-        let Some(link) = self.link.upgrade() else { return };
-        if !link.subscribers().remove(&self.channel) {
+        let Some(session) = self.session.upgrade() else { return };
+        if !session.subscribers().remove(&self.channel) {
             return;
         }
         // The command is submitted even though its reply is discarded.
-        drop(link.send(&self.unsubscribe()));
+        drop(session.send(&self.unsubscribe()));
     }
 }

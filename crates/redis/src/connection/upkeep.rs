@@ -8,7 +8,7 @@ use fencelock_core::Moment;
 use fencelock_store::rt;
 use redis::Value;
 
-use super::link::Link;
+use super::session::Session;
 use crate::{
     config::{
         credentials::Credentials,
@@ -27,29 +27,31 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Retires a connection with subscribers once it stops replying, so that they resubscribe.
-pub(super) async fn heartbeat(link: Weak<Link>, network: Network) {
+pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
     let interval = network.health_check_interval;
     let mut pause = interval;
     loop {
         rt::sleep(pause).await;
-        let Some(link) = link.upgrade().filter(|link| !link.has_ended()) else { return };
-        let quiet = link.quiet_for();
+        let Some(session) = session.upgrade().filter(|session| !session.has_ended()) else {
+            return;
+        };
+        let quiet = session.quiet_for();
         pause = interval.checked_sub(quiet).unwrap_or(interval);
-        if quiet < interval || link.subscribers().is_empty() {
+        if quiet < interval || session.subscribers().is_empty() {
             continue;
         }
         let timeout = reply_timeout(&network);
-        if rt::timeout(timeout, link.ping()).await.is_none() {
+        if rt::timeout(timeout, session.ping()).await.is_none() {
             rt::sleep(CATCH_UP).await;
-            if link.quiet_for() >= timeout {
-                return link.retire();
+            if session.quiet_for() >= timeout {
+                return session.retire();
             }
         }
     }
 }
 
 /// Sends new credentials whenever the current ones are due, starting at `due`.
-pub(super) async fn reauthenticate(link: Weak<Link>, url: RedisUrl, mut due: Moment) {
+pub(super) async fn reauthenticate(session: Weak<Session>, url: RedisUrl, mut due: Moment) {
     let Some(provider) = &url.provider else { return };
     let (mut pause, mut has_failed) = (PAUSE_MIN, false);
     loop {
@@ -60,8 +62,10 @@ pub(super) async fn reauthenticate(link: Weak<Link>, url: RedisUrl, mut due: Mom
             Some(cached) => Ok(cached),
             None => provider.lookup().fresh().await,
         };
-        let Some(link) = link.upgrade().filter(|link| !link.has_ended()) else { return };
-        let result = async { authenticate(&link, &url, fetched?).await }.await;
+        let Some(session) = session.upgrade().filter(|session| !session.has_ended()) else {
+            return;
+        };
+        let result = async { authenticate(&session, &url, fetched?).await }.await;
         has_failed = result.is_err();
         match result {
             Ok(Some(next)) => due = next,
@@ -74,12 +78,12 @@ pub(super) async fn reauthenticate(link: Weak<Link>, url: RedisUrl, mut due: Mom
 
 /// Sends `AUTH` and returns when to do so again.
 async fn authenticate(
-    link: &Link,
+    session: &Session,
     url: &RedisUrl,
     credentials: Credentials,
 ) -> Result<Option<Moment>, String> {
     let user = credentials.user.as_deref().or(url.user.as_deref()).unwrap_or("default");
-    let reply = link.send(Command::new("AUTH").arg(user).arg(credentials.password.reveal()));
+    let reply = session.send(Command::new("AUTH").arg(user).arg(credentials.password.reveal()));
     match rt::timeout(reply_timeout(&url.network), reply).await {
         Some(Ok(Value::ServerError(refused))) => {
             Err(error::from_server(refused.code(), "", "the server").message)

@@ -36,7 +36,7 @@ use redis::Value;
 use super::{Executor, sync_policy::SyncPolicy};
 use crate::{
     config::url::Acknowledge,
-    connection::{Connections, NoResponse, Response, ServerInfo},
+    connection::{NoResponse, Pool, Response, ServerInfo},
     protocol::{
         command::Command,
         reply,
@@ -83,12 +83,12 @@ struct Rounds {
     level: Acknowledge,
     within: Duration,
     /// One connection per runtime, so the keeper's renewals do not queue behind callers.
-    connections: Connections,
+    connections: Pool,
     sync_policy: SyncPolicy,
 }
 
 impl Acknowledgement {
-    pub(crate) fn new(level: Acknowledge, within: Duration, connections: Connections) -> Self {
+    pub(crate) fn new(level: Acknowledge, within: Duration, connections: Pool) -> Self {
         let rounds = Rounds { level, within, connections, sync_policy: SyncPolicy::new() };
         Self { rounds: Arc::new(rounds), queues: Mutex::default() }
     }

@@ -6,7 +6,7 @@ use fencelock_core::Moment;
 use fencelock_store::{Clock, StoreErrorKind};
 
 use crate::{
-    connection::{Connections, NoResponse},
+    connection::{NoResponse, Pool},
     error::{self, Failure},
     notice,
     protocol::{
@@ -35,7 +35,7 @@ impl SyncPolicy {
     /// documented ACL does not include `CONFIG`.
     pub(super) async fn check(
         &self,
-        server: &Connections,
+        server: &Pool,
         connection: u64,
         clock: &Clock,
         by: Moment,

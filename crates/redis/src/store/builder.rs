@@ -13,7 +13,7 @@ use crate::{
         url::{AckSettings, Acknowledge, Endpoint, Password, RedisUrl},
     },
     connection::{
-        Connections,
+        Pool,
         restart_guard::{self, RestartGuard},
     },
     dialects::Dialect,
@@ -310,6 +310,6 @@ fn acknowledgement(url: &RedisUrl) -> Result<Option<Acknowledgement>, StoreError
     if matches!(wanted.level, Acknowledge::None | Acknowledge::Replicas(0)) {
         return Ok(None);
     }
-    let connections = Connections::new(url, None, &[])?;
+    let connections = Pool::new(url, None, &[])?;
     Ok(Some(Acknowledgement::new(wanted.level, within, connections)))
 }

@@ -13,7 +13,7 @@ use self::cluster::{Cluster, Listener};
 use crate::{
     config::url::{Acknowledge, Endpoint, RedisUrl},
     connection::{
-        ChannelGuard, ChannelKind, CompareAndDelete, Connections, Response, Subscriber,
+        ChannelGuard, ChannelKind, CompareAndDelete, Pool, Response, Subscriber,
         restart_guard::RestartGuard,
     },
     keys::KeyMapping,
@@ -27,7 +27,7 @@ use crate::{
 /// The servers of a store.
 #[derive(Debug)]
 pub(crate) enum Topology {
-    One(Connections),
+    One(Pool),
     Cluster(Cluster),
 }
 
@@ -44,7 +44,7 @@ impl Topology {
         scripts: &[&'static Script],
     ) -> Result<Self, StoreError> {
         let Endpoint::Cluster(seeds) = &url.endpoint else {
-            return Connections::new(url, guard, scripts).map(Self::One);
+            return Pool::new(url, guard, scripts).map(Self::One);
         };
         let not_built = |what| Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, what));
         // The marker would be in one slot, but each node restarts independently.

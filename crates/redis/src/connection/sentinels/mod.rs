@@ -13,8 +13,8 @@
 //! The watchers run on their own thread, because an application may block its runtime. All stores
 //! of a process with the same URL share that thread.
 
+mod client;
 mod promotion;
-mod session;
 mod view;
 mod watcher;
 

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use fencelock_core::Moment;
 
-/// What one session has seen of its Sentinel's latest promotion.
+/// What one connection has seen of its Sentinel's latest promotion.
 #[derive(Debug, Default)]
 pub(super) struct Promotion {
     /// When the command was last known to be unsent, or the replica last reported its role. `None`
-    /// if this session has not followed the promotion from its start without a gap.
+    /// if this connection has not followed the promotion from its start without a gap.
     heard: Option<Moment>,
     /// When the Sentinel was first seen waiting for the promotion.
     since: Option<Moment>,
 }
 
 impl Promotion {
-    /// A Sentinel queries the replica once a second, and a session queries the Sentinel as often.
+    /// A Sentinel queries the replica once a second, and this client queries the Sentinel as often.
     const SILENCE_MAX: Duration = Duration::from_secs(3);
     /// Outlasts the retransmission of a command that was lost during the longest silence.
     const PATIENCE: Duration = Duration::from_secs(7);

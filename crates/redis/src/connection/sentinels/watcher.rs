@@ -7,8 +7,8 @@ use futures_util::future::join3;
 
 use super::{
     Shared,
+    client::{Peer, SentinelClient},
     promotion::Promotion,
-    session::{Peer, Session},
     view::{Address, Phase},
 };
 use crate::{error::Failure, notice};
@@ -50,14 +50,14 @@ async fn watch(
 ) -> Result<Infallible, Failure> {
     let (sender, mut events) = rt::sync::mpsc::unbounded_channel();
     let url = shared.service.url(&shared.url, address);
-    let session = Session::open(&url, &shared.service.name, &shared.at, &sender).await?;
+    let client = SentinelClient::open(&url, &shared.service.name, &shared.at, &sender).await?;
     if let Some(id) = id {
-        session.verify(id).await?;
+        client.verify(id).await?;
     }
     let mut promotion = Promotion::default();
     // The subscription is sent first, so no event falls between it and the report.
     let (is_subscribed, peers, report) =
-        join3(session.subscribe(), session.peers(), session.report(None, &mut promotion)).await;
+        join3(client.subscribe(), client.peers(), client.report(None, &mut promotion)).await;
     let mut report = report?;
     if !is_subscribed {
         notice::once(&shared.at, NO_EVENTS);
@@ -72,11 +72,11 @@ async fn watch(
             if !is_due {
                 rt::sleep(period).await;
                 if rt::boottime_now().saturating_since(discovered) >= HEARTBEAT {
-                    discover(shared, session.peers().await);
+                    discover(shared, client.peers().await);
                     discovered = rt::boottime_now();
                 }
             }
-            session.report(Some(&report), &mut promotion).await
+            client.report(Some(&report), &mut promotion).await
         };
         // An event cancels the query in flight, whose reply may be older than the event.
         (report, is_due) = rt::select! {

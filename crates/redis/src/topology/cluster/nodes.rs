@@ -14,7 +14,7 @@ use crate::{
         tls::Aliases,
         url::{Endpoint, RedisUrl},
     },
-    connection::Connections,
+    connection::Pool,
     error,
     protocol::{route::Address, script::Script},
 };
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) address: Address,
-    pub(super) connections: Connections,
+    pub(super) connections: Pool,
 }
 
 /// The known nodes, by address.
@@ -80,7 +80,7 @@ impl Nodes {
         }
         let node = Arc::new(Node {
             address: Arc::clone(address),
-            connections: Connections::in_a_cluster(&self.url(address), &self.scripts)?,
+            connections: Pool::for_cluster_node(&self.url(address), &self.scripts)?,
         });
         known.nodes.insert(Arc::clone(address), Arc::clone(&node));
         Ok(node)

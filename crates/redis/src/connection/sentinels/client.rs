@@ -16,7 +16,7 @@ use crate::{
     config::url::RedisUrl,
     connection::{
         handshake,
-        pipe::{PendingReply, Pipe},
+        pipeline::{PendingReply, Pipeline},
         subscribers::{Subscriber, Subscribers},
     },
     error::{self, Failure},
@@ -47,14 +47,14 @@ pub(super) struct Peer {
 }
 
 /// An open connection to a Sentinel.
-pub(super) struct Session<'a> {
-    pipe: Pipe,
+pub(super) struct SentinelClient<'a> {
+    pipeline: Pipeline,
     reply_timeout: Duration,
     service: &'a str,
     at: &'a str,
 }
 
-impl<'a> Session<'a> {
+impl<'a> SentinelClient<'a> {
     /// Connects to a Sentinel. Events go to `events` after [`subscribe`](Self::subscribe).
     pub(super) async fn open(
         url: &RedisUrl,
@@ -71,7 +71,7 @@ impl<'a> Session<'a> {
             subscribers.add(channel.into(), Arc::new(subscriber));
         }
         Ok(Self {
-            pipe: Pipe::new(stream, subscribers),
+            pipeline: Pipeline::new(stream, subscribers),
             reply_timeout: limit.max(REPLY_TIMEOUT),
             service,
             at,
@@ -81,14 +81,14 @@ impl<'a> Session<'a> {
     /// Subscribes to the failover events. Returns `false` if any of them is denied.
     pub(super) async fn subscribe(&self) -> bool {
         let subscribe =
-            |channel| self.reply(self.pipe.send(Command::new("SUBSCRIBE").arg(channel)));
+            |channel| self.reply(self.pipeline.send(Command::new("SUBSCRIBE").arg(channel)));
         let replies = join_all(CHANNELS.map(subscribe)).await;
         replies.iter().all(|reply| matches!(reply, Ok(Value::Push { .. })))
     }
 
     /// Checks the ID of a discovered Sentinel, whose address may since belong to another deployment.
     pub(super) async fn verify(&self, id: &str) -> Result<(), Failure> {
-        let own = self.reply(self.pipe.send(Command::new("SENTINEL").arg("MYID"))).await?;
+        let own = self.reply(self.pipeline.send(Command::new("SENTINEL").arg("MYID"))).await?;
         match text(&own) {
             Some(own) if own != id => Err(error::unreachable(self.at, "its ID has changed")),
             _ => Ok(()),
@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
 
     /// Returns whether the Sentinel reports that it is not in TILT mode.
     async fn is_acting(&self) -> Result<bool, Failure> {
-        let info = self.reply(self.pipe.send(Command::new("INFO").arg("sentinel"))).await?;
+        let info = self.reply(self.pipeline.send(Command::new("INFO").arg("sentinel"))).await?;
         let info: String = redis::from_redis_value(info).unwrap_or_default();
         Ok(info.lines().any(|line| line == "sentinel_tilt:0"))
     }
@@ -179,7 +179,7 @@ impl<'a> Session<'a> {
     }
 
     fn send(&self, subcommand: &str) -> PendingReply<'_> {
-        self.pipe.send(Command::new("SENTINEL").arg(subcommand).arg(self.service))
+        self.pipeline.send(Command::new("SENTINEL").arg(subcommand).arg(self.service))
     }
 
     async fn reply(&self, pending: PendingReply<'_>) -> Result<Value, Failure> {
@@ -215,12 +215,12 @@ impl Subscriber for EventForwarder {
             _ => return,
         };
         if *service == self.service {
-            let _session_ended = self.events.send(event);
+            let _client_closed = self.events.send(event);
         }
     }
 
     fn broken(&self) {
-        let _session_ended = self.events.send(None);
+        let _client_closed = self.events.send(None);
     }
 }
 

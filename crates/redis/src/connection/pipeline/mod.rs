@@ -3,8 +3,8 @@
 //! Callers append to a shared buffer. A single task writes all pending requests at once, reads all
 //! available replies and matches them to requests in FIFO order.
 //!
-//! A request is submitted when [`Pipe::send`] returns, even if its reply is never awaited. The task
-//! stops when the stream closes, the runtime shuts down or the pipe is dropped. Pending requests
+//! A request is submitted when [`Pipeline::send`] returns, even if its reply is never awaited. The task
+//! stops when the stream closes, the runtime shuts down or the pipeline is dropped. Pending requests
 //! then fail with [`Broken`].
 
 mod bundle;
@@ -35,11 +35,11 @@ use super::{stream::Stream, subscribers::Subscribers};
 use crate::{error::Broken, protocol::command::Command};
 
 /// The callers' handle to a connection.
-pub(super) struct Pipe(Arc<Shared>);
+pub(super) struct Pipeline(Arc<Shared>);
 
 /// A future for a reply. Dropping it does not withdraw the request.
 pub(super) struct PendingReply<'a> {
-    pipe: &'a Pipe,
+    pipeline: &'a Pipeline,
     stage: Stage,
 }
 
@@ -51,7 +51,7 @@ enum Stage {
     Over,
 }
 
-impl Pipe {
+impl Pipeline {
     /// More pending requests than this mean that the server has stopped replying.
     const UNANSWERED_MAX: usize = 1 << 17;
 
@@ -61,7 +61,7 @@ impl Pipe {
         let shared = Arc::<Shared>::default();
         shared.state().writer = Some(writer);
         shared.mark_read();
-        // Outside a runtime the task is dropped, which marks the pipe as broken.
+        // Outside a runtime the task is dropped, which marks the pipeline as broken.
         rt::try_spawn(IoTask::new(Arc::clone(&shared), subscribers, reader).run());
         Self(shared)
     }
@@ -84,11 +84,11 @@ impl Pipe {
     fn begin(&self, request: &Command, due: Option<Moment>, asking: bool) -> PendingReply<'_> {
         let mut state = self.0.state();
         if let Some(broken) = &state.broken {
-            return PendingReply { pipe: self, stage: Stage::Not(broken.clone()) };
+            return PendingReply { pipeline: self, stage: Stage::Not(broken.clone()) };
         }
         if state.requests.len() >= Self::UNANSWERED_MAX {
             let broken = Broken::Ended("too many requests are awaiting a reply".to_owned());
-            return PendingReply { pipe: self, stage: Stage::Not(broken) };
+            return PendingReply { pipeline: self, stage: Stage::Not(broken) };
         }
         let is_first = state.is_idle();
         let alarm = state.alarm;
@@ -100,7 +100,7 @@ impl Pipe {
         if let Some(idle) = idle {
             idle.wake();
         }
-        PendingReply { pipe: self, stage: Stage::Sent(slot) }
+        PendingReply { pipeline: self, stage: Stage::Sent(slot) }
     }
 
     /// Returns when data last arrived.
@@ -138,7 +138,7 @@ impl Pipe {
     }
 }
 
-impl Drop for Pipe {
+impl Drop for Pipeline {
     fn drop(&mut self) {
         self.stop_task();
     }
@@ -155,7 +155,7 @@ impl Future for PendingReply<'_> {
             // The future was polled after completion.
             Stage::Over => return Poll::Ready(Err(Broken::Malformed)),
         };
-        let mut state = this.pipe.0.state();
+        let mut state = this.pipeline.0.state();
         let state = &mut *state;
         let output = match state.requests.get_mut(slot) {
             Some(InFlight { interest: Interest::Answered(value), .. }) => Ok(mem::take(value)),
@@ -184,7 +184,7 @@ impl Future for PendingReply<'_> {
 impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         let Stage::Sent(slot) = self.stage else { return };
-        let mut state = self.pipe.0.state();
+        let mut state = self.pipeline.0.state();
         let is_over = state.broken.is_some();
         match state.requests.get_mut(slot).map(|request| &mut request.interest) {
             Some(interest @ Interest::Open(_)) if !is_over => *interest = Interest::Forgotten,
@@ -193,11 +193,11 @@ impl Drop for PendingReply<'_> {
     }
 }
 
-impl fmt::Debug for Pipe {
+impl fmt::Debug for Pipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.0.state();
         let (unanswered, broken) = (state.unanswered.len(), &state.broken);
-        f.debug_struct("Pipe").field("unanswered", &unanswered).field("broken", broken).finish()
+        f.debug_struct("Pipeline").field("unanswered", &unanswered).field("broken", broken).finish()
     }
 }
 
@@ -231,10 +231,10 @@ mod tests {
                 request
             });
             let stream = TcpStream::connect(address).await.expect("it listens");
-            let pipe = Pipe::new(Stream::Tcp(stream), Arc::default());
+            let pipeline = Pipeline::new(Stream::Tcp(stream), Arc::default());
             let mut end = Command::new("SUNSUBSCRIBE");
             end.arg("ch");
-            let (ended, next) = (pipe.send(&end), pipe.send(&Command::new("PING")));
+            let (ended, next) = (pipeline.send(&end), pipeline.send(&Command::new("PING")));
             assert_eq!(next.await, Ok(Value::SimpleString("PONG".to_owned())));
             assert!(matches!(ended.await, Ok(Value::Map(_))));
             let request = server.join().expect("no panic");

@@ -8,7 +8,7 @@ use std::{
 use fencelock_store::{Outcome, rt};
 use redis::Value;
 
-use super::Link;
+use super::Session;
 use crate::{
     connection::{
         Role,
@@ -22,7 +22,7 @@ use crate::{
 /// The longest pause between retries of a failed `INFO`.
 const MAX_PAUSE_SECS: u64 = 30;
 
-impl Link {
+impl Session {
     /// Fetches and stores the server information. The first poll sends `INFO`, so its reply
     /// precedes that of any later request.
     pub(in crate::connection) async fn load_info(&self) {
@@ -44,12 +44,12 @@ impl Link {
         {
             return;
         }
-        let link = Arc::clone(self);
+        let session = Arc::clone(self);
         rt::try_spawn(async move {
-            match rt::timeout(Self::DIAL_WITHIN, link.fetch_info()).await {
+            match rt::timeout(Self::DIAL_WITHIN, session.fetch_info()).await {
                 // A refusal relies on an `INFO` that preceded the request, so reconnect.
-                Some(info) if !info.is_usable() => link.retire(),
-                Some(info) if !info.has_failed => drop(link.retried_info.set(Arc::new(info))),
+                Some(info) if !info.is_usable() => session.retire(),
+                Some(info) if !info.has_failed => drop(session.retried_info.set(Arc::new(info))),
                 _ => {}
             }
         });

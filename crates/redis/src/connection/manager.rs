@@ -14,10 +14,10 @@ use super::{
     backoff::{Backoff, Dialled},
     connect_queue::ConnectQueue,
     demoted::Demoted,
-    link::{Link, once},
     replica::Replica,
     restart_guard::RestartGuard,
     server_info::ServerInfo,
+    session::{Session, once},
     subscribers::{ChannelGuard, ChannelKind, Subscriber},
 };
 use crate::{
@@ -33,16 +33,16 @@ use crate::{
 
 /// The connection of one runtime.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
-    link: Mutex<Option<Arc<Link>>>,
+pub(super) struct ConnectionManager {
+    session: Mutex<Option<Arc<Session>>>,
     /// The callers waiting for a connection, in first-poll order.
     queue: ConnectQueue,
     backoff: Mutex<Backoff>,
     pub(super) demoted: Demoted,
 }
 
-impl Lane {
-    /// Returns whether the lane is connected or connecting.
+impl ConnectionManager {
+    /// Returns whether the manager is connected or connecting.
     pub(super) fn is_alive(&self) -> bool {
         let attempt = self.backoff().attempt.as_ref().is_some_and(|a| a.has_changed().is_ok());
         self.live().is_some() || attempt
@@ -51,22 +51,22 @@ impl Lane {
     /// Drops the connection.
     pub(super) fn abandon(&self) {
         self.demoted.forget();
-        if let Some(link) = self.slot().take() {
-            link.retire();
+        if let Some(session) = self.slot().take() {
+            session.retire();
         }
     }
 
-    fn live(&self) -> Option<Arc<Link>> {
+    fn live(&self) -> Option<Arc<Session>> {
         let mut slot = self.slot();
         // Drop an abandoned connection, so that its subscriptions end.
-        let ended = slot.take_if(|link| link.has_ended());
+        let ended = slot.take_if(|session| session.has_ended());
         let live = slot.as_ref().map(Arc::clone);
         drop((slot, ended));
         live
     }
 
-    fn slot(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+    fn slot(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn backoff(&self) -> MutexGuard<'_, Backoff> {
@@ -99,32 +99,32 @@ impl Lane {
         backoff.attempt = Some(receiver.clone());
         let pause = backoff.not_before.saturating_since(rt::boottime_now());
         drop(backoff);
-        let (lane, target) = (Arc::clone(self), Arc::clone(target));
+        let (manager, target) = (Arc::clone(self), Arc::clone(target));
         // Outside a runtime the sender is dropped, which the receiver reports.
         rt::try_spawn(async move {
             if !pause.is_zero() {
                 rt::sleep(pause).await;
             }
-            let result = match lane.live().filter(|link| link.needs_check()) {
-                Some(idle) => Box::pin(idle.check_or_replace(&target, &lane.demoted)).await,
-                None => Link::dial(&target, &lane.demoted).await,
+            let result = match manager.live().filter(|session| session.needs_check()) {
+                Some(idle) => Box::pin(idle.check_or_replace(&target, &manager.demoted)).await,
+                None => Session::dial(&target, &manager.demoted).await,
             };
-            let link = result.as_ref().ok().map(Arc::clone);
-            let mut load_info = link.as_ref().map(|link| Box::pin(link.load_info()));
+            let session = result.as_ref().ok().map(Arc::clone);
+            let mut load_info = session.as_ref().map(|session| Box::pin(session.load_info()));
             // Send `INFO` before any caller can use the connection.
             let info_loaded = match &mut load_info {
                 Some(load_info) => once(load_info).await.is_some(),
                 None => true,
             };
-            lane.settle(&result);
+            manager.settle(&result);
             let result = result.map_err(|failure| target.router.explain(failure));
             // All callers may have been cancelled.
             let _ = sender.send(Some(result));
             if let Some(load_info) = load_info.filter(|_| !info_loaded) {
                 load_info.await;
             }
-            if let Some(link) = link {
-                lane.info_loaded(&link, &target.at);
+            if let Some(session) = session {
+                manager.info_loaded(&session, &target.at);
             }
         });
         receiver
@@ -134,19 +134,19 @@ impl Lane {
         let mut backoff = self.backoff();
         backoff.attempt = None;
         match result {
-            Ok(link) => *self.slot() = Some(Arc::clone(link)),
+            Ok(session) => *self.slot() = Some(Arc::clone(session)),
             Err(failure) => backoff.failed(failure.clone()),
         }
     }
 
     /// Warns of an unsafe server. Resets the backoff unless the server is a replica, which would
     /// cause a tight reconnect loop.
-    fn info_loaded(&self, link: &Link, at: &str) {
-        if link.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
+    fn info_loaded(&self, session: &Session, at: &str) {
+        if session.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
             notice::once(at, notice::GARNET);
         }
         let mut backoff = self.backoff();
-        match link.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
+        match session.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
             Some(replica) => backoff.failed(replica.refusal(at)),
             None => backoff.succeeded(),
         }
@@ -156,7 +156,7 @@ impl Lane {
 /// Tracks one call's progress, so that a timeout can report whether the request was sent.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
-    lane: Arc<Lane>,
+    manager: Arc<ConnectionManager>,
     target: &'a Arc<Target>,
     progress: Mutex<Progress>,
 }
@@ -164,7 +164,7 @@ pub(crate) struct Call<'a> {
 #[derive(Debug, Default)]
 struct Progress {
     /// The connection on which the request awaits its reply.
-    link: Option<Arc<Link>>,
+    session: Option<Arc<Session>>,
     sent_when_suspect: bool,
     was_sent: bool,
 }
@@ -177,14 +177,14 @@ impl std::fmt::Debug for Target {
 
 /// A command that is ready to send. `by_text` is set if it uses `EVAL`.
 pub(super) struct Prepared<'q> {
-    pub(super) link: Arc<Link>,
+    pub(super) session: Arc<Session>,
     pub(super) command: Cow<'q, Command>,
     pub(super) by_text: bool,
 }
 
 /// The raw result of a request that was sent.
 pub(crate) struct Received {
-    pub(super) link: Arc<Link>,
+    pub(super) session: Arc<Session>,
     pub(super) by_text: bool,
     pub(super) reply: Result<Value, Broken>,
 }
@@ -199,8 +199,8 @@ fn is_redirection(value: &Value) -> bool {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(lane: Arc<Lane>, target: &'a Arc<Target>) -> Self {
-        Self { lane, target, progress: Mutex::default() }
+    pub(super) fn new(manager: Arc<ConnectionManager>, target: &'a Arc<Target>) -> Self {
+        Self { manager, target, progress: Mutex::default() }
     }
 
     /// The server's name in messages.
@@ -225,16 +225,16 @@ impl<'a> Call<'a> {
         channel: &[u8],
         subscriber: Arc<dyn Subscriber>,
     ) -> Option<ChannelGuard> {
-        let link = self.progress().link.clone()?;
-        ChannelGuard::new(&link, kind, channel, subscriber)
+        let session = self.progress().session.clone()?;
+        ChannelGuard::new(&session, kind, channel, subscriber)
     }
 
     /// Abandons all connections, because the last request reached the wrong server.
     pub(crate) fn retire(&self) {
-        let link = self.progress().link.clone();
-        if let Some(link) = link {
-            link.retire();
-            self.target.router.disconnect(Some(&link));
+        let session = self.progress().session.clone();
+        if let Some(session) = session {
+            session.retire();
+            self.target.router.disconnect(Some(&session));
         }
     }
 
@@ -242,7 +242,7 @@ impl<'a> Call<'a> {
     pub(super) fn was_refused(&self, may_be_done: bool) {
         let mut progress = self.progress();
         progress.was_sent = may_be_done;
-        progress.link = None;
+        progress.session = None;
     }
 
     /// Sends one request and waits for the response.
@@ -251,10 +251,10 @@ impl<'a> Call<'a> {
     /// may have been sent.
     pub(super) async fn send(&self, request: &mut Request, form: Form) -> Result<Sent, Failure> {
         match self.try_prepare_as(request, form)? {
-            Some(Prepared { link, command, by_text }) => {
-                let reply = link.send(&command).await;
+            Some(Prepared { session, command, by_text }) => {
+                let reply = session.send(&command).await;
                 drop(command);
-                self.receive(&link, request, by_text, reply).await
+                self.receive(&session, request, by_text, reply).await
             }
             None => Box::pin(self.send_queued(request, form)).await,
         }
@@ -275,35 +275,35 @@ impl<'a> Call<'a> {
         form: Form,
     ) -> Result<Option<Prepared<'q>>, Failure> {
         // Requests that need `ASKING` are rare and take the slow path.
-        if !self.lane.queue.is_empty() || request.asking {
+        if !self.manager.queue.is_empty() || request.asking {
             return Ok(None);
         }
-        let Some(link) = self.usable(request.order) else { return Ok(None) };
-        self.check(&link, request)?;
-        if !self.is_admitted(&link, request) {
+        let Some(session) = self.usable(request.order) else { return Ok(None) };
+        self.check(&session, request)?;
+        if !self.is_admitted(&session, request) {
             return Ok(None);
         }
-        self.mark_sent(&link);
-        let (command, by_text) = request.on(link.known(), self.allowed(), form);
-        Ok(Some(Prepared { link, command, by_text }))
+        self.mark_sent(&session);
+        let (command, by_text) = request.on(session.known(), self.allowed(), form);
+        Ok(Some(Prepared { session, command, by_text }))
     }
 
     /// Converts a successful reply into a response. Returns the reply as `Err` if it needs the slow
     /// path.
     pub(super) fn try_complete(
         &self,
-        link: &Link,
+        session: &Session,
         request: &Request,
         by_text: bool,
         reply: Result<Value, Broken>,
     ) -> Result<Response, Result<Value, Broken>> {
-        match (reply, link.known_server_info()) {
+        match (reply, session.known_server_info()) {
             (Ok(value), Some(server_info))
                 if !matches!(value, Value::ServerError(_)) && server_info.is_usable() =>
             {
-                link.mark_responsive();
-                request.learn(link.known(), by_text, &value);
-                Ok(Response::new(value, Arc::clone(server_info), by_text, link))
+                session.mark_responsive();
+                request.learn(session.known(), by_text, &value);
+                Ok(Response::new(value, Arc::clone(server_info), by_text, session))
             }
             (reply, _) => Err(reply),
         }
@@ -311,51 +311,52 @@ impl<'a> Call<'a> {
 
     /// Sends a request through the queue, connecting first if necessary.
     async fn send_queued(&self, request: &mut Request, form: Form) -> Result<Sent, Failure> {
-        let entry = self.lane.queue.enter().await;
-        let link = match self.usable(request.order) {
-            Some(link) => link,
-            None => entry.hold(self.lane.connect(self.target)).await?,
+        let entry = self.manager.queue.enter().await;
+        let session = match self.usable(request.order) {
+            Some(session) => session,
+            None => entry.hold(self.manager.connect(self.target)).await?,
         };
-        if link.has_ended() {
+        if session.has_ended() {
             // The new connection ended before the request was sent.
             let failure = error::unreachable(self.at(), "the connection was lost");
             return Err(Failure { retire: true, ..failure });
         }
-        self.check(&link, request)?;
-        entry.hold(self.admit(&link, request)).await?;
-        self.mark_sent(&link);
-        let (command, by_text) = request.on(link.known(), self.allowed(), form);
+        self.check(&session, request)?;
+        entry.hold(self.admit(&session, request)).await?;
+        self.mark_sent(&session);
+        let (command, by_text) = request.on(session.known(), self.allowed(), form);
         let asking = match request.asking {
-            true => link.send_asking(&command),
-            false => link.send(&command),
+            true => session.send_asking(&command),
+            false => session.send(&command),
         };
         // The request is submitted, so the queued callers can follow it.
         entry.open();
         drop(command);
         let reply = asking.await;
-        self.receive(&link, request, by_text, reply).await
+        self.receive(&session, request, by_text, reply).await
     }
 
-    fn usable(&self, order: Order) -> Option<Arc<Link>> {
-        let link = self.lane.live().filter(|link| !link.needs_check())?;
-        let silent = order == Order::Any && link.is_suspect() && link.is_silent(rt::boottime_now());
-        (!silent).then_some(link)
+    fn usable(&self, order: Order) -> Option<Arc<Session>> {
+        let session = self.manager.live().filter(|session| !session.needs_check())?;
+        let silent =
+            order == Order::Any && session.is_suspect() && session.is_silent(rt::boottime_now());
+        (!silent).then_some(session)
     }
 
     /// Fails if the server is known to be unusable for this request.
-    fn check(&self, link: &Arc<Link>, request: &Request) -> Result<(), Failure> {
-        link.retry_failed_info();
+    fn check(&self, session: &Arc<Session>, request: &Request) -> Result<(), Failure> {
+        session.retry_failed_info();
         let is_unusable = |server_info: &&Arc<ServerInfo>| {
             !server_info.is_enough_for(request) && !server_info.may_redirect(request)
         };
-        match link
+        match session
             .known_server_info()
             .filter(is_unusable)
             .and_then(|reported| reported.refusal(self.at()))
         {
             Some(refusal) => {
                 if refusal.retire {
-                    link.retire();
+                    session.retire();
                 }
                 Err(refusal)
             }
@@ -364,47 +365,47 @@ impl<'a> Call<'a> {
     }
 
     /// Records that the call waits on this connection, although its request is still unsent.
-    pub(super) fn wait_on(&self, link: &Arc<Link>) {
+    pub(super) fn wait_on(&self, session: &Arc<Session>) {
         let mut progress = self.progress();
-        progress.sent_when_suspect = link.is_suspect();
-        progress.link = Some(Arc::clone(link));
+        progress.sent_when_suspect = session.is_suspect();
+        progress.session = Some(Arc::clone(session));
     }
 
-    fn mark_sent(&self, link: &Arc<Link>) {
+    fn mark_sent(&self, session: &Arc<Session>) {
         let mut progress = self.progress();
-        progress.sent_when_suspect = link.is_suspect();
+        progress.sent_when_suspect = session.is_suspect();
         progress.was_sent = true;
-        progress.link = Some(Arc::clone(link));
+        progress.session = Some(Arc::clone(session));
     }
 
     pub(super) async fn receive(
         &self,
-        link: &Arc<Link>,
+        session: &Arc<Session>,
         request: &Request,
         by_text: bool,
         reply: Result<Value, Broken>,
     ) -> Result<Sent, Failure> {
         match reply {
             Ok(value) => {
-                link.mark_responsive();
-                request.learn(link.known(), by_text, &value);
-                let server_info = link.server_info().await;
+                session.mark_responsive();
+                request.learn(session.known(), by_text, &value);
+                let server_info = session.server_info().await;
                 let is_enough = server_info.is_enough_for(request);
                 if let Some(replica) = server_info.untrusted_replica(request) {
                     if !is_redirection(&value) {
-                        return Err(self.replica_failure(link, replica).await);
+                        return Err(self.replica_failure(session, replica).await);
                     }
-                    return Ok(Ok(Response::new(value, server_info, by_text, link)));
+                    return Ok(Ok(Response::new(value, server_info, by_text, session)));
                 }
                 // An old server may understand a request by chance; it must not hold a lock.
                 match server_info.refusal(self.at()).filter(|_| !is_enough) {
                     Some(refusal) if matches!(value, Value::ServerError(_)) => Err(refusal),
                     Some(refusal) => Err(Failure { outcome: Outcome::Unknown, ..refusal }),
-                    None => Ok(Ok(Response::new(value, server_info, by_text, link))),
+                    None => Ok(Ok(Response::new(value, server_info, by_text, session))),
                 }
             }
             Err(error) => {
-                link.retire();
+                session.retire();
                 tracing::debug!(store = self.at(), %error, "lost the connection to the store");
                 Ok(Err(error::from_transport(&error, self.at())))
             }
@@ -412,9 +413,9 @@ impl<'a> Call<'a> {
     }
 
     /// Builds the failure for any reply from a replica, whose state may be stale.
-    async fn replica_failure(&self, link: &Arc<Link>, replica: &Replica) -> Failure {
+    async fn replica_failure(&self, session: &Arc<Session>, replica: &Replica) -> Failure {
         // Nothing was written if the server was the same read-only replica before and after.
-        let outcome = match link.is_still(replica).await {
+        let outcome = match session.is_still(replica).await {
             true => Outcome::NotDone,
             false => Outcome::Unknown,
         };
@@ -425,9 +426,9 @@ impl<'a> Call<'a> {
     /// Records a timeout on the connection and builds its error.
     pub(super) fn overdue(&self, now: Moment) -> StoreError {
         let progress = self.progress();
-        let is_connecting = progress.link.as_ref().is_none_or(|link| link.has_ended());
-        if let Some(link) = &progress.link {
-            link.unanswered(progress.sent_when_suspect, now);
+        let is_connecting = progress.session.as_ref().is_none_or(|session| session.has_ended());
+        if let Some(session) = &progress.session {
+            session.unanswered(progress.sent_when_suspect, now);
         }
         if !progress.was_sent
             && let Some(error) = self.target.missing_prerequisite()
@@ -438,7 +439,7 @@ impl<'a> Call<'a> {
             (false, Some(_)) => tls::overdue(self.at()),
             (was_sent, _) => error::overdue(self.at(), was_sent),
         };
-        let recent = self.lane.backoff().recent_failure().filter(|_| is_connecting);
+        let recent = self.manager.backoff().recent_failure().filter(|_| is_connecting);
         let failure = recent.unwrap_or_else(|| Failure {
             message: timeout.to_string(),
             ..error::unreachable("", "")

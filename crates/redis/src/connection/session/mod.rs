@@ -21,7 +21,7 @@ use super::{
     compare_and_delete::CompareAndDelete,
     demoted::Demoted,
     handshake,
-    pipe::{PendingReply, Pipe},
+    pipeline::{PendingReply, Pipeline},
     replica,
     server_info::ServerInfo,
     subscribers::Subscribers,
@@ -35,9 +35,9 @@ use crate::{
 
 /// A connection, which closes when its last reference is dropped.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct Session {
     number: u64,
-    pipe: Pipe,
+    pipeline: Pipeline,
     subscribers: Arc<Subscribers>,
     /// Since when a request has gone unanswered, on the store's clock; 0 when none has.
     silent_since: AtomicU64,
@@ -64,7 +64,7 @@ pub(super) struct Link {
     alive: rt::sync::watch::Sender<()>,
 }
 
-impl Link {
+impl Session {
     /// Limits a connection attempt to a host that drops packets or never completes the handshake.
     const DIAL_WITHIN: Duration = Duration::from_secs(5);
     /// How long a connection may be silent before another is opened.
@@ -86,27 +86,27 @@ impl Link {
             ..failure
         };
         demoted.check(endpoint, target).await.map_err(named)?;
-        let (link, is_replica) = Self::connect(target, endpoint, limit).await.map_err(named)?;
+        let (session, is_replica) = Self::connect(target, endpoint, limit).await.map_err(named)?;
         // A cluster's replica supplies slot maps and redirections.
         if is_replica && target.role == Role::Standalone {
-            rt::timeout(limit, link.load_info()).await;
-            if let Some(refusal) = link.replica_refusal(&target.at) {
-                demoted.keep(link, endpoint.clone(), refusal.clone());
+            rt::timeout(limit, session.load_info()).await;
+            if let Some(refusal) = session.replica_refusal(&target.at) {
+                demoted.keep(session, endpoint.clone(), refusal.clone());
                 return Err(named(refusal));
             }
         }
         demoted.forget();
         if target.router.must_be_primary() {
-            let reported = rt::timeout(limit, link.verify_primary(&target.at)).await;
+            let reported = rt::timeout(limit, session.verify_primary(&target.at)).await;
             reported
                 .unwrap_or_else(|| Err(error::unreachable(&target.at, "timed out")))
                 .map_err(named)?;
         }
-        target.router.take(&destination, &link, &target.at).map_err(|failure| {
+        target.router.take(&destination, &session, &target.at).map_err(|failure| {
             // Do not retry once the store is closed.
             if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
         })?;
-        Ok(link)
+        Ok(session)
     }
 
     /// Returns a new connection, and whether its handshake reported a replica.
@@ -122,9 +122,9 @@ impl Link {
         target.compare_and_delete.forget();
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
         let subscribers = Arc::<Subscribers>::default();
-        let link = Arc::new(Self {
+        let session = Arc::new(Self {
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
-            pipe: Pipe::new(stream, Arc::clone(&subscribers)),
+            pipeline: Pipeline::new(stream, Arc::clone(&subscribers)),
             subscribers,
             silent_since: AtomicU64::new(0),
             server_info: OnceLock::new(),
@@ -142,17 +142,17 @@ impl Link {
             heartbeat: Once::new(),
             alive: rt::sync::watch::Sender::new(()),
         });
-        let weak = Arc::downgrade(&link);
+        let weak = Arc::downgrade(&session);
         if let Some(due) = refresh_at {
-            link.spawn(upkeep::reauthenticate(weak.clone(), target.url.clone(), due));
+            session.spawn(upkeep::reauthenticate(weak.clone(), target.url.clone(), due));
         }
-        link.spawn(async move {
+        session.spawn(async move {
             resolved.moved().await;
-            if let Some(link) = weak.upgrade() {
-                link.retire();
+            if let Some(session) = weak.upgrade() {
+                session.retire();
             }
         });
-        Ok((link, greeting.is_replica))
+        Ok((session, greeting.is_replica))
     }
 
     /// Runs `task` until this connection is dropped.
@@ -173,7 +173,7 @@ impl Link {
 
     /// Returns the time since data last arrived.
     pub(super) fn quiet_for(&self) -> Duration {
-        rt::boottime_now().saturating_since(self.pipe.last_read())
+        rt::boottime_now().saturating_since(self.pipeline.last_read())
     }
 
     /// Returns whether the server replies. Unlike `PING`, `HELLO` needs no permission.
@@ -196,7 +196,8 @@ impl Link {
     ///
     /// Replacing such a connection is safe, because it has no request that could be overtaken.
     pub(super) fn needs_check(&self) -> bool {
-        if self.quiet_for() >= self.network.health_check_interval * 3 / 2 && self.pipe.is_idle() {
+        if self.quiet_for() >= self.network.health_check_interval * 3 / 2 && self.pipeline.is_idle()
+        {
             self.needs_check.store(true, Ordering::Relaxed);
         }
         self.needs_check.load(Ordering::Relaxed)
@@ -241,17 +242,17 @@ impl Link {
 
     /// Submits a command immediately.
     pub(super) fn send(&self, command: &Command) -> PendingReply<'_> {
-        self.pipe.send(command)
+        self.pipeline.send(command)
     }
 
     /// Submits a command that fails with [`error::Broken::Overdue`] at `due`.
     pub(super) fn send_until(&self, command: &Command, due: Moment) -> PendingReply<'_> {
-        self.pipe.send_until(command, due)
+        self.pipeline.send_until(command, due)
     }
 
     /// Submits a command directly after an `ASKING`.
     pub(super) fn send_asking(&self, command: &Command) -> PendingReply<'_> {
-        self.pipe.send_asking(command)
+        self.pipeline.send_asking(command)
     }
 
     /// Returns the connection's ID, which is unique in this process.
@@ -265,18 +266,18 @@ impl Link {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.pipe.has_ended()
+        self.pipeline.has_ended()
     }
 
     /// Stops further use of the connection and ends its subscriptions.
     pub(super) fn retire(&self) {
-        self.pipe.abandon();
+        self.pipeline.abandon();
         self.subscribers.end();
     }
 
     /// Closes the connection to a deposed primary, discarding the replies that are still to come.
     pub(super) fn abort(&self) {
-        self.pipe.abort("the Sentinels are replacing the primary");
+        self.pipeline.abort("the Sentinels are replacing the primary");
         self.subscribers.end();
     }
 

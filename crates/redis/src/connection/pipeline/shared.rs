@@ -21,7 +21,7 @@ use crate::error::Broken;
 #[derive(Default)]
 pub(super) struct Shared {
     state: Mutex<State>,
-    /// The pipe was dropped.
+    /// The pipeline was dropped.
     pub(super) is_dropped: AtomicBool,
     /// The connection is closed or abandoned.
     pub(super) has_ended: AtomicBool,
