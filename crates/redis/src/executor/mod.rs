@@ -6,7 +6,6 @@ pub(crate) mod fence_key;
 mod invalid_key;
 pub(crate) mod notifications;
 mod queue_hints;
-mod restart_guard;
 pub(crate) mod scan;
 mod sync_policy;
 

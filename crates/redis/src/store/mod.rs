@@ -344,7 +344,7 @@ impl Store for RedisStore {
     }
 
     fn restart_state(&self, by: Moment) -> BoxFuture<'_, StoreResult<Option<RestartState>>> {
-        Box::pin(self.executor.restart_state(by))
+        Box::pin(native::restart_state(&self.executor, by))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -8,13 +8,9 @@ use std::{
 use fencelock_store::{Outcome, rt};
 use redis::Value;
 
-use super::Session;
+use super::{Role, ServerInfo, Session};
 use crate::{
-    connection::{
-        Role,
-        replica::{self, Replica},
-        server_info::ServerInfo,
-    },
+    connection::transport::replica::{self, Replica},
     error::{self, Failure},
     protocol::{command::Command, reply},
 };
@@ -25,7 +21,7 @@ const MAX_PAUSE_SECS: u64 = 30;
 impl Session {
     /// Fetches and stores the server information. The first poll sends `INFO`, so its reply
     /// precedes that of any later request.
-    pub(in crate::connection) async fn load_info(&self) {
+    pub(crate) async fn load_info(&self) {
         if self.known_server_info().is_some() {
             return;
         }
@@ -36,7 +32,7 @@ impl Session {
 
     /// Retries a failed `INFO` in the background if that is due. The server may have been busy, or
     /// its ACL may have been repaired.
-    pub(in crate::connection) fn retry_failed_info(self: &Arc<Self>) {
+    pub(crate) fn retry_failed_info(self: &Arc<Self>) {
         let Some(failed) = self.known_server_info().filter(|info| info.has_failed) else { return };
         let age = failed.age().as_secs();
         let postpone = |at| (age >= at).then(|| age + age.min(MAX_PAUSE_SECS));
@@ -78,14 +74,14 @@ impl Session {
     }
 
     /// Returns whether the server is still the same read-only replica, and so accepted no write.
-    pub(in crate::connection) async fn is_still(&self, replica: &Replica) -> bool {
+    pub(crate) async fn is_still(&self, replica: &Replica) -> bool {
         // A request rejected up front needs no check, but is too rare for a special case.
         replica.wrote_nothing() && self.fetch_info().await.replica.as_ref() == Some(replica)
     }
 
     /// Returns the error for a server that was a replica in the handshake, unless `INFO` shows that
     /// it has been promoted since.
-    pub(super) fn replica_refusal(&self, at: &str) -> Option<Failure> {
+    pub(crate) fn replica_refusal(&self, at: &str) -> Option<Failure> {
         let refusal = match self.known_server_info() {
             Some(server_info) if server_info.is_primary => return None,
             server_info => server_info.and_then(|server_info| server_info.refusal(at)),
@@ -96,7 +92,7 @@ impl Session {
     }
 
     /// Verifies that the server is a primary before the connection is used.
-    pub(super) async fn verify_primary(&self, at: &str) -> Result<(), Failure> {
+    pub(crate) async fn verify_primary(&self, at: &str) -> Result<(), Failure> {
         self.load_info().await;
         let server_info = self.server_info().await;
         if let Some(refusal) = server_info.refusal(at) {
@@ -127,7 +123,7 @@ impl Session {
 
     /// Returns the server information. `INFO` is sent first, so after any reply this waits only for
     /// the task that stores it.
-    pub(in crate::connection) async fn server_info(&self) -> Arc<ServerInfo> {
+    pub(crate) async fn server_info(&self) -> Arc<ServerInfo> {
         // Checking first is cheaper than registering for the notification.
         if let Some(server_info) = self.known_server_info() {
             return Arc::clone(server_info);
@@ -146,7 +142,7 @@ impl Session {
         }
     }
 
-    pub(in crate::connection) fn known_server_info(&self) -> Option<&Arc<ServerInfo>> {
+    pub(crate) fn known_server_info(&self) -> Option<&Arc<ServerInfo>> {
         self.retried_info.get().or(self.server_info.get())
     }
 }

@@ -1,41 +1,50 @@
-//! An established connection and its state.
+//! An authenticated connection and its state.
+//!
+//! One unanswered call makes a session suspect, and a second one or the end of the stream closes
+//! it. RESP3 lets push messages and replies share a session.
 
+mod channel_guard;
+mod compare_and_delete;
 mod info;
+mod response;
+mod server;
+mod server_info;
+mod upkeep;
 
 use std::{
-    future::poll_fn,
     net::SocketAddr,
     sync::{
         Arc, Once, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    task::Poll,
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{StoreErrorKind, rt};
+use fencelock_store::rt;
 
-use super::{
-    Role, Target,
+pub(crate) use self::{
+    channel_guard::ChannelGuard,
     compare_and_delete::CompareAndDelete,
-    demoted::Demoted,
+    response::{NoResponse, Response},
+    server::{Role, Server},
+    server_info::ServerInfo,
+};
+use super::transport::{
     handshake,
     pipeline::{PendingReply, Pipeline},
     replica,
-    server_info::ServerInfo,
     subscribers::Subscribers,
-    upkeep,
 };
 use crate::{
     config::url::{Endpoint, Network},
-    error::{self, Failure},
+    error::Failure,
     protocol::{command::Command, script::LoadedScripts},
 };
 
 /// A connection, which closes when its last reference is dropped.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(crate) struct Session {
     number: u64,
     pipeline: Pipeline,
     subscribers: Arc<Subscribers>,
@@ -66,7 +75,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Limits a connection attempt to a host that drops packets or never completes the handshake.
-    const DIAL_WITHIN: Duration = Duration::from_secs(5);
+    pub(super) const DIAL_WITHIN: Duration = Duration::from_secs(5);
     /// How long a connection may be silent before another is opened.
     const SILENCE: Duration = Duration::from_millis(250);
     /// How long the check of an idle connection may take, beyond `dial_time`, before another is opened.
@@ -74,52 +83,17 @@ impl Session {
     /// How much longer that check may take if no other connection can be opened.
     const CHECK_GRACE: Duration = Duration::from_secs(2);
 
-    pub(super) async fn dial(target: &Target, demoted: &Demoted) -> Result<Arc<Self>, Failure> {
-        let destination = target.router.destination(&target.url, &target.at).await?;
-        let endpoint = &destination.endpoint;
-        target.dialled().clone_from(endpoint);
-        let default = target.router.dial_within(Self::DIAL_WITHIN);
-        let limit = target.url.network.dial_timeout.unwrap_or(default);
-        // With Sentinel, a retry may be directed to a working server.
-        let named = |failure: Failure| Failure {
-            retire: failure.retire || target.router.must_be_primary(),
-            ..failure
-        };
-        demoted.check(endpoint, target).await.map_err(named)?;
-        let (session, is_replica) = Self::connect(target, endpoint, limit).await.map_err(named)?;
-        // A cluster's replica supplies slot maps and redirections.
-        if is_replica && target.role == Role::Standalone {
-            rt::timeout(limit, session.load_info()).await;
-            if let Some(refusal) = session.replica_refusal(&target.at) {
-                demoted.keep(session, endpoint.clone(), refusal.clone());
-                return Err(named(refusal));
-            }
-        }
-        demoted.forget();
-        if target.router.must_be_primary() {
-            let reported = rt::timeout(limit, session.verify_primary(&target.at)).await;
-            reported
-                .unwrap_or_else(|| Err(error::unreachable(&target.at, "timed out")))
-                .map_err(named)?;
-        }
-        target.router.take(&destination, &session, &target.at).map_err(|failure| {
-            // Do not retry once the store is closed.
-            if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
-        })?;
-        Ok(session)
-    }
-
     /// Returns a new connection, and whether its handshake reported a replica.
-    async fn connect(
-        target: &Target,
+    pub(super) async fn connect(
+        server: &Server,
         endpoint: &Endpoint,
         limit: Duration,
     ) -> Result<(Arc<Self>, bool), Failure> {
         let handshake::Opened { stream, greeting, resolved, refresh_at, took } =
-            handshake::connect(&target.url, endpoint, &target.scripts, limit, &target.at).await?;
+            handshake::connect(&server.url, endpoint, &server.scripts, limit, &server.at).await?;
         // The server or the user's permissions may have changed.
-        target.allowed.forget();
-        target.compare_and_delete.forget();
+        server.allowed.forget();
+        server.compare_and_delete.forget();
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
         let subscribers = Arc::<Subscribers>::default();
         let session = Arc::new(Self {
@@ -133,10 +107,10 @@ impl Session {
             info_loaded: rt::sync::Notify::new(),
             known: greeting.cached,
             addresses: resolved.addresses.clone(),
-            compare_and_delete: Arc::clone(&target.compare_and_delete),
-            role: target.role,
+            compare_and_delete: Arc::clone(&server.compare_and_delete),
+            role: server.role,
             is_admitted: AtomicBool::new(false),
-            network: target.url.network,
+            network: server.url.network,
             dial_time: took,
             needs_check: AtomicBool::new(false),
             heartbeat: Once::new(),
@@ -144,7 +118,7 @@ impl Session {
         });
         let weak = Arc::downgrade(&session);
         if let Some(due) = refresh_at {
-            session.spawn(upkeep::reauthenticate(weak.clone(), target.url.clone(), due));
+            session.spawn(upkeep::reauthenticate(weak.clone(), server.url.clone(), due));
         }
         session.spawn(async move {
             resolved.moved().await;
@@ -166,18 +140,18 @@ impl Session {
         });
     }
 
-    pub(super) fn start_heartbeat(self: &Arc<Self>) {
+    fn start_heartbeat(self: &Arc<Self>) {
         self.heartbeat
             .call_once(|| self.spawn(upkeep::heartbeat(Arc::downgrade(self), self.network)));
     }
 
     /// Returns the time since data last arrived.
-    pub(super) fn quiet_for(&self) -> Duration {
+    fn quiet_for(&self) -> Duration {
         rt::boottime_now().saturating_since(self.pipeline.last_read())
     }
 
     /// Returns whether the server replies. Unlike `PING`, `HELLO` needs no permission.
-    pub(super) async fn ping(&self) -> bool {
+    async fn ping(&self) -> bool {
         let reply = self.send(Command::new("HELLO").arg("3"));
         reply.await.is_ok()
     }
@@ -203,15 +177,14 @@ impl Session {
         self.needs_check.load(Ordering::Relaxed)
     }
 
-    /// Returns this connection if it replies, or a new one if that is ready first.
-    pub(super) async fn check_or_replace(
+    /// Returns this connection if it replies, or a new one from `dial` if that is ready first.
+    pub(super) async fn check_or_replace<F: Future<Output = Result<Arc<Self>, Failure>>>(
         self: Arc<Self>,
-        target: &Target,
-        demoted: &Demoted,
+        dial: impl Fn() -> F,
     ) -> Result<Arc<Self>, Failure> {
         let replacement = async {
             rt::sleep(Self::CHECK_PATIENCE + self.dial_time).await;
-            let new = Self::dial(target, demoted).await;
+            let new = dial().await;
             if new.is_err() {
                 // A server that rejects new clients may still serve this connection.
                 rt::sleep(Self::CHECK_GRACE).await;
@@ -224,7 +197,7 @@ impl Session {
             new = replacement => return new.inspect(|_| self.retire()),
         };
         if !is_alive || self.has_ended() {
-            return Self::dial(target, demoted).await;
+            return dial().await;
         }
         self.needs_check.store(false, Ordering::Relaxed);
         self.mark_responsive();
@@ -245,7 +218,7 @@ impl Session {
         self.pipeline.send(command)
     }
 
-    /// Submits a command that fails with [`error::Broken::Overdue`] at `due`.
+    /// Submits a command that fails with [`Overdue`](crate::error::Broken::Overdue) at `due`.
     pub(super) fn send_until(&self, command: &Command, due: Moment) -> PendingReply<'_> {
         self.pipeline.send_until(command, due)
     }
@@ -315,13 +288,4 @@ impl Session {
             self.silent_since.store(now.as_nanos().max(1), Ordering::Relaxed);
         }
     }
-}
-
-/// Polls a future once and returns its output if it is ready.
-pub(super) async fn once<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
-    poll_fn(|context| match std::pin::Pin::new(&mut *future).poll(context) {
-        Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending => Poll::Ready(None),
-    })
-    .await
 }

@@ -8,7 +8,7 @@ use fencelock_core::{
 use fencelock_store::StoreResult;
 
 use super::{
-    BUNDLE, LIVE_MS_MAX, ROUNDING_MS, UNKNOWN_CODE, ahead_us, deadline_digits, fence_digits,
+    BUNDLE, LIVE_MS_MAX, ROUNDING_MS, UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits,
     join::join, listener_digits, mark_unattended, millis, refusal,
 };
 use crate::{
@@ -87,13 +87,13 @@ pub(crate) async fn acquire(
     if !request.mode.is_exclusive() {
         return join(executor, request, by).await;
     }
-    executor.check_ttl(request.ttl)?;
+    calls::check_ttl(executor, request.ttl)?;
     let metadata = request.metadata.as_bytes();
     let record_ttl = request.ttl.as_duration() + request.retain.as_duration();
     let sizes = (8, metadata.len() + 3 * HEAD_BYTES);
     let retakes = !request.replaces.is_empty();
     let (usual, strict) = if retakes { (&RETAKE, &RETAKE_STRICT) } else { (&SCRIPT, &STRICT) };
-    let mut call = executor.granting_call(usual, strict, &request.names, sizes);
+    let mut call = calls::granting(executor, usual, strict, &request.names, sizes);
     call.listener = request.listener;
     call.arg(&request.token.to_hex());
     call.arg(millis(record_ttl) + ROUNDING_MS);
@@ -119,7 +119,7 @@ pub(crate) async fn acquire(
         let tokens: Vec<&[u8]> = request.replaces.iter().map(Proof::reveal).collect();
         call.arg(&tokens[..]);
     }
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     if request.names.len() == 1 && !retakes && !executor.queue_hints.is_probable(&request.names) {
         // The script starts with `SET`, which a replica rejects.
         call.skip_role_check();
@@ -130,7 +130,7 @@ pub(crate) async fn acquire(
         call.share(&BUNDLE, Some(operation), until);
     }
     let response = executor.execute(&mut call, by).await?;
-    if let Some(refusal) = executor.refused_by_guard(&response) {
+    if let Some(refusal) = calls::refusal(executor, &response) {
         return Err(refusal);
     }
     let reply =

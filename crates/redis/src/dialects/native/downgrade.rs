@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::{DowngradeRequest, Downgraded, Moment};
 use fencelock_store::StoreResult;
 
-use super::UNKNOWN_CODE;
+use super::{UNKNOWN_CODE, calls};
 use crate::{
     executor::Executor,
     protocol::script::{Script, script},
@@ -40,10 +40,10 @@ pub(crate) async fn downgrade(
     by: Moment,
 ) -> StoreResult<Downgraded> {
     let names = std::iter::once(&request.name);
-    let mut call = executor.hand_off_call(&SCRIPT, &STRICT, names, (2, 128));
+    let mut call = calls::hand_off(executor, &SCRIPT, &STRICT, names, (2, 128));
     call.arg(&request.token.to_hex());
     call.arg(&executor.channels(&request.name));
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'k' => Ok(Downgraded::Shared { remaining: fields.lease()?.remaining(at) }),

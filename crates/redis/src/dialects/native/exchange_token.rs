@@ -6,7 +6,8 @@ use fencelock_core::{ExchangeRequest, Exchanged, Fence, Grant, Moment, Novelty};
 use fencelock_store::StoreResult;
 
 use super::{
-    UNKNOWN_CODE, ahead_us, deadline_digits, fence_digits, listener_digits, refusal, retain_ms,
+    UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits, listener_digits, refusal,
+    retain_ms,
 };
 use crate::{
     executor::Executor,
@@ -31,7 +32,7 @@ pub(crate) async fn exchange_token(
     request: &ExchangeRequest,
     by: Moment,
 ) -> StoreResult<Exchanged> {
-    executor.check_ttl(request.ttl)?;
+    calls::check_ttl(executor, request.ttl)?;
     let metadata = request.metadata.as_bytes();
     let mut call = executor.script(&SCRIPT, &request.names, 9, metadata.len() + 192);
     call.arg(&request.from.to_hex());

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::{ForceReleaseRequest, Forced, Moment};
 use fencelock_store::StoreResult;
 
-use super::{UNKNOWN_CODE, inspect::holder, retain_ms};
+use super::{UNKNOWN_CODE, calls, inspect::holder, retain_ms};
 use crate::{
     executor::Executor,
     protocol::{
@@ -42,9 +42,10 @@ pub(crate) async fn force_release(
 ) -> StoreResult<Forced> {
     // A resent copy could remove the next holder.
     let names = std::iter::once(&request.name);
-    let mut call = executor.hand_off_call(&SCRIPT, &STRICT, names, (1, 16)).resend(Resend::Never);
+    let mut call =
+        calls::hand_off(executor, &SCRIPT, &STRICT, names, (1, 16)).resend(Resend::Never);
     call.arg(retain_ms(request.retain).as_bytes());
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, fields, at| match letter {
         b'r' => Ok(Forced::Removed(holder(fields, at)?)),

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::{Busy, HealRequest, Healed, Moment};
 use fencelock_store::StoreResult;
 
-use super::{UNKNOWN_CODE, ahead_us, deadline_digits, fence_digits, refusal, retain_ms};
+use super::{UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits, refusal, retain_ms};
 use crate::{
     executor::Executor,
     protocol::{
@@ -29,7 +29,7 @@ pub(crate) async fn heal(
     request: &HealRequest,
     by: Moment,
 ) -> StoreResult<Healed> {
-    executor.check_ttl(request.ttl)?;
+    calls::check_ttl(executor, request.ttl)?;
     let metadata = request.metadata.as_bytes();
     let mut call = executor.script(&SCRIPT, &request.names, 8, metadata.len() + 128);
     call.arg(&request.token.to_hex());

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::Moment;
 use fencelock_store::{Action, Conditional, ConditionalRequest, StoreResult};
 
-use super::{UNKNOWN_CODE, retain_ms};
+use super::{UNKNOWN_CODE, calls, retain_ms};
 use crate::{
     executor::Executor,
     protocol::{
@@ -61,9 +61,9 @@ pub(crate) async fn if_held(
             call
         }
         Action::ForceRelease(retain) => {
-            let mut call = executor.hand_off_call(&RELEASE, &STRICT_RELEASE, names, (2, 48));
+            let mut call = calls::hand_off(executor, &RELEASE, &STRICT_RELEASE, names, (2, 48));
             call.arg(retain_ms(retain).as_bytes()).arg(request.holder.reveal());
-            executor.seal(&mut call);
+            calls::finish(executor, &mut call);
             call
         }
     };

@@ -1,16 +1,21 @@
-//! Writes the restart guard's marker for `fencelock init`.
+//! Reads and writes the restart marker for `fencelock init`.
 
 use std::{sync::LazyLock, time::Duration};
 
 use fencelock_core::{Moment, Ttl};
-use fencelock_store::StoreResult;
+use fencelock_store::{Reply, RestartState, StoreError, StoreResult};
+use redis::Value;
 
 use super::UNKNOWN_CODE;
 use crate::{
+    connection::{
+        ServerInfo,
+        restart_guard::{self, Form, RestartGuard},
+    },
     executor::Executor,
     protocol::{
-        command::ttl_digits,
-        request::{Admission, Request},
+        command::{Command, ttl_digits},
+        request::{Admission, Order, Request, Resend},
         script::{Script, script},
     },
 };
@@ -61,11 +66,10 @@ pub(crate) async fn initialise(
     by: Moment,
 ) -> StoreResult<Initialised> {
     // Fetch the run ID and uptime. This store's restart guard does not apply here.
-    let server_info = executor.fetch_server_info(by).await?;
-    let left =
-        server_info.uptime.map(|uptime| crate::connection::restart_guard::left(max_ttl, uptime));
+    let server_info = fetch_server_info(executor, by).await?;
+    let left = server_info.uptime.map(|uptime| restart_guard::left(max_ttl, uptime));
     let mut call = Request::script(&SCRIPT, 1, (5, 256)).admission(Admission::Any);
-    call.arg(&executor.keys.own(crate::connection::restart_guard::MARKER));
+    call.arg(&executor.keys.own(restart_guard::MARKER));
     call.arg(&ttl_digits(max_ttl));
     call.arg(match if_used {
         IfUsed::Refuse => b"0",
@@ -90,4 +94,37 @@ pub(crate) async fn initialise(
         }
         _ => Err(UNKNOWN_CODE),
     })
+}
+
+/// Reads the marker and the uptime. Returns `None` if the store has no quarantine.
+pub(crate) async fn restart_state(
+    executor: &Executor,
+    by: Moment,
+) -> StoreResult<Option<RestartState>> {
+    let Some(guard) = executor.connections.guard().filter(|guard| guard.form != Form::Durable)
+    else {
+        return Ok(Reply::new(None));
+    };
+    let mut request = Request::command(guard.get_marker(), Resend::Idempotent, Order::Any);
+    match executor.execute(&mut request, by).await {
+        Ok(response) => Ok(restart_guard::restart_state(&response.server_info, &response.value)),
+        Err(error) if error.is_passing() => Err(error),
+        // An ACL may allow the lock keys but not the marker.
+        Err(_) => {
+            let server_info = fetch_server_info(executor, by).await?;
+            Ok(restart_guard::restart_state(&server_info, &Value::Nil))
+        }
+    }
+}
+
+/// Fetches the server's current run ID and uptime.
+async fn fetch_server_info(executor: &Executor, by: Moment) -> Result<ServerInfo, StoreError> {
+    let mut info = Command::with_capacity(2, 16);
+    info.arg("INFO").arg("server");
+    let mut request = Request::command(info, Resend::Idempotent, Order::Any);
+    let response = executor.execute(&mut request, by).await?;
+    match ServerInfo::read(&response.value) {
+        Some(server_info) if server_info.incarnation.is_some() => Ok(server_info),
+        _ => Err(RestartGuard::no_uptime(executor.connections.at()).into()),
+    }
 }

@@ -7,7 +7,7 @@ use fencelock_store::{StoreError, StoreResult};
 
 use super::{
     acquire::{decode, push_enqueue, push_lease},
-    ahead_us, deadline_digits, fence_digits, retain_ms,
+    ahead_us, calls, deadline_digits, fence_digits, retain_ms,
 };
 use crate::{
     executor::Executor,
@@ -50,12 +50,12 @@ pub(super) async fn join(
     by: Moment,
 ) -> StoreResult<Acquired> {
     const BYTES: usize = 256;
-    executor.check_ttl(request.ttl)?;
+    calls::check_ttl(executor, request.ttl)?;
     let mode = mode(&request.mode).ok_or_else(|| {
         StoreError::unsupported("this version does not support the requested lock mode")
     })?;
     let sizes = (8, request.metadata.as_bytes().len() + BYTES);
-    let mut call = executor.granting_call(&SCRIPT, &STRICT, &request.names, sizes);
+    let mut call = calls::granting(executor, &SCRIPT, &STRICT, &request.names, sizes);
     call.listener = request.listener;
     call.arg(&request.token.to_hex());
     call.arg(retain_ms(request.retain).as_bytes());
@@ -65,9 +65,9 @@ pub(super) async fn join(
     call.arg(&fence_digits(request.floor));
     call.arg(&mode);
     call.arg(ahead_us().as_bytes());
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     let response = executor.execute(&mut call, by).await?;
-    if let Some(refusal) = executor.refused_by_guard(&response) {
+    if let Some(refusal) = calls::refusal(executor, &response) {
         return Err(refusal);
     }
     let reply =

@@ -5,6 +5,7 @@
 //! especially that of `acquire.lua`, document the layout, arguments and replies.
 
 mod acquire;
+mod calls;
 mod downgrade;
 mod exchange_token;
 mod force_release;
@@ -37,8 +38,8 @@ use fencelock_store::{
     Subscription, WakeupSink,
 };
 
-pub(crate) use self::initialise::initialise;
 pub use self::initialise::{IfUsed, Initialised};
+pub(crate) use self::initialise::{initialise, restart_state};
 use self::{
     acquire::acquire, downgrade::downgrade, exchange_token::exchange_token,
     force_release::force_release, heal::heal, if_held::if_held, raise_fence::raise_fence,

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::{Moment, ReleaseRequest, Released};
 use fencelock_store::StoreResult;
 
-use super::{BUNDLE, ROUNDING_MS, UNKNOWN_CODE, millis};
+use super::{BUNDLE, ROUNDING_MS, UNKNOWN_CODE, calls, millis};
 use crate::{
     executor::Executor,
     protocol::{
@@ -46,7 +46,7 @@ pub(crate) async fn release(
     by: Moment,
 ) -> StoreResult<Released> {
     let names = request.names.iter();
-    let mut call = executor.hand_off_call(&SCRIPT, &STRICT, names, (3, 64)).order(Order::Behind);
+    let mut call = calls::hand_off(executor, &SCRIPT, &STRICT, names, (3, 64)).order(Order::Behind);
     call.arg(&request.token.to_hex());
     call.arg(match millis(request.retain.as_duration()) {
         0 => 0,
@@ -58,7 +58,7 @@ pub(crate) async fn release(
         let until = call.mark();
         call.share(&BUNDLE, Some(b'r'), until);
     }
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     let response = executor.execute(&mut call, by).await?;
     let resent = response.resent;
     let reply = super::read(executor, &response, |letter, _, _| decode(letter))?;

@@ -8,7 +8,7 @@ use std::{collections::HashSet, sync::LazyLock};
 use fencelock_core::{AcquireRequest, ListenerId, Moment, RenewRequest, Renewed, StoreTime, Token};
 use fencelock_store::StoreResult;
 
-use super::{UNKNOWN_CODE, ahead_us, listener_digits, mark_unattended, retain_ms};
+use super::{UNKNOWN_CODE, ahead_us, calls, listener_digits, mark_unattended, retain_ms};
 use crate::{
     connection::Response,
     executor::{Batch, Executor},
@@ -35,7 +35,7 @@ pub(crate) async fn renew(
     batch: &[RenewRequest],
     by: Moment,
 ) -> StoreResult<Vec<Renewed>> {
-    let Some(asked) = executor.within_max_ttl(batch)? else {
+    let Some(asked) = calls::within_max_ttl(executor, batch)? else {
         let batch = Batch::new(batch);
         return executor.renew_in_chunks(&batch, by, |part| step(executor, part, by)).await;
     };

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use fencelock_core::{LimitSet, Moment, SetLimitRequest};
 use fencelock_store::StoreResult;
 
-use super::{UNKNOWN_CODE, retain_ms};
+use super::{UNKNOWN_CODE, calls, retain_ms};
 use crate::{
     executor::Executor,
     protocol::{
@@ -41,10 +41,10 @@ pub(crate) async fn set_limit(
     by: Moment,
 ) -> StoreResult<LimitSet> {
     let names = std::iter::once(&request.name);
-    let mut call = executor.hand_off_call(&SCRIPT, &STRICT, names, (2, 64));
+    let mut call = calls::hand_off(executor, &SCRIPT, &STRICT, names, (2, 64));
     call.arg(&digits::<10>(u64::from(request.limit)));
     call.arg(retain_ms(request.retain).as_bytes());
-    executor.seal(&mut call);
+    calls::finish(executor, &mut call);
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, _| match letter {
         b'k' => {

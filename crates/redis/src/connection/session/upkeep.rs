@@ -8,7 +8,7 @@ use fencelock_core::Moment;
 use fencelock_store::rt;
 use redis::Value;
 
-use super::session::Session;
+use super::Session;
 use crate::{
     config::{
         credentials::Credentials,

@@ -4,8 +4,9 @@
 use fencelock_store::{Outcome, StoreErrorKind};
 use redis::Value;
 
-use super::{Call, Received, Response};
+use super::call::{Call, Received};
 use crate::{
+    connection::session::Response,
     error::{self, Failure},
     protocol::{
         acl,
@@ -17,7 +18,7 @@ use crate::{
 impl Request {
     /// Executes the request and converts a server error into a failure. `first` is the result of a
     /// copy that was already sent.
-    pub(crate) async fn send(
+    pub(super) async fn send(
         &mut self,
         call: &Call<'_>,
         first: Option<Received>,

@@ -14,7 +14,7 @@ use redis::Value;
 
 use super::shared::Shared;
 use crate::{
-    connection::{
+    connection::transport::{
         stream::{Reader, Writer},
         subscribers::Subscribers,
     },

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     config::url::RedisUrl,
-    connection::{
+    connection::transport::{
         handshake,
         pipeline::{PendingReply, Pipeline},
         subscribers::{Subscriber, Subscribers},

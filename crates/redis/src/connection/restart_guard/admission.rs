@@ -1,21 +1,16 @@
-//! Checks whether a server may grant locks. This is the client side of the restart guard (see
-//! `restart_guard.rs`) and is skipped when no guard is configured.
+//! Checks in the client whether the server of a session may grant locks.
 //!
 //! Granting requests wait for the connection's handshake once. During quarantine each one also
 //! reads the marker, so `fencelock init` takes effect immediately.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock_store::Outcome;
 use redis::Value;
 
-use super::{
-    manager::Call,
-    restart_guard::{Form, Marker, RestartGuard},
-    server_info::ServerInfo,
-    session::Session,
-};
+use super::{Form, RestartGuard, marker::Marker};
 use crate::{
+    connection::session::{ServerInfo, Session},
     error::{self, Failure},
     protocol::{
         command::Command,
@@ -31,80 +26,70 @@ enum Verdict {
     Open,
 }
 
-impl Call<'_> {
-    /// Returns whether the request can be sent on this connection without further checks.
-    pub(super) fn is_admitted(&self, session: &Session, request: &mut Request) -> bool {
-        match self.guard() {
-            Some(guard) if request.admission != Admission::Any => {
-                matches!(verdict(guard, session, request), Verdict::Admitted)
-            }
-            _ => true,
-        }
+impl RestartGuard {
+    /// Returns whether the request can be sent on this session without further checks.
+    pub(crate) fn admits_now(&self, session: &Session, request: &mut Request) -> bool {
+        matches!(verdict(self, session, request), Verdict::Admitted)
     }
 
-    /// Waits until the restart guard admits the request. On error, the request was not sent.
-    pub(super) async fn admit(
+    /// Waits until the request may be sent. Calls `on_replica` and fails if the server is a replica.
+    pub(crate) async fn admit(
         &self,
-        session: &Arc<Session>,
+        session: &Session,
         request: &mut Request,
+        at: &str,
+        on_replica: impl FnOnce(),
     ) -> Result<(), Failure> {
-        let Some(guard) = self.guard().filter(|_| request.admission != Admission::Any) else {
-            return Ok(());
-        };
-        // A timeout here must count against the connection like that of any request.
-        self.wait_on(session);
         let server_info = session.server_info().await;
         if session.has_ended() {
-            return Err(error::unreachable(self.at(), "the connection was lost"));
+            return Err(error::unreachable(at, "the connection was lost"));
         }
-        if matches!(verdict(guard, session, request), Verdict::Admitted) {
+        if matches!(verdict(self, session, request), Verdict::Admitted) {
             return Ok(());
         }
         let (Form::Uptime, Some(run_id), Some(uptime)) =
-            (guard.form, &server_info.incarnation, server_info.uptime)
+            (self.form, &server_info.incarnation, server_info.uptime)
         else {
             if server_info.is_denied {
-                return Err(RestartGuard::no_uptime(self.at()));
+                return Err(Self::no_uptime(at));
             }
             // The server is busy or the connection is failing. The next connection checks again.
             session.retire();
-            return Err(error::unreachable(self.at(), "the server did not report its run ID"));
+            return Err(error::unreachable(at, "the server did not report its run ID"));
         };
         if let Some(replica) = &server_info.replica {
-            self.retire();
-            return Err(replica.refusal(self.at()));
+            on_replica();
+            return Err(replica.refusal(at));
         }
-        let left = left(guard, uptime, &server_info);
-        let value = self.read_marker(guard, session, left).await?;
-        if is_initialised(guard, session, &value, run_id.as_str()).await {
+        let left = left(self, uptime, &server_info);
+        let value = self.read_marker(session, left, at).await?;
+        if is_initialised(self, session, &value, run_id.as_str()).await {
             session.admit();
             return Ok(());
         }
-        Err(guard.restarted(self.at(), uptime + server_info.age(), left))
+        Err(self.restarted(at, uptime + server_info.age(), left))
     }
 
     /// Reads the marker's key. Fails if its value is invalid or the server cannot serve reads.
     async fn read_marker(
         &self,
-        guard: &RestartGuard,
         session: &Session,
         left: Duration,
+        at: &str,
     ) -> Result<Value, Failure> {
-        let mut get = Command::with_capacity(2, guard.marker.len() + 16);
-        get.arg("GET").arg(&guard.marker[..]);
-        match session.send(&get).await {
-            Err(_) => Err(error::unreachable(self.at(), "the connection was lost")),
+        match session.send(&self.get_marker()).await {
+            Err(_) => Err(error::unreachable(at, "the connection was lost")),
             Ok(Value::ServerError(refused)) => match refused.code() {
                 // An ACL may allow the lock keys but not the marker.
                 "NOPERM" => Ok(Value::Nil),
-                "WRONGTYPE" => Err(guard.invalid_marker(self.at(), left)),
+                "WRONGTYPE" => Err(self.invalid_marker(at, left)),
                 code => Err(Failure {
                     outcome: Outcome::NotDone,
-                    ..error::from_server(code, refused.details().unwrap_or_default(), self.at())
+                    ..error::from_server(code, refused.details().unwrap_or_default(), at)
                 }),
             },
             Ok(Value::BulkString(raw)) if Marker::read(&raw).is_none() => {
-                Err(guard.invalid_marker(self.at(), left))
+                Err(self.invalid_marker(at, left))
             }
             Ok(value) => Ok(value),
         }

@@ -13,14 +13,14 @@ use crate::{
 
 /// Returns whether a reply to `HELLO` reports the replica role. Unlike `INFO`, `HELLO` needs no
 /// permission.
-pub(super) fn is_in_hello(hello: &Value) -> bool {
+pub(crate) fn is_in_hello(hello: &Value) -> bool {
     let mut fields = hello.as_map_iter().into_iter().flatten();
     fields
         .any(|(key, role)| reply::bytes(key) == Ok(b"role") && reply::bytes(role) == Ok(b"replica"))
 }
 
 /// Builds the error for a replica whose primary is described as `primary`.
-pub(super) fn refusal(at: &str, primary: &str) -> Failure {
+pub(crate) fn refusal(at: &str, primary: &str) -> Failure {
     Failure {
         message: format!(
             "{at} is a replica of {primary} and may return stale data; use the address of the \
@@ -46,7 +46,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Parses `INFO replication`. Returns `None` for a primary or an unknown role.
-    pub(super) fn read<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
+    pub(crate) fn read<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         if field("role") != Some("slave") {
             return None;
         }
@@ -59,12 +59,12 @@ impl Replica {
     }
 
     /// Returns whether two equal observations of this state rule out a write between them.
-    pub(super) fn wrote_nothing(&self) -> bool {
+    pub(crate) fn wrote_nothing(&self) -> bool {
         self.read_only && !self.history.is_empty()
     }
 
     /// Builds the error for a request that reached this replica.
-    pub(super) fn refusal(&self, at: &str) -> Failure {
+    pub(crate) fn refusal(&self, at: &str) -> Failure {
         refusal(at, &self.primary)
     }
 }

@@ -1,19 +1,20 @@
 //! The restart guard. A restarted server may have lost leases that are still valid, so it grants
 //! no new ones until all of them must have expired: `max_ttl` plus one second after its start.
 //!
-//! A marker for the server's current incarnation ends that quarantine early. It is the key `!boot`
-//! after the prefix, with the value `run_id|since_us|max_ttl_ms|how`. The incarnation `run_id` may
-//! grant from `since_us` on. `how` is `i` if `init` wrote the marker. Otherwise a script wrote it,
-//! having found no marker (`n`) or that of another incarnation (`r`).
-//!
-//! `connection/admission.rs` enforces the guard in the client, and `scripts/native/boot.lua` in the
-//! server. Renewals, releases, heals and inspections grant nothing new and are never refused.
+//! A `marker` for the server's current incarnation ends that quarantine early. `admission` enforces
+//! the guard in the client, and the `strict` scripts enforce it in the server. Renewals, releases,
+//! heals and inspections grant nothing new and are never refused.
+
+mod admission;
+mod marker;
+mod strict;
 
 use std::time::Duration;
 
-use fencelock_core::{Drift, StoreTime, Ttl};
+use fencelock_core::{Drift, RenewRequest, Ttl};
 use fencelock_store::{StoreError, StoreErrorKind};
 
+pub(crate) use self::marker::restart_state;
 use crate::error::{self, Failure};
 
 /// The settings of a restart guard.
@@ -61,12 +62,12 @@ fn left_after(max_ttl: Ttl, uptime: Duration, drift: Drift) -> Duration {
 
 impl RestartGuard {
     /// Returns the remaining quarantine, given an uptime that was reported `ago`.
-    pub(crate) fn left(&self, uptime: Duration, ago: Duration) -> Duration {
+    fn left(&self, uptime: Duration, ago: Duration) -> Duration {
         left_after(self.max_ttl, uptime, self.drift).saturating_sub(ago)
     }
 
     /// The error for a server that restarted.
-    pub(crate) fn restarted(&self, at: &str, uptime: Duration, left: Duration) -> Failure {
+    fn restarted(&self, at: &str, uptime: Duration, left: Duration) -> Failure {
         let ago = uptime.as_secs();
         self.quarantined(
             at,
@@ -75,7 +76,7 @@ impl RestartGuard {
     }
 
     /// Builds the error for a quarantined server with a foreign value at the marker's key.
-    pub(crate) fn invalid_marker(&self, at: &str, left: Duration) -> Failure {
+    fn invalid_marker(&self, at: &str, left: Duration) -> Failure {
         let message = format!(
             "{at} has invalid data in the key `{}`, so its restart guard refuses locks for {} s",
             String::from_utf8_lossy(&self.marker).escape_debug(),
@@ -84,7 +85,7 @@ impl RestartGuard {
         Failure { message, is_too_soon: true, ..error::unreachable(at, "") }
     }
 
-    pub(crate) fn quarantined(&self, at: &str, what: &str) -> Failure {
+    fn quarantined(&self, at: &str, what: &str) -> Failure {
         // Initialising one server of a quorum alone could allow a second holder: only the other
         // servers can show that it lost data.
         let advice = match self.is_one_of_many {
@@ -106,6 +107,24 @@ impl RestartGuard {
         Failure { kind: StoreErrorKind::Denied, message, ..error::unreachable(at, "") }
     }
 
+    /// Returns the batch without the leases above the maximum TTL, so that the others are still
+    /// renewed. Returns `None` if none exceeds it, and fails with the longest TTL if all do.
+    pub(crate) fn within_max_ttl(
+        &self,
+        batch: &[RenewRequest],
+    ) -> Result<Option<Vec<RenewRequest>>, Ttl> {
+        let Some(longest) = batch.iter().map(|request| request.ttl).max() else { return Ok(None) };
+        if longest <= self.max_ttl {
+            return Ok(None);
+        }
+        let within_max_ttl = batch.iter().filter(|request| request.ttl <= self.max_ttl);
+        match within_max_ttl.cloned().collect::<Vec<_>>() {
+            none if none.is_empty() => Err(longest),
+            some => Ok(Some(some)),
+        }
+    }
+
+    /// Builds the error for a TTL above the maximum.
     pub(crate) fn too_long(&self, ttl: Ttl, at: &str) -> StoreError {
         StoreError::unsupported(format!(
             "a ttl of {:?} is more than the {:?} that the restart guard of {at} allows; shorten \
@@ -116,41 +135,15 @@ impl RestartGuard {
     }
 }
 
-pub(crate) fn round_up(span: Duration) -> u64 {
+fn round_up(span: Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
-}
-
-/// A parsed restart marker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marker<'a> {
-    pub(crate) run_id: &'a str,
-    pub(crate) since: StoreTime,
-    /// The longest TTL that the marker covers.
-    pub(crate) max_ttl: Duration,
-}
-
-impl<'a> Marker<'a> {
-    /// Parses a marker. Returns `None` for any other value.
-    pub(crate) fn read(raw: &'a [u8]) -> Option<Self> {
-        let mut parts = std::str::from_utf8(raw).ok()?.split('|');
-        let run_id = parts.next().filter(|id| !id.is_empty())?;
-        let since = parts.next()?.parse().ok().map(StoreTime::from_micros)?;
-        let max_ttl = parts.next()?.parse().ok().map(Duration::from_millis)?;
-        Some(Self { run_id, since, max_ttl })
-    }
-
-    /// Returns whether the marker covers this guard's `max_ttl`. The writer of a marker for shorter
-    /// leases did not wait long enough.
-    pub(crate) fn is_good_for(&self, guard: &RestartGuard) -> bool {
-        self.max_ttl >= guard.max_ttl.as_duration()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use fencelock_store::Outcome;
 
-    use super::*;
+    use super::{marker::Marker, *};
 
     fn guard(max_ttl_ms: u64) -> RestartGuard {
         let max_ttl = Ttl::from_millis(max_ttl_ms).expect("a ttl");

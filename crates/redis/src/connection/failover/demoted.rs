@@ -13,12 +13,18 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::{Target, dns, session::Session};
-use crate::{config::url::Endpoint, error::Failure};
+use crate::{
+    config::url::Endpoint,
+    connection::{
+        session::{Server, Session},
+        transport::dns,
+    },
+    error::Failure,
+};
 
 /// The replica that a runtime's last connection attempt reached, if any.
 #[derive(Debug, Default)]
-pub(super) struct Demoted(Mutex<Option<Kept>>);
+pub(crate) struct Demoted(Mutex<Option<Kept>>);
 
 #[derive(Clone, Debug)]
 struct Kept {
@@ -37,7 +43,7 @@ impl Demoted {
     const REPLY_WITHIN: Duration = Duration::from_millis(500);
 
     /// Keeps a new connection to a replica.
-    pub(super) fn keep(&self, session: Arc<Session>, endpoint: Endpoint, refusal: Failure) {
+    pub(crate) fn keep(&self, session: Arc<Session>, endpoint: Endpoint, refusal: Failure) {
         let (now, mut kept) = (rt::boottime_now(), self.kept());
         let since = kept.as_ref().map_or(now, |kept| kept.since);
         let pause = now.saturating_since(since).clamp(Self::RECONNECT_MIN, Self::RECONNECT_MAX);
@@ -51,16 +57,16 @@ impl Demoted {
     }
 
     /// Closes the kept connection, so that the next attempt opens a new one.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.kept().take();
     }
 
     /// Fails if a new connection to `endpoint` would most likely reach the same replica.
-    pub(super) async fn check(&self, endpoint: &Endpoint, target: &Target) -> Result<(), Failure> {
+    pub(crate) async fn check(&self, endpoint: &Endpoint, server: &Server) -> Result<(), Failure> {
         let is_current =
             |kept: &Kept| kept.endpoint == *endpoint && rt::boottime_now() < kept.reconnect_at;
         let Some(kept) = self.kept().clone().filter(is_current) else { return Ok(()) };
-        let resolved = dns::resolve(endpoint, &target.url.network, &target.at).await?;
+        let resolved = dns::resolve(endpoint, &server.url.network, &server.at).await?;
         if resolved.addresses.iter().all(|address| kept.session.addresses().contains(address))
             && rt::timeout(Self::REPLY_WITHIN, kept.session.is_replica()).await == Some(true)
         {

@@ -27,25 +27,25 @@ use crate::{
 };
 
 /// Validates the URL's TLS files without connecting.
-pub(super) fn check(url: &RedisUrl, endpoint: &Endpoint, at: &str) -> Result<(), Failure> {
+pub(crate) fn check(url: &RedisUrl, endpoint: &Endpoint, at: &str) -> Result<(), Failure> {
     security(url, endpoint, at).map(drop)
 }
 
 /// An authenticated stream.
-pub(super) struct Opened {
-    pub(super) stream: Stream,
-    pub(super) greeting: Greeting,
-    pub(super) resolved: Resolved,
+pub(crate) struct Opened {
+    pub(crate) stream: Stream,
+    pub(crate) greeting: Greeting,
+    pub(crate) resolved: Resolved,
     /// When to re-authenticate.
-    pub(super) refresh_at: Option<Moment>,
+    pub(crate) refresh_at: Option<Moment>,
     /// How long connecting and the handshake took.
-    pub(super) took: Duration,
+    pub(crate) took: Duration,
 }
 
 /// Connects to an endpoint with the credentials, database and TLS settings of `url`.
 ///
 /// `within` excludes DNS and the credentials provider, which have their own limits.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     url: &RedisUrl,
     endpoint: &Endpoint,
     scripts: &[&Script],

@@ -20,7 +20,7 @@ use crate::config::url::Endpoint;
 
 /// An open transport.
 #[derive(Debug)]
-pub(super) enum Stream {
+pub(crate) enum Stream {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fencelock_store::{Reply, StoreError};
 use redis::Value;
 
-use super::{server_info::ServerInfo, session::Session};
+use super::{ServerInfo, Session};
 use crate::error::Failure;
 
 /// A reply from the server, which may be an error.
@@ -22,7 +22,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    pub(super) fn new(
+    pub(crate) fn new(
         value: Value,
         server_info: Arc<ServerInfo>,
         by_text: bool,

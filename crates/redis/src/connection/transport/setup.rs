@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// What the handshake revealed about the server.
-pub(super) struct Greeting {
+pub(crate) struct Greeting {
     /// The requested scripts that the server has cached.
-    pub(super) cached: LoadedScripts,
-    pub(super) is_replica: bool,
+    pub(crate) cached: LoadedScripts,
+    pub(crate) is_replica: bool,
 }
 
 /// Authenticates, selects the database and looks for `scripts` in the server's cache.

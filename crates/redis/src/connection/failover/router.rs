@@ -10,18 +10,19 @@ use std::{
 
 use fencelock_store::{Failovers, Outcome, StoreErrorKind, rt};
 
-use super::{sentinels::Sentinels, session::Session};
+use super::sentinels::Sentinels;
 use crate::{
     config::url::{Endpoint, RedisUrl},
+    connection::session::Session,
     error::{self, Failure},
     protocol::request::Request,
 };
 
 /// Tracks the current server and the connections to it.
 #[derive(Debug)]
-pub(super) struct Router {
+pub(crate) struct Router {
     has_sentinels: bool,
-    pub(super) failovers: Arc<Failovers>,
+    pub(crate) failovers: Arc<Failovers>,
     state: Mutex<State>,
 }
 
@@ -39,8 +40,8 @@ struct State {
 
 /// The endpoint chosen for a connection attempt.
 #[derive(Clone, Debug)]
-pub(super) struct Destination {
-    pub(super) endpoint: Endpoint,
+pub(crate) struct Destination {
+    pub(crate) endpoint: Endpoint,
     /// The value of `State::left` when the endpoint was chosen.
     left: u64,
 }
@@ -50,9 +51,9 @@ impl Router {
     /// Sentinels may name another by the next attempt.
     const PRIMARY_WITHIN: Duration = Duration::from_secs(1);
     /// The pause before resending a request that reached the wrong server.
-    pub(super) const PAUSE: Duration = Duration::from_millis(20);
+    pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
-    pub(super) fn new(url: &RedisUrl) -> Self {
+    pub(crate) fn new(url: &RedisUrl) -> Self {
         let has_sentinels = matches!(url.endpoint, Endpoint::Sentinels(_));
         let failovers = Arc::default();
         Self { has_sentinels, failovers, state: Mutex::default() }
@@ -62,7 +63,7 @@ impl Router {
     ///
     /// # Errors
     /// Fails if the Sentinels name no primary, or if the store is closed.
-    pub(super) async fn destination(
+    pub(crate) async fn destination(
         self: &Arc<Self>,
         url: &RedisUrl,
         at: &str,
@@ -85,7 +86,7 @@ impl Router {
     }
 
     /// Adds what the Sentinels report, if any have replied, to a failure to connect.
-    pub(super) fn explain(&self, failure: Failure) -> Failure {
+    pub(crate) fn explain(&self, failure: Failure) -> Failure {
         let sentinels = self.state().sentinels.clone();
         match sentinels {
             Some(sentinels) => sentinels.explain(failure),
@@ -94,19 +95,19 @@ impl Router {
     }
 
     /// Returns whether any Sentinel reports on the service.
-    pub(super) fn has_reports(&self) -> bool {
+    pub(crate) fn has_reports(&self) -> bool {
         let sentinels = self.state().sentinels.clone();
         sentinels.is_some_and(|sentinels| sentinels.has_reports())
     }
 
     /// Returns the timeout for one connection attempt.
-    pub(super) fn dial_within(&self, otherwise: Duration) -> Duration {
+    pub(crate) fn dial_within(&self, otherwise: Duration) -> Duration {
         if self.has_sentinels { Self::PRIMARY_WITHIN.min(otherwise) } else { otherwise }
     }
 
     /// Returns whether the role must be verified before the first request. At a fixed address, the
     /// request is sent at once unless the handshake reported a replica.
-    pub(super) fn must_be_primary(&self) -> bool {
+    pub(crate) fn must_be_primary(&self) -> bool {
         self.has_sentinels
     }
 
@@ -114,7 +115,7 @@ impl Router {
     ///
     /// # Errors
     /// Fails if the primary changed while connecting, or if the store is closed.
-    pub(super) fn take(
+    pub(crate) fn take(
         &self,
         destination: &Destination,
         session: &Arc<Session>,
@@ -143,7 +144,7 @@ impl Router {
     }
 
     /// Permanently abandons all connections, including those being opened.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut state = self.state();
         state.closed = true;
         state.sentinels = None;
@@ -156,7 +157,7 @@ impl Router {
     ///
     /// A report from an already abandoned connection is ignored, because newer connections have
     /// checked the role themselves.
-    pub(super) fn disconnect(&self, reported_on: Option<&Arc<Session>>) {
+    pub(crate) fn disconnect(&self, reported_on: Option<&Arc<Session>>) {
         let mut state = self.state();
         let is_news = match reported_on {
             Some(session) => {
@@ -184,7 +185,7 @@ impl Router {
     ///
     /// The request must be unexecuted or idempotent. A fixed address is retried once, in case it
     /// was just repointed. With Sentinel, retries continue until the deadline.
-    pub(super) fn follows(&self, failure: &Failure, request: &Request, times: u32) -> bool {
+    pub(crate) fn follows(&self, failure: &Failure, request: &Request, times: u32) -> bool {
         let may_be_sent = failure.outcome == Outcome::NotDone || request.is_idempotent();
         let passes = failure.kind == StoreErrorKind::Unavailable && failure.retire;
         match self.has_sentinels {

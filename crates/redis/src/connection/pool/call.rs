@@ -1,4 +1,4 @@
-//! Manages one runtime's connection: queues callers, spawns the connect task and executes calls.
+//! Sends one request on a runtime's session, and checks the server before and after.
 
 use std::{
     borrow::Cow,
@@ -9,153 +9,28 @@ use fencelock_core::Moment;
 use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
 use redis::Value;
 
-use super::{
-    Response, Target,
-    backoff::{Backoff, Dialled},
-    connect_queue::ConnectQueue,
-    demoted::Demoted,
-    replica::Replica,
-    restart_guard::RestartGuard,
-    server_info::ServerInfo,
-    session::{Session, once},
-    subscribers::{ChannelGuard, ChannelKind, Subscriber},
-};
+use super::{manager::ConnectionManager, target::Target};
 use crate::{
     config::tls,
+    connection::{
+        restart_guard::RestartGuard,
+        session::{ChannelGuard, Response, ServerInfo, Session},
+        transport::{
+            replica::Replica,
+            subscribers::{ChannelKind, Subscriber},
+        },
+    },
     error::{self, Broken, Failure},
-    notice,
     protocol::{
         command::Command,
-        request::{Order, Request},
+        request::{Admission, Order, Request},
         script::{EvalSupport, Form},
     },
 };
 
-/// The connection of one runtime.
-#[derive(Debug, Default)]
-pub(super) struct ConnectionManager {
-    session: Mutex<Option<Arc<Session>>>,
-    /// The callers waiting for a connection, in first-poll order.
-    queue: ConnectQueue,
-    backoff: Mutex<Backoff>,
-    pub(super) demoted: Demoted,
-}
-
-impl ConnectionManager {
-    /// Returns whether the manager is connected or connecting.
-    pub(super) fn is_alive(&self) -> bool {
-        let attempt = self.backoff().attempt.as_ref().is_some_and(|a| a.has_changed().is_ok());
-        self.live().is_some() || attempt
-    }
-
-    /// Drops the connection.
-    pub(super) fn abandon(&self) {
-        self.demoted.forget();
-        if let Some(session) = self.slot().take() {
-            session.retire();
-        }
-    }
-
-    fn live(&self) -> Option<Arc<Session>> {
-        let mut slot = self.slot();
-        // Drop an abandoned connection, so that its subscriptions end.
-        let ended = slot.take_if(|session| session.has_ended());
-        let live = slot.as_ref().map(Arc::clone);
-        drop((slot, ended));
-        live
-    }
-
-    fn slot(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn backoff(&self) -> MutexGuard<'_, Backoff> {
-        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits for the attempt that runs, or starts one.
-    async fn connect(self: &Arc<Self>, target: &Arc<Target>) -> Dialled {
-        let mut attempt = self.attempt(target);
-        let ended =
-            || Err(error::unreachable(&target.at, "the connection's runtime has shut down"));
-        match attempt.wait_for(Option::is_some).await {
-            Ok(result) => result.clone().unwrap_or_else(ended),
-            Err(_) => {
-                self.backoff().attempt = None;
-                ended()
-            }
-        }
-    }
-
-    fn attempt(
-        self: &Arc<Self>,
-        target: &Arc<Target>,
-    ) -> rt::sync::watch::Receiver<Option<Dialled>> {
-        let mut backoff = self.backoff();
-        if let Some(attempt) = &backoff.attempt {
-            return attempt.clone();
-        }
-        let (sender, receiver) = rt::sync::watch::channel(None);
-        backoff.attempt = Some(receiver.clone());
-        let pause = backoff.not_before.saturating_since(rt::boottime_now());
-        drop(backoff);
-        let (manager, target) = (Arc::clone(self), Arc::clone(target));
-        // Outside a runtime the sender is dropped, which the receiver reports.
-        rt::try_spawn(async move {
-            if !pause.is_zero() {
-                rt::sleep(pause).await;
-            }
-            let result = match manager.live().filter(|session| session.needs_check()) {
-                Some(idle) => Box::pin(idle.check_or_replace(&target, &manager.demoted)).await,
-                None => Session::dial(&target, &manager.demoted).await,
-            };
-            let session = result.as_ref().ok().map(Arc::clone);
-            let mut load_info = session.as_ref().map(|session| Box::pin(session.load_info()));
-            // Send `INFO` before any caller can use the connection.
-            let info_loaded = match &mut load_info {
-                Some(load_info) => once(load_info).await.is_some(),
-                None => true,
-            };
-            manager.settle(&result);
-            let result = result.map_err(|failure| target.router.explain(failure));
-            // All callers may have been cancelled.
-            let _ = sender.send(Some(result));
-            if let Some(load_info) = load_info.filter(|_| !info_loaded) {
-                load_info.await;
-            }
-            if let Some(session) = session {
-                manager.info_loaded(&session, &target.at);
-            }
-        });
-        receiver
-    }
-
-    fn settle(&self, result: &Dialled) {
-        let mut backoff = self.backoff();
-        backoff.attempt = None;
-        match result {
-            Ok(session) => *self.slot() = Some(Arc::clone(session)),
-            Err(failure) => backoff.failed(failure.clone()),
-        }
-    }
-
-    /// Warns of an unsafe server. Resets the backoff unless the server is a replica, which would
-    /// cause a tight reconnect loop.
-    fn info_loaded(&self, session: &Session, at: &str) {
-        if session.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
-            notice::once(at, notice::GARNET);
-        }
-        let mut backoff = self.backoff();
-        match session.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
-            Some(replica) => backoff.failed(replica.refusal(at)),
-            None => backoff.succeeded(),
-        }
-    }
-}
-
 /// Tracks one call's progress, so that a timeout can report whether the request was sent.
 #[derive(Debug)]
-pub(crate) struct Call<'a> {
+pub(super) struct Call<'a> {
     manager: Arc<ConnectionManager>,
     target: &'a Arc<Target>,
     progress: Mutex<Progress>,
@@ -169,12 +44,6 @@ struct Progress {
     was_sent: bool,
 }
 
-impl std::fmt::Debug for Target {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.at)
-    }
-}
-
 /// A command that is ready to send. `by_text` is set if it uses `EVAL`.
 pub(super) struct Prepared<'q> {
     pub(super) session: Arc<Session>,
@@ -183,7 +52,7 @@ pub(super) struct Prepared<'q> {
 }
 
 /// The raw result of a request that was sent.
-pub(crate) struct Received {
+pub(super) struct Received {
     pub(super) session: Arc<Session>,
     pub(super) by_text: bool,
     pub(super) reply: Result<Value, Broken>,
@@ -204,18 +73,13 @@ impl<'a> Call<'a> {
     }
 
     /// The server's name in messages.
-    pub(crate) fn at(&self) -> &str {
-        &self.target.at
-    }
-
-    /// The restart guard, if one is configured.
-    pub(super) fn guard(&self) -> Option<&'a RestartGuard> {
-        self.target.guard.as_ref()
+    pub(super) fn at(&self) -> &str {
+        &self.target.server.at
     }
 
     /// Which script commands the server allows.
-    pub(crate) fn allowed(&self) -> &EvalSupport {
-        &self.target.allowed
+    pub(super) fn allowed(&self) -> &EvalSupport {
+        &self.target.server.allowed
     }
 
     /// Registers a subscriber on the connection that just confirmed the subscription.
@@ -230,7 +94,7 @@ impl<'a> Call<'a> {
     }
 
     /// Abandons all connections, because the last request reached the wrong server.
-    pub(crate) fn retire(&self) {
+    pub(super) fn retire(&self) {
         let session = self.progress().session.clone();
         if let Some(session) = session {
             session.retire();
@@ -364,8 +228,26 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Returns whether the request can be sent on this session without further checks.
+    fn is_admitted(&self, session: &Session, request: &mut Request) -> bool {
+        self.guard_for(request).is_none_or(|guard| guard.admits_now(session, request))
+    }
+
+    /// Waits until the restart guard admits the request. On error, the request was not sent.
+    async fn admit(&self, session: &Arc<Session>, request: &mut Request) -> Result<(), Failure> {
+        let Some(guard) = self.guard_for(request) else { return Ok(()) };
+        // A timeout here must count against the connection like that of any request.
+        self.wait_on(session);
+        guard.admit(session, request, self.at(), || self.retire()).await
+    }
+
+    /// Returns the restart guard if one is configured and the request must pass it.
+    fn guard_for(&self, request: &Request) -> Option<&'a RestartGuard> {
+        self.target.guard.as_ref().filter(|_| request.admission != Admission::Any)
+    }
+
     /// Records that the call waits on this connection, although its request is still unsent.
-    pub(super) fn wait_on(&self, session: &Arc<Session>) {
+    fn wait_on(&self, session: &Arc<Session>) {
         let mut progress = self.progress();
         progress.sent_when_suspect = session.is_suspect();
         progress.session = Some(Arc::clone(session));
@@ -435,7 +317,7 @@ impl<'a> Call<'a> {
         {
             return error;
         }
-        let timeout = match (progress.was_sent, &self.target.url.tls) {
+        let timeout = match (progress.was_sent, &self.target.server.url.tls) {
             (false, Some(_)) => tls::overdue(self.at()),
             (was_sent, _) => error::overdue(self.at(), was_sent),
         };

@@ -25,7 +25,7 @@ impl CompareAndDelete {
     }
 
     /// Infers support from the version in `INFO`.
-    pub(super) fn learn(&self, info: &Value) {
+    pub(crate) fn learn(&self, info: &Value) {
         let text = match info {
             Value::BulkString(bytes) => std::str::from_utf8(bytes).unwrap_or_default(),
             Value::SimpleString(text) | Value::VerbatimString { text, .. } => text,

@@ -6,8 +6,8 @@ use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{StoreErrorKind, rt};
 use redis::Value;
 
-use super::replica::Replica;
 use crate::{
+    connection::transport::replica::Replica,
     error::{self, Failure},
     eviction,
     protocol::{
@@ -25,7 +25,7 @@ pub(crate) struct ServerInfo {
     /// The replication state, if the server is a replica.
     pub(crate) replica: Option<Replica>,
     /// The server reports the primary role.
-    pub(super) is_primary: bool,
+    pub(crate) is_primary: bool,
     /// The server is a cluster node, but was addressed as a standalone server.
     pub(super) is_misplaced: bool,
     /// The server is a Sentinel, which stores no data.
@@ -38,7 +38,7 @@ pub(crate) struct ServerInfo {
     /// When the reply arrived.
     pub(crate) received_at: Moment,
     /// `INFO` failed, so nothing is known about the server.
-    pub(super) has_failed: bool,
+    pub(crate) has_failed: bool,
     /// The ACL denies `INFO`.
     pub(crate) is_denied: bool,
     /// The eviction policy, if it can remove a held lock.
@@ -122,33 +122,33 @@ impl ServerInfo {
     }
 
     /// Whether the server can be used.
-    pub(super) fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         self.too_old.is_none() && self.replica.is_none() && !self.is_misplaced && !self.is_sentinel
     }
 
     /// Returns whether an otherwise unusable server may handle this request. That covers topology
     /// queries, and the release of a lock acquired before the server was known to be a cluster
     /// node.
-    pub(super) fn is_enough_for(&self, request: &Request) -> bool {
+    pub(crate) fn is_enough_for(&self, request: &Request) -> bool {
         let is_release = self.is_misplaced && request.order == Order::Behind;
         let is_trusted = request.trust == Trust::AnyRole;
         self.too_old.is_none() && (is_trusted || is_release && self.replica.is_none())
     }
 
     /// Returns whether the server is a cluster replica, which redirects every request with a key.
-    pub(super) fn may_redirect(&self, request: &Request) -> bool {
+    pub(crate) fn may_redirect(&self, request: &Request) -> bool {
         let is_of_a_slot = matches!(request.route, Route::Slot(_));
         is_of_a_slot && self.replica.is_some() && self.too_old.is_none() && !self.is_misplaced
     }
 
     /// Returns the replication state if the server is a replica whose reply must be discarded.
-    pub(super) fn untrusted_replica(&self, request: &Request) -> Option<&Replica> {
+    pub(crate) fn untrusted_replica(&self, request: &Request) -> Option<&Replica> {
         let replica = self.replica.as_ref()?;
         (!self.is_misplaced && !self.is_enough_for(request)).then_some(replica)
     }
 
     /// Returns the error for an unusable server.
-    pub(super) fn refusal(&self, at: &str) -> Option<Failure> {
+    pub(crate) fn refusal(&self, at: &str) -> Option<Failure> {
         if self.is_misplaced {
             return Some(error::in_a_cluster(at));
         }

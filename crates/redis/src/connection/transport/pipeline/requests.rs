@@ -15,7 +15,7 @@ use super::{
     expected::Expected,
 };
 use crate::{
-    connection::stream::Writer,
+    connection::transport::stream::Writer,
     error::Broken,
     protocol::{
         batching::{BatchEntry, Batching},

@@ -35,10 +35,10 @@ use super::{stream::Stream, subscribers::Subscribers};
 use crate::{error::Broken, protocol::command::Command};
 
 /// The callers' handle to a connection.
-pub(super) struct Pipeline(Arc<Shared>);
+pub(crate) struct Pipeline(Arc<Shared>);
 
 /// A future for a reply. Dropping it does not withdraw the request.
-pub(super) struct PendingReply<'a> {
+pub(crate) struct PendingReply<'a> {
     pipeline: &'a Pipeline,
     stage: Stage,
 }
@@ -56,7 +56,7 @@ impl Pipeline {
     const UNANSWERED_MAX: usize = 1 << 17;
 
     /// Spawns the I/O task, which reports push messages and its own end to `subscribers`.
-    pub(super) fn new(stream: Stream, subscribers: Arc<Subscribers>) -> Self {
+    pub(crate) fn new(stream: Stream, subscribers: Arc<Subscribers>) -> Self {
         let (reader, writer) = stream.split();
         let shared = Arc::<Shared>::default();
         shared.state().writer = Some(writer);
@@ -67,17 +67,17 @@ impl Pipeline {
     }
 
     /// Sends a request.
-    pub(super) fn send(&self, request: &Command) -> PendingReply<'_> {
+    pub(crate) fn send(&self, request: &Command) -> PendingReply<'_> {
         self.begin(request, None, false)
     }
 
     /// Sends a request that fails with [`Broken::Overdue`] at `due`.
-    pub(super) fn send_until(&self, request: &Command, due: Moment) -> PendingReply<'_> {
+    pub(crate) fn send_until(&self, request: &Command, due: Moment) -> PendingReply<'_> {
         self.begin(request, Some(due), false)
     }
 
     /// Submits a command directly after an `ASKING`.
-    pub(super) fn send_asking(&self, request: &Command) -> PendingReply<'_> {
+    pub(crate) fn send_asking(&self, request: &Command) -> PendingReply<'_> {
         self.begin(request, None, true)
     }
 
@@ -104,27 +104,27 @@ impl Pipeline {
     }
 
     /// Returns when data last arrived.
-    pub(super) fn last_read(&self) -> Moment {
+    pub(crate) fn last_read(&self) -> Moment {
         Moment::from_nanos(self.0.last_read.load(Ordering::Relaxed))
     }
 
     /// Returns whether every request has been answered.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.0.state().is_idle()
     }
 
     /// Returns whether the connection is closed or abandoned.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.0.has_ended.load(Ordering::Acquire)
     }
 
     /// Marks the connection as unusable. Requests already sent may still get their replies.
-    pub(super) fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         self.0.has_ended.store(true, Ordering::Release);
     }
 
     /// Closes the connection and fails every request that has no reply yet.
-    pub(super) fn abort(&self, cause: &str) {
+    pub(crate) fn abort(&self, cause: &str) {
         self.0.end(Broken::Ended(cause.to_owned()));
         self.stop_task();
     }

@@ -1,19 +1,16 @@
 //! Dispatches a connection's Pub/Sub messages to its subscribers.
 //!
 //! A subscriber is added once `SUBSCRIBE` is confirmed. Its channel is not advertised earlier, so
-//! no message is missed. The connection's I/O task delivers the messages. Removing a subscriber
-//! sends `UNSUBSCRIBE`; closing or abandoning the connection reports each one broken once.
+//! no message is missed. The connection's I/O task delivers the messages. Closing or
+//! abandoning the connection reports each subscription as broken once.
 
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use redis::{PushKind, Value};
-
-use super::session::Session;
-use crate::protocol::command::Command;
 
 /// The two kinds of channels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,21 +22,21 @@ pub(crate) enum ChannelKind {
 }
 
 impl ChannelKind {
-    pub(super) const fn publish(self) -> &'static str {
+    pub(crate) const fn publish(self) -> &'static str {
         match self {
             Self::Usual => "PUBLISH",
             Self::Sharded => "SPUBLISH",
         }
     }
 
-    pub(super) const fn subscribe(self) -> &'static str {
+    pub(crate) const fn subscribe(self) -> &'static str {
         match self {
             Self::Usual => "SUBSCRIBE",
             Self::Sharded => "SSUBSCRIBE",
         }
     }
 
-    const fn unsubscribe(self) -> &'static str {
+    pub(crate) const fn unsubscribe(self) -> &'static str {
         match self {
             Self::Usual => "UNSUBSCRIBE",
             Self::Sharded => "SUNSUBSCRIBE",
@@ -58,7 +55,7 @@ pub(crate) trait Subscriber: Send + Sync + 'static {
 type Listening = HashMap<Vec<u8>, Arc<dyn Subscriber>>;
 
 /// A connection's subscribers, or `None` once it has ended.
-pub(super) struct Subscribers(Mutex<Option<Listening>>);
+pub(crate) struct Subscribers(Mutex<Option<Listening>>);
 
 impl Default for Subscribers {
     fn default() -> Self {
@@ -68,7 +65,7 @@ impl Default for Subscribers {
 
 impl Subscribers {
     /// Adds a subscriber. Returns `false` if the connection has ended.
-    pub(super) fn add(&self, channel: Vec<u8>, subscriber: Arc<dyn Subscriber>) -> bool {
+    pub(crate) fn add(&self, channel: Vec<u8>, subscriber: Arc<dyn Subscriber>) -> bool {
         match &mut *self.listening() {
             Some(listening) => {
                 listening.insert(channel, subscriber);
@@ -78,17 +75,17 @@ impl Subscribers {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.listening().as_ref().is_none_or(HashMap::is_empty)
     }
 
     /// Removes a subscriber and returns whether it existed.
-    fn remove(&self, channel: &[u8]) -> bool {
+    pub(crate) fn remove(&self, channel: &[u8]) -> bool {
         self.listening().as_mut().is_some_and(|listening| listening.remove(channel).is_some())
     }
 
     /// Reports every subscription as broken, once.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         let listening = self.listening().take();
         for subscriber in listening.into_iter().flat_map(HashMap::into_values) {
             subscriber.broken();
@@ -96,7 +93,7 @@ impl Subscribers {
     }
 
     /// Handles a push message.
-    pub(super) fn push(&self, kind: &PushKind, data: &[Value]) {
+    pub(crate) fn push(&self, kind: &PushKind, data: &[Value]) {
         match (kind, data) {
             (
                 PushKind::Message | PushKind::SMessage,
@@ -131,55 +128,5 @@ impl fmt::Debug for Subscribers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let listening = self.listening().as_ref().map(HashMap::len);
         f.debug_struct("Subscribers").field("listening", &listening).finish()
-    }
-}
-
-/// Unsubscribes on drop. The reference is weak so that an abandoned connection closes and stops
-/// counting as a subscriber.
-#[derive(Debug)]
-pub(crate) struct ChannelGuard {
-    kind: ChannelKind,
-    session: Weak<Session>,
-    channel: Vec<u8>,
-}
-
-impl ChannelGuard {
-    /// Registers a confirmed subscription. Returns `None` if the connection has since ended.
-    pub(super) fn new(
-        session: &Arc<Session>,
-        kind: ChannelKind,
-        channel: &[u8],
-        subscriber: Arc<dyn Subscriber>,
-    ) -> Option<Self> {
-        session.start_heartbeat();
-        let added = session.subscribers().add(channel.to_vec(), subscriber);
-        added.then(|| Self { kind, session: Arc::downgrade(session), channel: channel.to_vec() })
-    }
-}
-
-impl ChannelGuard {
-    /// Unsubscribes and waits for confirmation, so that the channel can be subscribed again.
-    pub(crate) async fn end(self) {
-        let Some(session) = self.session.upgrade() else { return };
-        if session.subscribers().remove(&self.channel) {
-            let _ = session.send(&self.unsubscribe()).await;
-        }
-    }
-
-    fn unsubscribe(&self) -> Command {
-        let mut command = Command::with_capacity(2, 64);
-        command.arg(self.kind.unsubscribe()).arg(&self.channel[..]);
-        command
-    }
-}
-
-impl Drop for ChannelGuard {
-    fn drop(&mut self) {
-        let Some(session) = self.session.upgrade() else { return };
-        if !session.subscribers().remove(&self.channel) {
-            return;
-        }
-        // The command is submitted even though its reply is discarded.
-        drop(session.send(&self.unsubscribe()));
     }
 }

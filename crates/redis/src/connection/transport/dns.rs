@@ -28,15 +28,15 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// The addresses of an endpoint. A Unix socket has none.
 #[derive(Default)]
-pub(super) struct Resolved {
-    pub(super) addresses: Vec<SocketAddr>,
+pub(crate) struct Resolved {
+    pub(crate) addresses: Vec<SocketAddr>,
     /// The lookup that has yet to confirm the addresses, if they are stale.
     unconfirmed: Option<HostLookup>,
 }
 
 impl Resolved {
     /// Completes if the addresses were stale and the host turns out to have none of them.
-    pub(super) async fn moved(&self) {
+    pub(crate) async fn moved(&self) {
         let is_used = |new: &SocketAddr| self.addresses.iter().any(|old| old.ip() == new.ip());
         while let Some(lookup) = &self.unconfirmed {
             match lookup.fresh().await {
@@ -49,7 +49,7 @@ impl Resolved {
     }
 }
 
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     endpoint: &Endpoint,
     network: &Network,
     at: &str,
@@ -79,7 +79,7 @@ pub(super) async fn resolve(
 
 /// Returns a host of `endpoint` whose first lookup is running, with `true`. Otherwise returns a host
 /// with `false` if none of them has ever resolved.
-pub(super) fn unresolved<'e>(endpoint: &'e Endpoint, network: &Network) -> Option<(&'e str, bool)> {
+pub(crate) fn unresolved<'e>(endpoint: &'e Endpoint, network: &Network) -> Option<(&'e str, bool)> {
     let names: Vec<_> = names(endpoint, network).collect();
     if let Some((host, _)) = names.iter().find(|(_, lookup)| lookup.is_starting()) {
         return Some((host, true));
@@ -90,7 +90,7 @@ pub(super) fn unresolved<'e>(endpoint: &'e Endpoint, network: &Network) -> Optio
 }
 
 /// Returns the hosts of a server or its Sentinels that need a lookup.
-pub(super) fn names<'e>(
+pub(crate) fn names<'e>(
     endpoint: &'e Endpoint,
     network: &Network,
 ) -> impl Iterator<Item = (&'e str, HostLookup)> {

@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::session::Session;
-use crate::error::Failure;
+use crate::{connection::session::Session, error::Failure};
 
 /// The result of a connection attempt.
 pub(super) type Dialled = Result<Arc<Session>, Failure>;

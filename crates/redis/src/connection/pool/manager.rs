@@ -1,0 +1,138 @@
+//! Keeps one runtime's session open: queues callers, spawns the connect task and backs off.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fencelock_store::rt;
+
+use super::{
+    backoff::{Backoff, Dialled},
+    connect_queue::ConnectQueue,
+    target::Target,
+};
+use crate::{
+    connection::{failover::Demoted, session::Session},
+    error, notice,
+};
+
+/// The session of one runtime, which is replaced whenever it ends.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionManager {
+    session: Mutex<Option<Arc<Session>>>,
+    /// The callers waiting for a connection, in first-poll order.
+    pub(super) queue: ConnectQueue,
+    backoff: Mutex<Backoff>,
+    pub(super) demoted: Demoted,
+}
+
+impl ConnectionManager {
+    /// Returns whether the manager is connected or connecting.
+    pub(super) fn is_alive(&self) -> bool {
+        let attempt = self.backoff().attempt.as_ref().is_some_and(|a| a.has_changed().is_ok());
+        self.live().is_some() || attempt
+    }
+
+    /// Drops the connection.
+    pub(super) fn abandon(&self) {
+        self.demoted.forget();
+        if let Some(session) = self.slot().take() {
+            session.retire();
+        }
+    }
+
+    pub(super) fn live(&self) -> Option<Arc<Session>> {
+        let mut slot = self.slot();
+        // Drop an abandoned connection, so that its subscriptions end.
+        let ended = slot.take_if(|session| session.has_ended());
+        let live = slot.as_ref().map(Arc::clone);
+        drop((slot, ended));
+        live
+    }
+
+    fn slot(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the attempt that runs, or starts one.
+    pub(super) async fn connect(self: &Arc<Self>, target: &Arc<Target>) -> Dialled {
+        let mut attempt = self.attempt(target);
+        let ended =
+            || Err(error::unreachable(&target.server.at, "the connection's runtime has shut down"));
+        match attempt.wait_for(Option::is_some).await {
+            Ok(result) => result.clone().unwrap_or_else(ended),
+            Err(_) => {
+                self.backoff().attempt = None;
+                ended()
+            }
+        }
+    }
+
+    fn attempt(
+        self: &Arc<Self>,
+        target: &Arc<Target>,
+    ) -> rt::sync::watch::Receiver<Option<Dialled>> {
+        let mut backoff = self.backoff();
+        if let Some(attempt) = &backoff.attempt {
+            return attempt.clone();
+        }
+        let (sender, receiver) = rt::sync::watch::channel(None);
+        backoff.attempt = Some(receiver.clone());
+        let pause = backoff.not_before.saturating_since(rt::boottime_now());
+        drop(backoff);
+        let (manager, target) = (Arc::clone(self), Arc::clone(target));
+        // Outside a runtime the sender is dropped, which the receiver reports.
+        rt::try_spawn(async move {
+            if !pause.is_zero() {
+                rt::sleep(pause).await;
+            }
+            let dial = || target.dial(&manager.demoted);
+            let result = match manager.live().filter(|session| session.needs_check()) {
+                Some(idle) => Box::pin(idle.check_or_replace(dial)).await,
+                None => dial().await,
+            };
+            let session = result.as_ref().ok().map(Arc::clone);
+            let mut load_info = session.as_ref().map(|session| Box::pin(session.load_info()));
+            // Send `INFO` before any caller can use the connection.
+            let info_loaded = match &mut load_info {
+                Some(load_info) => rt::once(load_info.as_mut()).await.is_some(),
+                None => true,
+            };
+            manager.settle(&result);
+            let result = result.map_err(|failure| target.router.explain(failure));
+            // All callers may have been cancelled.
+            let _ = sender.send(Some(result));
+            if let Some(load_info) = load_info.filter(|_| !info_loaded) {
+                load_info.await;
+            }
+            if let Some(session) = session {
+                manager.info_loaded(&session, &target.server.at);
+            }
+        });
+        receiver
+    }
+
+    fn settle(&self, result: &Dialled) {
+        let mut backoff = self.backoff();
+        backoff.attempt = None;
+        match result {
+            Ok(session) => *self.slot() = Some(Arc::clone(session)),
+            Err(failure) => backoff.failed(failure.clone()),
+        }
+    }
+
+    /// Warns of an unsafe server. Resets the backoff unless the server is a replica, which would
+    /// cause a tight reconnect loop.
+    fn info_loaded(&self, session: &Session, at: &str) {
+        if session.known_server_info().is_some_and(|server_info| server_info.is_garnet) {
+            notice::once(at, notice::GARNET);
+        }
+        let mut backoff = self.backoff();
+        match session.known_server_info().and_then(|server_info| server_info.replica.as_ref()) {
+            Some(replica) => backoff.failed(replica.refusal(at)),
+            None => backoff.succeeded(),
+        }
+    }
+}

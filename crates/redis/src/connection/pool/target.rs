@@ -1,0 +1,114 @@
+//! Opens sessions with a pool's current server, and explains why none is open yet.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use fencelock_store::{StoreError, StoreErrorKind, rt};
+
+use crate::{
+    config::url::Endpoint,
+    connection::{
+        failover::{Demoted, Router},
+        restart_guard::RestartGuard,
+        session::{Role, Server, Session},
+        transport::dns,
+    },
+    error::{self, Failure},
+};
+
+/// The state shared by all connection managers of a pool.
+pub(super) struct Target {
+    pub(super) server: Server,
+    pub(super) router: Arc<Router>,
+    /// The endpoint of the latest connection attempt.
+    dialled: Mutex<Endpoint>,
+    /// The restart guard, if one is configured.
+    pub(super) guard: Option<RestartGuard>,
+}
+
+impl Target {
+    pub(super) fn new(server: Server, guard: Option<RestartGuard>) -> Self {
+        let router = Arc::new(Router::new(&server.url));
+        let dialled = Mutex::new(server.url.endpoint.clone());
+        Self { server, router, dialled, guard }
+    }
+
+    /// Opens a session with the server that the router chooses, and verifies the server's role.
+    pub(super) async fn dial(&self, demoted: &Demoted) -> Result<Arc<Session>, Failure> {
+        let server = &self.server;
+        let destination = self.router.destination(&server.url, &server.at).await?;
+        let endpoint = &destination.endpoint;
+        self.dialled().clone_from(endpoint);
+        let default = self.router.dial_within(Session::DIAL_WITHIN);
+        let limit = server.url.network.dial_timeout.unwrap_or(default);
+        // With Sentinel, a retry may be directed to a working server.
+        let named = |failure: Failure| Failure {
+            retire: failure.retire || self.router.must_be_primary(),
+            ..failure
+        };
+        demoted.check(endpoint, server).await.map_err(named)?;
+        let (session, is_replica) =
+            Session::connect(server, endpoint, limit).await.map_err(named)?;
+        // A cluster's replica supplies slot maps and redirections.
+        if is_replica && server.role == Role::Standalone {
+            rt::timeout(limit, session.load_info()).await;
+            if let Some(refusal) = session.replica_refusal(&server.at) {
+                demoted.keep(session, endpoint.clone(), refusal.clone());
+                return Err(named(refusal));
+            }
+        }
+        demoted.forget();
+        if self.router.must_be_primary() {
+            let reported = rt::timeout(limit, session.verify_primary(&server.at)).await;
+            reported
+                .unwrap_or_else(|| Err(error::unreachable(&server.at, "timed out")))
+                .map_err(named)?;
+        }
+        self.router.take(&destination, &session, &server.at).map_err(|failure| {
+            // Do not retry once the store is closed.
+            if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
+        })?;
+        Ok(session)
+    }
+
+    fn dialled(&self) -> MutexGuard<'_, Endpoint> {
+        self.dialled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Explains a timeout if the server's address or the credentials are still unknown.
+    pub(super) fn missing_prerequisite(&self) -> Option<StoreError> {
+        let dialled = self.dialled().clone();
+        // One Sentinel with an address is enough to proceed.
+        let is_needless = matches!(dialled, Endpoint::Sentinels(_)) && self.router.has_reports();
+        let unresolved =
+            dns::unresolved(&dialled, &self.server.url.network).filter(|_| !is_needless);
+        let (step, is_starting) = match unresolved {
+            Some((host, is_starting)) => (format!("the DNS lookup of {host}"), is_starting),
+            None => {
+                let lookup = self.server.url.provider.as_ref()?.lookup();
+                lookup.is_starting().then(|| ("the credentials provider".to_owned(), true))?
+            }
+        };
+        let message =
+            format!("{} could not be reached in time: {step} has no result yet", self.server.at);
+        let error = StoreError::unavailable(message);
+        Some(if is_starting { error.pending() } else { error })
+    }
+
+    /// Returns whether a slow first DNS lookup or credentials fetch has only just ended.
+    pub(super) fn has_just_started(&self) -> bool {
+        let dialled = self.dialled().clone();
+        let hosts = [&self.server.url.endpoint, &dialled]
+            .map(|it| dns::names(it, &self.server.url.network));
+        hosts.into_iter().flatten().any(|(_, lookup)| lookup.has_just_started())
+            || self.server.url.provider.as_ref().is_some_and(|it| it.lookup().has_just_started())
+    }
+}
+
+impl fmt::Debug for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.server.at)
+    }
+}

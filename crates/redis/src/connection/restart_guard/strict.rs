@@ -1,0 +1,64 @@
+//! The client's side of the strict guard, which `scripts/native/boot.lua` enforces in the server.
+
+use std::sync::LazyLock;
+
+use fencelock_core::LockName;
+use fencelock_store::{Outcome, StoreError};
+
+use super::{RestartGuard, round_up};
+use crate::{
+    connection::session::Response,
+    error::Failure,
+    keys::KeyMapping,
+    protocol::{command::ttl_digits, reply::Fields, request::Request, script::Script},
+};
+
+impl RestartGuard {
+    /// Builds a script call with the marker as its last key.
+    pub(crate) fn call_with_marker<'n>(
+        &self,
+        script: &'static LazyLock<Script>,
+        mapping: &KeyMapping,
+        names: impl Iterator<Item = &'n LockName> + Clone,
+        sizes: (usize, usize),
+    ) -> Request {
+        let keys = names.clone().count() + 1;
+        let mut request = Request::script(script, keys, (keys + sizes.0 + 2, sizes.1));
+        let mut key = Vec::new();
+        for name in names {
+            mapping.write(name, &mut key);
+            request.arg(&key);
+        }
+        request.arg(&self.marker);
+        request
+    }
+
+    /// Appends the maximum TTL to a call. Only the run ID may follow it.
+    pub(crate) fn push_max_ttl(&self, request: &mut Request) {
+        request.arg(&ttl_digits(self.max_ttl));
+    }
+
+    /// Returns the error if a strict script refused the call.
+    pub(crate) fn refusal(&self, response: &Response, at: &str) -> Option<StoreError> {
+        let mut fields = Fields::new(&response.value).ok()?;
+        let (now, letter) = (fields.time().ok()?, fields.letter().ok()?);
+        match letter {
+            b'z' => {
+                let left = fields.time().ok()?.saturating_since(now);
+                let what = format!(
+                    "{at} restarted, lost its data or had an invalid `!boot` key, and can grant \
+                     locks in {} s",
+                    round_up(left)
+                );
+                let outcome = if response.resent { Outcome::Unknown } else { Outcome::NotDone };
+                Some(Failure { outcome, ..self.quarantined(at, &what) }.into())
+            }
+            b'm' => Some(StoreError::unsupported(format!(
+                "the ttl is more than the {:?} that {at} was initialised for; shorten it, or \
+                 raise the maximum with `fencelock init --max-ttl`",
+                fields.millis().ok()?
+            ))),
+            _ => None,
+        }
+    }
+}

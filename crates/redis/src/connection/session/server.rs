@@ -1,0 +1,61 @@
+//! The settings of a server, and what its sessions have learned about it.
+
+use std::sync::Arc;
+
+use fencelock_store::StoreError;
+
+use super::CompareAndDelete;
+use crate::{
+    config::url::{Endpoint, RedisUrl},
+    connection::transport::handshake,
+    protocol::script::{EvalSupport, Script},
+};
+
+/// A server's role in the deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The server, or its promoted replica, stores all locks.
+    Standalone,
+    /// The server stores the locks of some slots.
+    ClusterNode,
+}
+
+/// The settings and capabilities shared by all sessions with a server.
+pub(crate) struct Server {
+    pub(crate) url: RedisUrl,
+    pub(crate) role: Role,
+    /// The server's name in messages.
+    pub(crate) at: String,
+    /// The scripts that each handshake looks for in the server's cache.
+    pub(super) scripts: Vec<&'static Script>,
+    /// Which script commands the server allows.
+    pub(crate) allowed: EvalSupport,
+    pub(crate) compare_and_delete: Arc<CompareAndDelete>,
+}
+
+impl Server {
+    /// Validates the settings without connecting.
+    pub(crate) fn new(
+        url: &RedisUrl,
+        role: Role,
+        scripts: &[&'static Script],
+    ) -> Result<Self, StoreError> {
+        let at = url.to_string();
+        // Report invalid settings before the first call.
+        match &url.endpoint {
+            Endpoint::Sentinels(service) => {
+                let sentinel = service.url(url, &service.sentinels[0]);
+                handshake::check(&sentinel, &sentinel.endpoint, &at)?;
+            }
+            endpoint => handshake::check(url, endpoint, &at)?,
+        }
+        Ok(Self {
+            url: url.clone(),
+            role,
+            at,
+            scripts: scripts.to_vec(),
+            allowed: EvalSupport::default(),
+            compare_and_delete: Arc::default(),
+        })
+    }
+}
