@@ -61,7 +61,7 @@ impl DialectOps for Symfony {
 }
 
 static ACQUIRE: LazyLock<Script> =
-    script!("symfony/members.lua", "acl.lua", "writable.lua", "symfony/acquire.lua");
+    script!("symfony/members.lua", WRITE_CHECKS, "symfony/acquire.lua");
 static HEAL: LazyLock<Script> = script!("symfony/members.lua", "acl.lua", "symfony/heal.lua");
 
 async fn acquire(

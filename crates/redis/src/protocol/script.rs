@@ -47,12 +47,13 @@ impl Script {
     }
 }
 
-/// Builds a static [`Script`] by concatenating files from `src/scripts`.
+/// Builds a static [`Script`] from files in `src/scripts` and [preludes](super::prelude).
 macro_rules! script {
-    ($($file:literal),+ $(,)?) => {
-        std::sync::LazyLock::new(|| $crate::protocol::script::Script::new(concat!($(
-            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/scripts/", $file))
-        ),+)))
+    ($($fragment:tt),+ $(,)?) => {
+        std::sync::LazyLock::new(|| {
+            use $crate::protocol::prelude::lua;
+            $crate::protocol::script::Script::new(lua!($($fragment),+))
+        })
     };
 }
 pub(crate) use script;

@@ -22,61 +22,25 @@ use crate::{
 };
 
 pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
+    UNGUARDED,
     "native/seize.lua",
     "native/take.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
+    ENQUEUE,
     "acl.lua",
-    "native/acquire.lua",
+    "native/acquire.lua"
 );
 pub(super) static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/rest.lua",
-    "native/clock.lua",
+    GUARDED_GRANT,
     "native/seize.lua",
     "native/take.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
+    ENQUEUE,
     "acl.lua",
-    "native/acquire.lua",
+    "native/acquire.lua"
 );
-static RETAKE: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "native/retake.lua",
-    "acl.lua",
-    "native/acquire.lua",
-);
-static RETAKE_STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/rest.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "native/retake.lua",
-    "acl.lua",
-    "native/acquire.lua",
-);
+static RETAKE: LazyLock<Script> =
+    script!(UNGUARDED, ENQUEUE, "native/retake.lua", "acl.lua", "native/acquire.lua");
+static RETAKE_STRICT: LazyLock<Script> =
+    script!(GUARDED_GRANT, ENQUEUE, "native/retake.lua", "acl.lua", "native/acquire.lua");
 
 pub(crate) async fn acquire(
     executor: &Executor,

@@ -11,28 +11,8 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "native/downgrade.lua",
-);
-static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "native/downgrade.lua",
-);
+static SCRIPT: LazyLock<Script> = script!(UNGUARDED, ENQUEUE, "native/downgrade.lua");
+static STRICT: LazyLock<Script> = script!(GUARDED, ENQUEUE, "native/downgrade.lua");
 
 pub(crate) async fn downgrade(
     executor: &Executor,

@@ -18,14 +18,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/exchange_token.lua",
-);
+static SCRIPT: LazyLock<Script> = script!("native/clock.lua", RECORDS, "native/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
     executor: &Executor,

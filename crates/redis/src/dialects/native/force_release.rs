@@ -14,26 +14,8 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/force_release.lua",
-);
-static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/force_release.lua",
-);
+static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/force_release.lua");
+static STRICT: LazyLock<Script> = script!(GUARDED, QUEUE, "native/force_release.lua");
 
 pub(crate) async fn force_release(
     executor: &Executor,

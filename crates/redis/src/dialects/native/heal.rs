@@ -14,15 +14,8 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "acl.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/heal.lua",
-);
+static SCRIPT: LazyLock<Script> =
+    script!("acl.lua", "native/clock.lua", RECORDS, "native/heal.lua");
 
 pub(crate) async fn heal(
     executor: &Executor,

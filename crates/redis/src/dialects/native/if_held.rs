@@ -14,39 +14,12 @@ use crate::{
     },
 };
 
-static REVOKE: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/if_held.lua",
-    "native/revoke.lua",
-);
-static RELEASE: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/if_held.lua",
-    "native/force_release.lua",
-);
-static STRICT_RELEASE: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/if_held.lua",
-    "native/force_release.lua",
-);
+static REVOKE: LazyLock<Script> =
+    script!(UNGUARDED, QUEUE, "native/if_held.lua", "native/revoke.lua");
+static RELEASE: LazyLock<Script> =
+    script!(UNGUARDED, QUEUE, "native/if_held.lua", "native/force_release.lua");
+static STRICT_RELEASE: LazyLock<Script> =
+    script!(GUARDED, QUEUE, "native/if_held.lua", "native/force_release.lua");
 
 pub(crate) async fn if_held(
     executor: &Executor,

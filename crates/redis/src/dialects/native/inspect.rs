@@ -17,13 +17,8 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/inspect.lua"
-);
+pub(super) static SCRIPT: LazyLock<Script> =
+    script!("native/clock.lua", READ_RECORDS, "native/inspect.lua");
 
 impl Inspect for Native {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

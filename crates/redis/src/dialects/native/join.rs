@@ -17,31 +17,10 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "acl.lua",
-    "native/join.lua",
-);
-pub(super) static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/rest.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/place.lua",
-    "acl.lua",
-    "native/join.lua",
-);
+pub(super) static SCRIPT: LazyLock<Script> =
+    script!(UNGUARDED, ENQUEUE, "acl.lua", "native/join.lua");
+pub(super) static STRICT: LazyLock<Script> =
+    script!(GUARDED_GRANT, ENQUEUE, "acl.lua", "native/join.lua");
 
 /// Acquires a lock in any non-exclusive mode.
 pub(super) async fn join(

@@ -14,14 +14,8 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/raise_fence.lua",
-);
+pub(super) static SCRIPT: LazyLock<Script> =
+    script!("native/clock.lua", RECORDS, "native/raise_fence.lua");
 
 pub(crate) async fn raise_fence(
     executor: &Executor,

@@ -15,30 +15,10 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/hand_back.lua",
-    "native/give.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/release.lua",
-);
-pub(super) static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/clock.lua",
-    "native/hand_back.lua",
-    "native/give.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/release.lua",
-);
+pub(super) static SCRIPT: LazyLock<Script> =
+    script!(UNGUARDED, "native/hand_back.lua", "native/give.lua", QUEUE, "native/release.lua");
+pub(super) static STRICT: LazyLock<Script> =
+    script!(GUARDED, "native/hand_back.lua", "native/give.lua", QUEUE, "native/release.lua");
 
 pub(crate) async fn release(
     executor: &Executor,

@@ -20,15 +20,8 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
-    "native/clock.lua",
-    "native/keep.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/renew.lua",
-);
+pub(super) static SCRIPT: LazyLock<Script> =
+    script!("native/clock.lua", "native/keep.lua", RECORDS, "native/renew.lua");
 
 pub(crate) async fn renew(
     executor: &Executor,

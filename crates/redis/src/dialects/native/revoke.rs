@@ -11,16 +11,7 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/revoke.lua",
-);
+static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/revoke.lua");
 
 pub(crate) async fn revoke(
     executor: &Executor,

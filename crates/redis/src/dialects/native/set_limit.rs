@@ -14,26 +14,8 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/set_limit.lua",
-);
-static STRICT: LazyLock<Script> = script!(
-    "native/boot.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/set_limit.lua",
-);
+static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/set_limit.lua");
+static STRICT: LazyLock<Script> = script!(GUARDED, QUEUE, "native/set_limit.lua");
 
 pub(crate) async fn set_limit(
     executor: &Executor,

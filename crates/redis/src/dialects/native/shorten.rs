@@ -14,16 +14,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
-    "native/never_rests.lua",
-    "native/clock.lua",
-    "native/record.lua",
-    "native/crowd.lua",
-    "native/shares.lua",
-    "native/crowd_changes.lua",
-    "native/line.lua",
-    "native/shorten.lua",
-);
+static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/shorten.lua");
 
 pub(crate) async fn shorten(
     executor: &Executor,

@@ -33,8 +33,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> =
-    script!("plain/is.lua", "acl.lua", "writable.lua", "plain/acquire.lua");
+static SCRIPT: LazyLock<Script> = script!("plain/is.lua", WRITE_CHECKS, "plain/acquire.lua");
 
 pub(crate) async fn acquire(
     format: &Format,

@@ -124,7 +124,7 @@ impl DialectOps for Fenced {
 }
 
 static ACQUIRE: LazyLock<Script> =
-    script!("fence.lua", "plain/is.lua", "acl.lua", "writable.lua", "plain/fenced/acquire.lua");
+    script!("fence.lua", "plain/is.lua", WRITE_CHECKS, "plain/fenced/acquire.lua");
 
 async fn acquire(
     fenced: &Fenced,
@@ -192,7 +192,7 @@ fn decode(
 }
 
 static EXCHANGE_TOKEN: LazyLock<Script> =
-    script!("fence.lua", "plain/is.lua", "plain/held.lua", "plain/fenced/exchange_token.lua");
+    script!("fence.lua", PLAIN_LEASE, "plain/fenced/exchange_token.lua");
 
 async fn exchange_token(
     fenced: &Fenced,

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-static RENEW: LazyLock<Script> = script!("plain/is.lua", "plain/held.lua", "plain/renew.lua");
+static RENEW: LazyLock<Script> = script!(PLAIN_LEASE, "plain/renew.lua");
 
 pub(crate) async fn renew(
     format: &Format,
@@ -58,7 +58,7 @@ pub(super) fn decode_renewal(
     }
 }
 
-static SHORTEN: LazyLock<Script> = script!("plain/is.lua", "plain/held.lua", "plain/shorten.lua");
+static SHORTEN: LazyLock<Script> = script!(PLAIN_LEASE, "plain/shorten.lua");
 
 pub(crate) async fn shorten(
     format: &Format,
@@ -72,8 +72,7 @@ pub(crate) async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> =
-    script!("plain/is.lua", "plain/held.lua", "plain/exchange_token.lua");
+static EXCHANGE_TOKEN: LazyLock<Script> = script!(PLAIN_LEASE, "plain/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
     format: &Format,

@@ -98,12 +98,8 @@ impl DialectOps for Permits {
     );
 }
 
-static ACQUIRE: LazyLock<Script> = script!(
-    "redisson/permits/permits.lua",
-    "acl.lua",
-    "writable.lua",
-    "redisson/permits/acquire.lua"
-);
+static ACQUIRE: LazyLock<Script> =
+    script!("redisson/permits/permits.lua", WRITE_CHECKS, "redisson/permits/acquire.lua");
 static SET_LIMIT: LazyLock<Script> =
     script!("redisson/permits/permits.lua", "acl.lua", "redisson/permits/set_limit.lua");
 
@@ -250,7 +246,7 @@ static FORCE: LazyLock<Script> = script!(
     "redisson/permits/permits.lua",
     "redisson/permits/look.lua",
     "acl.lua",
-    "redisson/permits/force_release.lua",
+    "redisson/permits/force_release.lua"
 );
 
 async fn release(

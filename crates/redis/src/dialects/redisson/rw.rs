@@ -92,8 +92,7 @@ impl DialectOps for Rw {
 }
 
 static ACQUIRE: LazyLock<Script> = script!(
-    "acl.lua",
-    "writable.lua",
+    WRITE_CHECKS,
     "redisson/is_lock.lua",
     "redisson/rw/readers.lua",
     "redisson/rw/acquire.lua"
@@ -156,8 +155,7 @@ async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreRe
     driver::heal(executor, call, request, by).await
 }
 
-static RENEW: LazyLock<Script> =
-    script!("redisson/is_lock.lua", "redisson/rw/held.lua", "redisson/rw/renew.lua");
+static RENEW: LazyLock<Script> = script!(REDISSON_RW_LEASE, "redisson/rw/renew.lua");
 
 async fn renew(
     executor: &Executor,
@@ -177,8 +175,7 @@ async fn renew(
     .await
 }
 
-static SHORTEN: LazyLock<Script> =
-    script!("redisson/is_lock.lua", "redisson/rw/held.lua", "acl.lua", "redisson/rw/shorten.lua");
+static SHORTEN: LazyLock<Script> = script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/shorten.lua");
 
 async fn shorten(
     executor: &Executor,
@@ -193,12 +190,8 @@ async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> = script!(
-    "redisson/is_lock.lua",
-    "redisson/rw/held.lua",
-    "acl.lua",
-    "redisson/rw/exchange_token.lua"
-);
+static EXCHANGE_TOKEN: LazyLock<Script> =
+    script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/exchange_token.lua");
 
 async fn exchange_token(
     executor: &Executor,
@@ -219,13 +212,8 @@ async fn exchange_token(
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
-static DOWNGRADE: LazyLock<Script> = script!(
-    "redisson/is_lock.lua",
-    "redisson/rw/held.lua",
-    "redisson/rw/free.lua",
-    "acl.lua",
-    "redisson/rw/downgrade.lua",
-);
+static DOWNGRADE: LazyLock<Script> =
+    script!(REDISSON_RW_LEASE, "redisson/rw/free.lua", "acl.lua", "redisson/rw/downgrade.lua");
 
 async fn downgrade(
     executor: &Executor,

@@ -28,8 +28,7 @@ use crate::{
 
 static ACQUIRE: LazyLock<Script> = script!(
     "redisson/lock/queue.lua",
-    "acl.lua",
-    "writable.lua",
+    WRITE_CHECKS,
     "redisson/is_lock.lua",
     "redisson/lock/fair_acquire.lua"
 );
@@ -39,7 +38,7 @@ static FORCE: LazyLock<Script> = script!(
     "redisson/lock/look.lua",
     "redisson/lock/queue.lua",
     "acl.lua",
-    "redisson/lock/fair_force.lua",
+    "redisson/lock/fair_force.lua"
 );
 
 /// How long a dead Fencelock waiter blocks the queue: three of its polling intervals.

@@ -22,13 +22,7 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static RENEW: LazyLock<Script> = script!(
-    "redisson/is_lock.lua",
-    "redisson/lock/held.lua",
-    "acl.lua",
-    "redisson/lock/holds.lua",
-    "redisson/lock/renew.lua"
-);
+static RENEW: LazyLock<Script> = script!(REDISSON_LEASE, "redisson/lock/renew.lua");
 
 pub(crate) async fn renew(
     _: &Lock,
@@ -54,13 +48,7 @@ pub(crate) async fn renew(
     .await
 }
 
-static SHORTEN: LazyLock<Script> = script!(
-    "redisson/is_lock.lua",
-    "redisson/lock/held.lua",
-    "acl.lua",
-    "redisson/lock/holds.lua",
-    "redisson/lock/shorten.lua"
-);
+static SHORTEN: LazyLock<Script> = script!(REDISSON_LEASE, "redisson/lock/shorten.lua");
 
 pub(crate) async fn shorten(
     _: &Lock,
@@ -78,14 +66,8 @@ pub(crate) async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> = script!(
-    "fence.lua",
-    "redisson/is_lock.lua",
-    "redisson/lock/held.lua",
-    "acl.lua",
-    "redisson/lock/holds.lua",
-    "redisson/lock/exchange_token.lua",
-);
+static EXCHANGE_TOKEN: LazyLock<Script> =
+    script!("fence.lua", REDISSON_LEASE, "redisson/lock/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
     lock: &Lock,

@@ -47,7 +47,7 @@ static FORCE_RELEASE: LazyLock<Script> = script!(
     "redisson/lock/free.lua",
     "acl.lua",
     "redisson/lock/holds.lua",
-    "redisson/lock/force_release.lua",
+    "redisson/lock/force_release.lua"
 );
 
 pub(crate) async fn force_release(
