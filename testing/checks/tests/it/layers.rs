@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "fuzz",
         ],
     ),
+    ("redis/connection", &["transport", "session", "restart_guard", "failover", "pool"]),
     (
         "fencelock",
         &[
