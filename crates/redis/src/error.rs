@@ -425,7 +425,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_refusal_of_the_server_has_its_kind_and_nothing_was_done() {
+    fn server_errors_map_to_their_kind_and_are_not_done() {
         use StoreErrorKind::{Config, Denied, Full, Unavailable};
         let table = [
             ("LOADING", "Redis is loading the dataset in memory", Unavailable),
@@ -467,13 +467,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_error_leaves_the_outcome_open() {
+    fn unknown_error_has_an_unknown_outcome() {
         let failure = from_server("ERR", "Protocol error: too big", "redis://h:1/0");
         assert_eq!((failure.kind, failure.outcome), (StoreErrorKind::Protocol, Outcome::Unknown));
     }
 
     #[test]
-    fn the_missing_right_is_named() {
+    fn missing_permission_is_named() {
         let describe = |text| from_server("NOPERM", text, "x").message;
         assert!(
             describe("User app has no permissions to run the 'eval' command").contains("+eval")

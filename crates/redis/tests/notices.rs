@@ -15,7 +15,7 @@ use fencelock_testkit::{Authority, FakeServer, RedisCluster, RedisServer, Replic
 use support::{Subscriber, queued_request, release, soon, store_at, take, token};
 use tracing::{Event, Metadata, field, span, subscriber::set_default};
 
-/// Keeps everything that is traced in this thread.
+/// Records every event that is traced on this thread.
 #[derive(Clone, Default)]
 struct Traced(Arc<Mutex<Vec<String>>>);
 
@@ -56,7 +56,7 @@ impl tracing::Subscriber for Traced {
 }
 
 #[test]
-fn a_password_that_leaves_the_machine_in_the_clear_is_warned_of_once() {
+fn cleartext_password_to_a_remote_host_warns_once() {
     let traced = Traced::default();
     let _guard = set_default(traced.clone());
     let build = |url: &str| {
@@ -66,11 +66,14 @@ fn a_password_that_leaves_the_machine_in_the_clear_is_warned_of_once() {
     for _ in 0..3 {
         let _store = build("redis://app:hunter2@redis.example.com/0");
     }
-    let said = traced.of("redis.example.com");
-    assert_eq!(said.len(), 1, "{said:?}");
-    assert!(said[0].contains("unencrypted") && said[0].contains("rediss://"), "{said:?}");
-    assert!(said[0].starts_with("WARN fencelock_redis::notice "), "{said:?}");
-    assert!(!said[0].contains("hunter2"), "{said:?}");
+    let warnings = traced.of("redis.example.com");
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(
+        warnings[0].contains("unencrypted") && warnings[0].contains("rediss://"),
+        "{warnings:?}"
+    );
+    assert!(warnings[0].starts_with("WARN fencelock_redis::notice "), "{warnings:?}");
+    assert!(!warnings[0].contains("hunter2"), "{warnings:?}");
     for silent in [
         "redis://app:hunter2@127.0.0.1:7/0",
         "redis://app@other.example.com/0",
@@ -83,7 +86,7 @@ fn a_password_that_leaves_the_machine_in_the_clear_is_warned_of_once() {
 }
 
 #[tokio::test]
-async fn messages_that_are_denied_are_warned_of_once_and_waiters_are_served_as_they_ask() {
+async fn denied_channels_warn_once_and_waiters_can_poll() {
     let traced = Traced::default();
     let _guard = set_default(traced.clone());
     let rules = "on >p resetchannels ~* +@all";
@@ -91,21 +94,21 @@ async fn messages_that_are_denied_are_warned_of_once_and_waiters_are_served_as_t
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     for _ in 0..3 {
         let result = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
-        let error = result.map(|_| ()).expect_err("it may not");
+        let error = result.map(|_| ()).expect_err("the subscription is denied");
         assert_eq!(error.kind(), StoreErrorKind::Denied, "{error}");
     }
-    let said = traced.of("wakeup channels");
-    assert_eq!(said.len(), 1, "{said:?}");
+    let warnings = traced.of("wakeup channels");
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
     let (holder, waiter) = (token(), queued_request("k", None));
     let _ = take(&store, "k", holder).await;
-    let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
+    let answer = store.acquire(&waiter, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
-    assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     let _ = support::granted(store.acquire(&waiter, soon(&store)).await);
 }
 
 #[tokio::test]
-async fn no_password_is_traced_whatever_happens_to_its_connection() {
+async fn password_is_never_traced() {
     const SECRET: &str = "hunter2";
     let traced = Traced::default();
     let _guard = set_default(traced.clone());
@@ -127,7 +130,7 @@ async fn no_password_is_traced_whatever_happens_to_its_connection() {
         over_tls(&wrong),
         over_tls(SECRET).replace(&authority.file().display().to_string(), "/dev/null"),
     ] {
-        let Ok(store) = RedisStore::builder(url.parse().expect("a url")).build() else { continue };
+        let Ok(store) = RedisStore::builder(url.parse().expect("a URL")).build() else { continue };
         for _ in 0..2 {
             let _ = store.connect(soon(&store)).await;
             let _ = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
@@ -135,7 +138,7 @@ async fn no_password_is_traced_whatever_happens_to_its_connection() {
         }
         let _ = store.connect(soon(&store)).await;
     }
-    assert!(!traced.of("").is_empty(), "a connection that broke is traced");
+    assert!(!traced.of("").is_empty(), "a broken connection is traced");
     assert_eq!(traced.of(SECRET), Vec::<String>::new());
 }
 
@@ -157,7 +160,7 @@ async fn eviction_warnings(url: &str, servers: &[RedisServer], limit: &str, poli
 }
 
 #[tokio::test]
-async fn an_evicting_policy_draws_one_warning_per_store_in_every_topology() {
+async fn eviction_policy_warns_once_per_store_in_every_topology() {
     let service = Replicated::start_with(0, 1, true, |server| server);
     let cluster = RedisCluster::start();
     for (url, servers) in [
@@ -178,7 +181,7 @@ async fn an_evicting_policy_draws_one_warning_per_store_in_every_topology() {
 }
 
 #[test]
-fn stray_characters_in_a_prefix_or_fence_key_draw_a_warning() {
+fn stray_characters_in_a_prefix_or_fence_key_warn() {
     let warnings = |dialect: Dialect, prefix: &str, query: &str| {
         let traced = Traced::default();
         let _guard = set_default(traced.clone());
@@ -199,7 +202,7 @@ fn stray_characters_in_a_prefix_or_fence_key_draw_a_warning() {
 
 /// A stand-in gives Garnet's `INFO`, because no package has that server.
 #[tokio::test]
-async fn garnet_draws_one_warning() {
+async fn garnet_warns_once() {
     let traced = Traced::default();
     let _guard = set_default(traced.clone());
     let server = FakeServer::start(|args| match args[0].as_slice() {

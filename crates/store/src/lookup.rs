@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_good_value_covers_a_pending_or_failing_fetch() {
+    async fn last_good_value_covers_a_pending_or_failing_fetch() {
         let (results, queue) = rt::sync::mpsc::unbounded_channel();
         let queue = Arc::new(rt::sync::Mutex::new(queue));
         let lookup = Lookup::new(Duration::from_secs(60), move || {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_fetch_has_its_own_limit() {
+    async fn fetch_has_its_own_limit() {
         let lookup =
             Lookup::<u8>::new(Duration::from_millis(5), || Box::pin(std::future::pending()));
         assert_eq!(lookup.get().await, Err("timed out after 5ms".into()));

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_dialect_is_found_by_its_name_and_says_it() {
+    fn each_dialect_round_trips_through_its_name() {
         for dialect in Dialect::ALL {
             assert_eq!(dialect.name().parse(), Ok(*dialect));
             assert_eq!(dialect.ops().capabilities().dialect, dialect.name());

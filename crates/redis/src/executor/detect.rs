@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_libraries_keep_is_recognised() {
+    fn formats_of_other_libraries_are_recognised() {
         assert_eq!(
             describe("hash", 1, &[THREAD, "2"]),
             format!("a Redisson lock held by {THREAD} (hold count 2)")
@@ -265,7 +265,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_is_recognised_or_not(
+        fn no_sample_causes_a_panic(
             kind in "(hash|zset|string|none)",
             length in any::<i64>(),
             parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..64), 0..8),

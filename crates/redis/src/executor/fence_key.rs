@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_says_where_the_counter_is() {
+    fn pattern_gives_the_counter_key() {
         let key = |pattern: &str| FenceKey::new(pattern).expect("a pattern").of(b"job");
         assert_eq!(key(FenceKey::DEFAULT), b"job:fence");
         assert_eq!(key("{*}:fence"), b"{job}:fence");
@@ -64,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_would_be_no_counter_of_one_lock_is_refused() {
+    fn invalid_pattern_is_rejected() {
         for pattern in ["", "*", "fence", "*:*", &format!("*{}", "x".repeat(128))] {
             assert!(FenceKey::new(pattern).is_err(), "{pattern}");
         }
     }
 
     #[test]
-    fn a_counter_is_told_from_a_lock() {
+    fn counter_key_is_distinguished_from_a_lock() {
         let fence = FenceKey::new("f:*:n").expect("a pattern");
         assert!(fence.is(b"f:job:n") && fence.is(&fence.of(b"f:n")));
         for key in ["job", "f:job", "job:n", "f::n", "f:n"] {

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_noted_and_forgotten_and_a_set_never_is() {
+    fn hints_apply_only_to_single_names() {
         let name = |text: &str| LockName::new(text).expect("a name");
         let (one, hints) = (Names::from(name("k")), QueueHints::default());
         let set = Names::new(vec![name("k"), name("l")]).expect("names");

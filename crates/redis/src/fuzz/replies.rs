@@ -57,7 +57,7 @@ fn run<A>(replies: &[Value], call: impl Future<Output = StoreResult<A>>) -> Opti
 fn operations(store: &RedisStore, replies: &[Value]) {
     let by = Moment::NEVER;
     let [token, next] = [1, 2].map(|byte| Token::from_bytes([byte; Token::BYTES]));
-    let ttl = Ttl::from_millis(1_000).expect("a ttl");
+    let ttl = Ttl::from_millis(1_000).expect("a TTL");
 
     for mode in [
         Mode::Exclusive,

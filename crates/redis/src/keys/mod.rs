@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_no_name_has_is_not_a_name() {
+    fn key_that_encodes_no_name_is_rejected() {
         for key in [
             "fencelock:",
             "fencelock:!boot",
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_has_limits() {
+    fn invalid_prefix_is_rejected() {
         assert!(KeyMapping::prefixed("").is_some());
         assert!(KeyMapping::prefixed("app:*").is_some());
         assert!(KeyMapping::prefixed("{app}:").is_some());
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_takes_names_literally() {
+    fn scan_pattern_escapes_wildcards() {
         assert_eq!(native().pattern(b"a*[b]?\\"), b"fencelock:a\\*\\[b\\]\\?\\\\*");
         assert_eq!(native().pattern(b"!"), b"fencelock:%21*");
         assert_eq!(KeyMapping::After(Vec::new()).pattern(b""), b"*");
@@ -249,7 +249,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_name_comes_back_and_no_other_has_its_key(
+        fn name_round_trips_and_has_a_unique_key(
             name in prop::collection::vec(any::<u8>(), 1..64),
             other in prop::collection::vec(any::<u8>(), 1..64),
         ) {
@@ -262,7 +262,7 @@ mod tests {
         }
 
         #[test]
-        fn a_key_that_is_a_name_is_written_so(key in "fencelock:[%!0-9A-Fa-f\\n]{1,6}") {
+        fn accepted_key_is_canonical(key in "fencelock:[%!0-9A-Fa-f\\n]{1,6}") {
             if let Some(name) = native().name(key.as_bytes()) {
                 prop_assert_eq!(written(&native(), &name), key.as_bytes());
             }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_hashed_as_the_server_does() {
+    fn slots_match_the_server() {
         // These values come from `CLUSTER KEYSLOT`.
         assert_eq!(slot_of(b"123456789"), 12_739);
         assert_eq!(slot_of(b"foo"), 12_182);

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::error;
 
-    /// The commands in the text of a script.
+    /// Returns the commands that a script calls.
     fn commands(text: &str) -> BTreeSet<String> {
         let calls = text.match_indices("call(").map(|(at, call)| &text[at + call.len()..]);
         let named = calls.filter_map(|rest| rest.strip_prefix('\'')?.split_once('\''));
@@ -125,17 +125,17 @@ mod tests {
     }
 
     #[test]
-    fn every_command_of_the_scripts_can_be_asked_for() {
+    fn permission_check_covers_every_script_command() {
         // These scripts are not part of any dialect's required permissions.
         const SPARES: [&str; 3] = ["confirm.lua", "looks.lua", "rights.lua"];
         let mut found = BTreeSet::new();
         let mut left = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src/scripts")];
         while let Some(path) = left.pop() {
             if path.is_dir() {
-                let inside = fs::read_dir(path).expect("the folder is there");
+                let inside = fs::read_dir(path).expect("a folder");
                 left.extend(inside.map(|file| file.expect("a file").path()));
             } else if !SPARES.iter().any(|spared| path.ends_with(spared)) {
-                found.extend(commands(&fs::read_to_string(path).expect("it is text")));
+                found.extend(commands(&fs::read_to_string(path).expect("text")));
             }
         }
         let known: BTreeSet<_> = COMMANDS
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_denied_is_named_and_anything_else_changes_nothing() {
+    fn denied_commands_are_named_and_invalid_replies_are_ignored() {
         let failure =
             error::from_server("ERR", "The user executing the script can't run this", "x");
         assert!(request(&failure, "call('TIME')", None).is_some());
@@ -161,6 +161,9 @@ mod tests {
         for invalid in [Value::Nil, Value::Array(vec![]), Value::Array(vec![Value::Int(1)])] {
             assert_eq!(named(failure.clone(), &invalid, "x"), failure, "{invalid:?}");
         }
-        assert!(request(&explained, "call('TIME')", None).is_none(), "it is known");
+        assert!(
+            request(&explained, "call('TIME')", None).is_none(),
+            "the permission is already known"
+        );
     }
 }

@@ -269,7 +269,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_goes_out_as_the_client_library_writes_it(
+        fn encoding_matches_the_redis_crate(
             words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..12),
             number: u64,
         ) {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_two_words_can_be_others() {
+    fn with_head_replaces_the_first_two_words() {
         let hashed =
             command(&["EVALSHA", "abc", "1", "k", ""].map(|word| word.as_bytes().to_vec()));
         let text = hashed.with_head(["EVAL", "return\r\n1"]);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn its_debug_form_tells_no_token() {
+    fn debug_omits_the_arguments() {
         let command = command(&[b"GET".to_vec(), b"secret".to_vec()]);
         assert!(!format!("{command:?}").contains("secret"));
     }

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_reply_is_not_scanned_twice() {
+    fn incomplete_reply_is_not_scanned_twice() {
         let mut decoder = Decoder::default();
         assert_eq!(decoder.measure(b"*2\r\n:1\r\n+ab"), Ok(None));
         // A second scan would reject the overwritten bytes.
@@ -211,7 +211,7 @@ mod tests {
     }
 
     /// Generates encoded values of every type.
-    fn written() -> impl Strategy<Value = Vec<u8>> {
+    fn encoded_value() -> impl Strategy<Value = Vec<u8>> {
         let line = "[ -~]{0,12}";
         let leaf = prop_oneof![
             Just(b"+OK\r\n".to_vec()),
@@ -252,7 +252,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_reply_may_arrive_byte_by_byte(bytes in written()) {
+        fn reply_may_arrive_byte_by_byte(bytes in encoded_value()) {
             let mut decoder = Decoder::default();
             for _ in 0..2 {
                 for length in 0..bytes.len() {
@@ -263,25 +263,25 @@ mod tests {
         }
 
         #[test]
-        fn it_reads_what_the_client_library_reads(bytes in written(), more in any::<[u8; 3]>()) {
-            let theirs = redis::parse_redis_value(&bytes).expect("the library reads it");
+        fn decoding_matches_the_redis_crate(bytes in encoded_value(), more in any::<[u8; 3]>()) {
+            let theirs = redis::parse_redis_value(&bytes).expect("valid RESP");
             let behind = [&bytes[..], &more].concat();
             prop_assert_eq!(read(&behind), Ok(Some((theirs, bytes.len()))));
         }
 
         #[test]
-        fn a_value_that_has_not_come_whole_is_waited_for(bytes in written(), cut: prop::sample::Index) {
+        fn incomplete_value_needs_more_input(bytes in encoded_value(), cut: prop::sample::Index) {
             prop_assert_eq!(read(&bytes[..cut.index(bytes.len())]), Ok(None));
         }
 
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn no_input_causes_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let _ = read(&bytes);
         }
     }
 
     #[test]
-    fn what_is_not_the_protocol_is_refused_at_once() {
+    fn invalid_input_is_rejected_at_once() {
         for bytes in [
             &b"HTTP/1.1 400 Bad Request\r\n"[..],
             b"\r\n",

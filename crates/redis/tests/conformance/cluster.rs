@@ -18,9 +18,9 @@ use fencelock_testkit::{RedisCluster, RedisServer};
 
 const PREFIX: &str = "{suite}:";
 
-/// A cluster for one case. Three servers take seconds to find together, so it is kept for the next
-/// case, which begins with empty servers; two cases at a time have two. One that saw a case fail is
-/// not used again, and none outlives the last case.
+/// A cluster for one case. A cluster takes seconds to form, so it is flushed and reused by the next
+/// case. Concurrent cases each have their own. A cluster is dropped when its case fails or the last
+/// case ends.
 struct Cluster {
     cluster: Option<RedisCluster>,
     idle: Arc<Idle>,
@@ -41,15 +41,15 @@ impl Cluster {
     }
 
     fn cluster(&self) -> &RedisCluster {
-        self.cluster.as_ref().expect("it is there until the drop")
+        self.cluster.as_ref().expect("the cluster is present until the drop")
     }
 
     fn store(&self) -> RedisStore {
-        let url = self.cluster().url().parse().expect("a url");
+        let url = self.cluster().url().parse().expect("a URL");
         RedisStore::builder(url).dialect(Dialect::Native).prefix(PREFIX).build().expect("a store")
     }
 
-    /// The server that has all locks of the suite.
+    /// Returns the server that stores all locks of the suite.
     fn server(&self) -> &RedisServer {
         &self.cluster().servers()[self.cluster().primary(self.cluster().slot(PREFIX.as_bytes()))]
     }
@@ -90,14 +90,14 @@ impl Harness for Cluster {
     async fn time(&self, _: &RedisStore) -> StoreNow {
         let mut connection = self.server().connect();
         let (seconds, micros): (u64, u64) =
-            redis::cmd("TIME").query(&mut connection).expect("the server answers");
+            redis::cmd("TIME").query(&mut connection).expect("a reply");
         StoreNow::same(StoreTime::from_micros(seconds * 1_000_000 + micros))
     }
 
     async fn plant_foreign(&self, _: &RedisStore, name: &LockName) -> bool {
         let mut connection = self.server().connect();
         let key = Self::key(name);
-        redis::cmd("DEL").arg(&key).exec(&mut connection).expect("the place is free");
+        redis::cmd("DEL").arg(&key).exec(&mut connection).expect("DEL succeeds");
         redis::cmd("HSET").arg(key).arg("owner").arg("1").exec(&mut connection).expect("planted");
         true
     }
@@ -105,7 +105,7 @@ impl Harness for Cluster {
     async fn read_foreign(&self, _: &RedisStore, name: &LockName) -> Option<Vec<u8>> {
         let mut connection = self.server().connect();
         let key = Self::key(name);
-        redis::cmd("DUMP").arg(&key).query(&mut connection).expect("the server answers")
+        redis::cmd("DUMP").arg(&key).query(&mut connection).expect("a reply")
     }
 }
 

@@ -35,7 +35,7 @@ impl Server {
     }
 
     fn store(&self) -> RedisStore {
-        let url = || self.server.url().parse().expect("a url");
+        let url = || self.server.url().parse().expect("a URL");
         let builder = || RedisStore::builder(url()).dialect(self.dialect);
         if self.is_strict {
             return builder().strict_restart_guard(Ttl::MAX).build().expect("valid");
@@ -49,7 +49,7 @@ impl Harness for Server {
     type Store = RedisStore;
 
     fn timing(&self) -> Timing {
-        // The record says the end to the microsecond, a bare key only to the millisecond.
+        // A native record stores its end in microseconds, but a plain key only in milliseconds.
         Timing::running(Duration::from_secs(5), Duration::from_millis(2))
     }
 
@@ -58,8 +58,7 @@ impl Harness for Server {
         let store = self.store();
         if self.is_strict {
             let by = crate::support::soon(&store);
-            let _ =
-                store.initialise(Ttl::MAX, IfUsed::Refuse, by).await.expect("the store answers");
+            let _ = store.initialise(Ttl::MAX, IfUsed::Refuse, by).await.expect("a reply");
         }
         store
     }
@@ -75,14 +74,14 @@ impl Harness for Server {
     async fn time(&self, _: &RedisStore) -> StoreNow {
         let mut connection = self.server.connect();
         let (seconds, micros): (u64, u64) =
-            redis::cmd("TIME").query(&mut connection).expect("the server answers");
+            redis::cmd("TIME").query(&mut connection).expect("a reply");
         StoreNow::same(StoreTime::from_micros(seconds * 1_000_000 + micros))
     }
 
     async fn plant_foreign(&self, _: &RedisStore, name: &LockName) -> bool {
         let mut connection = self.server.connect();
         let key = self.key(name);
-        redis::cmd("DEL").arg(&key).exec(&mut connection).expect("the place is free");
+        redis::cmd("DEL").arg(&key).exec(&mut connection).expect("DEL succeeds");
         let plant = match self.dialect {
             Dialect::Redisson
             | Dialect::RedissonFenced
@@ -103,9 +102,9 @@ impl Harness for Server {
         let mut connection = self.server.connect();
         let key = self.key(name);
         let value: Option<Vec<u8>> =
-            redis::cmd("DUMP").arg(&key).query(&mut connection).expect("the server answers");
+            redis::cmd("DUMP").arg(&key).query(&mut connection).expect("a reply");
         let ends: i64 =
-            redis::cmd("PEXPIRETIME").arg(&key).query(&mut connection).expect("the server answers");
+            redis::cmd("PEXPIRETIME").arg(&key).query(&mut connection).expect("a reply");
         value.map(|mut value| {
             value.extend_from_slice(&ends.to_be_bytes());
             value
@@ -119,7 +118,7 @@ mod native {
     fencelock_store::conformance_suite!(Server::new(Dialect::Native), lacks: []);
 }
 
-/// The strict restart guard changes nothing on a server that counts.
+/// The strict restart guard has no effect on an initialised server.
 mod strict {
     use super::*;
 
@@ -209,7 +208,7 @@ mod redisson_rw {
 
 /// Covers the dialects that have no suite of their own, too.
 #[tokio::test]
-async fn no_dialect_lets_a_stale_holder_affect_its_successor() {
+async fn stale_holder_cannot_affect_its_successor_in_any_dialect() {
     let mut harness = Server::new(Dialect::Native);
     for &dialect in Dialect::ALL {
         println!("{dialect}");
@@ -242,7 +241,7 @@ async fn redisson_permits_refuses_another_limit() {
 
 /// A slow machine cuts sequences short, so rounds repeat until enough operations were compared.
 #[test]
-fn the_plain_dialect_answers_as_the_table() {
+fn plain_dialect_matches_the_lock_table() {
     // A complete round has about 800 operations.
     const MIN_COMPARED: usize = 500;
     const MAX_ROUNDS: usize = 20;

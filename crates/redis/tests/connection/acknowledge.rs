@@ -35,20 +35,20 @@ fn assert_rolled_back(error: &StoreError) {
     assert!(error.to_string().contains("released"), "{error}");
 }
 
-/// Whether the key of a lock says that nobody holds it.
+/// Returns whether the server reports the lock as not held.
 async fn is_free(server: &RedisServer, at: &str, dialect: Dialect) -> bool {
     !matches!(inspect(&store_at(&server.url(), dialect), at).await, Inspection::Held(_))
 }
 
-/// Goal: as many replicas as were asked for, and not one less. Method: each number of replicas with
-/// each number wanted, in both dialects, on one and on several names.
+/// Tries each number of attached replicas with each required number, in both dialects, for one name
+/// and for several.
 #[tokio::test]
-async fn the_count_of_replicas_is_compared_and_too_few_leave_nothing_behind() {
+async fn grant_needs_the_required_replicas_or_is_rolled_back() {
     for attached in 0..3_usize {
         let service = Replicated::without_sentinels(attached);
         let primary = &service.servers()[0];
         for (wanted, dialect) in (0..3_usize).flat_map(|n| DIALECTS.map(|dialect| (n, dialect))) {
-            // Long where it must succeed; where it can't, the server itself says how many there are.
+            // The timeout is long where the grant must succeed, and short where it must fail.
             let within = if wanted <= attached { "60s" } else { "50ms" };
             let store = store_with_replicas(primary, wanted, within, dialect);
             for at in [vec!["k"], vec!["k", "l"]] {
@@ -58,10 +58,10 @@ async fn the_count_of_replicas_is_compared_and_too_few_leave_nothing_behind() {
                 if wanted <= attached {
                     let _ = granted(result);
                     let freed = fencelock_core::ReleaseRequest::new(set, request.token);
-                    let freed = store.release(&freed, soon(&store)).await.expect("it answers");
+                    let freed = store.release(&freed, soon(&store)).await.expect("a reply");
                     assert_eq!(freed.answer, Released::Held, "{wanted} of {attached}");
                 } else {
-                    assert_rolled_back(&result.expect_err("too few"));
+                    assert_rolled_back(&result.expect_err("too few replicas"));
                 }
                 for at in at {
                     assert!(is_free(primary, at, dialect).await, "{wanted} of {attached}: {at}");
@@ -72,7 +72,7 @@ async fn the_count_of_replicas_is_compared_and_too_few_leave_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_grant_is_on_the_replica_when_it_counts() {
+async fn grant_is_on_the_replica_when_it_returns() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for dialect in DIALECTS {
@@ -82,45 +82,45 @@ async fn a_grant_is_on_the_replica_when_it_counts() {
             let _ = take(&store, &at, token()).await;
             let key = key_of(dialect, &LockName::new(&at).expect("a name"));
             let there: u32 =
-                redis::cmd("EXISTS").arg(key).query(&mut replica.connect()).expect("it answers");
+                redis::cmd("EXISTS").arg(key).query(&mut replica.connect()).expect("a reply");
             assert_eq!(there, 1, "{at}");
         }
     }
 }
 
-/// Goal: with the replica frozen, or gone, a grant is taken back and reported
-/// within its limit; a renewal leaves the old end; and it all works again afterwards.
+/// While the replica is frozen or detached, a grant is rolled back and a renewal has an unknown
+/// outcome. Both succeed again once the replica returns.
 #[tokio::test]
-async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
+async fn acquire_and_renew_fail_until_the_replica_returns() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
-    let patient = store_with_replicas(primary, 1, "60s", Dialect::Native);
+    let long_timeout = store_with_replicas(primary, 1, "60s", Dialect::Native);
     let holder = token();
-    let _ = take(&patient, "held", holder).await;
+    let _ = take(&long_timeout, "held", holder).await;
     for what in ["frozen", "gone"] {
         match what {
             "frozen" => replica.stop_signal(),
             _ => drop(replica.cli(&["REPLICAOF", "NO", "ONE"])),
         }
-        let hasty = store_with_replicas(primary, 1, "50ms", Dialect::Native);
-        let error = acquire(&hasty, "k", token()).await.expect_err(what);
+        let short_timeout = store_with_replicas(primary, 1, "50ms", Dialect::Native);
+        let error = acquire(&short_timeout, "k", token()).await.expect_err(what);
         assert_rolled_back(&error);
-        // It is the replica that is missing, and not the server that says so.
+        // The error blames the replica, not the primary.
         assert!(
             error.to_string().contains("only 0 of 1 replied in time"),
             "{}",
             error_chain(&error)
         );
         assert!(is_free(primary, "k", Dialect::Native).await, "{what}");
-        let error = renew(&hasty, "held", holder).await.expect_err(what);
+        let error = renew(&short_timeout, "held", holder).await.expect_err(what);
         let kind = (error.kind(), error.outcome());
         assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::Unknown), "{what}");
-        // What is not held is said so without any replica.
-        let lost = renew(&hasty, "other", holder).await.expect("it answers");
+        // A `NotHeld` reply needs no acknowledgement.
+        let lost = renew(&short_timeout, "other", holder).await.expect("a reply");
         assert!(matches!(lost, Renewed::NotHeld(_)), "{lost:?}");
         let both = ["held", "other"].map(|at| RenewRequest::new(name(at), holder, ttl(60_000)));
-        let both = hasty.renew(&both, soon(&hasty)).await.expect("it answers").answer;
+        let both = short_timeout.renew(&both, soon(&short_timeout)).await.expect("a reply").answer;
         assert_eq!(both[0], Renewed::Unknown, "{what}");
         assert!(matches!(both[1], Renewed::NotHeld(_)), "{both:?}");
         match what {
@@ -128,11 +128,11 @@ async fn without_its_replica_nothing_is_granted_and_nothing_is_prolonged() {
             _ => drop(replica.cli(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()])),
         }
         service.settle();
-        let renewed = renew(&patient, "held", holder).await.expect(what);
+        let renewed = renew(&long_timeout, "held", holder).await.expect(what);
         assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
         let next = token();
         let _ = take(&store, "k", next).await;
-        assert_eq!(release(&store, "k", next).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", next).await.expect("a reply"), Released::Held);
     }
 }
 
@@ -147,7 +147,7 @@ async fn raising_a_fence_and_healing_need_acknowledgement() {
     let higher = grant.fence.token().and_then(FencingToken::next).expect("a fencing token");
     let raise = RaiseFenceRequest::new(name("held"), holder, higher);
     let heal = HealRequest::new(name("lost"), holder, ttl(60_000));
-    // A repeated request changes nothing, but must not pass for an acknowledged one.
+    // A repeated request changes nothing, but must still be acknowledged.
     for _ in 0..2 {
         let by = soon(&unacknowledged);
         let errors = [
@@ -165,10 +165,9 @@ async fn raising_a_fence_and_healing_need_acknowledgement() {
     assert_eq!((raised.answer, healed.answer), (Raised::Raised, Healed::Healed));
 }
 
-/// Goal: what waits for a replica stops nobody else. Method: an acquire that waits for a minute, and
-/// other requests of the same runtime that are answered while it does.
+/// Other requests of the same runtime complete while an acquire waits for a frozen replica.
 #[tokio::test]
-async fn what_waits_for_a_replica_stops_nobody_else() {
+async fn pending_acknowledgement_does_not_block_other_requests() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
@@ -182,46 +181,52 @@ async fn what_waits_for_a_replica_stops_nobody_else() {
         while is_free(primary, "k", Dialect::Native).await {
             rt::yield_now().await;
         }
-        let busy = acquire(&store, "k", token()).await.expect("it answers").answer;
+        let busy = acquire(&store, "k", token()).await.expect("a reply").answer;
         assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
-        assert_eq!(release(&store, "other", holder).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "other", holder).await.expect("a reply"), Released::Held);
     };
     tokio::select! {
         biased;
-        reply = &mut waiting => panic!("nobody can have acknowledged it: {reply:?}"),
+        reply = &mut waiting => panic!("a frozen replica cannot acknowledge: {reply:?}"),
         () = meanwhile => {}
     }
     replica.cont();
     let _ = granted(waiting.await);
 }
 
-/// Goal: nobody starts on a message: a hand-over counts when the waiter's own question was
-/// acknowledged. Method: the replica is frozen at the hand-over.
+/// The replica is frozen during the hand-off. The waiter must not start on the notification alone,
+/// but repeat its acquire and have that acknowledged.
 #[tokio::test]
-async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged() {
+async fn hand_off_needs_an_acknowledged_acquire() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     let (store, holder, subscriber) =
         (store_with_replicas(primary, 1, "60s", Dialect::Native), token(), Subscriber::default());
-    let hasty = store_with_replicas(primary, 1, "50ms", Dialect::Native);
+    let short_timeout = store_with_replicas(primary, 1, "50ms", Dialect::Native);
     let subscriber = Arc::new(subscriber);
     let _ = take(&store, "k", holder).await;
     let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
-    let subscription = hasty.listen(sink, soon(&hasty)).await.expect("it listens");
+    let subscription =
+        short_timeout.listen(sink, soon(&short_timeout)).await.expect("a subscription");
     let mut waiter = queued_request("k", Some(subscription.listener));
     waiter.place = Some(PlaceRequest::new(ttl(4_000), Duration::from_secs(60)));
-    let placed = hasty.acquire(&waiter, soon(&hasty)).await.expect("it answers").answer;
-    assert!(matches!(placed, Acquired::Queued(_)), "{placed:?}");
+    let queued_reply =
+        short_timeout.acquire(&waiter, soon(&short_timeout)).await.expect("a reply").answer;
+    assert!(matches!(queued_reply, Acquired::Queued(_)), "{queued_reply:?}");
     replica.stop_signal();
-    // A release needs nobody.
-    assert_eq!(release(&hasty, "k", holder).await.expect("it answers"), Released::Held);
+    // A release needs no acknowledgement.
+    assert_eq!(release(&short_timeout, "k", holder).await.expect("a reply"), Released::Held);
     subscriber
-        .until("it is told to ask", |sink| sink.received().contains(&Wakeup::Turn(waiter.token)))
+        .until("the waiter is notified to retry", |sink| {
+            sink.received().contains(&Wakeup::Turn(waiter.token))
+        })
         .await;
-    let told = subscriber.received();
-    assert!(!told.iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(_))), "{told:?}");
+    let wakeups = subscriber.received();
+    assert!(!wakeups.iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(_))), "{wakeups:?}");
     let monitor = primary.monitor();
-    assert_rolled_back(&hasty.acquire(&waiter, soon(&hasty)).await.expect_err("frozen"));
+    assert_rolled_back(
+        &short_timeout.acquire(&waiter, soon(&short_timeout)).await.expect_err("frozen"),
+    );
     // Each attempt takes 50 ms, and they end after two thirds of the claim.
     let waits = monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
     assert!(waits <= 54, "{waits}");
@@ -231,30 +236,33 @@ async fn a_hand_over_counts_only_when_the_waiters_own_question_is_acknowledged()
 }
 
 #[tokio::test]
-async fn an_exchange_that_is_not_acknowledged_is_unknown_and_its_copy_counts() {
+async fn unacknowledged_exchange_is_unknown_and_its_retry_succeeds() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for dialect in DIALECTS {
         let (old, new) = (token(), token());
-        let (store, hasty) = (
+        let (store, short_timeout) = (
             store_with_replicas(primary, 1, "60s", dialect),
             store_with_replicas(primary, 1, "50ms", dialect),
         );
         let _ = take(&store, "k", old).await;
         replica.stop_signal();
         let exchange = ExchangeRequest::new(name("k"), old, new, ttl(30_000));
-        let error = hasty.exchange_token(&exchange, soon(&hasty)).await.expect_err("frozen");
+        let error = short_timeout
+            .exchange_token(&exchange, soon(&short_timeout))
+            .await
+            .expect_err("frozen");
         let kind = (error.kind(), error.outcome());
         assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::Unknown), "{error}");
         replica.cont();
-        let copy = store.exchange_token(&exchange, soon(&store)).await.expect("it answers").answer;
+        let copy = store.exchange_token(&exchange, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(copy, Exchanged::Granted(_)), "{copy:?}");
-        assert_eq!(release(&store, "k", new).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", new).await.expect("a reply"), Released::Held);
     }
 }
 
 #[tokio::test]
-async fn a_user_that_may_not_wait_is_told_which_right_is_missing_and_holds_nothing() {
+async fn denied_wait_names_the_permission_and_leaves_no_lock() {
     let rules = "on >p ~* &* +@all -wait";
     let server = RedisServer::builder().acl_user("app", rules).start();
     let url = format!("{}?replicas=1", server.url_as("app", "p"));
@@ -264,11 +272,10 @@ async fn a_user_that_may_not_wait_is_told_which_right_is_missing_and_holds_nothi
     assert!(is_free(&server, "k", Dialect::Native).await);
 }
 
-/// Goal: a server that does not say which life it is in has acknowledged nothing: with two of them
-/// the count of one would do for the grant of another. Method: the right to ask is missing, on a
-/// server whose replica is there.
+/// Without a run ID, one server's acknowledgement could be mistaken for that of another server's
+/// grant.
 #[tokio::test]
-async fn a_server_that_does_not_say_who_it_is_has_acknowledged_nothing() {
+async fn denied_info_prevents_acknowledgement() {
     let service = Replicated::without_sentinels(1);
     let primary = &service.servers()[0];
     primary.cli(&["ACL", "SETUSER", "app", "on", ">p", "~*", "&*", "+@all", "-info"]);
@@ -294,44 +301,43 @@ async fn grants_resume_once_info_is_allowed() {
 }
 
 #[tokio::test]
-async fn a_server_without_waitaof_says_so_and_holds_nothing() {
+async fn missing_waitaof_is_reported_and_leaves_no_lock() {
     let server = RedisServer::start();
     if server.try_cli(&["WAITAOF", "0", "0", "1"]).is_ok() {
-        // Redis 7.2 or newer: it has no log that could be synced.
+        // Redis 7.2 and newer have the command, but reject it without an append-only file.
         server.cli(&["CONFIG", "SET", "appendonly", "no"]);
     }
     let store = store_at(&format!("{}?fsync=yes", server.url()), Dialect::Native);
-    let error = acquire(&store, "k", token()).await.expect_err("it can't");
+    let error = acquire(&store, "k", token()).await.expect_err("WAITAOF is unavailable");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
     assert!(error.to_string().contains("Redis 7.2"), "{error}");
     assert!(is_free(&server, "k", Dialect::Native).await);
 }
 
-/// Method: the server is killed behind the answer, and knows the lease when it is back.
+/// The server is killed right after the reply, and must still have the lease after its restart.
 #[tokio::test]
 #[ignore = "needs WAITAOF (Redis 7.2)"]
-async fn a_grant_is_on_the_disk_of_a_real_server_when_it_counts_needs_waitaof() {
+async fn synced_grant_survives_a_kill_needs_waitaof() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     server.try_cli(&["WAITAOF", "0", "0", "1"]).expect("the server must support WAITAOF");
     for dialect in DIALECTS {
         let url = format!("{}?fsync=yes&acknowledge_within=60s", server.url());
         let (store, name, holder) = (store_at(&url, dialect), format!("of {dialect}"), token());
         let monitor = server.monitor();
-        let reply = acquire(&store, &name, holder).await.expect("it has a log");
+        let reply = acquire(&store, &name, holder).await.expect("the append-only file is enabled");
         assert!(matches!(reply.answer, Acquired::Granted(_)), "{reply:?}");
         assert!(monitor.take().iter().any(|seen| seen.name() == "WAITAOF"));
         server.kill();
         server.restart();
         let store = store_at(&server.url(), dialect);
-        let renewed = renew(&store, &name, holder).await.expect("it is back");
+        let renewed = renew(&store, &name, holder).await.expect("the server has restarted");
         assert!(matches!(renewed, Renewed::Extended { .. }), "{dialect}: {renewed:?}");
     }
 }
 
-/// A stand-in for what a disk of a replica says, and because not every server has `WAITAOF`: one lock
-/// of the plain dialect, and what its disks say.
+/// A stand-in supplies the `WAITAOF` counts, because not every server has that command.
 #[tokio::test]
-async fn disks_are_counted_too() {
+async fn fsync_checks_the_local_and_replica_counts() {
     for (query, disks, enough) in [
         ("fsync=yes", [1, 0], true),
         ("fsync=yes", [0, 3], false),
@@ -340,14 +346,14 @@ async fn disks_are_counted_too() {
     ] {
         let held = Mutex::new(false);
         let server = FakeServer::start(move |args| {
-            let mut held = held.lock().expect("nothing panics");
+            let mut held = held.lock().expect("not poisoned");
             match args[0].as_slice() {
                 b"INFO" => Reply::bulk("redis_version:7.2.0\r\nrun_id:abc\r\nrole:master\r\n"),
                 b"SET" => {
                     *held = true;
                     Reply::Null
                 }
-                // The release has an argument behind its key, the confirmation none.
+                // The release has an argument after its key, and the confirmation has none.
                 b"EVAL" | b"EVALSHA" if args.len() == 4 => Reply::Int(i64::from(*held)),
                 b"EVAL" | b"EVALSHA" => {
                     *held = false;
@@ -360,8 +366,12 @@ async fn disks_are_counted_too() {
         let store = store_at(&format!("{}?{query}", server.url()), Dialect::Plain);
         let result = acquire(&store, "k", token()).await;
         let requests = server.take_requests();
-        let asked = requests.iter().find(|args| args[0] == b"WAITAOF").expect("it was asked");
-        assert_eq!((&asked[1][..], asked[2] == b"1"), (&b"1"[..], query.contains("replicas")));
+        let attempted =
+            requests.iter().find(|args| args[0] == b"WAITAOF").expect("WAITAOF was sent");
+        assert_eq!(
+            (&attempted[1][..], attempted[2] == b"1"),
+            (&b"1"[..], query.contains("replicas"))
+        );
         match result {
             Ok(reply) => {
                 assert!(enough, "{query} {disks:?}");
@@ -430,7 +440,7 @@ async fn latch_steps_are_acknowledged_even_if_the_last_removes_the_key() {
 }
 
 #[tokio::test]
-async fn an_unacknowledged_barrier_party_finds_its_round_on_retry() {
+async fn unacknowledged_barrier_party_finds_its_round_on_retry() {
     let service = Replicated::without_sentinels(1);
     let primary = &service.servers()[0];
     let store = store_with_replicas(primary, 1, "60s", Dialect::Native);

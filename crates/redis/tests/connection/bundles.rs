@@ -14,7 +14,7 @@ use futures_util::future::{join, join_all};
 
 const MANY: usize = 70;
 
-/// Names with a token each.
+/// Returns many names, each with a new token.
 fn locks(prefix: &str) -> Vec<(String, Token)> {
     (0..MANY).map(|number| (format!("{prefix}{number}"), token())).collect()
 }
@@ -26,23 +26,21 @@ async fn acquire_unordered(store: &RedisStore, at: &str, token: Token) -> StoreR
     store.acquire(&request, soon(store)).await
 }
 
-/// Acquires all at once, and gives them back so.
+/// Acquires all locks concurrently, and then releases them concurrently.
 async fn cycle(store: &RedisStore, locks: &[(String, Token)]) {
     let taken =
         join_all(locks.iter().map(|(at, token)| acquire_unordered(store, at, *token))).await;
     taken.into_iter().for_each(|grant| drop(granted(grant)));
     let released = join_all(locks.iter().map(|(at, token)| release(store, at, *token))).await;
     for released in released {
-        assert_eq!(released.expect("the store answers"), Released::Held);
+        assert_eq!(released.expect("a reply"), Released::Held);
     }
 }
 
-/// How many calls of scripts the server has had.
+/// Returns how many script calls the server has received.
 fn calls(server: &RedisServer) -> u64 {
-    let stats: String = redis::cmd("INFO")
-        .arg("commandstats")
-        .query(&mut server.connect())
-        .expect("the server answers");
+    let stats: String =
+        redis::cmd("INFO").arg("commandstats").query(&mut server.connect()).expect("a reply");
     let count = |name: &str| {
         let line = stats.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(":calls="));
         line.and_then(|line| line.split(',').next()?.parse().ok()).unwrap_or(0)
@@ -51,24 +49,25 @@ fn calls(server: &RedisServer) -> u64 {
 }
 
 #[tokio::test]
-async fn requests_that_wait_together_are_one_call() {
+async fn concurrent_requests_share_a_call() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
         let store = store_at(&server.url(), dialect);
-        // A connection is given each script once by its text, alone.
+        // Each script is first sent once with `EVAL`, outside a batch.
         cycle(&store, &locks("first")).await;
         cycle(&store, &locks("second")).await;
         let before = calls(&server);
         cycle(&store, &locks("third")).await;
         let needed = calls(&server) - before;
-        // Each time the first alone, then 32, 32 and 5. To acquire is a command in the plain dialect.
+        // Each phase sends one request alone, then batches of 32, 32 and 5. A plain acquire uses no
+        // script.
         assert!(needed <= 8, "{dialect}: {needed} calls");
     }
 }
 
 #[tokio::test]
-async fn a_lost_script_cache_costs_nobody_an_answer() {
+async fn requests_survive_a_script_flush() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         let store = store_at(&server.url(), dialect);
@@ -81,9 +80,8 @@ async fn a_lost_script_cache_costs_nobody_an_answer() {
     }
 }
 
-/// Goal: a name that is not this user's is denied to whoever asks for it, and to nobody else.
 #[tokio::test]
-async fn a_denied_name_costs_the_others_nothing() {
+async fn denied_name_fails_only_its_own_request() {
     for dialect in DIALECTS {
         let keys = if dialect == Dialect::Native { "~fencelock:ours*" } else { "~ours*" };
         let rules = format!("on >p {keys} &* +@all");
@@ -94,13 +92,17 @@ async fn a_denied_name_costs_the_others_nothing() {
         let (ours, theirs) = (locks("ours"), token());
         let all = join_all(ours.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
         let (taken, denied) = join(all, acquire(&store, "theirs", theirs)).await;
-        assert_eq!(denied.expect_err("not ours").kind(), StoreErrorKind::Denied, "{dialect}");
+        assert_eq!(
+            denied.expect_err("the ACL denies this key").kind(),
+            StoreErrorKind::Denied,
+            "{dialect}"
+        );
         taken.into_iter().for_each(|grant| drop(granted(grant)));
     }
 }
 
 #[tokio::test]
-async fn who_finds_a_name_taken_hears_by_whom_or_waits_in_line() {
+async fn contended_acquire_is_busy_or_queued() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     cycle(&store, &locks("k")).await;
@@ -111,18 +113,18 @@ async fn who_finds_a_name_taken_hears_by_whom_or_waits_in_line() {
     waiter.unordered = true;
     let ((_, busy), queued) =
         join(join(all, acquire(&store, "k1", token())), store.acquire(&waiter, soon(&store))).await;
-    match busy.expect("the store answers").answer {
+    match busy.expect("a reply").answer {
         Acquired::Busy(busy) => assert_eq!(busy.holder.fencing_token, holder.fence.token()),
         other => panic!("{other:?}"),
     }
-    match queued.expect("the store answers").answer {
+    match queued.expect("a reply").answer {
         Acquired::Queued(queued) => assert_eq!(queued.position, 1),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn who_asks_behind_a_release_finds_the_name_free() {
+async fn acquire_after_release_is_granted() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -141,10 +143,10 @@ async fn who_asks_behind_a_release_finds_the_name_free() {
     }
 }
 
-/// Goal: the order in which one process asks is that of the line. Method: B wants a place, the holder
-/// gives back, C asks; all at once, behind something that keeps the connection busy.
+/// One waiter enqueues, the holder releases and a second waiter enqueues, all while another request
+/// occupies the connection. The queue must keep that order.
 #[tokio::test]
-async fn whoever_asked_first_is_served_first() {
+async fn waiters_keep_their_request_order() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     cycle(&store, &locks("k")).await;
@@ -160,9 +162,9 @@ async fn whoever_asked_first_is_served_first() {
             release(&store, "k", holder),
             store.acquire(&last, by),
         );
-        assert_eq!(released.expect("it answers"), Released::Held);
-        let second = second.expect("it answers").answer;
-        // Only who said that its order does not matter may be overtaken.
+        assert_eq!(released.expect("a reply"), Released::Held);
+        let second = second.expect("a reply").answer;
+        // Only a request that is marked as unordered may be overtaken.
         let may = unordered == [true, false];
         assert!(may || matches!(second, Acquired::Queued(_)), "{unordered:?}: {second:?}");
         for waiter in [first.token, last.token] {
@@ -171,10 +173,9 @@ async fn whoever_asked_first_is_served_first() {
     }
 }
 
-/// Goal: a release that is on its way is carried out, whoever waits for the lock and whether or not
-/// somebody waits for the answer.
+/// A submitted release hands the lock to the waiter, even if its future is dropped.
 #[tokio::test]
-async fn a_dropped_release_is_carried_out() {
+async fn dropped_release_is_executed() {
     let server = RedisServer::start();
     let (store, other) =
         (store_at(&server.url(), Dialect::Native), store_at(&server.url(), Dialect::Native));
@@ -182,27 +183,27 @@ async fn a_dropped_release_is_carried_out() {
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let waiter = queued_request("k", None);
-    let queued = other.acquire(&waiter, soon(&other)).await.expect("it answers").answer;
+    let queued = other.acquire(&waiter, soon(&other)).await.expect("a reply").answer;
     assert!(matches!(queued, Acquired::Queued(_)), "{queued:?}");
     {
         let busy = join(release(&store, "x", token()), release(&store, "y", token()));
         let mut all = std::pin::pin!(join(busy, release(&store, "k", holder)));
         assert!(rt::once(all.as_mut()).await.is_none());
     }
-    let has_it = async {
+    let is_granted = async {
         while !matches!(
-            other.acquire(&waiter, soon(&other)).await.expect("it answers").answer,
+            other.acquire(&waiter, soon(&other)).await.expect("a reply").answer,
             Acquired::Granted(_)
         ) {
             rt::sleep(Duration::from_millis(1)).await;
         }
     };
-    rt::timeout(Duration::from_secs(10), has_it).await.expect("the waiter has it");
+    rt::timeout(Duration::from_secs(10), is_granted).await.expect("the waiter is granted the lock");
 }
 
-/// Goal: where the value of a key is more than the token, a release in a bundle is one step, too.
+/// A batched release is also atomic if the key's value has metadata after the token.
 #[tokio::test]
-async fn who_asks_behind_a_release_with_metadata_finds_the_name_free() {
+async fn acquire_after_release_with_metadata_is_granted() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Redislock);
     let request = |at: &str, own| {
@@ -219,14 +220,14 @@ async fn who_asks_behind_a_release_with_metadata_finds_the_name_free() {
             release(&store, "k", first.token),
             store.acquire(&next, soon(&store)),
         );
-        assert_eq!(released.expect("it answers"), Released::Held);
+        assert_eq!(released.expect("a reply"), Released::Held);
         let _ = granted(taken);
-        assert_eq!(release(&store, "k", next.token).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", next.token).await.expect("a reply"), Released::Held);
     }
 }
 
 #[tokio::test]
-async fn when_memory_is_full_a_bundle_grants_nothing_and_releases_all() {
+async fn full_memory_fails_acquires_but_not_releases() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     cycle(&store, &locks("k")).await;
@@ -240,17 +241,17 @@ async fn when_memory_is_full_a_bundle_grants_nothing_and_releases_all() {
     )
     .await;
     for released in released {
-        assert_eq!(released.expect("it answers"), Released::Held);
+        assert_eq!(released.expect("a reply"), Released::Held);
     }
     for taken in taken {
         assert_eq!(taken.expect_err("no memory").kind(), StoreErrorKind::Full);
     }
 }
 
-/// Goal: a request that a bundle did not decide is not sent again for somebody who has given up: it
-/// would come behind the release that cleans up.
+/// A request that a batch left undecided must not be resent after its cancellation, because it
+/// would follow the release that cleans up after it.
 #[tokio::test]
-async fn who_gave_up_is_not_asked_for_again() {
+async fn cancelled_request_is_not_resent() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
@@ -262,12 +263,15 @@ async fn who_gave_up_is_not_asked_for_again() {
     {
         let all = join_all(free.iter().map(|(at, token)| acquire_unordered(&store, at, *token)));
         let both = join(all, store.acquire(&waiter, soon(&store)));
-        assert!(rt::timeout(Duration::from_millis(50), both).await.is_none(), "they are held");
+        assert!(
+            rt::timeout(Duration::from_millis(50), both).await.is_none(),
+            "the proxy holds the requests"
+        );
     }
     proxy.release_requests();
-    // Behind all that was on its way.
+    // These releases follow all requests in flight.
     for (at, token) in &free {
-        assert_eq!(release(&store, at, *token).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, at, *token).await.expect("a reply"), Released::Held);
     }
     match inspect(&store, "k1").await {
         Inspection::Held(holder) => assert_eq!(holder.waiting, 0),
@@ -276,7 +280,7 @@ async fn who_gave_up_is_not_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_to_many_is_repaired_for_each() {
+async fn lost_reply_is_retried_for_each_request() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -285,7 +289,7 @@ async fn a_lost_answer_to_many_is_repaired_for_each() {
         cycle(&store, &locks("k")).await;
         cycle(&store, &locks("k")).await;
         proxy.aim(&["SET", "EVAL", "EVALSHA"]);
-        // The server closed the connection when it had carried the third call out: a bundle, or one SET.
+        // The proxy closes the connection after the third call, which is a batch or one `SET`.
         proxy.cut_after_requests(3);
         let lost = if dialect == Dialect::Native { 32 } else { 1 };
         let taken = locks("k");

@@ -22,7 +22,7 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, RedisCluster, RedisServer, Reply, eventually};
 
-/// How long a fail-over may take on a starved machine.
+/// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Returns the slot of a name and the index of its server.
@@ -37,7 +37,7 @@ fn names_on_all_primaries() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
+async fn operations_reach_every_primary() {
     let cluster = RedisCluster::start();
     for dialect in DIALECTS {
         let store = store_at(&cluster.url(), dialect);
@@ -53,7 +53,7 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
             .map(|(at, token)| RenewRequest::new(name(at), *token, ttl(60_000)))
             .collect();
         batch.insert(7, RenewRequest::new(name("job:7"), token(), ttl(60_000)));
-        let renewed = store.renew(&batch, soon(&store)).await.expect("the servers answer").answer;
+        let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
         assert_eq!(renewed.len(), 41);
         for (index, renewed) in renewed.iter().enumerate() {
             let is_held = matches!(renewed, Renewed::Extended { .. });
@@ -63,7 +63,7 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
         let mut request = ListRequest::new("job:");
         request.limit = 5;
         loop {
-            let page = store.list(&request, soon(&store)).await.expect("the servers answer").answer;
+            let page = store.list(&request, soon(&store)).await.expect("a reply").answer;
             listed.extend(page.locks.iter().map(|(name, _)| name.to_string()));
             request.cursor = page.next;
             if request.cursor.is_none() {
@@ -79,16 +79,15 @@ async fn names_of_every_server_are_taken_renewed_listed_and_given_back() {
             assert_eq!(release(&store, at, *token).await.ok(), Some(Released::Held), "{at}");
         }
         let request = ForceReleaseRequest::new(name("job:0"));
-        let forced = store.force_release(&request, soon(&store)).await.expect("an answer").answer;
+        let forced = store.force_release(&request, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
         assert!(matches!(inspect(&store, "job:0").await, Inspection::Free { .. }));
     }
 }
 
-/// Scenario KEY: names with braces of all kinds, and bytes that are no text, live their whole life
-/// on a cluster; what a waiter listens to is in the slot of the lock.
+/// Covers names with braces in every position, and names that are not text.
 #[tokio::test]
-async fn any_name_lives_and_its_channel_is_in_its_slot() {
+async fn any_name_works_and_shares_a_slot_with_its_channel() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -119,27 +118,27 @@ async fn any_name_lives_and_its_channel_is_in_its_slot() {
         let mut request = queued_request("x", Some(subscription.listener));
         request.token = waiter;
         request.names = at.clone().into();
-        let asked = store.acquire(&request, soon(&store)).await.expect("an answer").answer;
-        assert!(matches!(asked, Acquired::Queued(_)), "{at}: {asked:?}");
+        let attempted = store.acquire(&request, soon(&store)).await.expect("a reply").answer;
+        assert!(matches!(attempted, Acquired::Queued(_)), "{at}: {attempted:?}");
         let gone = fencelock_core::ReleaseRequest::new(at.clone(), holder);
-        let gone = store.release(&gone, soon(&store)).await.expect("an answer").answer;
+        let gone = store.release(&gone, soon(&store)).await.expect("a reply").answer;
         assert_eq!(gone, Released::Held, "{at}");
-        subscriber.until("the waiter is told", |sink| {
+        subscriber.until("the waiter is notified", |sink| {
             sink.received()
                 .iter()
                 .any(|received| matches!(received, Wakeup::Granted(hand_off) if hand_off.token == waiter))
         })
         .await;
         let gone = fencelock_core::ReleaseRequest::new(at.clone(), waiter);
-        let gone = store.release(&gone, soon(&store)).await.expect("an answer").answer;
+        let gone = store.release(&gone, soon(&store)).await.expect("a reply").answer;
         assert_eq!(gone, Released::Held, "{at}");
     }
-    // Every channel that somebody listens to is at the server that has its slot.
+    // Each subscribed channel is on the server that owns its slot.
     let mut channels = 0;
     for (index, server) in cluster.servers().iter().enumerate() {
         let mut connection = server.connect();
         let here: Vec<Vec<u8>> =
-            redis::cmd("PUBSUB").arg("SHARDCHANNELS").query(&mut connection).expect("an answer");
+            redis::cmd("PUBSUB").arg("SHARDCHANNELS").query(&mut connection).expect("a reply");
         for channel in &here {
             assert_eq!(cluster.primary(cluster.slot(channel)), index);
         }
@@ -150,7 +149,7 @@ async fn any_name_lives_and_its_channel_is_in_its_slot() {
 }
 
 #[tokio::test]
-async fn a_set_in_one_slot_is_taken_and_one_across_slots_is_refused_unsent() {
+async fn cross_slot_names_are_rejected_before_sending() {
     let cluster = RedisCluster::start();
     for dialect in DIALECTS {
         let store = store_at(&cluster.url(), dialect);
@@ -173,7 +172,7 @@ async fn a_set_in_one_slot_is_taken_and_one_across_slots_is_refused_unsent() {
 }
 
 #[tokio::test]
-async fn the_parts_of_a_set_are_its_slots_in_an_order_of_their_own() {
+async fn parts_group_names_in_slot_order() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let all: Vec<String> =
@@ -194,7 +193,7 @@ async fn the_parts_of_a_set_are_its_slots_in_an_order_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_held_moves_with_its_slot_and_every_verb_follows() {
+async fn held_lock_follows_its_migrating_slot() {
     let cluster = RedisCluster::start();
     for dialect in DIALECTS {
         let store = store_at(&cluster.url(), dialect);
@@ -203,10 +202,10 @@ async fn a_lock_that_is_held_moves_with_its_slot_and_every_verb_follows() {
         let (slot, from) = locate(&cluster, dialect, "job");
         let to = (from + 1) % 3;
         cluster.begin_move(slot, to);
-        // Not moved yet: the old server answers.
+        // The key has not migrated yet, so the old server replies.
         assert!(matches!(renew(&store, "job", mine).await, Ok(Renewed::Extended { .. })));
         cluster.migrate_keys(slot, to);
-        // ASK, again and again.
+        // Each request is now redirected with `ASK`.
         for _ in 0..3 {
             assert!(matches!(renew(&store, "job", mine).await, Ok(Renewed::Extended { .. })));
             assert!(matches!(
@@ -216,7 +215,7 @@ async fn a_lock_that_is_held_moves_with_its_slot_and_every_verb_follows() {
         }
         assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)));
         cluster.end_move(slot, to);
-        // MOVED, once.
+        // One `MOVED` redirection updates the slot map.
         assert!(matches!(renew(&store, "job", mine).await, Ok(Renewed::Extended { .. })));
         let before = cluster.servers()[from].monitor();
         assert!(matches!(renew(&store, "job", mine).await, Ok(Renewed::Extended { .. })));
@@ -224,15 +223,15 @@ async fn a_lock_that_is_held_moves_with_its_slot_and_every_verb_follows() {
         let seen = before.take();
         assert!(
             !seen.iter().any(|seen| seen.text().concat().contains("job")),
-            "the map was mended"
+            "the slot map was updated"
         );
     }
 }
 
-/// TRYAGAIN: two names of one slot, one of which is on the other side already. The call waits inside
-/// of its time, and is served when the move ends.
+/// The server replies `TRYAGAIN` while only one of two names has migrated. The call retries until
+/// its deadline, and succeeds once the migration ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_that_is_on_both_sides_of_a_move_waits_for_its_end() {
+async fn partly_migrated_names_wait_for_the_migration() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let other = token();
@@ -242,10 +241,10 @@ async fn a_set_that_is_on_both_sides_of_a_move_waits_for_its_end() {
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
     cluster.migrate_keys(slot, to);
-    // Created at the new server too, so that the old one has neither, and the new one only `b`.
+    // The old server now has neither key, and the new one has only `b`.
     let request = AcquireRequest::new(names(&["{pair}:a", "{pair}:b"]), token(), ttl(30_000));
     let short = crate::support::within(&store, 300);
-    let error = store.acquire(&request, short).await.expect_err("only one of them is there");
+    let error = store.acquire(&request, short).await.expect_err("only one key has migrated");
     assert_eq!(
         (error.kind(), error.outcome()),
         (StoreErrorKind::Unavailable, Outcome::NotDone),
@@ -258,7 +257,7 @@ async fn a_set_that_is_on_both_sides_of_a_move_waits_for_its_end() {
 }
 
 #[tokio::test]
-async fn a_revoke_reaches_the_holder_that_listens_in_its_slot() {
+async fn revoke_notifies_the_holder() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -267,48 +266,48 @@ async fn a_revoke_reaches_the_holder_that_listens_in_its_slot() {
     request.listener = Some(subscription.listener);
     let _ = granted(store.acquire(&request, soon(&store)).await);
     let request = RevokeRequest::new(name("job"));
-    let asked = store.revoke(&request, soon(&store)).await;
-    assert!(matches!(asked.expect("an answer").answer, Revoked::Requested(_)));
+    let attempted = store.revoke(&request, soon(&store)).await;
+    assert!(matches!(attempted.expect("a reply").answer, Revoked::Requested(_)));
     subscriber
-        .until("the holder hears it", |sink| sink.received().contains(&Wakeup::Revoked(mine)))
+        .until("the holder is notified", |sink| sink.received().contains(&Wakeup::Revoked(mine)))
         .await;
 }
 
-/// A slot that moves ends the subscription (`sunsubscribe`): the listener hears that it is broken,
-/// and the answers to requests are still those that were asked for.
+/// The server sends `sunsubscribe` when a slot migrates. That message must not be mistaken for the
+/// reply to a request.
 #[tokio::test]
-async fn a_slot_that_moves_breaks_its_listener_and_no_answer_goes_astray() {
+async fn migration_breaks_the_subscription_but_keeps_the_queue() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "job", holder).await;
     let mut waiting = queued_request("job", Some(subscription.listener));
-    let queued = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
+    let queued = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(queued, Acquired::Queued(_)), "{queued:?}");
     let (slot, from) = locate(&cluster, Dialect::Native, "job");
     cluster.move_slot(slot, (from + 1) % 3);
-    subscriber.until("the listener is broken", |sink| sink.breaks() == 1).await;
+    subscriber.until("the subscription breaks", |sink| sink.breaks() == 1).await;
     for _ in 0..20 {
         assert!(matches!(renew(&store, "job", holder).await, Ok(Renewed::Extended { .. })));
     }
-    // As its client does: listen again, and ask once for the place, which was kept.
+    // Subscribe again and refresh the queue entry, as a client would.
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     waiting.listener = Some(subscription.listener);
-    match store.acquire(&waiting, soon(&store)).await.expect("an answer").answer {
+    match store.acquire(&waiting, soon(&store)).await.expect("a reply").answer {
         Acquired::Queued(queued) => assert_eq!(queued.position, 1),
-        other => panic!("the place is gone: {other:?}"),
+        other => panic!("the queue entry was lost: {other:?}"),
     }
     assert_eq!(release(&store, "job", holder).await.ok(), Some(Released::Held));
     subscriber
-        .until("the waiter is told at the new server", |sink| {
+        .until("the new server notifies the waiter", |sink| {
             sink.received().iter().any(|received| matches!(received, Wakeup::Granted(_)))
         })
         .await;
 }
 
 #[tokio::test]
-async fn a_cluster_with_a_password_wants_it_on_every_connection() {
+async fn password_is_sent_to_every_node() {
     let cluster = RedisCluster::builder().password("s3cret").start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let subscriber = Arc::new(Subscriber::default());
@@ -323,31 +322,31 @@ async fn a_cluster_with_a_password_wants_it_on_every_connection() {
 }
 
 #[tokio::test]
-async fn a_server_that_stands_alone_is_no_cluster_and_the_other_way_round() {
+async fn standalone_server_is_rejected() {
     let server = RedisServer::start();
     let url = server.url().replace("redis://", "redis+cluster://");
     let error = acquire(&store_at(&url, Dialect::Native), "job", token()).await;
-    let error = error.expect_err("it is no cluster");
+    let error = error.expect_err("not a cluster");
     assert_eq!(error.kind(), StoreErrorKind::Config);
     assert!(error.to_string().contains("redis://"), "{error}");
 }
 
-/// Goal: no name lives on one server of a cluster that was taken for all of it, also none of those
-/// that it has; and what was taken before that was known can be given back. Method: each server,
-/// a replica among them, by `redis://`; then as a user to whom they do not say what they are.
+/// A `redis://` URL must not use a cluster node, even for the node's own slots. A lock acquired
+/// before the client detects the node can still be released. The last case covers a user without
+/// `INFO`.
 #[tokio::test]
-async fn a_server_of_a_cluster_is_not_used_as_one_that_stands_alone() {
+async fn node_is_rejected_as_a_standalone_server() {
     let cluster = RedisCluster::builder().replicas(1).start();
     for (dialect, server) in DIALECTS.iter().flat_map(|d| cluster.servers().iter().map(|s| (*d, s)))
     {
         let (store, mine) = (store_at(&server.url(), dialect), token());
-        let error = acquire(&store, "job", mine).await.expect_err("one of a cluster");
+        let error = acquire(&store, "job", mine).await.expect_err("a cluster node");
         assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
         assert!(error.to_string().contains("redis+cluster://"), "{error}");
         if error.outcome() == Outcome::Unknown {
             assert_eq!(release(&store, "job", mine).await.ok(), Some(Released::Held));
         }
-        let error = store.connect(soon(&store)).await.expect_err("one of a cluster");
+        let error = store.connect(soon(&store)).await.expect_err("a cluster node");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
         let whole = store_at(&cluster.url(), dialect);
         assert!(matches!(inspect(&whole, "job").await, Inspection::Free { .. }));
@@ -364,10 +363,9 @@ async fn a_server_of_a_cluster_is_not_used_as_one_that_stands_alone() {
     assert!(error.to_string().contains("redis+cluster://"), "{error}");
 }
 
-/// Goal: after its end a store makes no connection, also not for a call that was under way. Method:
-/// a stand-in for a server closes the store before it refuses a request, and names another server.
+/// A stand-in closes the store during a request, and then redirects that request to another server.
 #[tokio::test]
-async fn a_store_that_was_closed_is_not_led_to_another_server() {
+async fn closed_store_follows_no_redirection() {
     let other = RedisServer::start();
     let held: Arc<Mutex<Option<RedisStore>>> = Arc::default();
     let (closing, there) = (Arc::clone(&held), other.addr());
@@ -381,7 +379,7 @@ async fn a_store_that_was_closed_is_not_led_to_another_server() {
         }
         b"INFO" => Reply::bulk("redis_version:7.2.0\r\nrun_id:a\r\nredis_mode:cluster\r\n"),
         b"EVAL" | b"EVALSHA" => {
-            let store = closing.lock().expect("nothing panics").take().expect("asked once");
+            let store = closing.lock().expect("not poisoned").take().expect("only one request");
             drop(store.close());
             Reply::error(format!("ASK 1 {there}"))
         }
@@ -392,20 +390,20 @@ async fn a_store_that_was_closed_is_not_led_to_another_server() {
     port.store(number.parse().expect("a number"), Ordering::SeqCst);
     let store =
         store_at(&server.url().replacen("redis://", "redis+cluster://", 1), Dialect::Native);
-    *held.lock().expect("nothing panics") = Some(store.clone());
+    *held.lock().expect("not poisoned") = Some(store.clone());
     let before = connections(&other);
-    let error = acquire(&store, "job", token()).await.expect_err("it was closed");
+    let error = acquire(&store, "job", token()).await.expect_err("the store is closed");
     assert_eq!(error.kind(), StoreErrorKind::Closed, "{error}");
-    assert_eq!(connections(&other), before + 1, "the connection of this look and no other");
+    assert_eq!(connections(&other), before + 1, "only this check opened a connection");
 }
 
-/// Goal: a replica that says who has a slot is heard, although nothing else that it says counts.
-/// Method: a primary becomes a replica, for a store that may not ask for a new map.
+/// The primary becomes a replica while the store may not fetch a new slot map. The replica's
+/// `MOVED` is trusted, although its other replies are not.
 #[tokio::test]
-async fn a_replica_that_names_the_primary_of_a_slot_is_followed() {
+async fn redirection_from_a_replica_is_followed() {
     let cluster = RedisCluster::builder().replicas(1).start();
     for dialect in DIALECTS {
-        // Of the primary that has a replica.
+        // Choose a name on the primary that has a replica.
         let is_there = |at: &&String| cluster.slot(&key_of(dialect, &name(at))) < 5_000;
         let all = names_on_all_primaries();
         let at = all.iter().find(is_there).expect("a name of the first primary");
@@ -418,9 +416,9 @@ async fn a_replica_that_names_the_primary_of_a_slot_is_followed() {
         let (_, old) = locate(&cluster, dialect, at);
         let old = &cluster.servers()[old];
         fail_over(&cluster, old);
-        // So that the next request is the first on a connection that knows it for a replica.
+        // Force a new connection, whose handshake reports the replica role.
         old.cli(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-        let renewed = renew(&store, at, mine).await.expect("the new primary answers");
+        let renewed = renew(&store, at, mine).await.expect("the new primary replies");
         assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
         for server in cluster.servers() {
             server.cli(&["ACL", "SETUSER", "default", "+cluster"]);
@@ -429,14 +427,14 @@ async fn a_replica_that_names_the_primary_of_a_slot_is_followed() {
     }
 }
 
-/// Has a replica of a primary take its place, with its data.
+/// Promotes the replica of `old` once it has all data.
 fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
     let role = |server: &RedisServer| format!("{:?}", server.cli(&["ROLE"]));
     let is_its = |server: &&RedisServer| {
         let role = role(server);
         role.contains("slave") && role.contains(&old.port().to_string())
     };
-    let replica = cluster.servers().iter().find(is_its).expect("it has a replica");
+    let replica = cluster.servers().iter().find(is_its).expect("the primary has a replica");
     let is_primary = || role(replica).contains("master") && role(old).contains("slave");
     eventually(FAILOVER_WITHIN, "the replica is connected", || role(replica).contains("connected"));
     old.await_replication(1);
@@ -450,10 +448,9 @@ fn connections(server: &RedisServer) -> u64 {
     line.and_then(|count| count.trim().parse().ok()).expect("a count")
 }
 
-/// Goal: requests reach the store in the order of their first polls, also when nobody knows the
-/// slots yet. Method: an acquire and its release, polled one after the other on a fresh store.
+/// An acquire and its release are polled in turn before the store has a slot map.
 #[tokio::test]
-async fn the_first_requests_of_a_store_keep_their_order() {
+async fn first_requests_keep_their_order() {
     let cluster = RedisCluster::start();
     for _ in 0..10 {
         let store: RedisStore = store_at(&cluster.url(), Dialect::Native);
@@ -463,19 +460,19 @@ async fn the_first_requests_of_a_store_keep_their_order() {
         let by = soon(&store);
         let mut taking = store.acquire(&request, by);
         let first = std::future::poll_fn(|cx| Poll::Ready(taking.as_mut().poll(cx).is_pending()));
-        assert!(first.await, "it is on its way");
+        assert!(first.await, "the acquire is pending");
         let gone = store.release(&gone, by);
         let (taken, gone) = tokio::join!(taking, gone);
         let _ = granted(taken);
-        assert_eq!(gone.expect("an answer").answer, Released::Held);
+        assert_eq!(gone.expect("a reply").answer, Released::Held);
     }
 }
 
-/// The old server of a slot on the move refuses every name of a key that is not there, also inside
-/// of a script: one that deletes a key to write it anew would lose a lease. So whoever comes to wait
-/// first is told that the lock is busy, and has its place once the key has moved.
+/// The source of a migrating slot rejects commands on missing keys, even inside a script. Deleting
+/// a key to rewrite it as a hash would therefore lose the lease. The first waiter is instead
+/// refused as busy, and enqueues once the key has migrated.
 #[tokio::test]
-async fn the_first_waiter_of_a_moving_slot_polls_and_the_lease_stays() {
+async fn first_waiter_polls_during_a_migration_and_keeps_the_lease() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let holder = token();
@@ -484,32 +481,32 @@ async fn the_first_waiter_of_a_moving_slot_polls_and_the_lease_stays() {
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
     let waiting = queued_request("job", None);
-    let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
-    assert!(matches!(asked, Acquired::Busy(_)), "{asked:?}");
+    let attempted = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(attempted, Acquired::Busy(_)), "{attempted:?}");
     assert!(matches!(renew(&store, "job", holder).await, Ok(Renewed::Extended { .. })));
     cluster.migrate_keys(slot, to);
-    let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
-    assert!(matches!(asked, Acquired::Queued(_)), "{asked:?}");
-    // A release at the new server does not take those for dead who listen at the old one.
+    let attempted = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(attempted, Acquired::Queued(_)), "{attempted:?}");
+    // A release on the new server must not skip a waiter that is subscribed on the old one.
     let (_subscriber, subscription) = Subscriber::listen(&store).await;
     let mut waiting = waiting;
     waiting.listener = Some(subscription.listener);
-    let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
-    assert!(matches!(asked, Acquired::Queued(_)), "{asked:?}");
+    let attempted = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(attempted, Acquired::Queued(_)), "{attempted:?}");
     assert_eq!(release(&store, "job", holder).await.ok(), Some(Released::Held));
-    let handed = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
+    let handed = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
     match handed {
         Acquired::Granted(grant) => {
-            assert_eq!(grant.novelty, fencelock_core::Novelty::Repeated, "it was handed over");
+            assert_eq!(grant.novelty, fencelock_core::Novelty::Repeated, "the lock was handed off");
         }
-        other => panic!("it was passed over: {other:?}"),
+        other => panic!("the waiter was skipped: {other:?}"),
     }
     cluster.end_move(slot, to);
     assert!(matches!(renew(&store, "job", waiting.token).await, Ok(Renewed::Extended { .. })));
 }
 
 #[tokio::test]
-async fn a_server_that_is_away_spoils_no_renewal_on_the_others() {
+async fn failed_node_does_not_affect_renewals_on_others() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let all: Vec<_> = names_on_all_primaries().into_iter().map(|at| (at, token())).collect();
@@ -522,29 +519,34 @@ async fn a_server_that_is_away_spoils_no_renewal_on_the_others() {
     let batch: Vec<_> =
         all.iter().map(|(at, token)| RenewRequest::new(name(at), *token, ttl(60_000))).collect();
     let by = crate::support::within(&store, 500);
-    let renewed = store.renew(&batch, by).await.expect("two servers answer").answer;
+    let renewed = store.renew(&batch, by).await.expect("two servers reply").answer;
     for ((at, server), renewed) in all.iter().zip(&servers).zip(&renewed) {
         match server {
             2 => assert_eq!(*renewed, Renewed::Unknown, "{at:?}"),
             _ => assert!(matches!(renewed, Renewed::Extended { .. }), "{at:?}: {renewed:?}"),
         }
     }
-    let gone = all.iter().zip(&servers).find(|(_, server)| **server == 2).expect("there is one");
+    let gone = all
+        .iter()
+        .zip(&servers)
+        .find(|(_, server)| **server == 2)
+        .expect("a name on the failed node");
     let request = AcquireRequest::new(name(&gone.0.0), token(), ttl(30_000));
     let error = store.acquire(&request, crate::support::within(&store, 300)).await;
-    assert_eq!(error.expect_err("it is away").kind(), StoreErrorKind::Unavailable);
+    assert_eq!(error.expect_err("the node is down").kind(), StoreErrorKind::Unavailable);
     cluster.servers()[2].restart();
     cluster.wait_until_agreed();
     let _ = granted(store.acquire(&request, soon(&store)).await);
 }
 
-/// The rights of the readme are enough on a cluster, moves and messages among it.
+/// Includes slot migration and notifications.
 #[tokio::test]
-async fn the_rights_of_the_readme_are_enough() {
+async fn documented_permissions_are_enough() {
     let readme = include_str!("../../README.md");
     let permissions = include_str!("../../../../docs/operating/acl.md");
-    let after = readme.split("and on a cluster also").nth(1).expect("the readme has them");
-    let more = after.split('`').nth(1).expect("in code");
+    let after =
+        readme.split("and on a cluster also").nth(1).expect("the README lists the permissions");
+    let more = after.split('`').nth(1).expect("a code span");
     let line =
         permissions.lines().find(|line| line.contains("~fencelock:*")).expect("the native line");
     let rules = line.split_once("user fencelock ").expect("a user").1;
@@ -552,7 +554,7 @@ async fn the_rights_of_the_readme_are_enough() {
         RedisCluster::builder().config("user", &format!("fencelock {rules} {more}")).start();
     let url = cluster.url().replace("://", "://fencelock:secret@");
     let store = store_at(&url, Dialect::Native);
-    let _ = store.connect(soon(&store)).await.expect("it may");
+    let _ = store.connect(soon(&store)).await.expect("connecting is allowed");
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let (holder, waiting) = (token(), queued_request("job", Some(subscription.listener)));
     let _ = take(&store, "job", holder).await;
@@ -562,22 +564,21 @@ async fn the_rights_of_the_readme_are_enough() {
     cluster.migrate_keys(slot, to);
     assert!(matches!(renew(&store, "job", holder).await, Ok(Renewed::Extended { .. })));
     cluster.end_move(slot, to);
-    let asked = store.acquire(&waiting, soon(&store)).await.expect("an answer").answer;
-    assert!(matches!(asked, Acquired::Queued(_)), "{asked:?}");
+    let attempted = store.acquire(&waiting, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(attempted, Acquired::Queued(_)), "{attempted:?}");
     assert_eq!(release(&store, "job", holder).await.ok(), Some(Released::Held));
     subscriber
-        .until("the waiter is told", |sink| {
+        .until("the waiter is notified", |sink| {
             sink.received().iter().any(|received| matches!(received, Wakeup::Granted(_)))
         })
         .await;
     let page = store.list(&ListRequest::new(""), soon(&store)).await;
-    let _ = page.expect("it may list");
+    let _ = page.expect("listing is allowed");
 }
 
-/// Goal: any one server is enough to find the others, also one that is a replica at present: after a
-/// failover that is what the server of the URL is. Method: a URL that names nothing else.
+/// After a failover, the only seed in the URL may be a replica.
 #[tokio::test]
-async fn a_replica_tells_where_the_primaries_are() {
+async fn replica_works_as_the_only_seed() {
     let cluster = RedisCluster::builder().replicas(1).start();
     let replica = cluster.servers().last().expect("a replica").url();
     let store = store_at(&replica.replacen("redis://", "redis+cluster://", 1), Dialect::Native);

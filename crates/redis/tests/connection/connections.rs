@@ -17,7 +17,7 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Clock, Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, Persistence, Proxy, RedisServer, Reply, eventually};
 
-/// Asks for `k` with little time.
+/// Tries to acquire `k` with a short deadline.
 async fn try_within(
     store: &RedisStore,
     token: fencelock_core::Token,
@@ -28,7 +28,7 @@ async fn try_within(
 }
 
 #[test]
-fn validity_is_measured_by_a_clock_that_counts_suspended_time() {
+fn clock_counts_suspended_time() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         assert!(matches!(store_at(&server.url(), dialect).clock(), Clock::Boottime));
@@ -36,7 +36,7 @@ fn validity_is_measured_by_a_clock_that_counts_suspended_time() {
 }
 
 #[tokio::test]
-async fn a_killed_connection_is_made_again_without_an_error() {
+async fn killed_connection_is_replaced_without_an_error() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -45,19 +45,19 @@ async fn a_killed_connection_is_made_again_without_an_error() {
         let _ = take(&store, "k", holder).await;
         for _ in 0..5 {
             server.cli(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-            let renewed = renew(&store, "k", holder).await.expect("the store answers");
+            let renewed = renew(&store, "k", holder).await.expect("a reply");
             assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
         }
         server.cli(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-        // Time for the end of the stream to be seen, as between any two calls of a real program:
-        // the release of the plain dialect can't be told from a copy of itself.
+        // Let the client see the end of the stream. A resent plain release would have an unknown
+        // outcome.
         rt::sleep(Duration::from_millis(20)).await;
-        assert_eq!(release(&store, "k", holder).await.expect("the store answers"), Released::Held);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     }
 }
 
 #[tokio::test]
-async fn an_idle_connection_that_the_server_closes_is_not_noticed() {
+async fn idle_timeout_causes_no_error() {
     let server = RedisServer::builder().config("timeout", "1").start();
     let proxy = Proxy::before(&server);
     let stores = DIALECTS.map(|dialect| store_at(&proxy.url(), dialect));
@@ -77,7 +77,7 @@ async fn an_idle_connection_that_the_server_closes_is_not_noticed() {
 }
 
 #[tokio::test]
-async fn a_server_that_was_away_is_used_again_within_half_a_second_of_its_return() {
+async fn client_reconnects_within_half_a_second_of_a_restart() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let store = store_at(&server.url(), Dialect::Native);
     let holder = token();
@@ -86,7 +86,7 @@ async fn a_server_that_was_away_is_used_again_within_half_a_second_of_its_return
     let error = renew(&store, "k", holder).await.expect_err("it is down");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable);
     assert!(error.to_string().contains(&server.addr()), "{error}");
-    // Many tasks that try again and again must not make the pause any longer.
+    // Many retrying tasks must not lengthen the backoff.
     let stop = Arc::new(AtomicBool::new(false));
     let tasks: Vec<_> = (0..20)
         .map(|_| {
@@ -107,20 +107,23 @@ async fn a_server_that_was_away_is_used_again_within_half_a_second_of_its_return
         server
     })
     .await
-    .expect("it comes back");
+    .expect("the server restarts");
     let back = Instant::now();
     for task in tasks {
         let first = task.await.expect("no panic").expect("a success");
         assert!(first < back + Duration::from_millis(500), "{:?}", first - back);
     }
     stop.store(true, Ordering::Release);
-    let renewed = renew(&store, "k", holder).await.expect("the store answers");
-    assert!(matches!(renewed, Renewed::Extended { .. }), "its log kept the lease: {renewed:?}");
+    let renewed = renew(&store, "k", holder).await.expect("a reply");
+    assert!(
+        matches!(renewed, Renewed::Extended { .. }),
+        "the append-only file kept the lease: {renewed:?}"
+    );
     drop(server);
 }
 
 #[tokio::test]
-async fn a_server_that_is_down_is_not_hammered() {
+async fn connection_attempts_back_off() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
@@ -137,7 +140,7 @@ async fn a_server_that_is_down_is_not_hammered() {
 }
 
 #[tokio::test]
-async fn a_lost_reply_is_repaired_by_the_same_request() {
+async fn request_is_resent_after_a_lost_reply() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -145,13 +148,13 @@ async fn a_lost_reply_is_repaired_by_the_same_request() {
         let store = store_at(&proxy.url(), dialect);
         let _ = store.connect(soon(&store)).await.expect("connected");
         proxy.aim(&["SET", "EVAL", "EVALSHA", "DELEX", "DELIFEQ"]);
-        // The server closed the connection when it had carried the request out.
+        // The proxy closes the connection after the server has executed the request.
         proxy.cut_after_requests(1);
         let holder = token();
         let grant = granted(acquire(&store, "k", holder).await);
         assert_eq!(grant.novelty, Novelty::Repeated, "{dialect}");
         assert!(grant.remaining <= Duration::from_secs(30));
-        // And a release: what is certain is said, what is not is not.
+        // Only the native dialect can tell whether a resent release had succeeded.
         proxy.cut_after_requests(1);
         match release(&store, "k", holder).await {
             Ok(answer) => assert_eq!((answer, dialect), (Released::Held, Dialect::Native)),
@@ -165,7 +168,7 @@ async fn a_lost_reply_is_repaired_by_the_same_request() {
 }
 
 #[tokio::test]
-async fn a_doubled_request_changes_nothing_more() {
+async fn duplicated_request_has_no_further_effect() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -184,7 +187,7 @@ async fn a_doubled_request_changes_nothing_more() {
 }
 
 #[tokio::test]
-async fn an_unanswered_acquire_is_unknown_and_its_release_frees_the_name() {
+async fn unanswered_acquire_is_unknown_and_its_release_frees_the_name() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -193,49 +196,49 @@ async fn an_unanswered_acquire_is_unknown_and_its_release_frees_the_name() {
         let _ = store.connect(soon(&store)).await.expect("connected");
         proxy.hold_requests();
         let holder = token();
-        let error = try_within(&store, holder, 100).await.expect_err("nothing comes back");
+        let error = try_within(&store, holder, 100).await.expect_err("no reply");
         assert_eq!(error.outcome(), Outcome::Unknown, "{error:?}");
-        // On the same connection, behind the acquire.
-        let asked = release(&store, "k", holder);
-        let mut asked = std::pin::pin!(asked);
-        assert!(rt::timeout(Duration::from_millis(30), &mut asked).await.is_none());
+        // The release follows the acquire on the same connection.
+        let attempted = release(&store, "k", holder);
+        let mut attempted = std::pin::pin!(attempted);
+        assert!(rt::timeout(Duration::from_millis(30), &mut attempted).await.is_none());
         proxy.release_requests();
-        assert_eq!(asked.await.expect("the store answers"), Released::Held, "{dialect}");
+        assert_eq!(attempted.await.expect("a reply"), Released::Held, "{dialect}");
         assert_eq!(proxy.connections(), 1, "{dialect}");
         let _ = take(&store, "k", token()).await;
     }
 }
 
 #[tokio::test]
-async fn a_connection_that_stays_silent_is_replaced() {
+async fn silent_connection_is_replaced() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     let holder = token();
     let _ = take(&store, "k", holder).await;
-    // From here on this one connection delivers nothing more; others would.
+    // From now on this connection delivers no replies, but a new one would.
     proxy.aim(&["EVAL", "EVALSHA"]);
     proxy.swallow_next_replies(1);
-    let error = try_within(&store, token(), 100).await.expect_err("nothing comes back");
+    let error = try_within(&store, token(), 100).await.expect_err("no reply");
     assert_eq!(error.outcome(), Outcome::Unknown);
     rt::sleep(Duration::from_millis(300)).await;
-    let renewed = renew(&store, "k", holder).await.expect("a fresh connection answers");
+    let renewed = renew(&store, "k", holder).await.expect("a new connection replies");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     assert_eq!(proxy.connections(), 2);
 }
 
 #[tokio::test]
-async fn a_host_that_accepts_and_never_answers_costs_no_more_than_the_time_given() {
+async fn silent_host_fails_at_the_deadline() {
     let server = FakeServer::start_unassisted(|_| Reply::Silence);
     let store = store_at(&server.url(), Dialect::Native);
     let start = Instant::now();
-    let error = try_within(&store, token(), 200).await.expect_err("nobody answers");
+    let error = try_within(&store, token(), 200).await.expect_err("no reply");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
     assert!(start.elapsed() < Duration::from_millis(1_500), "{:?}", start.elapsed());
 }
 
 #[tokio::test]
-async fn a_changed_password_is_denied_once_the_connection_is_gone() {
+async fn changed_password_is_denied_after_reconnecting() {
     let secret = "correct-horse-battery";
     let server =
         RedisServer::builder().acl_user("app", &format!("on >{secret} ~* &* +@all")).start();
@@ -256,15 +259,15 @@ async fn a_changed_password_is_denied_once_the_connection_is_gone() {
 async fn eventually_renewed(store: &RedisStore, holder: fencelock_core::Token) {
     let end = Instant::now() + Duration::from_secs(10);
     while renew(store, "k", holder).await.is_err() {
-        assert!(Instant::now() < end, "it never worked again");
+        assert!(Instant::now() < end, "renewals did not recover");
     }
 }
 
 #[tokio::test]
-async fn a_password_is_in_no_message_whatever_goes_wrong() {
+async fn password_appears_in_no_error() {
     let secret = "hunter2-hunter2";
     let server = RedisServer::builder().password("another").start();
-    // It quotes what it was sent, as servers that do not know a command do.
+    // This stand-in quotes the arguments, as a server does for an unknown command.
     let quoting = FakeServer::start_unassisted(|args| {
         let args: Vec<_> = args[1..].iter().map(|arg| String::from_utf8_lossy(arg)).collect();
         Reply::error(format!(
@@ -281,7 +284,7 @@ async fn a_password_is_in_no_message_whatever_goes_wrong() {
     ];
     for url in urls {
         let store = store_at(&url, Dialect::Native);
-        let error = acquire(&store, "k", token()).await.expect_err("it can't work");
+        let error = acquire(&store, "k", token()).await.expect_err("connecting fails");
         assert_eq!(error.outcome(), Outcome::NotDone, "{error:?}");
         let shown = format!(
             "{} {store} {store:?} {:?}",
@@ -290,7 +293,7 @@ async fn a_password_is_in_no_message_whatever_goes_wrong() {
         );
         assert!(!shown.contains(secret), "{shown}");
     }
-    let url = server.url().parse::<fencelock_redis::RedisUrl>().expect("a url");
+    let url = server.url().parse::<fencelock_redis::RedisUrl>().expect("a URL");
     let builder = RedisStore::builder(url).password(secret);
     assert!(!format!("{builder:?}").contains(secret));
 }
@@ -315,7 +318,7 @@ async fn user_password_database_and_unix_socket_are_used() {
         assert!(info.contains(&format!("db{database}:keys=1")), "{url}: {info}");
     }
     let url = server.addr();
-    let url = format!("redis://app@{url}/6").parse().expect("a url");
+    let url = format!("redis://app@{url}/6").parse().expect("a URL");
     let store = RedisStore::builder(url).password("p@/:%+ss").build().expect("a store");
     let _ = take(&store, "k", token()).await;
     let wrong = store_at(&format!("redis://:s3cret@{}/99", server.addr()), Dialect::Native);
@@ -324,7 +327,7 @@ async fn user_password_database_and_unix_socket_are_used() {
 }
 
 #[test]
-fn one_runtime_after_the_other_and_two_at_once() {
+fn store_works_on_successive_and_concurrent_runtimes() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     for _ in 0..3 {
@@ -332,7 +335,7 @@ fn one_runtime_after_the_other_and_two_at_once() {
         runtime.expect("a runtime").block_on(async {
             let holder = token();
             let _ = take(&store, "k", holder).await;
-            assert_eq!(release(&store, "k", holder).await.expect("answered"), Released::Held);
+            assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         });
     }
     let threads: Vec<_> = (0..4)
@@ -345,7 +348,7 @@ fn one_runtime_after_the_other_and_two_at_once() {
                         let (at, holder) = (format!("k{thread}"), token());
                         let _ = take(&store, &at, holder).await;
                         assert_eq!(
-                            release(&store, &at, holder).await.expect("answered"),
+                            release(&store, &at, holder).await.expect("a reply"),
                             Released::Held
                         );
                     }
@@ -359,7 +362,7 @@ fn one_runtime_after_the_other_and_two_at_once() {
 }
 
 #[test]
-fn outside_of_a_runtime_it_says_so() {
+fn call_outside_a_runtime_is_a_config_error() {
     let store = store_at("redis://127.0.0.1:1/", Dialect::Native);
     let request = fencelock_core::AcquireRequest::new(name("k"), token(), ttl(30_000));
     let mut future = store.acquire(&request, soon(&store));
@@ -371,7 +374,7 @@ fn outside_of_a_runtime_it_says_so() {
 }
 
 #[tokio::test]
-async fn many_tasks_make_one_connection() {
+async fn concurrent_tasks_share_one_connection() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);

@@ -39,7 +39,7 @@ fn add_user(server: &RedisServer, user: &str) {
 }
 
 #[tokio::test]
-async fn a_lease_survives_ten_rotations_and_a_failing_provider() {
+async fn lease_survives_ten_rotations_and_a_failing_provider() {
     for lifetime in [None, Some(Duration::from_secs(3_600))] {
         let (server, holder) = (RedisServer::builder().password("admin").start(), token());
         let (store, rotate) = rotating(&format!("redis://{}", server.addr()), lifetime);
@@ -62,7 +62,7 @@ async fn a_lease_survives_ten_rotations_and_a_failing_provider() {
 }
 
 #[tokio::test]
-async fn a_lagging_provider_is_transient_in_every_topology() {
+async fn lagging_provider_is_transient_in_every_topology() {
     let service = Replicated::start_with(0, 1, true, |server| server);
     let cluster = RedisCluster::start();
     for (url, servers) in [
@@ -80,7 +80,8 @@ async fn a_lagging_provider_is_transient_in_every_topology() {
         }
         // Sentinel and Cluster retry until the deadline. The first call may use a closed connection.
         let _ = store.connect(within(&store, 100)).await.expect_err("the password is outdated");
-        let error = store.connect(within(&store, 2_000)).await.expect_err("it still is");
+        let error =
+            store.connect(within(&store, 2_000)).await.expect_err("the password is still outdated");
         assert!(error.is_passing() && error.is_login_rejected(), "{url}: {error}");
         assert_eq!(error.outcome(), Outcome::NotDone, "{url}: {error}");
         assert!(error.to_string().contains("the current password"), "{url}: {error}");
@@ -90,7 +91,7 @@ async fn a_lagging_provider_is_transient_in_every_topology() {
 }
 
 #[tokio::test]
-async fn a_provider_that_only_worked_elsewhere_is_denied() {
+async fn provider_that_only_worked_elsewhere_is_denied() {
     let [right, wrong] = ["a", "b"].map(|word| RedisServer::builder().password(word).start());
     let provider = CredentialsProvider::new(|| async { Ok::<_, String>(Credentials::new("a")) });
     let store = |server: &RedisServer| {
@@ -103,7 +104,7 @@ async fn a_provider_that_only_worked_elsewhere_is_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_connection_is_reauthenticated() {
+async fn open_connection_is_reauthenticated() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let (store, rotate) = rotating(&proxy.url(), Some(Duration::from_millis(400)));
@@ -121,7 +122,7 @@ async fn an_open_connection_is_reauthenticated() {
 }
 
 #[tokio::test]
-async fn a_pinned_certificate_must_match_and_be_valid() {
+async fn pinned_certificate_must_match_and_be_valid() {
     let self_signed = |host: &str, year| {
         let mut params = CertificateParams::new([host.to_owned()]).expect("a host name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -151,7 +152,7 @@ async fn a_pinned_certificate_must_match_and_be_valid() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_read_from_memory() {
+async fn client_certificate_is_read_from_memory() {
     let authority = Authority::new();
     let files = authority.issue();
     let server = RedisServer::builder().tls(&files, Some(&authority)).start();

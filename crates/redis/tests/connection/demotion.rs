@@ -55,7 +55,7 @@ async fn reads_are_rejected_after(demote: impl Fn(&RedisServer, &RedisServer)) {
     eventually(Duration::from_secs(60), "the old primary follows the new one", || {
         format!("{:?}", old.cli(&["INFO", "replication"])).contains("master_link_status:up")
     });
-    let mut believed = Vec::new();
+    let mut accepted = Vec::new();
     for (store, read, held) in cases {
         let (lock, by) = (held.names.first().clone(), soon(&store));
         let result = match read {
@@ -71,10 +71,10 @@ async fn reads_are_rejected_after(demote: impl Fn(&RedisServer, &RedisServer)) {
         let result = result.map_err(|error| (error.kind(), error.outcome()));
         let is_recorded = store.failovers().is_some_and(|all| all.latest() > Moment::START);
         if result != Err((StoreErrorKind::Unavailable, Outcome::NotDone)) || !is_recorded {
-            believed.push(format!("{} {:?} {read:?}: {result:?}", store.dialect(), held.mode));
+            accepted.push(format!("{} {:?} {read:?}: {result:?}", store.dialect(), held.mode));
         }
     }
-    assert!(believed.is_empty(), "{believed:#?}");
+    assert!(accepted.is_empty(), "{accepted:#?}");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn changes_are_rejected_by_a_stale_replica_in_every_dialect() {
         held.mode = mode;
         let _ = granted(store.acquire(&held, soon(&store)).await);
     }
-    let mut believed = Vec::new();
+    let mut accepted = Vec::new();
     for (change, at) in Change::ALL.into_iter().flat_map(|it| [(it, "held"), (it, "free")]) {
         // Each case has its own connection, so none learns of the demotion from another.
         let stores = every_mode(&server.url());
@@ -178,16 +178,16 @@ async fn changes_are_rejected_by_a_stale_replica_in_every_dialect() {
         for (store, mode) in &stores {
             let result = change.run(store, at).await.map_err(|error| error.kind());
             if !matches!(result, Err(StoreErrorKind::Unavailable | StoreErrorKind::Unsupported)) {
-                believed.push(format!("{} {mode:?} {change:?} {at}: {result:?}", store.dialect()));
+                accepted.push(format!("{} {mode:?} {change:?} {at}: {result:?}", store.dialect()));
             }
         }
         server.cli(&["REPLICAOF", "NO", "ONE"]);
     }
-    assert!(believed.is_empty(), "{believed:#?}");
+    assert!(accepted.is_empty(), "{accepted:#?}");
 }
 
 #[tokio::test]
-async fn a_writable_replica_cannot_renew() {
+async fn writable_replica_cannot_renew() {
     let service = Replicated::without_sentinels(1);
     let old = &service.servers()[0];
     let (stores, holder) = (DIALECTS.map(|dialect| store_at(&old.url(), dialect)), token());

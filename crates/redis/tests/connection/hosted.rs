@@ -21,7 +21,7 @@ fn assign_all_slots(server: &RedisServer) {
 
 /// The stand-in for the endpoint is a cluster node with all slots, which hides its mode.
 #[tokio::test]
-async fn a_sharded_endpoint_renews_and_lists_by_slot() {
+async fn sharded_endpoint_renews_and_lists_by_slot() {
     let server = RedisServer::builder().config("cluster-enabled", "yes");
     let server = server.acl_user("app", "on >p ~* &* +@all -info").start();
     assign_all_slots(&server);
@@ -54,7 +54,7 @@ async fn a_sharded_endpoint_renews_and_lists_by_slot() {
 }
 
 #[tokio::test]
-async fn a_node_may_present_the_seed_name_or_an_announced_name_but_no_other() {
+async fn node_may_present_the_seed_name_or_an_announced_name_but_no_other() {
     let authority = Authority::new();
     let start = |host| {
         let server = RedisServer::builder().tls(&authority.issue_for(host), None);
@@ -80,7 +80,7 @@ async fn a_node_may_present_the_seed_name_or_an_announced_name_but_no_other() {
 
 /// The stand-in for the only seed names its replica by a secondary endpoint, and then fails.
 #[tokio::test]
-async fn a_replica_from_the_slot_map_replaces_the_only_seed() {
+async fn replica_from_the_slot_map_replaces_the_only_seed() {
     let promoted = RedisServer::builder().config("cluster-enabled", "yes").start();
     assign_all_slots(&promoted);
     let failed = FakeServer::start(|_| Reply::Close);
@@ -102,7 +102,7 @@ async fn a_replica_from_the_slot_map_replaces_the_only_seed() {
 }
 
 #[tokio::test]
-async fn a_server_without_time_gets_a_dialect_that_works() {
+async fn server_without_time_gets_a_dialect_that_works() {
     let user = |rules| RedisServer::builder().acl_user("app", rules);
     let denied = user("on >p ~* &* +@all -time").start();
     let removed = user("on >p ~* &* +@all").config("rename-command", "TIME \"\"").start();
@@ -122,7 +122,7 @@ async fn a_server_without_time_gets_a_dialect_that_works() {
 
 /// The stand-in returns the error that ElastiCache Serverless documents.
 #[tokio::test]
-async fn a_server_that_rejects_scripts_without_keys_connects_and_lists() {
+async fn server_that_rejects_scripts_without_keys_connects_and_lists() {
     let server = FakeServer::start(|args| match args[0].as_slice() {
         b"SCAN" => Reply::Array(vec![Reply::bulk("0"), Reply::Array(vec![])]),
         b"EVAL" | b"EVALSHA" => {

@@ -10,7 +10,7 @@ use fencelock_testkit::{Proxy, RedisServer};
 use crate::support::{soon, store_at, within};
 
 #[tokio::test]
-async fn a_page_ends_early_instead_of_timing_out_on_unrelated_keys() {
+async fn page_ends_early_instead_of_timing_out_on_unrelated_keys() {
     let server = RedisServer::start();
     server.cli(&["EVAL", "for i = 1, 2000 do redis.call('SET', i, '') end", "0"]);
     let proxy = Proxy::before(&server);

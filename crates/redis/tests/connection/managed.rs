@@ -20,25 +20,25 @@ use redis::Value;
 async fn run_lifecycle(store: &RedisStore) {
     let holder = token();
     let _ = take(store, "k", holder).await;
-    assert!(renew(store, "k", holder).await.expect("it answers").remaining().is_some());
+    assert!(renew(store, "k", holder).await.expect("a reply").remaining().is_some());
     assert!(matches!(
-        acquire(store, "k", token()).await.expect("it answers").answer,
+        acquire(store, "k", token()).await.expect("a reply").answer,
         Acquired::Busy(_)
     ));
     assert!(matches!(inspect(store, "k").await, fencelock_core::Inspection::Held(_)));
     let by = soon(store);
-    let listed = store.list(&fencelock_core::ListRequest::new(""), by).await.expect("it answers");
+    let listed = store.list(&fencelock_core::ListRequest::new(""), by).await.expect("a reply");
     assert_eq!(listed.answer.locks.len(), 1);
     if !store.capabilities().queue {
-        assert_eq!(release(store, "k", holder).await.expect("it answers"), Released::Held);
+        assert_eq!(release(store, "k", holder).await.expect("a reply"), Released::Held);
         return;
     }
     let (subscriber, subscription) = Subscriber::listen(store).await;
     let waiter = queued_request("k", Some(subscription.listener));
-    let _ = store.acquire(&waiter, soon(store)).await.expect("it answers");
-    assert_eq!(release(store, "k", holder).await.expect("it answers"), Released::Held);
+    let _ = store.acquire(&waiter, soon(store)).await.expect("a reply");
+    assert_eq!(release(store, "k", holder).await.expect("a reply"), Released::Held);
     assert!(subscriber.received().iter().any(|wakeup| wakeup.token() == waiter.token));
-    assert_eq!(release(store, "k", waiter.token).await.expect("it answers"), Released::Held);
+    assert_eq!(release(store, "k", waiter.token).await.expect("a reply"), Released::Held);
 }
 
 /// Returns the server's compare-and-delete command, if it has one.
@@ -57,20 +57,20 @@ const RENAMED: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn what_rented_servers_leave_out_is_not_needed() {
+async fn renamed_commands_are_not_needed() {
     let builder = RENAMED.iter().fold(RedisServer::builder(), |builder, command| {
         builder.config("rename-command", &format!("{command} \"\""))
     });
-    // INFO can't be renamed, or this bench would not know that its server has started.
+    // The testkit needs `INFO` to see that the server has started, so an ACL denies it instead.
     let server = builder.acl_user("app", "on >p ~* &* +@all -info").start();
-    assert!(server.try_cli(&["CONFIG", "GET", "save"]).is_err(), "it is not renamed");
+    assert!(server.try_cli(&["CONFIG", "GET", "save"]).is_err(), "CONFIG is still available");
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
         run_lifecycle(&store_at(&server.url_as("app", "p"), dialect)).await;
         server.cli(&["FLUSHALL"]);
         run_lifecycle(&store_at(&server.unix_url(), dialect)).await;
     }
-    // Only another database than the first has to be asked for.
+    // Only a database other than 0 needs `SELECT`.
     let store = store_at(&server.url_with_db(1), Dialect::Native);
     let error = acquire(&store, "k", token()).await.expect_err("there is one database");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
@@ -78,7 +78,7 @@ async fn what_rented_servers_leave_out_is_not_needed() {
 }
 
 #[tokio::test]
-async fn nothing_that_may_be_missing_is_sent() {
+async fn optional_commands_are_not_sent() {
     for dialect in DIALECTS {
         let server = RedisServer::start();
         let monitor = server.monitor();
@@ -88,7 +88,7 @@ async fn nothing_that_may_be_missing_is_sent() {
         for renamed in RENAMED.iter().filter(|name| **name != "CLIENT") {
             assert!(!names.iter().any(|name| name == renamed), "{dialect}: {renamed}");
         }
-        // Nobody asks a server that does not say that it has it.
+        // Compare-and-delete is sent only to a server whose version supports it.
         let has = compare_and_delete_command(&server);
         let sent = names.iter().find(|name| name.starts_with("DEL") && *name != "DEL");
         let expected = has.filter(|_| dialect == Dialect::Plain);
@@ -97,13 +97,13 @@ async fn nothing_that_may_be_missing_is_sent() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_know_the_greeting_is_refused_with_a_sentence() {
-    // What twemproxy and envoy do not pass on, a server can be made not to know.
+async fn server_without_hello_is_rejected_with_advice() {
+    // This imitates twemproxy and Envoy, which do not forward `HELLO`.
     let server =
         RedisServer::builder().config("rename-command", "HELLO \"\"").password("hunter2").start();
     for dialect in DIALECTS {
         let store = store_at(&server.url(), dialect);
-        let error = acquire(&store, "k", token()).await.expect_err("it has no RESP3");
+        let error = acquire(&store, "k", token()).await.expect_err("no RESP3");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
         assert!(error.to_string().contains("rather than through a proxy"), "{error}");
         assert!(!crate::support::error_chain(&error).contains("hunter2"), "{error:?}");
@@ -112,8 +112,8 @@ async fn a_server_that_does_not_know_the_greeting_is_refused_with_a_sentence() {
 
 #[tokio::test]
 #[ignore = "needs twemproxy"]
-async fn a_twemproxy_in_front_is_refused_with_a_sentence_needs_twemproxy() {
-    let path = format!("{}:/usr/sbin", std::env::var("PATH").expect("there is one"));
+async fn twemproxy_is_rejected_with_advice_needs_twemproxy() {
+    let path = format!("{}:/usr/sbin", std::env::var("PATH").expect("PATH is set"));
     let program = std::env::split_paths(&path)
         .map(|folder| folder.join("nutcracker"))
         .find(|program| program.exists())
@@ -135,14 +135,14 @@ async fn a_twemproxy_in_front_is_refused_with_a_sentence_needs_twemproxy() {
     });
     for dialect in DIALECTS {
         let store = store_at(&format!("redis+unix://{listen}"), dialect);
-        let error = acquire(&store, "k", token()).await.expect_err("it has no RESP3");
+        let error = acquire(&store, "k", token()).await.expect_err("no RESP3");
         assert_eq!(error.outcome(), Outcome::NotDone);
         assert!(error.to_string().contains("connect directly to the server"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn what_was_found_out_of_a_server_is_found_out_anew_after_a_reconnect() {
+async fn script_permissions_are_detected_again_after_reconnecting() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all -evalsha").start();
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     let sent = |monitor: &fencelock_testkit::Monitor| {
@@ -156,14 +156,14 @@ async fn what_was_found_out_of_a_server_is_found_out_anew_after_a_reconnect() {
     }
     let monitor = server.monitor();
     let _ = inspect(&store, "k").await;
-    assert_eq!(sent(&monitor), ["EVAL"], "EVALSHA is not tried again and again");
+    assert_eq!(sent(&monitor), ["EVAL"], "a denied EVALSHA is not retried");
     server.cli(&["ACL", "SETUSER", "app", "+evalsha"]);
     server.cli(&["CLIENT", "KILL", "USER", "app"]);
     for _ in 0..2 {
         let _ = inspect(&store, "k").await;
     }
-    assert_eq!(sent(&monitor), ["EVALSHA"; 2], "a new connection is another chance");
-    // The other way round: what a server knew may be lost where EVAL is allowed again.
+    assert_eq!(sent(&monitor), ["EVALSHA"; 2], "a new connection tries EVALSHA again");
+    // Conversely, the script cache may be empty by the time that `EVAL` is allowed again.
     server.cli(&["ACL", "SETUSER", "app", "-eval"]);
     server.cli(&["CLIENT", "KILL", "USER", "app"]);
     let _ = inspect(&store, "k").await;
@@ -188,7 +188,7 @@ fn fake_server(
     })
 }
 
-/// What was sent besides the set-up of connections, by name.
+/// Returns the names of the commands received, other than those of the handshake.
 fn sent(server: &FakeServer) -> Vec<String> {
     let requests = server.take_requests().into_iter();
     let names = requests.map(|args| String::from_utf8_lossy(&args[0]).into_owned());
@@ -196,20 +196,20 @@ fn sent(server: &FakeServer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_server_that_forgets_each_script_is_given_the_text_each_time() {
+async fn server_without_a_script_cache_gets_eval() {
     let server = fake_server("redis_version:7.2.0\r\n", |args| match args[0].as_slice() {
         b"EVALSHA" => Reply::error("NOSCRIPT No matching script. Please use EVAL."),
         _ => Reply::Usual,
     });
     let store = store_at(&server.url(), Dialect::Plain);
     for _ in 0..4 {
-        assert_eq!(release(&store, "k", token()).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", token()).await.expect("a reply"), Released::Held);
         assert!(sent(&server).len() <= 2);
     }
 }
 
 #[tokio::test]
-async fn a_server_that_compares_and_deletes_by_itself_is_asked_to() {
+async fn compare_and_delete_is_used_if_supported() {
     for (info, command) in [
         ("redis_version:8.4.0\r\n", "DELEX"),
         ("redis_version:7.2.4\r\nvalkey_version:9.0.1\r\n", "DELIFEQ"),
@@ -223,25 +223,25 @@ async fn a_server_that_compares_and_deletes_by_itself_is_asked_to() {
                     Reply::Int(i64::from(*value == secret))
                 }
                 ("DELIFEQ", [_, value]) => Reply::Int(i64::from(*value == secret)),
-                // The script looks at what is there now.
+                // The script reports that another token holds the lock.
                 ("EVAL" | "EVALSHA", _) => Reply::bulk("t"),
                 _ => Reply::Usual,
             }
         });
         let store = store_at(&server.url(), Dialect::Plain);
-        store.connect(soon(&store)).await.map(drop).expect_err("an odd answer, after the greeting");
+        store.connect(soon(&store)).await.map(drop).expect_err("the stand-in's reply is invalid");
         let _ = sent(&server);
-        assert_eq!(release(&store, "k", held).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", held).await.expect("a reply"), Released::Held);
         assert_eq!(sent(&server), [command]);
-        // What is not deleted is looked at by the script, which tells gone from taken.
-        assert_eq!(release(&store, "k", token()).await.expect("it answers"), Released::Taken);
+        // If nothing was deleted, the script distinguishes an expired lock from a taken one.
+        assert_eq!(release(&store, "k", token()).await.expect("a reply"), Released::Taken);
         let after = sent(&server);
         assert_eq!((after.len(), &after[0][..]), (2, command), "{after:?}");
     }
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_the_command_it_should_have_is_not_asked_again() {
+async fn rejected_compare_and_delete_is_not_retried() {
     for refusal in [
         "ERR unknown command 'DELEX', with args beginning with: 'k' 'IFEQ' ",
         "NOPERM User app has no permissions to run the 'delex' command",
@@ -251,15 +251,15 @@ async fn a_server_that_refuses_the_command_it_should_have_is_not_asked_again() {
             _ => Reply::Usual,
         });
         let store = store_at(&server.url(), Dialect::Plain);
-        store.connect(soon(&store)).await.map(drop).expect_err("an odd answer, after the greeting");
+        store.connect(soon(&store)).await.map(drop).expect_err("the stand-in's reply is invalid");
         let _ = sent(&server);
         for first in ["DELEX", "EVAL"] {
-            assert_eq!(release(&store, "k", token()).await.expect("it answers"), Released::Held);
+            assert_eq!(release(&store, "k", token()).await.expect("a reply"), Released::Held);
             let names = sent(&server);
             assert!(names[0].starts_with(first), "{names:?}");
         }
     }
-    // Another type at the key: only the script can say which.
+    // If the key has another type, only the script can identify it.
     let server = fake_server("redis_version:8.4.0\r\n", |args| match args[0].as_slice() {
         b"DELEX" => {
             Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value")
@@ -268,10 +268,10 @@ async fn a_server_that_refuses_the_command_it_should_have_is_not_asked_again() {
         _ => Reply::Usual,
     });
     let store = store_at(&server.url(), Dialect::Plain);
-    store.connect(soon(&store)).await.map(drop).expect_err("an odd answer, after the greeting");
+    store.connect(soon(&store)).await.map(drop).expect_err("the stand-in's reply is invalid");
     for _ in 0..2 {
         let _ = sent(&server);
-        assert_eq!(release(&store, "k", token()).await.expect("it answers"), Released::Taken);
+        assert_eq!(release(&store, "k", token()).await.expect("a reply"), Released::Taken);
         assert_eq!(sent(&server)[0], "DELEX");
     }
 }

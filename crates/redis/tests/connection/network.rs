@@ -10,7 +10,7 @@ use fencelock_testkit::{Proxy, RedisServer};
 use crate::support::{DIALECTS, Subscriber, release, soon, store_at, take, token};
 
 #[tokio::test]
-async fn a_dropped_idle_connection_is_replaced_before_the_request_is_sent() {
+async fn dropped_idle_connection_is_replaced_before_the_request_is_sent() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         let (proxy, holder) = (Proxy::before(&server), token());
@@ -25,7 +25,7 @@ async fn a_dropped_idle_connection_is_replaced_before_the_request_is_sent() {
 }
 
 #[tokio::test]
-async fn a_black_holed_subscription_is_reported_without_a_request() {
+async fn black_holed_subscription_is_reported_without_a_request() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
@@ -36,7 +36,7 @@ async fn a_black_holed_subscription_is_reported_without_a_request() {
 }
 
 #[tokio::test]
-async fn a_slow_idle_connection_is_kept_if_new_ones_are_refused() {
+async fn slow_idle_connection_is_kept_if_new_ones_are_refused() {
     let server = RedisServer::start();
     let (proxy, holder) = (Proxy::before(&server), token());
     let store = store_at(&format!("{}?health_check_interval=20ms", proxy.url()), Dialect::Native);

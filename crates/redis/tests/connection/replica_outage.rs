@@ -56,7 +56,7 @@ async fn retries_share_few_connections_until_the_promotion() {
 
 /// A symbolic link to a Unix socket stands in for a virtual address.
 #[tokio::test]
-async fn a_repointed_address_is_followed_at_once_by_renewals_and_soon_by_acquires() {
+async fn repointed_address_is_followed_at_once_by_renewals_and_soon_by_acquires() {
     let (gone, new, holder) = (ReservedPort::draw(), RedisServer::start(), token());
     let (old, folder) = (replica(&gone), tempfile::tempdir().expect("a folder"));
     let _ = take(&store_at(&new.url(), Dialect::Native), "held", holder).await;

@@ -20,7 +20,7 @@ fn handshakes(server: &FakeServer) -> usize {
 }
 
 #[tokio::test]
-async fn a_duplicated_grant_does_not_reach_the_next_request() {
+async fn duplicated_grant_does_not_reach_the_next_request() {
     let is_first = AtomicBool::new(true);
     let server = FakeServer::start(move |args| match &args[0][..] {
         b"INFO" => Reply::Usual,
@@ -34,7 +34,7 @@ async fn a_duplicated_grant_does_not_reach_the_next_request() {
 }
 
 #[tokio::test]
-async fn a_reply_with_a_wrong_or_missing_tag_closes_the_connection() {
+async fn reply_with_a_wrong_or_missing_tag_closes_the_connection() {
     for reply in ["*2\r\n$17\r\n!0000000000000000\r\n*1\r\n$1\r\ng\r\n", "*1\r\n$1\r\ng\r\n"] {
         let server = FakeServer::start(move |_| Reply::Raw(reply.into()));
         for dialect in [Dialect::Native, Dialect::Plain, Dialect::Redisson, Dialect::Symfony] {
@@ -51,7 +51,7 @@ async fn a_reply_with_a_wrong_or_missing_tag_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn unsubscribing_works_behind_a_proxy_that_rejects_a_bare_hello() {
+async fn unsubscribe_works_behind_a_proxy_that_rejects_a_bare_hello() {
     let server = FakeServer::start_unassisted(|args| match &args[0][..] {
         b"HELLO" if args.len() == 1 => Reply::error("ERR wrong number of arguments"),
         b"PUBLISH" => Reply::Int(0),

@@ -15,7 +15,7 @@ fn script_calls(monitor: &Monitor) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_new_connection_sends_no_cached_script_and_needs_no_script_command() {
+async fn new_connection_sends_no_cached_script_and_needs_no_script_command() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all -script").start();
     let monitor = server.monitor();
     for command in ["EVAL", "EVALSHA"] {
@@ -29,7 +29,7 @@ async fn a_new_connection_sends_no_cached_script_and_needs_no_script_command() {
 }
 
 #[tokio::test]
-async fn an_open_connection_follows_changes_to_script_permissions() {
+async fn open_connection_follows_changes_to_script_permissions() {
     for dialect in [Dialect::Native, Dialect::Plain, Dialect::Redisson] {
         let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
         let store = store_at(&server.url_as("app", "p"), dialect);
@@ -49,7 +49,7 @@ async fn an_open_connection_follows_changes_to_script_permissions() {
 }
 
 #[tokio::test]
-async fn a_cancelled_acquire_leaves_no_lock_when_only_the_release_script_is_cached() {
+async fn cancelled_acquire_leaves_no_lock_when_only_the_release_script_is_cached() {
     for is_flushed_after_connecting in [false, true] {
         let server = RedisServer::start();
         let (proxy, other) = (Proxy::before(&server), store_at(&server.url(), Dialect::Native));

@@ -18,7 +18,7 @@ use fencelock_redis::Dialect;
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, RedisServer, Replicated, Reply, eventually};
 
-/// How long a whole fail-over may take on a starved machine.
+/// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Runs a blocking testkit call without stalling the store's connections.
@@ -30,22 +30,25 @@ async fn run_blocking<T: Send>(step: impl FnOnce() -> T + Send) -> T {
 }
 
 #[tokio::test]
-async fn the_primary_is_found_by_its_sentinels() {
+async fn primary_is_discovered() {
     let service = Replicated::start(1);
     for dialect in DIALECTS {
         let store = store_at(&service.url(), dialect);
         let (at, holder) = (dialect.name(), token());
         let _ = take(&store, at, holder).await;
         let direct = store_at(&service.primary().url(), dialect);
-        assert!(matches!(inspect(&direct, at).await, Inspection::Held(_)), "it is on the primary");
-        assert_eq!(release(&store, at, holder).await.expect("it answers"), Released::Held);
+        assert!(
+            matches!(inspect(&direct, at).await, Inspection::Held(_)),
+            "the lock is on the primary"
+        );
+        assert_eq!(release(&store, at, holder).await.expect("a reply"), Released::Held);
     }
     let store = store_at(&service.url(), Dialect::Native);
     assert!(store.to_string().starts_with("redis+sentinel://127.0.0.1:"), "{store}");
 }
 
 #[tokio::test]
-async fn sentinels_that_are_gone_cost_little_and_the_others_are_asked() {
+async fn unreachable_sentinels_are_skipped() {
     let service = Replicated::start(1);
     let [frozen, killed, _] = service.sentinels() else { panic!("three sentinels") };
     let primary = service.primary();
@@ -61,13 +64,13 @@ async fn sentinels_that_are_gone_cost_little_and_the_others_are_asked() {
 }
 
 #[tokio::test]
-async fn without_any_sentinel_the_error_says_what_each_of_them_said() {
+async fn outage_names_every_sentinel() {
     let service = Replicated::start(1);
     for sentinel in service.sentinels() {
         sentinel.kill();
     }
     let store = store_at(&service.url(), Dialect::Native);
-    let error = acquire(&store, "k", token()).await.expect_err("nobody answers");
+    let error = acquire(&store, "k", token()).await.expect_err("no Sentinel replies");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
     for sentinel in service.sentinels() {
         assert!(error_chain(&error).contains(&sentinel.addr()), "{}", error_chain(&error));
@@ -75,7 +78,7 @@ async fn without_any_sentinel_the_error_says_what_each_of_them_said() {
 }
 
 #[tokio::test]
-async fn a_service_that_no_sentinel_watches_is_a_mistake_in_the_url() {
+async fn unknown_service_is_a_config_error() {
     let service = Replicated::start(1);
     let url = service.url().replace("/fencelock", "/fencelok");
     let error = acquire(&store_at(&url, Dialect::Native), "k", token()).await.expect_err("unknown");
@@ -84,7 +87,7 @@ async fn a_service_that_no_sentinel_watches_is_a_mistake_in_the_url() {
 }
 
 #[tokio::test]
-async fn credentials_of_sentinels_and_of_the_primary_are_two() {
+async fn sentinels_and_primary_have_separate_credentials() {
     let service =
         Replicated::start_with(1, 3, true, |server| server.acl_user("app", "on >data ~* &* +@all"));
     for sentinel in service.sentinels() {
@@ -106,17 +109,16 @@ async fn credentials_of_sentinels_and_of_the_primary_are_two() {
     assert!(!error_chain(&error).contains("hunter2"), "{}", error_chain(&error));
 }
 
-/// Goal: an answer of a replica is no answer, for no verb, behind any URL. Method: a store whose URL
-/// leads to a replica, with a lock that is held at the primary and replicated.
+/// The URL leads to a replica that has a copy of a held lock.
 #[tokio::test]
-async fn a_replica_is_never_believed() {
+async fn every_operation_on_a_replica_fails() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for dialect in DIALECTS {
         let (at, holder) = (dialect.name(), token());
         let _ = take(&store_at(&primary.url(), dialect), at, holder).await;
         primary.await_replication(1);
-        // Each a store of its own: what the connection has learned must not help.
+        // Each operation uses a new store, so that none learns the role from an earlier one.
         let store = || store_at(&replica.url(), dialect);
         let busy = acquire(&store(), at, token()).await.expect_err("an acquire");
         let free = acquire(&store(), "free", token()).await.expect_err("an acquire that writes");
@@ -133,9 +135,9 @@ async fn a_replica_is_never_believed() {
             free,
             renewed,
             released,
-            seen.expect_err("a look"),
-            listed.expect_err("a list"),
-            connected.expect_err("a connect"),
+            seen.expect_err("an inspection"),
+            listed.expect_err("a listing"),
+            connected.expect_err("a connection"),
         ];
         for error in errors {
             let kind = (error.kind(), error.outcome());
@@ -151,7 +153,7 @@ async fn a_replica_is_never_believed() {
 }
 
 #[tokio::test]
-async fn a_replica_is_not_called_as_fast_as_it_answers() {
+async fn reconnecting_to_a_replica_backs_off() {
     let service = Replicated::without_sentinels(1);
     let replica = &service.servers()[1];
     let store = store_at(&replica.url(), Dialect::Native);
@@ -170,17 +172,17 @@ fn connections(server: &RedisServer) -> u64 {
     line.and_then(|count| count.trim().parse().ok()).expect("a count")
 }
 
-/// Goal: a server that is made a replica under open connections is left within one call, and one
-/// that is made a primary is used. Method: roles swapped by hand, which closes no connection.
+/// `REPLICAOF` swaps the roles without closing any connection. The client must notice the demotion
+/// within one call, and use the server again after its promotion.
 #[tokio::test]
-async fn a_demoted_primary_is_left_with_its_connections_open() {
+async fn demotion_is_detected_on_an_open_connection() {
     let service = Replicated::without_sentinels(1);
     let [first, second] = service.servers() else { panic!("two servers") };
     let (listening, holder) = (store_at(&first.url(), Dialect::Native), token());
     let subscriber = Arc::new(Subscriber::default());
     let _ = take(&listening, "k", holder).await;
     let sink = Arc::clone(&subscriber);
-    let _subscription = listening.listen(sink, soon(&listening)).await.expect("it listens");
+    let _subscription = listening.listen(sink, soon(&listening)).await.expect("a subscription");
     first.await_replication(1);
     second.cli(&["REPLICAOF", "NO", "ONE"]);
     first.cli(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]);
@@ -191,16 +193,15 @@ async fn a_demoted_primary_is_left_with_its_connections_open() {
     let error = renew(&listening, "k", holder).await.expect_err("a replica now");
     let kind = (error.kind(), error.outcome());
     assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", error_chain(&error));
-    assert_eq!(subscriber.breaks(), 1, "who listens there is told");
+    assert_eq!(subscriber.breaks(), 1, "the subscription is reported as broken");
     first.cli(&["REPLICAOF", "NO", "ONE"]);
     let renewed = renew(&listening, "k", holder).await.expect("a primary again");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }
 
-/// Goal: a fail-over is followed: the lease that was replicated is renewed at the new primary, new
-/// grants come from there, with larger fencing tokens. Method: the primary is killed.
+/// The new primary renews the replicated lease, and issues larger fencing tokens.
 #[tokio::test]
-async fn a_killed_primary_is_followed() {
+async fn client_follows_the_failover_of_a_killed_primary() {
     let service = Replicated::start(1);
     let store = store_at(&service.url(), Dialect::Native);
     let holder = token();
@@ -208,12 +209,12 @@ async fn a_killed_primary_is_followed() {
     let old = service.primary();
     old.await_replication(1);
     old.kill();
-    // In one call: it is sent again until a primary answers.
+    // One call is enough, because it is resent until a primary replies.
     let renewed = renew_long(&store, "k", holder).await;
-    assert!(matches!(renewed, Renewed::Extended { .. }), "it was replicated: {renewed:?}");
-    let busy = acquire(&store, "k", token()).await.expect("it answers").answer;
+    assert!(matches!(renewed, Renewed::Extended { .. }), "the lease was replicated: {renewed:?}");
+    let busy = acquire(&store, "k", token()).await.expect("a reply").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
-    assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     let next = take(&store, "k", token()).await;
     assert!(next.fence.token() > grant.fence.token(), "{next:?} after {grant:?}");
     service.await_failover_from(old.port());
@@ -226,13 +227,13 @@ async fn renew_long(
 ) -> Renewed {
     let by = store.clock().now().saturating_add(FAILOVER_WITHIN);
     let batch = [fencelock_core::RenewRequest::new(name(at), holder, ttl(60_000))];
-    store.renew(&batch, by).await.expect("a primary answers").answer[0].clone()
+    store.renew(&batch, by).await.expect("a primary replies").answer[0].clone()
 }
 
-/// Goal: no connection is kept across a change of role, also not by a runtime that asks nothing
-/// meanwhile. Method: the primary is frozen; one runtime follows; the idle one asks after it thawed.
+/// One runtime follows the failover of a frozen primary. Another stays idle until that server
+/// resumes, and must not reuse its old connection.
 #[test]
-fn a_frozen_primary_is_left_and_not_used_again_when_it_thaws() {
+fn resumed_former_primary_is_not_used_by_an_idle_runtime() {
     let service = Replicated::start_with(1, 3, true, |server| server);
     let store = store_at(&service.url(), Dialect::Native);
     let runtimes = [(), ()].map(|()| {
@@ -248,7 +249,7 @@ fn a_frozen_primary_is_left_and_not_used_again_when_it_thaws() {
     let old = service.primary();
     old.stop_signal();
     service.await_failover_from(old.port());
-    // The connection is silent; after a while another is made beside it, and leads elsewhere.
+    // The silent connection is eventually replaced by one to the new primary.
     let limit = std::time::Instant::now() + FAILOVER_WITHIN;
     let holder = loop {
         assert!(std::time::Instant::now() < limit, "the new primary is not found");
@@ -264,15 +265,15 @@ fn a_frozen_primary_is_left_and_not_used_again_when_it_thaws() {
     let direct = store_at(&new.url(), Dialect::Native);
     assert!(matches!(busy.block_on(inspect(&direct, "k")), Inspection::Held(_)));
     old.cont();
-    // It may still think that it is the primary, and "k" is free there.
-    let answer = idle.block_on(acquire(&store, "k", token())).expect("it answers").answer;
-    assert!(matches!(answer, Acquired::Busy(_)), "by the new primary: {answer:?}");
-    assert_eq!(idle.block_on(release(&store, "k", holder)).expect("it answers"), Released::Held);
+    // The old server may still consider itself the primary, and `k` is free there.
+    let answer = idle.block_on(acquire(&store, "k", token())).expect("a reply").answer;
+    assert!(matches!(answer, Acquired::Busy(_)), "the new primary must reply: {answer:?}");
+    assert_eq!(idle.block_on(release(&store, "k", holder)).expect("a reply"), Released::Held);
 }
 
 /// A stand-in primary delays its `INFO` reply until a stand-in Sentinel has named another server.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_opened_across_a_failover_is_not_used() {
+async fn connection_opened_across_a_failover_is_not_used() {
     let new = RedisServer::start();
     let proving = Arc::new(AtomicU32::new(0));
     let (release_proof, proof) = mpsc::channel::<()>();
@@ -280,8 +281,8 @@ async fn a_connection_opened_across_a_failover_is_not_used() {
     let old = FakeServer::start(move |args| match args[0].as_slice() {
         b"INFO" => {
             proofs.fetch_add(1, Ordering::SeqCst);
-            // It ends when the test lets go.
-            let _ended = proof.lock().expect("nothing panics").recv();
+            // This blocks until the test drops the sender.
+            let _ended = proof.lock().expect("not poisoned").recv();
             Reply::bulk("redis_version:7.2.0\r\nrun_id:abc\r\nrole:master\r\n")
         }
         _ => Reply::Usual,
@@ -305,22 +306,21 @@ async fn a_connection_opened_across_a_failover_is_not_used() {
     let _ = take(&store, "k", token()).await;
     let of_locks = |args: &Vec<Vec<u8>>| args[0].starts_with(b"EVAL");
     let requests = old.take_requests();
-    assert!(!requests.iter().any(of_locks), "the old one was asked: {requests:?}");
+    assert!(!requests.iter().any(of_locks), "the old primary received a request: {requests:?}");
 }
 
-/// What the admission in SAFETY.md rests on: a Sentinel closes the connections of clients to a
-/// server that it makes a replica.
+/// SAFETY.md relies on this behaviour of Sentinel.
 #[tokio::test]
-async fn sentinels_close_the_connections_to_a_server_that_they_demote() {
+async fn sentinel_closes_the_connections_to_a_demoted_server() {
     let service = Replicated::start(1);
     let old = service.primary();
     old.stop_signal();
     run_blocking(|| service.await_failover_from(old.port())).await;
     old.cont();
-    // Made after it thawed, as by a program that knows only its address.
+    // Connect after the server resumes, like a program that knows only its address.
     let mut connection = old.connect();
     let closed = || redis::cmd("PING").query::<String>(&mut connection).is_err();
     run_blocking(|| eventually(FAILOVER_WITHIN, "the connection is closed", closed)).await;
     let role = || format!("{:?}", old.try_cli(&["ROLE"])).contains("slave");
-    run_blocking(|| eventually(FAILOVER_WITHIN, "it is a replica", role)).await;
+    run_blocking(|| eventually(FAILOVER_WITHIN, "the server is a replica", role)).await;
 }

@@ -35,7 +35,7 @@ async fn fail_over_until_the_promotion(service: &Replicated, store: &RedisStore)
 }
 
 #[tokio::test]
-async fn a_sentinel_in_tilt_mode_leaves_the_primary_in_use_until_it_acts() {
+async fn sentinel_in_tilt_mode_leaves_the_primary_in_use_until_it_acts() {
     let (service, store, holder) = holding().await;
     let (sentinel, old) = (&service.sentinels()[0], service.primary().port());
     // Every timer tick now counts as a clock jump.
@@ -54,7 +54,7 @@ async fn a_sentinel_in_tilt_mode_leaves_the_primary_in_use_until_it_acts() {
 }
 
 #[tokio::test]
-async fn a_frozen_replica_blocks_requests_and_is_named_in_the_error() {
+async fn frozen_replica_blocks_requests_and_is_named_in_the_error() {
     let (service, store, holder) = holding().await;
     let replica = &service.servers()[1];
     replica.stop_signal();
@@ -69,7 +69,7 @@ async fn a_frozen_replica_blocks_requests_and_is_named_in_the_error() {
 }
 
 #[tokio::test]
-async fn a_refused_promotion_returns_to_the_primary() {
+async fn refused_promotion_returns_to_the_primary() {
     let (service, store, _) = holding().await;
     service.servers()[1].cli(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
     fail_over_until_the_promotion(&service, &store).await;

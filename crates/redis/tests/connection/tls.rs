@@ -11,10 +11,10 @@ use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{Authority, Certificate, RedisServer};
 
-/// A password that must not show.
+/// A password that must not appear in any error.
 const SECRET: &str = "hunter2";
 
-/// A store over TLS that trusts an authority, as a user with a password.
+/// Returns a builder that uses TLS, trusts `authority` and logs in with a password.
 fn trusting(server: &RedisServer, authority: &Authority) -> RedisStoreBuilder {
     let url = server.tls_url().replace("rediss://", &format!("rediss://app:{SECRET}@"));
     let url = url.parse().unwrap_or_else(|error| panic!("{url}: {error}"));
@@ -26,33 +26,33 @@ fn server_with(certificate: &Certificate, clients_of: Option<&Authority>) -> Red
     RedisServer::builder().acl_user("app", &user).tls(certificate, clients_of).start()
 }
 
-/// What connecting comes to: an error that was certainly not done, without the password.
+/// Returns the connection error, after checking its outcome and that it omits the password.
 async fn refusal(store: RedisStoreBuilder) -> (StoreErrorKind, String) {
     let store = store.build().expect("the settings are valid");
-    let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("it must not connect");
+    let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("connecting must fail");
     assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
     assert!(!error_chain(&error).contains(SECRET), "{error:?}");
     (error.kind(), error_chain(&error))
 }
 
 fn build_error(store: RedisStoreBuilder) -> StoreError {
-    let error = store.build().map(|store| store.to_string()).expect_err("it must not be built");
+    let error = store.build().map(|store| store.to_string()).expect_err("building must fail");
     assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
     error
 }
 
 #[tokio::test]
-async fn a_lock_lives_over_tls_as_it_does_without() {
+async fn acquire_renew_and_release_work() {
     let authority = Authority::new();
     let server = server_with(&authority.issue(), None);
     for dialect in DIALECTS {
         let store = trusting(&server, &authority).dialect(dialect).build().expect("valid");
         let holder = token();
         let _ = take(&store, "k", holder).await;
-        assert!(renew(&store, "k", holder).await.expect("it answers").remaining().is_some());
-        assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
+        assert!(renew(&store, "k", holder).await.expect("a reply").remaining().is_some());
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         assert!(store.to_string().starts_with("rediss://app@localhost:"), "{store}");
-        // Nothing went past TLS.
+        // The client is connected to the TLS port.
         let clients = server.cli(&["CLIENT", "LIST", "TYPE", "normal"]);
         let clients = format!("{clients:?}");
         let port = server.tls_url();
@@ -62,7 +62,7 @@ async fn a_lock_lives_over_tls_as_it_does_without() {
 }
 
 #[tokio::test]
-async fn messages_are_heard_over_tls() {
+async fn notifications_are_delivered() {
     let authority = Authority::new();
     let server = server_with(&authority.issue(), None);
     let store = trusting(&server, &authority).build().expect("valid");
@@ -70,8 +70,8 @@ async fn messages_are_heard_over_tls() {
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let waiter = queued_request("k", Some(subscription.listener));
-    let _ = store.acquire(&waiter, soon(&store)).await.expect("it answers");
-    assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
+    let _ = store.acquire(&waiter, soon(&store)).await.expect("a reply");
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     assert!(
         subscriber.received().iter().any(|wakeup| wakeup.token() == waiter.token),
         "{:?}",
@@ -80,7 +80,7 @@ async fn messages_are_heard_over_tls() {
 }
 
 #[tokio::test]
-async fn both_sides_show_a_certificate_where_the_server_asks() {
+async fn mutual_tls_needs_a_trusted_client_certificate() {
     let (authority, other) = (Authority::new(), Authority::new());
     let server = server_with(&authority.issue(), Some(&authority));
     let (ours, theirs) = (authority.issue(), other.issue());
@@ -89,7 +89,7 @@ async fn both_sides_show_a_certificate_where_the_server_asks() {
     };
     let store = with_certificate(&ours).build().expect("valid");
     let _ = take(&store, "k", token()).await;
-    // The same said in the URL alone.
+    // The URL can give the same settings.
     let url = format!(
         "{}?ca={}&cert={}&key={}",
         server.tls_url(),
@@ -100,21 +100,21 @@ async fn both_sides_show_a_certificate_where_the_server_asks() {
     let store = store_at(&url, Dialect::Native);
     let _ = take(&store, "l", token()).await;
 
-    let (kind, says) = refusal(trusting(&server, &authority)).await;
-    assert_eq!(kind, StoreErrorKind::Denied, "{says}");
-    assert!(says.contains("set with ?cert=/path&key=/path"), "{says}");
-    let (kind, says) = refusal(with_certificate(&theirs)).await;
-    assert_eq!(kind, StoreErrorKind::Denied, "{says}");
-    assert!(says.contains("rejected the client certificate given in ?cert=/path"), "{says}");
+    let (kind, message) = refusal(trusting(&server, &authority)).await;
+    assert_eq!(kind, StoreErrorKind::Denied, "{message}");
+    assert!(message.contains("set with ?cert=/path&key=/path"), "{message}");
+    let (kind, message) = refusal(with_certificate(&theirs)).await;
+    assert_eq!(kind, StoreErrorKind::Denied, "{message}");
+    assert!(message.contains("rejected the client certificate given in ?cert=/path"), "{message}");
 }
 
 #[tokio::test]
-async fn a_certificate_that_proves_nothing_is_refused_and_says_why() {
+async fn invalid_certificate_is_rejected_with_its_cause() {
     let (authority, other) = (Authority::new(), Authority::new());
     let good = server_with(&authority.issue(), None);
     let expired = server_with(&authority.issue_expired(), None);
     let elsewhere = server_with(&authority.issue_for_another_host(), None);
-    let url = good.tls_url().parse().expect("a url");
+    let url = good.tls_url().parse().expect("a URL");
     let table = [
         (trusting(&good, &other), "not in the CA file; set ?ca=/path"),
         (RedisStore::builder(url), "this system does not trust; set ?ca=/path"),
@@ -122,11 +122,11 @@ async fn a_certificate_that_proves_nothing_is_refused_and_says_why() {
         (trusting(&elsewhere, &authority), "not valid for localhost"),
     ];
     for (store, part) in table {
-        let (kind, says) = refusal(store).await;
-        assert_eq!(kind, StoreErrorKind::Config, "{says}");
-        assert!(says.contains(part), "{says}");
+        let (kind, message) = refusal(store).await;
+        assert_eq!(kind, StoreErrorKind::Config, "{message}");
+        assert!(message.contains(part), "{message}");
     }
-    // Each of them is believed by whoever wants to believe anything.
+    // Disabling verification accepts all of them.
     for server in [good, expired, elsewhere] {
         let store = trusting(&server, &other).danger_accept_invalid_certificates();
         let store = store.build().expect("valid");
@@ -137,52 +137,54 @@ async fn a_certificate_that_proves_nothing_is_refused_and_says_why() {
 }
 
 #[tokio::test]
-async fn tls_on_one_side_only_is_said_to_be_so() {
+async fn tls_on_one_side_only_is_explained() {
     let authority = Authority::new();
     let server = server_with(&authority.issue(), None);
     let in_the_clear = server.tls_url().replace("rediss:", "redis:");
-    let (kind, says) = refusal(RedisStore::builder(in_the_clear.parse().expect("a url"))).await;
-    assert_eq!(kind, StoreErrorKind::Unavailable, "{says}");
-    assert!(says.contains("use rediss://"), "{says}");
-    // The server takes what it hears for the beginning of a command, and waits for its end.
+    let (kind, message) = refusal(RedisStore::builder(in_the_clear.parse().expect("a URL"))).await;
+    assert_eq!(kind, StoreErrorKind::Unavailable, "{message}");
+    assert!(message.contains("use rediss://"), "{message}");
+    // The server reads the TLS handshake as the start of a command, and waits for the rest.
     let over_tls = server.url().replace("redis:", "rediss:");
     let store = store_at(&over_tls, Dialect::Native);
-    let error = store.connect(within(&store, 500)).await.map(|_| ()).expect_err("it waits");
+    let error =
+        store.connect(within(&store, 500)).await.map(|_| ()).expect_err("the handshake times out");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error}");
     assert_eq!(error.outcome(), Outcome::NotDone, "{error}");
     assert!(error.to_string().contains("check that this port uses TLS"), "{error}");
-    let (kind, says) = refusal(RedisStore::builder(over_tls.parse().expect("a url"))).await;
-    assert_eq!(kind, StoreErrorKind::Unavailable, "{says}");
-    assert!(says.contains("check that this port uses TLS"), "{says}");
-    // A server that is down is down, whatever it would speak.
+    let (kind, message) = refusal(RedisStore::builder(over_tls.parse().expect("a URL"))).await;
+    assert_eq!(kind, StoreErrorKind::Unavailable, "{message}");
+    assert!(message.contains("check that this port uses TLS"), "{message}");
+    // A server that is down is reported as unreachable, without advice about TLS.
     let url = server.tls_url();
     server.kill();
-    let (_, says) = refusal(RedisStore::builder(url.parse().expect("a url"))).await;
-    assert!(says.contains("can't be reached"), "{says}");
+    let (_, message) = refusal(RedisStore::builder(url.parse().expect("a URL"))).await;
+    assert!(message.contains("can't be reached"), "{message}");
 }
 
 #[tokio::test]
-async fn a_file_that_was_renewed_is_read_for_the_next_connection() {
+async fn changed_ca_file_is_reloaded_for_the_next_connection() {
     let (authority, other) = (Authority::new(), Authority::new());
     let server = server_with(&authority.issue(), None);
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("ca.pem");
     fs::copy(other.file(), &file).expect("a copy");
     let store = trusting(&server, &authority).certificate_authority(&file).build().expect("valid");
-    let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("it is not trusted");
+    let error =
+        store.connect(soon(&store)).await.map(|_| ()).expect_err("the certificate is not trusted");
     assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
     fs::copy(authority.file(), &file).expect("a copy");
     let _ = take(&store, "k", token()).await;
-    // What goes away is said, and the connection that is there goes on.
-    fs::remove_file(&file).expect("it was there");
+    // Removing the file does not affect the open connection, but the next one reports it.
+    fs::remove_file(&file).expect("the file exists");
     let _ = take(&store, "l", token()).await;
     server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
-    let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("nothing to trust");
+    let error = store.connect(soon(&store)).await.map(|_| ()).expect_err("the CA file is missing");
     assert!(error.to_string().contains(&format!("cannot read {}", file.display())), "{error}");
 }
 
 #[test]
-fn a_file_that_can_not_be_used_is_named_before_anything_is_sent() {
+fn unusable_file_is_rejected_when_building() {
     let authority = Authority::new();
     let server = server_with(&authority.issue(), None);
     let (ours, expired) = (authority.issue(), authority.issue_expired());
@@ -202,7 +204,7 @@ fn a_file_that_can_not_be_used_is_named_before_anything_is_sent() {
         assert!(error.to_string().contains(part), "{error}");
         assert!(!error_chain(&error).contains(SECRET), "{error:?}");
     }
-    let plain = RedisStore::builder(server.url().parse().expect("a url"));
+    let plain = RedisStore::builder(server.url().parse().expect("a URL"));
     let error = build_error(plain.certificate_authority(authority.file()));
     assert!(error.to_string().contains("rediss://"), "{error}");
 }

@@ -9,7 +9,7 @@ use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::{Authority, Certificate, RedisServer, eventually};
 
-/// A starved machine needs seconds.
+/// Generous, because an overloaded machine needs seconds.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Returns the URL query that names the certificate files.
@@ -30,23 +30,27 @@ async fn assert_mutual_tls(at: &str, authority: &Authority, server: &RedisServer
         let store = store_at(&format!("{at}?{}", tls_query(authority, &ours)), dialect);
         let holder = token();
         let _ = take(&store, "k", holder).await;
-        assert!(renew(&store, "k", holder).await.expect("it answers").remaining().is_some());
-        assert_eq!(release(&store, "k", holder).await.expect("it answers"), Released::Held);
+        assert!(renew(&store, "k", holder).await.expect("a reply").remaining().is_some());
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         assert!(store.to_string().starts_with("rediss+"), "{store}");
-        let clients = String::from_utf8_lossy(&list_of_clients(server)).into_owned();
+        let clients = String::from_utf8_lossy(&client_list(server)).into_owned();
         let ours: Vec<_> = clients.lines().filter(|line| line.contains("user=app")).collect();
         let port = format!("laddr=127.0.0.1:{} ", tls_port(server));
         assert!(!ours.is_empty() && ours.iter().all(|line| line.contains(&port)), "{ours:?}");
     }
-    let stranger =
+    let untrusted =
         store_at(&format!("{at}?{}", tls_query(authority, &other.issue())), Dialect::Native);
-    let error = stranger.connect(soon(&stranger)).await.map(|_| ()).expect_err("it is a stranger");
+    let error = untrusted
+        .connect(soon(&untrusted))
+        .await
+        .map(|_| ())
+        .expect_err("an untrusted certificate");
     let kinds = [StoreErrorKind::Denied, StoreErrorKind::Unavailable];
     assert!(kinds.contains(&error.kind()), "{}", error_chain(&error));
 }
 
 #[tokio::test]
-async fn sentinels_and_the_primary_behind_them_are_reached_over_tls() {
+async fn sentinel_and_primary_use_mutual_tls() {
     let authority = Authority::new();
     let certificate = authority.issue();
     let tls = || {
@@ -59,15 +63,15 @@ async fn sentinels_and_the_primary_behind_them_are_reached_over_tls() {
     let watch = format!("monitor mymaster 127.0.0.1 {} 1", tls_port(&primary));
     let sentinel = tls().sentinel().config("sentinel", &watch).start();
     eventually(AGREED_WITHIN, "the sentinel knows the primary", || {
-        let says = format!("{:?}", sentinel.cli(&["SENTINEL", "MASTER", "mymaster"]));
-        says.contains("run") && says.contains("role-reported") && !says.contains("s_down")
+        let message = format!("{:?}", sentinel.cli(&["SENTINEL", "MASTER", "mymaster"]));
+        message.contains("run") && message.contains("role-reported") && !message.contains("s_down")
     });
     let at = format!("rediss+sentinel://app:secret@localhost:{}/mymaster", tls_port(&sentinel));
     assert_mutual_tls(&at, &authority, &primary).await;
 }
 
 #[tokio::test]
-async fn the_servers_of_a_cluster_are_reached_over_tls() {
+async fn cluster_uses_mutual_tls() {
     let authority = Authority::new();
     let certificate = authority.issue();
     let server = RedisServer::builder()
@@ -84,10 +88,10 @@ async fn the_servers_of_a_cluster_are_reached_over_tls() {
     assert_mutual_tls(&at, &authority, &server).await;
 }
 
-fn list_of_clients(server: &RedisServer) -> Vec<u8> {
+fn client_list(server: &RedisServer) -> Vec<u8> {
     match server.cli(&["CLIENT", "LIST", "TYPE", "normal"]) {
         redis::Value::BulkString(bytes) => bytes,
         redis::Value::VerbatimString { text, .. } => text.into_bytes(),
-        other => panic!("no list: {other:?}"),
+        other => panic!("not a client list: {other:?}"),
     }
 }

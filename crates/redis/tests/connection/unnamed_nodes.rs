@@ -9,7 +9,7 @@ use fencelock_testkit::{RedisCluster, eventually};
 use crate::support::{acquire, query, release, renew, store_at, take, token};
 
 /// Only the target listens on 127.0.0.2, so the source's host does not lead to it.
-async fn a_lease_follows_its_slot(permissions: &str) {
+async fn assert_lease_follows_its_slot(permissions: &str) {
     let cluster = RedisCluster::builder().config("bind", "127.0.0.1 127.0.0.2").start();
     let slot = cluster.slot(b"fencelock:k");
     let (from, to) = (cluster.primary(slot), (cluster.primary(slot) + 1) % 3);
@@ -41,11 +41,11 @@ async fn a_lease_follows_its_slot(permissions: &str) {
 }
 
 #[tokio::test]
-async fn the_source_names_the_target() {
-    a_lease_follows_its_slot("+cluster|nodes").await;
+async fn node_list_locates_the_target() {
+    assert_lease_follows_its_slot("+cluster|nodes").await;
 }
 
 #[tokio::test]
-async fn a_unique_port_replaces_a_denied_node_list() {
-    a_lease_follows_its_slot("-cluster|nodes").await;
+async fn unique_port_replaces_a_denied_node_list() {
+    assert_lease_follows_its_slot("-cluster|nodes").await;
 }

@@ -1,5 +1,5 @@
 //! Tests that the permissions in `docs/operating/acl.md` are sufficient and necessary, and that
-//! errors name the missing one. `acl_partial` tests what a denied operation leaves behind.
+//! errors name the missing one. `partial` tests what a denied operation leaves behind.
 
 use std::{
     sync::Arc,
@@ -25,17 +25,17 @@ async fn run_all_operations(server: &RedisServer, store: &RedisStore) -> Result<
     let at = |text: &str| name(format!("app:{text}"));
     let incarnation = store.connect(by).await?.incarnation;
     if incarnation.is_none() {
-        return Err(StoreError::unavailable("the life of the server is not known"));
+        return Err(StoreError::unavailable("the server's incarnation is unknown"));
     }
     for plant in [["fencelock:app:hash", "a"], ["app:hash", "a"]] {
         server.cli(&["HSET", plant[0], plant[1], "b"]);
     }
     for names in [vec![at("k")], vec![at("k"), at("l")]] {
         let set = fencelock_core::Names::new(names.clone()).expect("names");
-        let ask = |token| fencelock_core::AcquireRequest::new(set.clone(), token, ttl(30_000));
-        let _ = store.acquire(&ask(first), by).await?;
-        let _ = store.acquire(&ask(first), by).await?;
-        let _ = store.acquire(&ask(second), by).await?;
+        let attempt = |token| fencelock_core::AcquireRequest::new(set.clone(), token, ttl(30_000));
+        let _ = store.acquire(&attempt(first), by).await?;
+        let _ = store.acquire(&attempt(first), by).await?;
+        let _ = store.acquire(&attempt(second), by).await?;
         let renew = fencelock_core::RenewRequest::new(set.clone(), first, ttl(60_000));
         let renewed = store.renew(&[renew], by).await?;
         if renewed.answer.contains(&fencelock_core::Renewed::Unknown) {
@@ -47,7 +47,7 @@ async fn run_all_operations(server: &RedisServer, store: &RedisStore) -> Result<
         if store.capabilities().fencing {
             let seen = store.inspect(&fencelock_core::InspectRequest::new(at("k")), by).await?;
             let Inspection::Held(holder) = seen.answer else { panic!("{seen:?}") };
-            let fence = holder.fencing_token.and_then(FencingToken::next).expect("a token");
+            let fence = holder.fencing_token.and_then(FencingToken::next).expect("a fencing token");
             let raise = RaiseFenceRequest::new(set.clone(), second, fence);
             let _ = store.raise_fence(&raise, by).await?;
         }
@@ -89,7 +89,7 @@ async fn run_queue_operations(server: &RedisServer, store: &RedisStore) -> Resul
     let _ = store.release(&release(waiters[2].token), by).await?;
     let _ = store.release(&release(holder), by).await?;
     if !subscriber.received().iter().any(|wakeup| wakeup.token() == waiters[0].token) {
-        return Err(wrong("nobody was told"));
+        return Err(wrong("no waiter was notified"));
     }
     let _ = store.revoke(&RevokeRequest::new(name("w")), by).await?;
     let _ = store.release(&release(waiters[0].token), by).await?;
@@ -98,7 +98,7 @@ async fn run_queue_operations(server: &RedisServer, store: &RedisStore) -> Resul
     let end = Instant::now() + Duration::from_secs(2);
     while server.cli(&["PUBSUB", "CHANNELS"]) != redis::Value::Array(Vec::new()) {
         if Instant::now() > end {
-            return Err(wrong("it listens although nobody does"));
+            return Err(wrong("the channel is still subscribed"));
         }
         rt::sleep(Duration::from_millis(5)).await;
     }
@@ -110,21 +110,20 @@ async fn run_queue_operations(server: &RedisServer, store: &RedisStore) -> Resul
     let _ = store.release(&release(holder), by).await?;
     match store.acquire(&living, by).await?.answer {
         Acquired::Granted(_) => Ok(()),
-        other => Err(wrong(&format!("whoever is gone was not passed over: {other:?}"))),
+        other => Err(wrong(&format!("the disconnected waiter was not skipped: {other:?}"))),
     }
 }
 
 #[tokio::test]
-async fn the_documented_rights_are_enough_and_each_is_needed() {
+async fn documented_permissions_are_sufficient_and_necessary() {
     for dialect in crate::support::DIALECTS {
         let commands = documented_permissions(dialect);
         assert!(commands.len() > 5, "{commands:?}");
         let server = server_with_permissions(dialect, &commands);
         let store = store_at(&server.url_as("app", "p"), dialect);
-        run_all_operations(&server, &store).await.expect("the documented rights are enough");
+        run_all_operations(&server, &store).await.expect("the documented permissions are enough");
         for left_out in &commands {
-            // One of EVAL and EVALSHA is enough once the server knows the scripts, which it does
-            // not here; without the other two renewals only cost more.
+            // `EVAL` works without `EVALSHA`. The other two commands only make renewals cheaper.
             if ["+evalsha", "+mget", "+setrange"].contains(&left_out.as_str()) {
                 continue;
             }
@@ -133,24 +132,25 @@ async fn the_documented_rights_are_enough_and_each_is_needed() {
             let store = store_at(&server.url_as("app", "p"), dialect);
             let result = run_all_operations(&server, &store).await;
             let error = result.expect_err(&format!("{dialect}: {left_out} is not needed"));
-            // Without these it works, and worse, which is what was seen.
+            // Without these, operations succeed with reduced function, which `run_all_operations`
+            // reports as unavailable.
             if ["+info", "+type", "+pubsub|numsub", "+unsubscribe"].contains(&&left_out[..]) {
                 assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{left_out}: {error}");
                 continue;
             }
             assert_eq!(error.kind(), StoreErrorKind::Denied, "{dialect} {left_out}: {error}");
             assert_eq!(error.outcome(), Outcome::NotDone, "{dialect} {left_out}: {error}");
-            let said = error.to_string();
+            let message = error.to_string();
             assert!(
-                said.ends_with(left_out) || said.contains(&format!("{left_out} ")),
-                "{left_out}: {said}"
+                message.ends_with(left_out) || message.contains(&format!("{left_out} ")),
+                "{left_out}: {message}"
             );
         }
     }
 }
 
 #[tokio::test]
-async fn without_the_rights_that_make_them_cheap_renewals_work() {
+async fn renewal_works_without_mget_or_setrange() {
     for denied in [&["-mget"][..], &["-setrange"], &["-mget", "-setrange"]] {
         let server =
             server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
@@ -163,7 +163,7 @@ async fn without_the_rights_that_make_them_cheap_renewals_work() {
             batch.push(fencelock_core::RenewRequest::new(name(at), token, ttl(60_000)));
         }
         server.cli(&[&["ACL", "SETUSER", "app"], denied].concat());
-        let reply = store.renew(&batch, soon(&store)).await.expect("the store answers");
+        let reply = store.renew(&batch, soon(&store)).await.expect("a reply");
         for answer in reply.answer {
             assert_eq!(answer.remaining(), Some(Duration::from_secs(60)), "{denied:?}: {answer:?}");
         }
@@ -173,29 +173,29 @@ async fn without_the_rights_that_make_them_cheap_renewals_work() {
 }
 
 #[tokio::test]
-async fn a_key_outside_of_the_granted_pattern_is_denied_with_a_sentence() {
+async fn key_outside_the_pattern_is_denied_with_advice() {
     let server = server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
     server.cli(&["ACL", "SETUSER", "app", "resetkeys", "~fencelock:t1:*"]);
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
     let _ = take(&store, "t1:k", token()).await;
-    let error = acquire(&store, "t2:k", token()).await.expect_err("it is another tenant's");
+    let error = acquire(&store, "t2:k", token()).await.expect_err("another tenant's key");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     assert!(error.to_string().contains("key pattern"), "{error}");
 }
 
 #[tokio::test]
-async fn a_right_that_a_script_lacks_is_denied_and_nothing_was_done() {
+async fn denied_set_writes_nothing() {
     let commands: Vec<_> =
         documented_permissions(Dialect::Native).into_iter().filter(|word| word != "+set").collect();
     let server = server_with_permissions(Dialect::Native, &commands);
     let store = store_at(&server.url_as("app", "p"), Dialect::Native);
-    let error = acquire(&store, "k", token()).await.expect_err("it may not write");
+    let error = acquire(&store, "k", token()).await.expect_err("SET is denied");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     assert_eq!(server.cli(&["EXISTS", "fencelock:k"]), redis::Value::Int(0));
 }
 
 #[tokio::test]
-async fn a_verb_that_is_denied_half_its_rights_has_written_nothing() {
+async fn denied_pexpire_leaves_the_value_unchanged() {
     for dialect in crate::support::DIALECTS {
         let server = server_with_permissions(dialect, &documented_permissions(dialect));
         let store = store_at(&server.url_as("app", "p"), dialect);
@@ -206,21 +206,21 @@ async fn a_verb_that_is_denied_half_its_rights_has_written_nothing() {
         let before = server.cli(&["GET", &key]);
         server.cli(&["ACL", "SETUSER", "app", "-pexpire"]);
         let result = if let Some(fence) = grant.fence.token() {
-            let fence = fence.next().expect("a token");
+            let fence = fence.next().expect("a fencing token");
             let raise = RaiseFenceRequest::new(name("app:k"), holder, fence);
             store.raise_fence(&raise, soon(&store)).await.map(|_| ())
         } else {
             let exchange = ExchangeRequest::new(name("app:k"), holder, token(), ttl(30_000));
             store.exchange_token(&exchange, soon(&store)).await.map(|_| ())
         };
-        let error = result.expect_err("it may not prolong");
+        let error = result.expect_err("PEXPIRE is denied");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
         assert_eq!(server.cli(&["GET", &key]), before, "{dialect}");
     }
 }
 
 #[tokio::test]
-async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
+async fn waiter_is_granted_by_polling_if_publishing_is_denied() {
     for denied in [&["-publish"][..], &["resetchannels"], &["-publish", "-subscribe"]] {
         let server =
             server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));
@@ -228,26 +228,26 @@ async fn without_the_right_to_messages_waiters_are_served_as_they_ask() {
         let subscriber = Arc::new(Subscriber::default());
         let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
         let listening = store_at(&server.url(), Dialect::Native);
-        let subscription = listening.listen(sink, soon(&store)).await.expect("it may");
+        let subscription = listening.listen(sink, soon(&store)).await.expect("a subscription");
         server.cli(&[&["ACL", "SETUSER", "app"], denied].concat());
         let holder = token();
         let _ = take(&store, "k", holder).await;
         let waiter = queued_request("k", Some(subscription.listener));
-        let answer = store.acquire(&waiter, soon(&store)).await.expect("the store answers").answer;
+        let answer = store.acquire(&waiter, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{denied:?}: {answer:?}");
-        assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         assert!(subscriber.received().is_empty(), "{denied:?}");
         let grant = crate::support::granted(store.acquire(&waiter, soon(&store)).await);
         assert_eq!(grant.novelty, fencelock_core::Novelty::Repeated, "{denied:?}");
-        assert_eq!(release(&store, "k", waiter.token).await.expect("it works"), Released::Held);
+        assert_eq!(release(&store, "k", waiter.token).await.expect("a reply"), Released::Held);
     }
 }
 
 #[tokio::test]
-async fn a_subscription_without_its_right_is_denied_with_a_sentence() {
-    for (denied, says) in [
+async fn denied_subscription_names_the_permission() {
+    for (denied, expected) in [
         ("-subscribe", "grant +subscribe"),
-        // Whoever would be told nothing is not to believe that it listens.
+        // A subscription that could never receive a wakeup must fail.
         ("-publish", "grant +publish"),
         ("resetchannels", "channel pattern"),
     ] {
@@ -256,16 +256,16 @@ async fn a_subscription_without_its_right_is_denied_with_a_sentence() {
         let store = store_at(&server.url_as("app", "p"), Dialect::Native);
         server.cli(&["ACL", "SETUSER", "app", denied]);
         let result = store.listen(Arc::new(Subscriber::default()), soon(&store)).await;
-        let error = result.map(|_| ()).expect_err("it may not");
+        let error = result.map(|_| ()).expect_err("the subscription is denied");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
-        assert!(error.to_string().contains(says), "{error}");
-        // And the connection goes on.
+        assert!(error.to_string().contains(expected), "{error}");
+        // The connection still works.
         let _ = take(&store, "k", token()).await;
     }
 }
 
 #[tokio::test]
-async fn a_place_that_can_not_be_written_leaves_the_lock_as_it_was() {
+async fn denied_enqueue_leaves_the_lock_unchanged() {
     for denied in ["-hset", "-pexpire", "-pexpiretime", "-del"] {
         let server =
             server_with_permissions(Dialect::Native, &documented_permissions(Dialect::Native));

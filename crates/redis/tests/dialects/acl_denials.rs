@@ -1,7 +1,7 @@
 //! Denies each command and each key in turn, in every dialect and mode.
 //!
 //! A denied operation must change nothing, and a user who is granted a lock must be able to release
-//! it. `acl_partial` covers the native format's queues.
+//! it. `partial` covers the native format's queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,7 +111,7 @@ fn locks(store: &RedisStore) -> Vec<Lock> {
 
 fn prefixed(url: &str, dialect: Dialect) -> RedisStore {
     let prefix = if dialect == Dialect::Spring { "app" } else { "app:" };
-    let builder = RedisStore::builder(url.parse().expect("a url"));
+    let builder = RedisStore::builder(url.parse().expect("a URL"));
     builder.dialect(dialect).prefix(prefix).build().expect("valid settings")
 }
 
@@ -140,7 +140,7 @@ fn snapshot(connection: &mut redis::Connection, dialect: Dialect) -> BTreeMap<St
     query(connection, &["EVAL", SCRIPT, "0", dialect.name()])
 }
 
-/// Returns the commands that the server sees in a lock's life.
+/// Returns the commands that the server receives during a lock's lifecycle.
 async fn commands(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTreeSet<String> {
     server.cli(&["FLUSHALL"]);
     server.cli(&["CONFIG", "RESETSTAT"]);
@@ -159,7 +159,7 @@ async fn commands(server: &RedisServer, admin: &RedisStore, lock: &Lock) -> BTre
 }
 
 #[tokio::test]
-async fn a_denial_changes_nothing_and_a_granted_lock_can_be_released() {
+async fn denial_changes_nothing_and_a_granted_lock_can_be_released() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
     let connection = &mut server.connect();
     let mut failures = Vec::new();

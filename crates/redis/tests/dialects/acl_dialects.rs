@@ -12,7 +12,8 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreError, WakeupSink};
 use fencelock_testkit::RedisServer;
 
-/// The row of a dialect in the page: commands, keys beside `~n`, channels.
+/// Returns a dialect's row in the ACL page: its commands, its keys other than `~n`, and its
+/// channels.
 fn row(dialect: Dialect) -> (Vec<String>, Vec<String>, Vec<String>) {
     let page = include_str!("../../../../docs/operating/acl.md");
     let named = format!("`{dialect}`");
@@ -26,7 +27,7 @@ fn row(dialect: Dialect) -> (Vec<String>, Vec<String>, Vec<String>) {
     (words(cells[2]), words(cells[3]), words(cells[4]))
 }
 
-/// How a name is held in a dialect: alone, or in the modes that it has besides.
+/// Returns the lock modes that the dialect supports.
 fn modes(store: &RedisStore) -> Vec<Mode> {
     let owner = Owner::new("me").expect("a short owner");
     let all =
@@ -40,17 +41,17 @@ async fn run_all_operations(store: &RedisStore) -> Result<(), StoreError> {
     let (at, by) = (name("n"), soon(store));
     let _ = store.connect(by).await?;
     if store.capabilities().modes.latch_set_up {
-        return latch(store).await;
+        return run_latch_operations(store).await;
     }
     for mode in modes(store) {
         let (first, second) = (token(), token());
-        let ask = |token| {
+        let attempt = |token| {
             let mut request = AcquireRequest::new(at.clone(), token, ttl(30_000));
             request.mode = mode.clone();
             request
         };
         for _ in 0..2 {
-            let answer = store.acquire(&ask(first), by).await?.answer;
+            let answer = store.acquire(&attempt(first), by).await?.answer;
             assert!(matches!(answer, Acquired::Granted(_)), "{mode:?}: {answer:?}");
         }
         let _ = store.inspect(&InspectRequest::new(at.clone()), by).await?;
@@ -65,11 +66,11 @@ async fn run_all_operations(store: &RedisStore) -> Result<(), StoreError> {
         if store.capabilities().modes.downgrade && mode.is_exclusive() {
             let _ = store.downgrade(&DowngradeRequest::new(at.clone(), second), by).await?;
         }
-        let _ = store.acquire(&ask(token()), by).await?;
+        let _ = store.acquire(&attempt(token()), by).await?;
         for given in [second, first] {
             let _ = store.release(&ReleaseRequest::new(at.clone(), given), by).await?;
         }
-        let _ = store.acquire(&ask(token()), by).await?;
+        let _ = store.acquire(&attempt(token()), by).await?;
         let _ = store.force_release(&ForceReleaseRequest::new(at.clone()), by).await?;
         if store.capabilities().modes.set_limit {
             let _ = store.set_limit(&SetLimitRequest::new(at.clone(), 2), by).await?;
@@ -78,8 +79,8 @@ async fn run_all_operations(store: &RedisStore) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A latch, from its set-up to its end by force.
-async fn latch(store: &RedisStore) -> Result<(), StoreError> {
+/// Sets up a latch, counts it down and releases it by force.
+async fn run_latch_operations(store: &RedisStore) -> Result<(), StoreError> {
     let (at, by) = (name("n"), soon(store));
     for _ in 0..2 {
         let _ = store.set_limit(&SetLimitRequest::new(at.clone(), 2), by).await?;
@@ -133,7 +134,7 @@ const FORMATS: [Dialect; 9] = [
 ];
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn documented_permissions_are_sufficient() {
     for dialect in FORMATS {
         let (commands, keys, channels) = row(dialect);
         let rules = format!(
@@ -150,9 +151,9 @@ async fn the_documented_rights_are_enough() {
     }
 }
 
-/// Method: each command taken away in turn; some verb then fails, and says that a right is missing.
+/// Denying any one of the commands must make some operation fail as denied.
 #[tokio::test]
-async fn none_of_the_documented_commands_is_too_much() {
+async fn each_documented_command_is_necessary() {
     let mut unneeded: Vec<String> = Vec::new();
     for dialect in FORMATS {
         for denied in row(dialect).0 {
@@ -164,7 +165,7 @@ async fn none_of_the_documented_commands_is_too_much() {
                 Err(error) => Some(error),
             };
             let Some(error) = error else {
-                unneeded.push(format!("{dialect} does without {denied}"));
+                unneeded.push(format!("{dialect} does not need {denied}"));
                 continue;
             };
             let kind = error.kind();

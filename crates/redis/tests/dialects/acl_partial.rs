@@ -178,19 +178,19 @@ async fn prepare(store: &RedisStore, state: State) -> Clients {
         let mut other = queued_request(names(&["app:k"]), None);
         other.mode = clients.waiter.mode.clone();
         for waiter in [&clients.waiter, &other] {
-            let _ = store.acquire(waiter, soon(store)).await.expect("it answers");
+            let _ = store.acquire(waiter, soon(store)).await.expect("a reply");
         }
     }
     match state {
         State::Released => {
             for at in ["app:k", "app:l"] {
-                let _ = release(store, at, clients.holder).await.expect("it answers");
+                let _ = release(store, at, clients.holder).await.expect("a reply");
             }
         }
         State::Expired | State::ExpiredWithReaders => {
-            // Only now: else the lease might be over before anybody waits for it.
+            // Shorten the lease only now, so that it cannot expire before the waiters enqueue.
             let shorten = ShortenRequest::new(both, clients.holder, ttl(10));
-            let _ = store.shorten(&shorten, soon(store)).await.expect("it answers");
+            let _ = store.shorten(&shorten, soon(store)).await.expect("a reply");
             while matches!(inspect(store, "app:k").await, Inspection::Held(_)) {
                 rt::sleep(Duration::from_millis(2)).await;
             }
@@ -247,7 +247,8 @@ async fn run(
             store.exchange_token(&request, by).await.map(drop)
         }
         Operation::RaiseFence => {
-            let request = RaiseFenceRequest::new(both, clients.holder, higher(store).await?);
+            let request =
+                RaiseFenceRequest::new(both, clients.holder, higher_fencing_token(store).await?);
             store.raise_fence(&request, by).await.map(drop)
         }
         Operation::HealHolder => {
@@ -283,8 +284,8 @@ async fn run(
     }
 }
 
-/// A fencing token above that of the name, and within what the server accepts.
-async fn higher(store: &RedisStore) -> Result<FencingToken, StoreError> {
+/// Returns a fencing token above the name's, and within the range that the server accepts.
+async fn higher_fencing_token(store: &RedisStore) -> Result<FencingToken, StoreError> {
     let reply = store.inspect(&InspectRequest::new(name("app:k")), soon(store)).await?;
     let at = reply.at.map_or(1, fencelock_core::StoreTime::as_micros);
     Ok(FencingToken::new(at + 1_000_000).expect("in range"))
@@ -295,14 +296,14 @@ async fn higher(store: &RedisStore) -> Result<FencingToken, StoreError> {
 #[derive(Debug, PartialEq, Eq)]
 struct Snapshot {
     record: Option<Vec<u8>>,
-    /// Of those who hold it together.
+    /// The fields of the shared holders.
     shares: BTreeMap<Vec<u8>, Vec<u8>>,
     queue: BTreeMap<Vec<u8>, Vec<u8>>,
     ends: i64,
 }
 
 impl Snapshot {
-    /// Whether it is a string.
+    /// Returns `true` if the key is a string.
     fn is_plain(&self) -> bool {
         self.queue.is_empty() && self.shares.is_empty()
     }
@@ -345,7 +346,8 @@ impl Admin {
         let mut pipe = redis::pipe();
         pipe.cmd("EVAL").arg(Self::SNAPSHOT).arg(2).arg(&self.keys[..]);
         pipe.cmd("ACL").arg("SETUSER").arg("app").arg(permission).ignore();
-        let (found,): ([Found; 2],) = pipe.query(&mut self.connection).expect("it may");
+        let (found,): ([Found; 2],) =
+            pipe.query(&mut self.connection).expect("the administrator is allowed");
         found.map(|(record, ends, mut queue)| {
             queue.remove(&b"r"[..]);
             let is_share = |field: &Vec<u8>| field == b"m" || field.starts_with(b"s");
@@ -359,7 +361,10 @@ impl Admin {
     }
 
     fn clear(&mut self) {
-        let () = redis::cmd("DEL").arg(&self.keys[..]).query(&mut self.connection).expect("it may");
+        let () = redis::cmd("DEL")
+            .arg(&self.keys[..])
+            .query(&mut self.connection)
+            .expect("the administrator is allowed");
     }
 }
 
@@ -374,14 +379,13 @@ fn is_harmless(
     let written = before.iter().zip(after).filter(|(before, after)| !before.has_same_leases(after));
     let written = written.count();
     let is_expired = matches!(state, State::Expired | State::ExpiredWithReaders);
-    // Where one name has a line or several holders, and the other has not, they are written by
-    // different commands.
+    // If only one of the names has a queue or shares, the two are written by different commands.
     let differ = before[0].is_plain() != before[1].is_plain();
     written == 0 || is_expired || written == 1 && differ && operation.uses_both_names()
 }
 
 #[tokio::test]
-async fn what_is_denied_has_changed_nothing() {
+async fn denied_operation_changes_nothing() {
     let mut half_done = Vec::new();
     let mut denied = 0;
     for (dialect, states) in [(Dialect::Native, NATIVE), (Dialect::Plain, PLAIN)] {
@@ -390,7 +394,7 @@ async fn what_is_denied_has_changed_nothing() {
         let (all, limited) =
             (store_at(&server.url(), dialect), store_at(&server.url_as("app", "p"), dialect));
         let mut admin = Admin::new(&server, dialect);
-        // The others are needed before a script is run, or for none.
+        // Skip the permissions that no running script needs.
         let inside = |permission: &&String| !UNUSED_BY_SCRIPTS.contains(&permission.as_str());
         for permission in permissions.iter().filter(inside) {
             let without = permission.replacen('+', "-", 1);

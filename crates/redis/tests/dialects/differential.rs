@@ -32,7 +32,7 @@ use proptest::{prelude::*, test_runner::TestRunner};
 /// No request is sent this close to a record's expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(20);
 const TOKENS: u8 = 6;
-/// How many modes a sequence has, some more than once.
+/// The number of modes in a sequence, counting duplicates.
 const MODES: usize = 6;
 
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ fn args() -> impl Strategy<Value = Args> {
     })
 }
 
-/// Around the present, around the limit of ten seconds, and ahead of the clock.
+/// Returns offsets around the present, ahead of the clock, and around the limit of ten seconds.
 fn offset() -> impl Strategy<Value = i64> {
     prop::sample::select(vec![-1_000_000, -1, 0, 50_000, 3_000_000, 9_900_000, 10_500_000])
 }
@@ -125,7 +125,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The modes of a sequence: of one kind of lock, mostly, since others are foreign to it.
+/// Returns the modes of a sequence. Most sequences use one kind of lock, because other kinds see it
+/// as foreign.
 fn modes() -> impl Strategy<Value = [Mode; MODES]> {
     let owned = |by: &str| Mode::Owned(Owner::new(by).expect("a short owner"));
     let permits = |permits| Mode::Permits { permits, limit: 4 };
@@ -168,7 +169,7 @@ struct Pair<'s> {
     modes: [Mode; MODES],
     connection: redis::Connection,
     subscriber: &'s Subscriber,
-    /// When each key goes, as it was before the step.
+    /// When each key expires, as read before the step.
     expiries: [Option<StoreTime>; 3],
     /// Sends requests together with others, so that the bundle script handles them.
     batched: bool,
@@ -206,16 +207,14 @@ impl Pair<'_> {
 
     /// Returns when a key expires, or `None` if it is absent.
     fn expiry(&mut self, key: &str) -> Option<StoreTime> {
-        let expiry: i64 = redis::cmd("PEXPIRETIME")
-            .arg(key)
-            .query(&mut self.connection)
-            .expect("the server answers");
+        let expiry: i64 =
+            redis::cmd("PEXPIRETIME").arg(key).query(&mut self.connection).expect("a reply");
         assert_ne!(expiry, -1, "{key} never expires");
         u64::try_from(expiry).ok().map(|expiry| StoreTime::from_micros((expiry + 1) * 1_000))
     }
 
     /// Deletes from the table the queues whose keys have expired.
-    fn forget(&mut self) {
+    fn forget_expired_queues(&mut self) {
         let now = StoreNow::same(self.now());
         for (index, key) in KEYS.iter().enumerate() {
             let at = name(NAMES[index]);
@@ -225,7 +224,7 @@ impl Pair<'_> {
             let record = self.table.record(&at);
             assert!(record.is_none_or(|record| record.is_forgotten(now)), "{key}: {record:?}");
             let lapsed = self.table.line(&at).all(|place| place.is_lapsed(now.lease));
-            assert!(lapsed, "{key} is gone while somebody waits there");
+            assert!(lapsed, "{key} expired with a live waiter");
             self.table.delete(&at);
         }
     }
@@ -249,7 +248,7 @@ impl Pair<'_> {
             _ => request.send_to(&self.store).await,
         };
         let reply = reply.unwrap_or_else(|error| panic!("{step:?}: {error:?}"));
-        let at = reply.at.expect("native replies tell the time");
+        let at = reply.at.expect("native replies have the time");
         if self.is_near_expiry(at) {
             return Comparison::Inconclusive;
         }
@@ -276,12 +275,13 @@ impl Pair<'_> {
     /// Compares a key with the table, and returns how late it expires. More than a few milliseconds
     /// means that the server stalled between reading its clock and writing.
     fn compare_record(&mut self, step: &Step, at: &LockName, now: StoreNow) -> Duration {
-        let key = KEYS[NAMES.iter().position(|known| name(known) == *at).expect("one of ours")];
-        // What the table forgets in the next microsecond, the server may delete in this one.
+        let key = KEYS[NAMES.iter().position(|known| name(known) == *at).expect("a known name")];
+        // The server may already have deleted a record that the table forgets in the next
+        // microsecond.
         let kept = |record: &&Record| record.is_live(now) || record.forget_at > now.wall;
         let record = self.table.record(at).filter(kept).cloned();
         let line: Vec<Place> = self.table.line(at).cloned().collect();
-        // Read before the expiry: a key that has one then was there.
+        // Read the value first. If the key then has an expiry, it existed during the read.
         let found = self.read(key);
         let Some(gone) = self.expiry(key) else {
             let now = rt::wall_now().saturating_add(self.offset);
@@ -293,7 +293,7 @@ impl Pair<'_> {
             }
             return Duration::ZERO;
         };
-        let found = found.expect("it was there");
+        let found = found.expect("the key existed");
         crate::layout::compare(
             &format!("{step:?}: {key}"),
             &found,
@@ -311,7 +311,7 @@ impl Pair<'_> {
             Ok(raw) => raw.map(Stored::Text),
             Err(_) => {
                 let fields = redis::cmd("HGETALL").arg(key).query(&mut self.connection);
-                Some(Stored::Fields(fields.expect("it is a hash")))
+                Some(Stored::Fields(fields.expect("a hash")))
             }
         }
     }
@@ -322,19 +322,19 @@ impl Pair<'_> {
         if !self.batched {
             return request.await;
         }
-        let other = ReleaseRequest::new(names(&["of others"]), self.fixture.tokens[0]);
+        let other = ReleaseRequest::new(names(&["unrelated"]), self.fixture.tokens[0]);
         let by = soon(&self.store);
         let other = || self.store.release(&other, by);
         let (first, answer, last) = tokio::join!(other(), request, other());
         for other in [first, last] {
-            assert_eq!(other.expect("an answer").answer, Released::Expired);
+            assert_eq!(other.expect("a reply").answer, Released::Expired);
         }
         answer
     }
 
     async fn run(&mut self, step: &Step) -> Comparison {
         self.skip_past_expiries();
-        self.forget();
+        self.forget_expired_queues();
         match step {
             Step::Advance(millis) => {
                 self.advance(Duration::from_millis(*millis));
@@ -353,7 +353,7 @@ const NAMES: [&str; 3] = ["a", "b%", "c\n"];
 const KEYS: [&str; 3] = ["fencelock:a", "fencelock:b%25", "fencelock:c%0A"];
 
 #[test]
-fn random_sequences_of_all_verbs_are_answered_alike() {
+fn random_operations_match_the_table() {
     let usual = if std::env::var_os("FENCELOCK_SOAK").is_some() { 4_000 } else { 150 };
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(usual);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -406,7 +406,7 @@ fn random_sequences_of_all_verbs_are_answered_alike() {
     if let Err(error) = outcome {
         panic!("{error}");
     }
-    println!("{} answers compared, {} sequences cut short", compared.get(), cut_short.get());
+    println!("{} replies compared, {} sequences cut short", compared.get(), cut_short.get());
     assert!(
         cut_short.get() <= cases / 10,
         "{} of {cases} sequences were cut short",

@@ -1,4 +1,4 @@
-//! Compares stored native keys with the contents of a `LockTable`, for `differential`.
+//! Compares stored native keys with the contents of a `LockTable`.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -28,9 +28,9 @@ pub(crate) fn compare(
 ) -> Duration {
     let fields = match found {
         Stored::Text(raw) => {
-            assert!(line.is_empty(), "{at}: nobody waits there, but {line:?} do");
+            assert!(line.is_empty(), "{at}: the key has no queue, but the table has {line:?}");
             let Some(record) = record else { return Duration::ZERO };
-            assert_eq!(read(raw, now), encode_record(record, now), "{at}");
+            assert_eq!(normalise(raw, now), encode_record(record, now), "{at}");
             assert!(gone > record.forget_at, "{at} expires too early, at {gone}, {record:?}");
             return gone.saturating_since(record.forget_at);
         }
@@ -44,7 +44,7 @@ pub(crate) fn compare(
         line => compare_queue(at, fields, line, gone),
     };
     let Some(record) = record else { return Duration::ZERO };
-    assert_eq!(read(&fields["r"], now), encode_record(record, now), "{at}");
+    assert_eq!(normalise(&fields["r"], now), encode_record(record, now), "{at}");
     assert!(kept > record.forget_at, "{at} is kept until {kept}, {record:?}");
     assert!(gone >= kept, "{at} expires too early, at {gone}, {record:?}");
     kept.saturating_since(record.forget_at)
@@ -57,7 +57,7 @@ fn compare_queue(
     line: &[Place],
     gone: StoreTime,
 ) -> StoreTime {
-    let bounds = String::from_utf8(fields["q"].clone()).expect("it is text");
+    let bounds = String::from_utf8(fields["q"].clone()).expect("text");
     let number =
         |range: std::ops::Range<usize>| -> u64 { bounds[range].parse().expect("a number") };
     assert_eq!(&bounds[48..], "1fencelock:!wake:");
@@ -77,8 +77,8 @@ fn compare_queue(
     StoreTime::from_micros((number(32..48) + 1) * 1_000)
 }
 
-/// Compares those who hold it together, and says how many fields they have. Leases that are over may
-/// still be there.
+/// Compares the live shares, and returns the number of hash fields that all shares use. Expired
+/// shares may still be stored.
 pub(crate) fn compare_shares(
     at: &str,
     fields: &HashMap<String, Vec<u8>>,
@@ -87,7 +87,7 @@ pub(crate) fn compare_shares(
 ) -> usize {
     let Some(roster) = fields.get("m") else {
         let expected = record.is_some_and(|record| record.live_shares(now).next().is_some());
-        assert!(!expected, "{at}: {record:?} is held by several");
+        assert!(!expected, "{at}: the key has no shares, but the table has {record:?}");
         return 0;
     };
     let roster = String::from_utf8(roster.clone()).expect("tokens");
@@ -97,7 +97,7 @@ pub(crate) fn compare_shares(
         let ends: u64 = raw[..16].parse().expect("a number");
         (ends > now.lease.as_micros()).then(|| format!("{token}{raw}"))
     };
-    // They stand in no order.
+    // Shares are unordered.
     let found: BTreeSet<String> = tokens.iter().filter_map(text).collect();
     let live = record.iter().flat_map(|record| record.live_shares(now));
     let expected: BTreeSet<String> = live.map(encode_share).collect();
@@ -129,7 +129,7 @@ fn encode_record(record: &Record, now: StoreNow) -> String {
     let state = match record.state {
         RecordState::Held => 'h',
         RecordState::Reserved => 'r',
-        RecordState::Shared => unreachable!("several have a crowd"),
+        RecordState::Shared => unreachable!("shared records are encoded above"),
         RecordState::Free => 'f',
     };
     let token = record.token.map(|token| token.reveal()).expect("the rules always write one");
@@ -142,7 +142,7 @@ fn encode_record(record: &Record, now: StoreNow) -> String {
     let first = record.first_fence.map_or(0, FencingToken::as_u64);
     let listener = record.listener.map_or(0, ListenerId::as_u64);
     let marks = u8::from(record.revoked) + 2 * u8::from(record.unattended);
-    // The end is said as a start and a ttl, and only their sum is compared.
+    // The end is stored as a start and a TTL, and only their sum is compared.
     let end = record.end.as_micros();
     let metadata = record.metadata.as_bytes().escape_ascii();
     format!("{head}{first:016}[{end}]{listener:016x}{marks}{metadata}")
@@ -165,8 +165,8 @@ fn encode_shared_record(record: &Record, crowd: &Crowd, now: StoreNow) -> String
     )
 }
 
-/// A record that was read, in the same form.
-fn read(raw: &[u8], now: StoreNow) -> String {
+/// Converts a stored record to the form that `encode_record` returns.
+fn normalise(raw: &[u8], now: StoreNow) -> String {
     let text = raw.escape_ascii().to_string();
     if raw.len() == 54 || raw[4] != b's' && (raw[4] != b'f' || raw.len() < 92) {
         if raw.len() < 111 {
@@ -221,7 +221,7 @@ pub(crate) fn encode_mode(mode: &Mode) -> String {
         Mode::CountDown { .. } => ('c', &[][..]),
         Mode::Opening { .. } => ('e', &[][..]),
         Mode::Meeting { .. } => ('m', &[][..]),
-        other => unreachable!("{other:?} is new"),
+        other => unreachable!("unknown mode: {other:?}"),
     };
     let limit = mode.limit().unwrap_or(0);
     let owner_bytes = owner.len();

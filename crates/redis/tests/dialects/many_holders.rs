@@ -1,6 +1,6 @@
 //! Tests that the work for one share does not grow with the number of holders.
 //!
-//! The tests count the commands and hash fields that scripts use. `differential_shares` checks the
+//! The tests count the commands and hash fields that scripts use. `differential::shares` checks the
 //! replies.
 
 use std::time::Duration;
@@ -80,8 +80,8 @@ impl Work {
     }
 }
 
-/// Runs each operation beside `holders` other shares, and returns its work.
-async fn work_beside(holders: u32, mode: &Mode, blocked: &Mode) -> Vec<(&'static str, Work)> {
+/// Runs each operation on a lock with `holders` other shares, and returns its work.
+async fn work_with_holders(holders: u32, mode: &Mode, blocked: &Mode) -> Vec<(&'static str, Work)> {
     let server = RedisServer::start();
     let store = &store_at(&server.url(), Dialect::Native);
     let others = hold(store, mode, holders, LONG_MS).await;
@@ -128,8 +128,8 @@ async fn work_beside(holders: u32, mode: &Mode, blocked: &Mode) -> Vec<(&'static
 }
 
 async fn assert_same_work(mode: impl Fn(u32) -> Mode, blocked: impl Fn(u32) -> Mode) {
-    let few = work_beside(12, &mode(12), &blocked(12)).await;
-    assert_eq!(work_beside(1_000, &mode(1_000), &blocked(1_000)).await, few);
+    let few = work_with_holders(12, &mode(12), &blocked(12)).await;
+    assert_eq!(work_with_holders(1_000, &mode(1_000), &blocked(1_000)).await, few);
     for (operation, work) in few {
         assert!(work.is_small(), "{operation}: {work:?}");
         let changes_holders = ["acquire", "raise", "exchange", "release"].contains(&operation);
@@ -237,7 +237,8 @@ async fn summary_left_by_a_released_renewal_admits_on_time_needs_history() {
         let record = || query::<String>(&server, &["HGET", KEY, "r"]);
         let before = record();
         let renewal = Request::Renew(vec![RenewRequest::new(name("k"), renewed, ttl(LONG_MS / 2))]);
-        let (_, code) = old.send(&mut server.connect(), KEY, &renewal).expect("it is supported");
+        let (_, code) =
+            old.send(&mut server.connect(), KEY, &renewal).expect("renewals are supported");
         assert_eq!((code, record()), ('k', before));
 
         // The summary's earliest end has passed, but the share has not expired.

@@ -11,7 +11,7 @@ use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 use redis::Value;
 
-/// Longer than anything takes on a busy machine.
+/// Generous even on an overloaded machine.
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 fn store(server: &RedisServer) -> RedisStore {
@@ -21,7 +21,7 @@ fn store(server: &RedisServer) -> RedisStore {
 /// Requests a busy lock and registers for its release notification.
 async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
     let request = queued_request(at, Some(listener));
-    let answer = store.acquire(&request, soon(store)).await.expect("it answers").answer;
+    let answer = store.acquire(&request, soon(store)).await.expect("a reply").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     request
 }
@@ -42,7 +42,7 @@ fn peer_release(server: &RedisServer, name: &str) {
     server.cli(&["EVAL", steps, "2", &key, &list]);
 }
 
-/// Connections that block by a command.
+/// Returns the IDs of the connections that are blocked in `command`.
 fn blocking(server: &RedisServer, command: &str) -> Vec<String> {
     let clients: String =
         redis::cmd("CLIENT").arg("LIST").query(&mut server.connect()).expect("a list");
@@ -62,7 +62,7 @@ fn peer_wait(server: &RedisServer, name: &str) -> JoinHandle<Value> {
     let mut connection = server.connect();
     let list = format!("lock-signal:{name}");
     std::thread::spawn(move || {
-        redis::cmd("BLPOP").arg(list).arg(0).query(&mut connection).expect("it is told")
+        redis::cmd("BLPOP").arg(list).arg(0).query(&mut connection).expect("a signal")
     })
 }
 
@@ -71,7 +71,7 @@ fn exists(server: &RedisServer, key: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spent() {
+async fn first_waiter_is_notified_and_the_used_signal_is_removed() {
     let server = RedisServer::start();
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -85,19 +85,20 @@ async fn the_first_who_waits_is_told_and_the_signal_is_taken_away_when_it_is_spe
     peer_release(&server, "a");
     subscriber.until("a turn", |sink| sink.received().contains(&turn(&first))).await;
     let _ = granted(store.acquire(&first, soon(&store)).await);
-    // Long before it would end by itself: it is asked at once, and its ttl is not moved.
+    // The store discards the signal after the grant, without waiting for it to expire.
     eventually(LIMIT, "the signal is gone", || !exists(&server, "lock-signal:a"));
     assert!(!subscriber.received().contains(&turn(&other)));
-    assert_eq!(release(&store, "a", first.token).await.expect("it answers"), Released::Held);
-    subscriber.until("the second's turn", |sink| sink.received().contains(&turn(&second))).await;
+    assert_eq!(release(&store, "a", first.token).await.expect("a reply"), Released::Held);
+    subscriber
+        .until("the second waiter's turn", |sink| sink.received().contains(&turn(&second)))
+        .await;
     peer_release(&server, "b");
-    subscriber.until("the other's turn", |sink| sink.received().contains(&turn(&other))).await;
+    subscriber.until("the other lock's turn", |sink| sink.received().contains(&turn(&other))).await;
 }
 
-/// Goal: what wakes one of ours is not missing for one of theirs, who may wait without a limit. Method: both
-/// block, in either order.
+/// Waking our waiter must not consume the signal that the peer awaits without a timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
+async fn peer_is_notified_in_either_blocking_order() {
     for ours_first in [true, false] {
         let server = RedisServer::start();
         let store = store(&server);
@@ -118,26 +119,26 @@ async fn a_waiter_of_theirs_is_told_as_well_whoever_blocked_first() {
         if ours_first {
             subscriber.until("our turn", |sink| sink.received().contains(&turn(&ours))).await;
         }
-        let _ = theirs.join().expect("it was told");
+        let _ = theirs.join().expect("the peer was notified");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_gave_up_takes_no_signal_along() {
+async fn cancelled_waiter_consumes_no_signal() {
     let server = RedisServer::start();
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     peer_acquire(&server, "a");
     let gone = register_waiter(&store, "a", subscription.listener).await;
     until_blocking(&server, "blmove", 1);
-    let _ = release(&store, "a", gone.token).await.expect("it answers");
+    let _ = release(&store, "a", gone.token).await.expect("a reply");
     peer_release(&server, "a");
     let _ = peer_wait(&server, "a").join().expect("the signal is still there");
     assert!(subscriber.received().is_empty(), "{:?}", subscriber.received());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
+async fn notifications_resume_after_a_broken_connection() {
     let server = RedisServer::start();
     let store = store(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -149,13 +150,13 @@ async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     until_blocking(&server, "blmove", 1);
     let id = blocking(&server, "blmove").pop().expect("one");
     server.cli(&["CLIENT", "KILL", "ID", &id]);
-    // The question goes out again on a fresh connection, or they are told to ask.
-    eventually(LIMIT, "it blocks again, or all are told", || {
+    // Either `BLMOVE` is resent on a new connection, or the waiters are notified to retry.
+    eventually(LIMIT, "the store blocks again or notifies all waiters", || {
         blocking(&server, "blmove").iter().any(|other| *other != id)
             || waiters.iter().all(|waiter| subscriber.received().contains(&turn(waiter)))
     });
     for waiter in &waiters {
-        let answer = store.acquire(waiter, soon(&store)).await.expect("it answers").answer;
+        let answer = store.acquire(waiter, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     }
     until_blocking(&server, "blmove", 1);
@@ -164,18 +165,20 @@ async fn a_connection_that_breaks_tells_everybody_and_who_asks_hears_again() {
     subscriber.until("a turn", |sink| sink.received().len() > before).await;
 }
 
-/// Method: the server notes each refusal, so one says that nobody tried again and again.
+/// The server logs each denial, so a single entry shows that the command was not retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_right_to_block_a_busy_name_is_busy() {
+async fn denied_blmove_falls_back_to_busy() {
     let rules = "on >p ~* +@all -blmove";
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store_at(&server.url_as("app", "p"), Dialect::PythonRedisLock);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     peer_acquire(&server, "a");
     let waiter = register_waiter(&store, "a", subscription.listener).await;
-    subscriber.until("it is told to ask", |sink| sink.received().contains(&turn(&waiter))).await;
+    subscriber
+        .until("the waiter is notified to retry", |sink| sink.received().contains(&turn(&waiter)))
+        .await;
     for _ in 0..3 {
-        let answer = store.acquire(&waiter, soon(&store)).await.expect("it answers").answer;
+        let answer = store.acquire(&waiter, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     }
     let Value::Array(log) = server.cli(&["ACL", "LOG"]) else { panic!("a list") };
@@ -183,7 +186,7 @@ async fn without_the_right_to_block_a_busy_name_is_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
+async fn blocking_connections_are_limited_and_end_on_close() {
     const MAX_LISTS: usize = 16;
     let server = RedisServer::start();
     let store = store(&server);
@@ -192,7 +195,7 @@ async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
         let name = format!("n{number}");
         peer_acquire(&server, &name);
         let request = queued_request(&name, Some(subscription.listener));
-        let answer = store.acquire(&request, soon(&store)).await.expect("it answers").answer;
+        let answer = store.acquire(&request, soon(&store)).await.expect("a reply").answer;
         match answer {
             Acquired::Queued(_) => assert!(number < MAX_LISTS),
             Acquired::Busy(_) => assert_eq!(number, MAX_LISTS),
@@ -205,7 +208,7 @@ async fn so_many_lists_are_blocked_on_and_no_more_and_none_after_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_a_cluster_each_list_is_blocked_on_where_it_is() {
+async fn cluster_blocks_on_the_node_of_each_list() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::PythonRedisLock);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -213,7 +216,7 @@ async fn on_a_cluster_each_list_is_blocked_on_where_it_is() {
         let server = &cluster.servers()[cluster.primary(cluster.slot(name.as_bytes()))];
         peer_acquire(server, name);
         let waiter = register_waiter(&store, name, subscription.listener).await;
-        eventually(LIMIT, "it blocks", || !blocking(server, "blmove").is_empty());
+        eventually(LIMIT, "the store blocks", || !blocking(server, "blmove").is_empty());
         peer_release(server, name);
         subscriber.until("a turn", |sink| sink.received().contains(&turn(&waiter))).await;
     }

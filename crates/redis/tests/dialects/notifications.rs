@@ -10,14 +10,14 @@ use fencelock_testkit::{RedisCluster, RedisServer};
 use redis::Value;
 
 fn store(url: &str) -> RedisStore {
-    let builder = RedisStore::builder(url.parse().expect("a url")).dialect(Dialect::Spring);
+    let builder = RedisStore::builder(url.parse().expect("a URL")).dialect(Dialect::Spring);
     builder.prefix("reg").build().expect("the settings are valid")
 }
 
 /// Requests a busy lock and registers for its release notification.
 async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
     let request = queued_request(at, Some(listener));
-    let answer = store.acquire(&request, soon(store)).await.expect("it answers").answer;
+    let answer = store.acquire(&request, soon(store)).await.expect("a reply").answer;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
     request
 }
@@ -35,7 +35,7 @@ fn publish_release(server: &RedisServer, channel: &str, name: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn the_first_who_waits_is_told_by_both_generations_and_what_is_about_others_tells_nobody() {
+async fn both_channel_styles_notify_only_the_first_waiter_of_the_name() {
     let server = RedisServer::start();
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -53,27 +53,29 @@ async fn the_first_who_waits_is_told_by_both_generations_and_what_is_about_other
     subscriber.until("three turns", |sink| sink.received().len() == 3).await;
     let turn = |request: &AcquireRequest| Wakeup::Turn(request.token);
     assert_eq!(subscriber.received(), [turn(&first), turn(&first), turn(&other)]);
-    // Granted, the first waits no more; and its own release is heard by the second.
+    // The grant removes the first waiter, so its release notifies the second.
     server.cli(&["DEL", "reg:a"]);
     let _ = granted(store.acquire(&first, soon(&store)).await);
-    assert_eq!(release(&store, "a", first.token).await.expect("it answers"), Released::Held);
-    subscriber.until("the second's turn", |sink| sink.received().contains(&turn(&second))).await;
+    assert_eq!(release(&store, "a", first.token).await.expect("a reply"), Released::Held);
+    subscriber
+        .until("the second waiter's turn", |sink| sink.received().contains(&turn(&second)))
+        .await;
 }
 
 #[tokio::test]
-async fn who_gave_up_is_not_told_and_neither_is_who_has_no_listener() {
+async fn cancelled_and_unsubscribed_waiters_are_not_notified() {
     let server = RedisServer::start();
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     peer_acquire(&server, "a");
     let gone = register_waiter(&store, "a", subscription.listener).await;
     let stays = register_waiter(&store, "a", subscription.listener).await;
-    let _ = release(&store, "a", gone.token).await.expect("it answers");
-    let unheard =
-        store.acquire(&queued_request("a", None), soon(&store)).await.expect("it answers");
-    assert!(matches!(unheard.answer, Acquired::Busy(_)), "{unheard:?}");
+    let _ = release(&store, "a", gone.token).await.expect("a reply");
+    let unsubscribed =
+        store.acquire(&queued_request("a", None), soon(&store)).await.expect("a reply");
+    assert!(matches!(unsubscribed.answer, Acquired::Busy(_)), "{unsubscribed:?}");
     assert!(matches!(
-        acquire(&store, "a", token()).await.expect("it answers").answer,
+        acquire(&store, "a", token()).await.expect("a reply").answer,
         Acquired::Busy(_)
     ));
     let (late, another) = Subscriber::listen(&store).await;
@@ -92,7 +94,7 @@ async fn who_gave_up_is_not_told_and_neither_is_who_has_no_listener() {
 }
 
 #[tokio::test]
-async fn a_connection_that_breaks_is_told_once_and_a_new_listener_hears_again() {
+async fn broken_connection_is_reported_once_and_resubscribing_works() {
     let server = RedisServer::start();
     let store = store(&server.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -101,7 +103,7 @@ async fn a_connection_that_breaks_is_told_once_and_a_new_listener_hears_again() 
         let _ = register_waiter(&store, name, subscription.listener).await;
     }
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    subscriber.until("it broke", |sink| sink.breaks() == 1).await;
+    subscriber.until("the subscription breaks", |sink| sink.breaks() == 1).await;
     let (again, subscription) = Subscriber::listen(&store).await;
     let waiter = register_waiter(&store, "a", subscription.listener).await;
     assert_eq!(publish_release(&server, "reg-channel:reg:a", "a"), 1);
@@ -111,7 +113,7 @@ async fn a_connection_that_breaks_is_told_once_and_a_new_listener_hears_again() 
 }
 
 #[tokio::test]
-async fn channels_that_nobody_has_use_for_are_given_up_when_there_are_many() {
+async fn unused_channels_are_limited() {
     let server = RedisServer::start();
     let store = store(&server.url());
     let (_subscriber, subscription) = Subscriber::listen(&store).await;
@@ -119,7 +121,7 @@ async fn channels_that_nobody_has_use_for_are_given_up_when_there_are_many() {
         let name = format!("n{number}");
         peer_acquire(&server, &name);
         let waiter = register_waiter(&store, &name, subscription.listener).await;
-        let _ = release(&store, &name, waiter.token).await.expect("it answers");
+        let _ = release(&store, &name, waiter.token).await.expect("a reply");
     }
     let Value::Array(channels) = server.cli(&["PUBSUB", "CHANNELS", "reg-channel*"]) else {
         panic!("a list");
@@ -127,9 +129,9 @@ async fn channels_that_nobody_has_use_for_are_given_up_when_there_are_many() {
     assert!((1..=66).contains(&channels.len()), "{}", channels.len());
 }
 
-/// Method: the server notes each refusal, so one says that nobody tried again and again.
+/// The server logs each denial, so a single entry shows that the command was not retried.
 #[tokio::test]
-async fn without_the_right_to_the_channels_a_busy_name_is_busy() {
+async fn denied_channels_fall_back_to_busy() {
     let rules = "on >p resetchannels ~reg:* +@all";
     let server = RedisServer::builder().acl_user("app", rules).start();
     let store = store(&server.url_as("app", "p"));
@@ -138,7 +140,7 @@ async fn without_the_right_to_the_channels_a_busy_name_is_busy() {
     server.cli(&["ACL", "LOG", "RESET"]);
     for _ in 0..3 {
         let request = queued_request("a", Some(subscription.listener));
-        let answer = store.acquire(&request, soon(&store)).await.expect("it answers").answer;
+        let answer = store.acquire(&request, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     }
     let log = format!("{:?}", server.cli(&["ACL", "LOG"]));
@@ -146,12 +148,12 @@ async fn without_the_right_to_the_channels_a_busy_name_is_busy() {
     server.cli(&["DEL", "reg:a"]);
     let mine = token();
     let _ = granted(acquire(&store, "a", mine).await);
-    assert_eq!(release(&store, "a", mine).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "a", mine).await.expect("a reply"), Released::Held);
     assert!(subscriber.received().is_empty());
 }
 
 #[tokio::test]
-async fn on_a_cluster_a_message_reaches_whoever_waits_whichever_server_said_it() {
+async fn cluster_delivers_notifications_from_every_node() {
     let cluster = RedisCluster::start();
     let store = store(&cluster.url());
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -163,12 +165,12 @@ async fn on_a_cluster_a_message_reaches_whoever_waits_whichever_server_said_it()
         waiting.push((name, holder, register_waiter(&store, name, subscription.listener).await));
     }
     for (name, holder, waiter) in waiting {
-        assert_eq!(release(&store, name, holder).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, name, holder).await.expect("a reply"), Released::Held);
         let turn = Wakeup::Turn(waiter.token);
         subscriber.until("its turn", |sink| sink.received().contains(&turn)).await;
     }
     for server in cluster.servers() {
-        let said = server.cli(&["PUBLISH", "reg-channel", "reg:a"]);
-        assert!(matches!(said, Value::Int(_)), "{said:?}");
+        let receivers = server.cli(&["PUBLISH", "reg-channel", "reg:a"]);
+        assert!(matches!(receivers, Value::Int(_)), "{receivers:?}");
     }
 }

@@ -24,9 +24,9 @@ fn native(server: &RedisServer) -> RedisStore {
 }
 
 async fn queue(store: &RedisStore, request: &AcquireRequest) -> Queued {
-    match store.acquire(request, soon(store)).await.expect("the store answers").answer {
+    match store.acquire(request, soon(store)).await.expect("a reply").answer {
         Acquired::Queued(queued) => queued,
-        other => panic!("no place: {other:?}"),
+        other => panic!("not queued: {other:?}"),
     }
 }
 
@@ -56,12 +56,12 @@ async fn wait_for_channels(server: &RedisServer, count: usize) {
     }
 }
 
-/// All fields of a key, in order.
+/// Returns all fields of a hash, in order.
 fn fields(connection: &mut redis::Connection, key: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    redis::cmd("HGETALL").arg(key).query(connection).expect("it is a hash")
+    redis::cmd("HGETALL").arg(key).query(connection).expect("a hash")
 }
 
-/// The type of a key.
+/// Returns the type of a key.
 fn kind(server: &RedisServer, key: &str) -> String {
     match server.cli(&["TYPE", key]) {
         redis::Value::SimpleString(kind) => kind,
@@ -70,25 +70,29 @@ fn kind(server: &RedisServer, key: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_key_is_a_hash_while_somebody_waits_and_lives_as_long_as_they_may() {
+async fn key_is_a_hash_with_a_longer_ttl_only_while_it_has_waiters() {
     let server = RedisServer::start();
     let store = native(&server);
     let (holder, waiter) = (token(), queued_request("k", None));
-    let mut asked = AcquireRequest::new(name("k"), holder, ttl(1_000));
-    asked.retain = fencelock_core::Retain::NOTHING;
-    let _ = granted(store.acquire(&asked, soon(&store)).await);
+    let mut attempted = AcquireRequest::new(name("k"), holder, ttl(1_000));
+    attempted.retain = fencelock_core::Retain::NOTHING;
+    let _ = granted(store.acquire(&attempted, soon(&store)).await);
     let before = server.cli(&["PEXPIRETIME", "fencelock:k"]);
     let _ = queue(&store, &waiter).await;
     assert_eq!(kind(&server, "fencelock:k"), "hash");
     let redis::Value::Int(left) = server.cli(&["PTTL", "fencelock:k"]) else { panic!() };
-    assert!(left > 50_000, "the place may be wanted for a minute, the key goes in {left} ms");
-    assert_eq!(release(&store, "k", waiter.token).await.expect("it works"), Released::Withdrawn);
+    assert!(left > 50_000, "the entry lasts a minute, but the key expires in {left} ms");
+    assert_eq!(release(&store, "k", waiter.token).await.expect("a reply"), Released::Withdrawn);
     assert_eq!(kind(&server, "fencelock:k"), "string");
-    assert_eq!(server.cli(&["PEXPIRETIME", "fencelock:k"]), before, "as if nobody had waited");
+    assert_eq!(
+        server.cli(&["PEXPIRETIME", "fencelock:k"]),
+        before,
+        "the original expiry is restored"
+    );
 }
 
 #[tokio::test]
-async fn a_line_outlives_a_script_flush() {
+async fn queue_survives_a_script_flush() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -103,25 +107,25 @@ async fn a_line_outlives_a_script_flush() {
     }
     flush();
     let revoke = RevokeRequest::new(name("k"));
-    let revoked = store.revoke(&revoke, soon(&store)).await.expect("the store answers").answer;
+    let revoked = store.revoke(&revoke, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(revoked, Revoked::Requested(_)), "{revoked:?}");
     flush();
     let shorten = ShortenRequest::new(name("k"), holder, ttl(20_000));
-    let shortened = store.shorten(&shorten, soon(&store)).await.expect("the store answers").answer;
+    let shortened = store.shorten(&shorten, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(shortened, Shortened::Shortened { .. }), "{shortened:?}");
     flush();
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     assert!(granted_to(&subscriber, waiters[0].token), "{:?}", subscriber.received());
     flush();
     let force = ForceReleaseRequest::new(name("k"));
-    let forced = store.force_release(&force, soon(&store)).await.expect("the store answers").answer;
+    let forced = store.force_release(&force, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(&forced, Forced::Removed(holder) if holder.waiting == 2), "{forced:?}");
     assert_held(&store, "k", waiters[1].token).await;
     assert!(granted_to(&subscriber, waiters[1].token), "{:?}", subscriber.received());
 }
 
 #[tokio::test]
-async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
+async fn full_memory_allows_hand_offs_but_no_new_waiters() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -136,30 +140,30 @@ async fn full_memory_stops_no_hand_over_and_takes_no_new_place() {
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
     for at in ["k", "lone"] {
         let answer = store.acquire(&queued_request(at, None), soon(&store)).await;
-        let answer = answer.expect("the store answers").answer;
+        let answer = answer.expect("a reply").answer;
         assert!(matches!(answer, Acquired::Busy(_)), "{at}: {answer:?}");
     }
     let again = queue(&store, &waiters[1]).await;
     assert_eq!((again.position, again.busy.holder.waiting), (2, 4));
-    let renewed = renew(&store, "k", holder).await.expect("it works");
+    let renewed = renew(&store, "k", holder).await.expect("a reply");
     assert!(matches!(renewed, Renewed::Extended { waiting: 4, .. }), "{renewed:?}");
     let revoke = RevokeRequest::new(name("lone"));
-    let revoked = store.revoke(&revoke, soon(&store)).await.expect("it works").answer;
+    let revoked = store.revoke(&revoke, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(revoked, Revoked::Requested(_)), "{revoked:?}");
     let withdrawn = release(&store, "k", waiters[2].token).await;
-    assert_eq!(withdrawn.expect("it works"), Released::Withdrawn);
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+    assert_eq!(withdrawn.expect("a reply"), Released::Withdrawn);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     for index in [0, 1, 3] {
         let holder = waiters[index].token;
         assert!(granted_to(&subscriber, holder), "{index}: {:?}", subscriber.received());
         assert_held(&store, "k", holder).await;
-        assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     }
     assert_eq!(kind(&server, "fencelock:k"), "string");
 }
 
 #[tokio::test]
-async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
+async fn disconnected_waiters_are_skipped_by_the_release() {
     let server = RedisServer::start();
     let (store, other) = (native(&server), native(&server));
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -175,13 +179,13 @@ async fn a_waiter_whose_process_is_gone_is_passed_over_in_the_same_step() {
     other.close().await;
     wait_for_channels(&server, 1).await;
     let monitor = server.monitor();
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     assert!(granted_to(&subscriber, alive.token), "{:?}", subscriber.received());
     assert_held(&store, "k", alive.token).await;
     let published = monitor.take().into_iter().filter(|seen| seen.name() == "PUBLISH").count();
-    assert_eq!(published, 1, "nothing goes out for the dead, not even to replicas");
-    let retired = store.acquire(&dead[0], soon(&store)).await.expect("the store answers").answer;
-    assert!(matches!(retired, Acquired::Queued(_)), "it never held it: {retired:?}");
+    assert_eq!(published, 1, "nothing is published for disconnected waiters");
+    let retired = store.acquire(&dead[0], soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(retired, Acquired::Queued(_)), "the waiter never held the lock: {retired:?}");
 }
 
 #[tokio::test]
@@ -196,16 +200,16 @@ async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
     let _ = granted(store.acquire(&lease, soon(&store)).await);
     for _ in 0..5_000 {
         let _ =
-            store.acquire(&queued_request("k", Some(gone)), soon(&store)).await.expect("it works");
+            store.acquire(&queued_request("k", Some(gone)), soon(&store)).await.expect("a reply");
     }
     let alive = queued_request("k", Some(subscription.listener));
     assert_eq!(queue(&store, &alive).await.position, 5_001);
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    // One step passes over a thousand; whoever asks next goes on.
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
+    // Each call skips a thousand waiters, and the next call continues from there.
     let mut steps = 1;
     while !granted_to(&subscriber, alive.token) {
         let force = ForceReleaseRequest::new(name("k"));
-        let _ = store.force_release(&force, soon(&store)).await.expect("it works");
+        let _ = store.force_release(&force, soon(&store)).await.expect("a reply");
         steps += 1;
         assert!(steps < 8, "{steps} steps");
     }
@@ -214,27 +218,27 @@ async fn thousands_of_dead_waiters_are_skipped_in_a_few_steps() {
 }
 
 #[tokio::test]
-async fn garbage_in_a_line_is_left_alone_and_nothing_is_told() {
+async fn invalid_queue_is_left_unchanged_and_nothing_is_published() {
     let place = |token: &str, listener: &str| {
         format!("{token}{:016}{:08}{:08}{:010}0{:016}0000{listener}", 1, 90_000_000, 1, 0, 0)
     };
     let (other, mark) = ("b".repeat(32), "0".repeat(16));
     let bounds = |head: u64, tail: u64| format!("{head:016}{tail:016}{:016}1fencelock:", 1);
-    let poisons: [(&str, Vec<String>); 9] = [
-        ("a place that is none", vec!["w1".into(), "garbage".into()]),
-        ("a listener that is none", vec!["w1".into(), place(&other, "../../etc/passwd")]),
-        ("a token that is none", vec!["w1".into(), place(&"x".repeat(32), &mark)]),
-        ("a number that is none", vec!["w1".into(), place(&other, &mark).replace('9', "e")]),
-        ("bounds that are none", vec!["q".into(), "h".into()]),
-        ("bounds without the place", vec!["q".into(), bounds(2, 2)]),
-        ("bounds the wrong way round", vec!["q".into(), bounds(9, 1)]),
-        ("half a place", vec!["w2".into(), place(&other, &mark)]),
-        ("a place at no number", vec!["i0".into(), "one".into(), "x".into(), "y".into()]),
+    let corruptions: [(&str, Vec<String>); 9] = [
+        ("an invalid entry", vec!["w1".into(), "garbage".into()]),
+        ("an invalid listener", vec!["w1".into(), place(&other, "../../etc/passwd")]),
+        ("an invalid token", vec!["w1".into(), place(&"x".repeat(32), &mark)]),
+        ("an invalid number", vec!["w1".into(), place(&other, &mark).replace('9', "e")]),
+        ("invalid bounds", vec!["q".into(), "h".into()]),
+        ("bounds that exclude the entry", vec!["q".into(), bounds(2, 2)]),
+        ("reversed bounds", vec!["q".into(), bounds(9, 1)]),
+        ("an entry without an index", vec!["w2".into(), place(&other, &mark)]),
+        ("an index that is not a number", vec!["i0".into(), "one".into(), "x".into(), "y".into()]),
     ];
     let server = RedisServer::start();
     let store = native(&server);
     let mut connection = server.connect();
-    for (what, fields) in poisons {
+    for (what, fields) in corruptions {
         server.cli(&["FLUSHALL"]);
         let (holder, waiter) = (token(), queued_request("k", None));
         let _ = take(&store, "k", holder).await;
@@ -246,22 +250,22 @@ async fn garbage_in_a_line_is_left_alone_and_nothing_is_told() {
         redis::cmd("HSET").arg("fencelock:k").arg(&fields).exec(&mut connection).expect("planted");
         let before = self::fields(&mut connection, "fencelock:k");
         let monitor = server.monitor();
-        let released = release(&store, "k", holder).await.expect("the store answers");
+        let released = release(&store, "k", holder).await.expect("a reply");
         assert_eq!(released, Released::Taken, "{what}");
         let force = ForceReleaseRequest::new(name("k"));
-        let forced = store.force_release(&force, soon(&store)).await.expect("it answers").answer;
+        let forced = store.force_release(&force, soon(&store)).await.expect("a reply").answer;
         assert_eq!(forced, Forced::Foreign(ForeignKind::Unreadable), "{what}");
         assert_eq!(self::fields(&mut connection, "fencelock:k"), before, "{what}");
         let seen = monitor.take();
         assert!(!seen.iter().any(|seen| seen.name() == "PUBLISH"), "{what}: {seen:?}");
-        // In a set the others are given back all the same.
+        // The other names of a set are still released.
         let lost = release_set(&store, &["j", "k", "l"]).await;
         assert_eq!(lost, Released::Taken, "{what}");
         assert_eq!(self::fields(&mut connection, "fencelock:k"), before, "{what}");
     }
 }
 
-/// Takes what is not `k` for one token, and gives all of it back.
+/// Acquires every member except `k` with one token, and then releases all members.
 async fn release_set(store: &RedisStore, members: &[&str]) -> Released {
     let (set, holder) = (names(members), token());
     let rest: Vec<&str> = members.iter().copied().filter(|at| *at != "k").collect();
@@ -272,11 +276,11 @@ async fn release_set(store: &RedisStore, members: &[&str]) -> Released {
     for at in rest {
         assert!(matches!(inspect(store, at).await, Inspection::Free { .. }), "{at}");
     }
-    answer.expect("the store answers").answer
+    answer.expect("a reply").answer
 }
 
 #[tokio::test]
-async fn places_given_up_in_the_middle_leave_the_others_their_turns() {
+async fn withdrawals_keep_the_order_of_the_other_waiters() {
     let server = RedisServer::start();
     let store = native(&server);
     let holder = token();
@@ -285,10 +289,10 @@ async fn places_given_up_in_the_middle_leave_the_others_their_turns() {
     for waiter in &waiters {
         let _ = queue(&store, waiter).await;
     }
-    // All but every hundredth.
+    // Withdraw all but every hundredth waiter.
     for (index, waiter) in waiters.iter().enumerate() {
         if index % 100 != 50 {
-            let answer = release(&store, "k", waiter.token).await.expect("it works");
+            let answer = release(&store, "k", waiter.token).await.expect("a reply");
             assert_eq!(answer, Released::Withdrawn);
         }
     }
@@ -300,7 +304,7 @@ async fn places_given_up_in_the_middle_leave_the_others_their_turns() {
     }
     let mut holder = holder;
     for waiter in left {
-        assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         let grant = granted(store.acquire(waiter, soon(&store)).await);
         assert_eq!(grant.novelty, Novelty::Repeated);
         holder = waiter.token;
@@ -309,49 +313,47 @@ async fn places_given_up_in_the_middle_leave_the_others_their_turns() {
 }
 
 #[tokio::test]
-async fn who_leaves_behind_a_lapsed_place_is_not_handed_the_lease_and_the_next_is() {
+async fn withdrawal_behind_a_lapsed_entry_hands_off_to_the_next_waiter() {
     let server = RedisServer::builder().clock().start();
     let store = native(&server);
     let _ = take(&store, "k", token()).await;
     let waiters: Vec<_> = (0..3).map(|_| queued_request("k", None)).collect();
     for (index, waiter) in waiters.iter().enumerate() {
         let mut waiter = waiter.clone();
-        let place = waiter.place.as_mut().expect("it wants one");
+        let place = waiter.place.as_mut().expect("a queue request");
         place.live = Duration::from_secs(if index == 0 { 1 } else { 3_600 });
         let _ = queue(&store, &waiter).await;
     }
-    // The lease is over, and the first place too.
+    // The lease expires, and the first entry lapses.
     server.clock().advance(Duration::from_secs(600));
     let left = release(&store, "k", waiters[1].token).await;
-    assert_eq!(left.expect("it works"), Released::Withdrawn);
+    assert_eq!(left.expect("a reply"), Released::Withdrawn);
     assert_held(&store, "k", waiters[2].token).await;
 }
 
 #[tokio::test]
-async fn a_killed_subscriber_is_told_once_and_listens_again() {
+async fn killed_subscription_is_reported_once_and_resubscribing_works() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, _subscription) = Subscriber::listen(&store).await;
     let (second, _other) = Subscriber::listen(&store).await;
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     for subscriber in [&subscriber, &second] {
-        subscriber
-            .until("it was not told that the connection broke", |sink| sink.breaks() > 0)
-            .await;
+        subscriber.until("the subscription breaks", |sink| sink.breaks() > 0).await;
     }
     let (third, subscription) = Subscriber::listen(&store).await;
     let holder = token();
     let _ = take(&store, "k", holder).await;
     let waiter = queued_request("k", Some(subscription.listener));
     let _ = queue(&store, &waiter).await;
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
     assert!(granted_to(&third, waiter.token), "{:?}", third.received());
     assert_eq!((subscriber.breaks(), second.breaks(), third.breaks()), (1, 1, 0));
     assert!(subscriber.received().is_empty() && second.received().is_empty());
 }
 
 #[tokio::test]
-async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
+async fn restart_breaks_the_subscription_but_keeps_the_queue() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -365,18 +367,18 @@ async fn a_restarted_server_is_told_and_the_line_it_kept_goes_on() {
         server
     })
     .await
-    .expect("it comes back");
-    subscriber.until("it was not told that the server went", |sink| sink.breaks() > 0).await;
+    .expect("the server restarts");
+    subscriber.until("the subscription breaks", |sink| sink.breaks() > 0).await;
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     waiter.listener = Some(subscription.listener);
     assert_eq!(queue(&store, &waiter).await.position, 1);
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    subscriber.until("it was not told", |sink| granted_to(sink, waiter.token)).await;
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
+    subscriber.until("the grant arrives", |sink| granted_to(sink, waiter.token)).await;
     drop(server);
 }
 
 #[tokio::test]
-async fn a_dropped_subscription_ends_at_the_server_and_is_not_told_of_a_break() {
+async fn dropped_subscription_unsubscribes_without_reporting_a_break() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -391,46 +393,48 @@ async fn a_dropped_subscription_ends_at_the_server_and_is_not_told_of_a_break() 
 }
 
 #[test]
-fn what_listens_ends_with_its_runtime_and_no_other_does() {
+fn subscription_ends_only_with_its_own_runtime() {
     let server = RedisServer::start();
     let store = native(&server);
     let mine = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let mine = mine.expect("a runtime");
     let (subscriber, _subscription) = mine.block_on(Subscriber::listen(&store));
     let (short, subscription) = rt::block_on(Subscriber::listen(&store));
-    eventually(Duration::from_secs(10), "it is told that its runtime ended", || {
+    eventually(Duration::from_secs(10), "the subscription ends with its runtime", || {
         short.breaks() == 1
     });
-    // Outside of any runtime.
+    // This runs outside any runtime.
     drop(subscription);
     assert_eq!((subscriber.breaks(), short.breaks()), (0, 1));
     mine.block_on(async {
         let _ = take(&store, "k", token()).await;
     });
-    store_closes(&store, &mine, &subscriber);
+    assert_close_ends_the_subscription(&store, &mine, &subscriber);
 }
 
-fn store_closes(
+fn assert_close_ends_the_subscription(
     store: &RedisStore,
     runtime: &tokio::runtime::Runtime,
     subscriber: &Arc<Subscriber>,
 ) {
     runtime.block_on(store.close());
-    eventually(Duration::from_secs(10), "it is told of the end", || subscriber.breaks() == 1);
+    eventually(Duration::from_secs(10), "the subscription ends with the store", || {
+        subscriber.breaks() == 1
+    });
     let result = runtime.block_on(store.listen(Arc::new(Subscriber::default()), soon(store)));
     assert_eq!(result.map(|_| ()).expect_err("closed").kind(), StoreErrorKind::Closed);
 }
 
 #[tokio::test]
-async fn a_connection_that_is_given_up_listens_no_more() {
+async fn abandoned_connection_ends_its_subscriptions() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, _subscription) = Subscriber::listen(&store).await;
-    // A replica refuses writes; the connection to it is given up at once.
+    // A replica refuses writes, so the store abandons the connection.
     server.cli(&["REPLICAOF", "127.0.0.1", "1"]);
-    let error = acquire(&store, "k", token()).await.expect_err("it is a replica");
+    let error = acquire(&store, "k", token()).await.expect_err("a replica");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable);
-    subscriber.until("it was not told", |sink| sink.breaks() == 1).await;
+    subscriber.until("the subscription breaks", |sink| sink.breaks() == 1).await;
     server.cli(&["REPLICAOF", "NO", "ONE"]);
     let _ = take(&store, "k", token()).await;
     wait_for_channels(&server, 0).await;
@@ -438,7 +442,7 @@ async fn a_connection_that_is_given_up_listens_no_more() {
 }
 
 #[tokio::test]
-async fn a_message_of_somebody_else_is_no_wakeup() {
+async fn malformed_message_is_ignored() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -449,44 +453,43 @@ async fn a_message_of_somebody_else_is_no_wakeup() {
         server.cli(&["PUBLISH", &channel, odd]);
     }
     server.cli(&["PUBLISH", &channel, &format!("t{}", own.reveal())]);
-    subscriber.until("a well formed message is heard", |sink| !sink.received().is_empty()).await;
+    subscriber.until("the valid message arrives", |sink| !sink.received().is_empty()).await;
     assert_eq!(subscriber.received(), [Wakeup::Turn(own)]);
 }
 
 #[tokio::test]
-async fn the_memory_of_a_released_token_outlives_the_line() {
+async fn released_token_stays_spent_after_the_queue_empties() {
     let server = RedisServer::start();
     let store = native(&server);
     let (holder, waiter) = (token(), queued_request("k", None));
     let _ = take(&store, "k", holder).await;
     let _ = queue(&store, &waiter).await;
-    assert_eq!(release(&store, "k", holder).await.expect("it works"), Released::Held);
-    let renewed = renew(&store, "k", holder).await.expect("it works");
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
+    let renewed = renew(&store, "k", holder).await.expect("a reply");
     assert_eq!(renewed, Renewed::NotHeld(NotHeld::Taken));
-    assert_eq!(release(&store, "k", waiter.token).await.expect("it works"), Released::Held);
-    let spent = store.acquire(&waiter, soon(&store)).await.expect("it works").answer;
+    assert_eq!(release(&store, "k", waiter.token).await.expect("a reply"), Released::Held);
+    let spent = store.acquire(&waiter, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(spent, Acquired::Refused(_)), "{spent:?}");
 }
 
-/// Goal: the line of a name has an end, at a real server, too, and room when somebody goes.
 #[tokio::test]
-async fn nobody_waits_behind_the_ten_thousandth_until_one_goes() {
+async fn full_queue_refuses_waiters_until_one_withdraws() {
     const MAX_WAITERS: usize = 10_000;
     let server = RedisServer::start();
     let store = native(&server);
     let _ = take(&store, "n", token()).await;
     let waiters: Vec<_> = (0..MAX_WAITERS).map(|_| queued_request("n", None)).collect();
-    // Some at a time: no answer may be late because of all the others before it.
+    // Enqueue in chunks, so that no request times out behind the others.
     for some in waiters.chunks(500) {
-        let asked = some.iter().map(|waiter| store.acquire(waiter, soon(&store)));
-        for answer in futures_util::future::join_all(asked).await {
-            let answer = answer.expect("the store answers").answer;
+        let attempted = some.iter().map(|waiter| store.acquire(waiter, soon(&store)));
+        for answer in futures_util::future::join_all(attempted).await {
+            let answer = answer.expect("a reply").answer;
             assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
         }
     }
     let one_more = queued_request("n", None);
-    let answer = store.acquire(&one_more, soon(&store)).await.expect("it answers").answer;
+    let answer = store.acquire(&one_more, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(answer, Acquired::Refused(Refusal::QueueFull)), "{answer:?}");
-    let _ = release(&store, "n", waiters[4_321].token).await.expect("it answers");
+    let _ = release(&store, "n", waiters[4_321].token).await.expect("a reply");
     assert_eq!(queue(&store, &one_more).await.position as usize, MAX_WAITERS);
 }

@@ -70,7 +70,7 @@ async fn renewed_and_adopted_holds_end_with_a_deleted_lock() {
 }
 
 #[tokio::test]
-async fn a_force_released_hold_cannot_release_a_java_successor() {
+async fn force_released_hold_cannot_release_a_java_successor() {
     let (server, store) = start();
     let stale = hold(&store).await;
     let force = ForceReleaseRequest::new(name("n"));
@@ -93,7 +93,7 @@ async fn validity_is_limited_while_java_shares_the_owner() {
 }
 
 #[tokio::test]
-async fn a_hold_does_not_outlive_a_lock_that_java_shortened() {
+async fn hold_does_not_outlive_a_lock_that_java_shortened() {
     let (server, store) = start();
     java(&server, "1");
     let stale = hold(&store).await;
@@ -104,7 +104,7 @@ async fn a_hold_does_not_outlive_a_lock_that_java_shortened() {
 }
 
 #[tokio::test]
-async fn a_hold_written_without_an_index_is_valid() {
+async fn hold_written_without_an_index_is_valid() {
     let (server, store) = start();
     let (renewed, released) = (hold(&store).await, hold(&store).await);
     assert_eq!(server.cli(&["DEL", "{n}:fencelock_hold:index"]), Value::Int(1));
@@ -145,7 +145,7 @@ async fn holds_of_an_earlier_lock_do_not_lift_the_limit() {
 }
 
 #[tokio::test]
-async fn the_lock_expires_with_a_limited_hold() {
+async fn lock_expires_with_a_limited_hold() {
     let (server, store) = start();
     java(&server, "1");
     let limited = hold(&store).await;
@@ -169,7 +169,7 @@ async fn shortened_and_expired_holds_of_ours_impose_no_limit() {
     }
 }
 
-/// Enters with a one-minute lease, beside holds of an hour.
+/// Enters with a one-minute lease, whereas other holds last an hour.
 async fn short_hold(store: &RedisStore) -> Token {
     let mut request = AcquireRequest::new(name("n"), token(), ttl(60_000));
     request.mode = Mode::Owned(Owner::new(OWNER).expect("a short owner"));
@@ -196,7 +196,7 @@ async fn releasing_an_expired_hold_subtracts_it_once() {
 }
 
 #[tokio::test]
-async fn the_last_live_hold_frees_a_lock_with_expired_holds() {
+async fn last_live_hold_frees_a_lock_with_expired_holds() {
     let server = RedisServer::builder().clock().start();
     for dialect in [Dialect::Redisson, Dialect::RedissonSpin, Dialect::RedissonFenced] {
         let store = store_at(&server.url(), dialect);
@@ -214,7 +214,7 @@ async fn the_last_live_hold_frees_a_lock_with_expired_holds() {
 }
 
 #[tokio::test]
-async fn a_token_that_enters_again_after_expiry_is_counted_once() {
+async fn token_that_enters_again_after_expiry_is_counted_once() {
     let (server, store) = start();
     let (outer, inner) = (hold(&store).await, short_hold(&store).await);
     server.clock().advance(Duration::from_secs(120));
@@ -226,7 +226,7 @@ async fn a_token_that_enters_again_after_expiry_is_counted_once() {
 }
 
 #[tokio::test]
-async fn an_expired_hold_is_not_subtracted_from_another_clients_count() {
+async fn expired_hold_is_not_subtracted_from_another_clients_count() {
     for is_replaced in [false, true] {
         let (server, store) = start();
         let (outer, inner) = (hold(&store).await, short_hold(&store).await);
@@ -242,7 +242,7 @@ async fn an_expired_hold_is_not_subtracted_from_another_clients_count() {
 }
 
 #[tokio::test]
-async fn a_hold_adopted_by_version_0_1_0_keeps_the_lock() {
+async fn hold_adopted_by_version_0_1_0_keeps_the_lock() {
     for extends_the_lock in [false, true] {
         let (server, store) = start();
         let (outer, adopted) = (hold(&store).await, short_hold(&store).await);
@@ -262,7 +262,7 @@ async fn a_hold_adopted_by_version_0_1_0_keeps_the_lock() {
 }
 
 #[tokio::test]
-async fn a_leaked_hold_never_counts_as_expired() {
+async fn leaked_hold_never_counts_as_expired() {
     let (server, store) = start();
     let (outer, leaked) = (hold(&store).await, short_hold(&store).await);
     let mut last = RenewRequest::new(name("n"), leaked, ttl(60_000));

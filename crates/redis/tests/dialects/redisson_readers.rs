@@ -1,4 +1,5 @@
-//! Tests `redisson-rw` beside readers of old Redisson versions. Raw commands stand in for Java.
+//! Tests `redisson-rw` together with readers of old Redisson versions. Raw commands stand in for
+//! Java.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ async fn admits_a_writer(store: &RedisStore) -> bool {
 }
 
 #[tokio::test]
-async fn a_reader_waits_for_an_old_reader_whose_release_would_remove_it() {
+async fn reader_waits_for_an_old_reader_whose_release_would_remove_it() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
     for (lease, joins) in
@@ -59,7 +60,7 @@ async fn a_reader_waits_for_an_old_reader_whose_release_would_remove_it() {
 }
 
 #[tokio::test]
-async fn a_release_keeps_an_old_reader_until_its_lease_ends() {
+async fn release_keeps_an_old_reader_until_its_lease_ends() {
     let server = RedisServer::builder().clock();
     let server = server.acl_user("exact", "on >p ~n ~{n}:* &* +@all").start();
     for (url, lease, ms) in [
@@ -81,7 +82,7 @@ async fn a_release_keeps_an_old_reader_until_its_lease_ends() {
 }
 
 #[tokio::test]
-async fn an_expired_java_reader_blocks_neither_readers_nor_the_next_writer() {
+async fn expired_java_reader_blocks_neither_readers_nor_the_next_writer() {
     let server = RedisServer::builder().clock().start();
     let store = store_at(&server.url(), Dialect::RedissonRw);
     java_reads(&server, Lease::Current, 60_000);

@@ -24,7 +24,7 @@ async fn renew(store: &RedisStore, held: &AcquireRequest) -> Renewed {
 }
 
 #[tokio::test]
-async fn a_full_server_renews_downgrades_and_releases() {
+async fn full_server_renews_downgrades_and_releases() {
     let server = RedisServer::start();
     let owned = Mode::Owned(Owner::new("me").expect("an owner"));
     let reentrant = (store_at(&server.url(), Dialect::Redisson), owned);
@@ -50,7 +50,7 @@ async fn a_full_server_renews_downgrades_and_releases() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_writes_is_not_reported_as_busy() {
+async fn server_that_refuses_writes_is_not_reported_as_busy() {
     let server = RedisServer::start();
     for (store, mode) in every_mode(&server.url()) {
         let mode = match mode {
@@ -73,7 +73,7 @@ async fn a_server_that_refuses_writes_is_not_reported_as_busy() {
 }
 
 #[tokio::test]
-async fn a_hash_of_other_data_is_no_redisson_lock() {
+async fn unrelated_hash_is_foreign_to_redisson() {
     use Dialect::{Redisson, RedissonFair, RedissonFenced, RedissonRw, RedissonSpin};
     let server = RedisServer::start();
     for field in ["name", "city"] {
@@ -93,7 +93,7 @@ async fn a_hash_of_other_data_is_no_redisson_lock() {
 
 /// A plain hash stands in for Redisson's `RedissonFasterMultiLock`.
 #[tokio::test]
-async fn the_group_of_a_redisson_multi_lock_is_busy() {
+async fn group_of_a_redisson_multi_lock_is_busy() {
     let server = RedisServer::start();
     server.cli(&["HSET", "k", "item", "client:1", "item:client:1:expire_time", "1"]);
     server.cli(&["EXPIRE", "k", "600"]);

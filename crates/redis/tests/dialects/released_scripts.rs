@@ -42,7 +42,7 @@ impl Release {
             let module = read(&format!("dialects/native/{operation}.rs"))
                 .or_else(|| read(&format!("native/{operation}.rs")))
                 .expect("the module exists");
-            let (_, rest) = module.split_once("script!(").expect("it has a script");
+            let (_, rest) = module.split_once("script!(").expect("the module has a script");
             let (list, _) = rest.split_once(')').expect("the list ends");
             let files = list.split('"').skip(1).step_by(2);
             let body: String = files

@@ -24,8 +24,8 @@ fn key(number: usize) -> String {
     format!("fencelock:{}", at(number))
 }
 
-/// So many leases of 30 s, and what prolongs them to a minute.
-async fn held(store: &RedisStore, count: usize) -> Vec<RenewRequest> {
+/// Acquires `count` leases of 30 s, and returns the batch that renews them for a minute.
+async fn acquire_many(store: &RedisStore, count: usize) -> Vec<RenewRequest> {
     let mut batch = Vec::with_capacity(count);
     for number in 0..count {
         let token = token();
@@ -36,7 +36,7 @@ async fn held(store: &RedisStore, count: usize) -> Vec<RenewRequest> {
 }
 
 async fn renew(store: &RedisStore, batch: &[RenewRequest]) -> Vec<Renewed> {
-    let reply = store.renew(batch, soon(store)).await.expect("the store answers");
+    let reply = store.renew(batch, soon(store)).await.expect("a reply");
     assert_eq!(reply.answer.len(), batch.len());
     reply.answer
 }
@@ -58,10 +58,10 @@ fn expiry(server: &RedisServer, key: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn a_batch_of_plain_leases_is_one_short_call() {
+async fn ordinary_batch_is_one_call_with_two_writes_per_lease() {
     let server = RedisServer::start();
     let store = native(&server);
-    let batch = held(&store, LEASES).await;
+    let batch = acquire_many(&store, LEASES).await;
     let before = raw(&server, &key(7));
     let monitor = server.monitor();
     let answers = renew(&store, &batch).await;
@@ -71,7 +71,7 @@ async fn a_batch_of_plain_leases_is_one_short_call() {
     assert_eq!(commands.len(), 4 + 2 * LEASES, "{commands:?}");
     assert!(commands[0].starts_with("EVAL"), "{commands:?}");
     assert_eq!(commands[1..5], ["TIME", "MGET", "PEXPIRE", "SETRANGE"]);
-    // Nothing but the lease has changed, and the key lives on as long as it has to.
+    // Only the lease has changed, and the key lasts for the lease plus the retention.
     let after = raw(&server, &key(7));
     assert_eq!((&after[..70], &after[94..]), (&before[..70], &before[94..]));
     assert!(after[70..94] > before[70..94]);
@@ -80,10 +80,10 @@ async fn a_batch_of_plain_leases_is_one_short_call() {
 }
 
 #[tokio::test]
-async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
+async fn each_special_lease_gets_its_own_result() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut batch = held(&store, LEASES).await;
+    let mut batch = acquire_many(&store, LEASES).await;
     let by = soon(&store);
     let mut expected = vec![minute(); LEASES];
     let not_held = |why| Renewed::NotHeld(why);
@@ -91,22 +91,22 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
         batch[number].token = token;
     };
 
-    // Asked back, waited for, and both.
-    let _ = store.revoke(&RevokeRequest::new(name(at(3))), by).await.expect("it is revoked");
-    let _ = store.acquire(&queued_request(&at(5), None), by).await.expect("it waits");
-    let _ = store.acquire(&queued_request(&at(7), None), by).await.expect("it waits");
-    let _ = store.revoke(&RevokeRequest::new(name(at(7))), by).await.expect("it is revoked");
-    for (number, told) in [(3, (0, true)), (5, (1, false)), (7, (1, true))] {
+    // Leases that are revoked, have a waiter, or both.
+    let _ = store.revoke(&RevokeRequest::new(name(at(3))), by).await.expect("a reply");
+    let _ = store.acquire(&queued_request(&at(5), None), by).await.expect("a reply");
+    let _ = store.acquire(&queued_request(&at(7), None), by).await.expect("a reply");
+    let _ = store.revoke(&RevokeRequest::new(name(at(7))), by).await.expect("a reply");
+    for (number, marks) in [(3, (0, true)), (5, (1, false)), (7, (1, true))] {
         let remaining = Duration::from_secs(60);
-        let (waiting, revoked) = told;
+        let (waiting, revoked) = marks;
         expected[number] = Renewed::Extended { remaining, last_fence: None, waiting, revoked };
     }
-    // Released, taken by another, expired, deleted.
+    // Leases that were released, taken, expired or deleted.
     let request = ReleaseRequest::new(name(at(10)), batch[10].token);
-    let _ = store.release(&request, by).await.expect("it is released");
+    let _ = store.release(&request, by).await.expect("a reply");
     expected[10] = not_held(NotHeld::Released);
     let exchange = ExchangeRequest::new(name(at(11)), batch[11].token, token(), ttl(30_000));
-    let _ = store.exchange_token(&exchange, by).await.expect("it is exchanged");
+    let _ = store.exchange_token(&exchange, by).await.expect("a reply");
     expected[11] = not_held(NotHeld::Taken);
     let short = AcquireRequest::new(name("short"), token(), ttl(10));
     let _ = granted(store.acquire(&short, by).await);
@@ -116,7 +116,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
     expected[13] = not_held(NotHeld::Absent);
     set_token(&mut batch, 14, token());
     expected[14] = not_held(NotHeld::Taken);
-    // Values that are none of ours.
+    // Foreign values.
     server.cli(&["DEL", &key(20), &key(21), &key(22)]);
     server.cli(&["RPUSH", &key(20), "a"]);
     server.cli(&["HSET", &key(21), "a", "b"]);
@@ -129,7 +129,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
     let Renewed::Extended { remaining, waiting, revoked, .. } = minute() else { unreachable!() };
     assert!(grant.last_fence.is_some());
     expected[23] = Renewed::Extended { remaining, last_fence: grant.last_fence, waiting, revoked };
-    // Other wishes in the middle of the batch.
+    // Renewals with other options, in the middle of the batch.
     let set = names(&["set:a", "set:b"]);
     let pair = AcquireRequest::new(set.clone(), token(), ttl(30_000));
     let _ = granted(store.acquire(&pair, by).await);
@@ -142,7 +142,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
         expected[number] = Renewed::extended(Duration::from_secs(50));
     }
     batch[41].retain = Retain::NOTHING;
-    // A lease that has more left than is asked for keeps it.
+    // A renewal never shortens a lease.
     batch[50].ttl = ttl(1_000);
     while Duration::ZERO < remaining_of(&store, "short").await {
         rt::sleep(Duration::from_millis(1)).await;
@@ -156,7 +156,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
                 assert!(is_foreign, "{number}: {answer:?}");
             }
             50 => {
-                let left = answer.remaining().expect("it is held");
+                let left = answer.remaining().expect("the lease is held");
                 assert!(left > Duration::from_secs(1), "{left:?}");
                 assert!(left <= Duration::from_secs(30), "{left:?}");
             }
@@ -167,7 +167,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
             _ => assert_eq!(answer, expected, "{number}"),
         }
     }
-    // And it is so at the server.
+    // The stored leases match the results.
     for number in [0, 3, 5, 7, 23, 30, 31, 32, 33, 40, 41, 51, LEASES - 1] {
         for at in batch[number].names.iter() {
             let left = left_of(&store, at).await;
@@ -175,7 +175,7 @@ async fn each_odd_lease_of_a_batch_has_its_answer_and_harms_no_other() {
         }
     }
     assert_eq!(raw(&server, &key(22)).len(), 1 << 20);
-    let Inspection::Held(holder) = inspect(&store, &at(32)).await else { panic!("it is held") };
+    let Inspection::Held(holder) = inspect(&store, &at(32)).await else { panic!("not held") };
     assert!(holder.unattended);
 }
 
@@ -191,11 +191,11 @@ async fn left_of(store: &RedisStore, name: &LockName) -> Duration {
 }
 
 #[tokio::test]
-async fn a_record_that_is_broken_anywhere_is_left_alone_and_the_others_go_on() {
+async fn corrupt_record_is_left_unchanged_and_others_are_renewed() {
     let server = RedisServer::start();
     let store = native(&server);
-    let batch = held(&store, LEASES).await;
-    // One wrong letter in each part, and a record that is cut off.
+    let batch = acquire_many(&store, LEASES).await;
+    // Corrupt each byte in turn, and truncate further records.
     let mut planted = Vec::new();
     for (number, place) in (38..=111).enumerate() {
         let mut value = raw(&server, &key(number));
@@ -228,11 +228,11 @@ async fn a_record_that_is_broken_anywhere_is_left_alone_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn when_memory_is_full_a_whole_batch_is_renewed() {
+async fn full_memory_does_not_stop_a_batch() {
     let server = RedisServer::start();
     let store = native(&server);
-    let batch = held(&store, LEASES).await;
-    // Where the expiry of the keys need not move, nothing comes before the first write.
+    let batch = acquire_many(&store, LEASES).await;
+    // These renewals leave the keys' expiry alone, so no `PEXPIRE` precedes the first `SETRANGE`.
     let again: Vec<_> = batch
         .iter()
         .map(|request| {
@@ -251,10 +251,10 @@ async fn when_memory_is_full_a_whole_batch_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_renewal_never_moves_an_end_or_an_expiry_back() {
+async fn renewal_never_shortens_the_lease_or_the_key() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut batch = held(&store, 3).await;
+    let mut batch = acquire_many(&store, 3).await;
     for request in &mut batch {
         request.retain = Retain::new(Duration::from_secs(86_400));
     }
@@ -277,10 +277,10 @@ async fn a_renewal_never_moves_an_end_or_an_expiry_back() {
 }
 
 #[tokio::test]
-async fn a_lease_that_is_named_twice_has_two_answers() {
+async fn duplicate_lease_gets_a_result_for_each_entry() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut batch = held(&store, 2).await;
+    let mut batch = acquire_many(&store, 2).await;
     batch.push(batch[0].clone());
     batch.push(RenewRequest::new(name(at(1)), token(), ttl(60_000)));
     let answers = renew(&store, &batch).await;
@@ -289,14 +289,14 @@ async fn a_lease_that_is_named_twice_has_two_answers() {
 }
 
 #[tokio::test]
-async fn records_of_any_size_are_renewed_and_kept_whole() {
+async fn metadata_of_any_size_survives_renewal() {
     let server = RedisServer::start();
     let store = native(&server);
     let mut batch = Vec::new();
     for number in 0..8 {
         let mut request = AcquireRequest::new(name(at(number)), token(), ttl(30_000));
         let bytes = vec![b'0' + u8::try_from(number).expect("small"); number * 140];
-        request.metadata = fencelock_core::Metadata::new(bytes).expect("it is not too much");
+        request.metadata = fencelock_core::Metadata::new(bytes).expect("within the size limit");
         let _ = granted(store.acquire(&request, soon(&store)).await);
         batch.push(RenewRequest::new(name(at(number)), request.token, ttl(60_000)));
     }

@@ -25,52 +25,52 @@ async fn run_lifecycle(store: &RedisStore, before: impl Fn()) {
     before();
     let _ = take(store, "k", first).await;
     before();
-    let busy = acquire(store, "k", second).await.expect("the store answers").answer;
+    let busy = acquire(store, "k", second).await.expect("a reply").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
     before();
     assert_eq!(granted(acquire(store, "k", first).await).novelty, Novelty::Repeated);
     before();
-    let renewed = renew(store, "k", first).await.expect("the store answers");
+    let renewed = renew(store, "k", first).await.expect("a reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     before();
     let shorten = ShortenRequest::new(name("k"), first, ttl(20_000));
-    let shortened = store.shorten(&shorten, by()).await.expect("the store answers").answer;
+    let shortened = store.shorten(&shorten, by()).await.expect("a reply").answer;
     assert!(matches!(shortened, Shortened::Shortened { .. }), "{shortened:?}");
     before();
     let exchange = ExchangeRequest::new(name("k"), first, second, ttl(30_000));
-    let exchanged = store.exchange_token(&exchange, by()).await.expect("the store answers").answer;
+    let exchanged = store.exchange_token(&exchange, by()).await.expect("a reply").answer;
     assert!(matches!(exchanged, fencelock_core::Exchanged::Granted(_)), "{exchanged:?}");
     before();
     if store.capabilities().fencing {
         let one = FencingToken::new(1).expect("a fencing token");
         let raise = RaiseFenceRequest::new(name("k"), second, one);
-        let raised = store.raise_fence(&raise, by()).await.expect("the store answers").answer;
+        let raised = store.raise_fence(&raise, by()).await.expect("a reply").answer;
         assert!(matches!(raised, Raised::Behind(_)), "{raised:?}");
         before();
     }
     let heal = HealRequest::new(name("k"), second, ttl(30_000));
-    let healed = store.heal(&heal, by()).await.expect("the store answers").answer;
+    let healed = store.heal(&heal, by()).await.expect("a reply").answer;
     assert_eq!(healed, Healed::Healed);
     before();
     assert!(matches!(inspect(store, "k").await, Inspection::Held(_)));
     before();
-    let page = store.list(&ListRequest::new("k"), by()).await.expect("the store answers").answer;
+    let page = store.list(&ListRequest::new("k"), by()).await.expect("a reply").answer;
     assert_eq!(page.locks.len(), 1);
     before();
-    assert_eq!(release(store, "k", second).await.expect("the store answers"), Released::Held);
+    assert_eq!(release(store, "k", second).await.expect("a reply"), Released::Held);
     before();
     let _ = take(store, "k", token()).await;
     before();
     let force = ForceReleaseRequest::new(name("k"));
-    let forced = store.force_release(&force, by()).await.expect("the store answers").answer;
+    let forced = store.force_release(&force, by()).await.expect("a reply").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
     if store.capabilities().modes.are_shared() {
-        crate::support::run_shared_operations(store, before).await.expect("the store answers");
+        crate::support::run_shared_operations(store, before).await.expect("a reply");
     }
 }
 
 #[tokio::test]
-async fn every_verb_works_right_after_a_script_flush() {
+async fn every_operation_works_after_a_script_flush() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -85,8 +85,7 @@ async fn every_verb_works_right_after_a_script_flush() {
 }
 
 #[tokio::test]
-async fn a_server_without_evalsha_or_without_eval_in_its_cache_is_served_and_without_both_is_said()
-{
+async fn eval_alone_is_enough_and_its_denial_is_reported() {
     let cases = [("-evalsha", true), ("-script", true), ("-eval -evalsha", false)];
     for (rules, works) in cases {
         let rules = format!("on >p ~* &* +@all {rules}");
@@ -106,7 +105,7 @@ async fn a_server_without_evalsha_or_without_eval_in_its_cache_is_served_and_wit
 }
 
 #[tokio::test]
-async fn without_eval_a_script_that_the_server_knows_still_runs() {
+async fn cached_script_runs_without_eval() {
     let server = RedisServer::builder()
         .acl_user("app", "on >p ~* &* +@all -eval")
         .acl_user("loader", "on >p ~* &* +@all")
@@ -122,13 +121,13 @@ async fn without_eval_a_script_that_the_server_knows_still_runs() {
         server.cli(&["FLUSHALL"]);
         run_lifecycle(&app, || {}).await;
         server.cli(&["SCRIPT", "FLUSH"]);
-        let error = release(&app, "k", token()).await.expect_err("it is lost");
+        let error = release(&app, "k", token()).await.expect_err("the script is no longer cached");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     }
 }
 
 #[tokio::test]
-async fn noscript_for_ever_is_an_error_after_two_round_trips() {
+async fn persistent_noscript_fails_within_two_round_trips() {
     let server = FakeServer::start(|_| Reply::error("NOSCRIPT No matching script."));
     let store = store_at(&server.url(), Dialect::Native);
     for _ in 0..3 {
@@ -142,11 +141,11 @@ async fn noscript_for_ever_is_an_error_after_two_round_trips() {
 }
 
 #[tokio::test]
-async fn a_foreign_value_is_left_alone_by_every_verb_and_named() {
+async fn foreign_value_is_reported_and_left_unchanged_by_every_operation() {
     let server = RedisServer::start();
     let digits = format!("1{:016}{:016}{:016}00060000{:016}0", 1, 1, 1, 0);
     let held_rw = format!("fl2rh{}{digits}", "a".repeat(32));
-    // As versions before and after this one would have it.
+    // Records in the layouts before and after the current one.
     let held_v1 = format!("fl1mh{}1{:016}{:016}00060000", "a".repeat(32), 1, 1);
     let free_v1 = format!("fl1mf{}1{:016}", "a".repeat(32), 1);
     let held_v3 = format!("fl3mh{}{digits}0000", "a".repeat(32));
@@ -181,7 +180,7 @@ async fn a_foreign_value_is_left_alone_by_every_verb_and_named() {
             (server.cli(&["DUMP", "fencelock:k"]), server.cli(&["PEXPIRETIME", "fencelock:k"]));
         assert_eq!(before, after, "{plant:?}");
     }
-    // In the plain dialect every string is somebody's lock.
+    // The plain dialect treats every string as a lock.
     for plant in [&["HSET", "k", "a", "b"][..], &["ZADD", "k", "1", "a"]] {
         server.cli(&["FLUSHALL"]);
         server.cli(plant);
@@ -195,7 +194,7 @@ async fn a_foreign_value_is_left_alone_by_every_verb_and_named() {
 
 async fn assert_each_operation_finds(store: &RedisStore, kind: &ForeignKind) {
     let (ours, by) = (token(), soon(store));
-    match acquire(store, "k", ours).await.expect("the store answers").answer {
+    match acquire(store, "k", ours).await.expect("a reply").answer {
         Acquired::Foreign(foreign) => {
             assert_eq!((&foreign.name, &foreign.kind), (&name("k"), kind));
         }
@@ -203,47 +202,46 @@ async fn assert_each_operation_finds(store: &RedisStore, kind: &ForeignKind) {
     }
     let set = names(&["a", "k", "z"]);
     let request = AcquireRequest::new(set, ours, ttl(30_000));
-    let answer = store.acquire(&request, by).await.expect("the store answers").answer;
+    let answer = store.acquire(&request, by).await.expect("a reply").answer;
     assert!(matches!(&answer, Acquired::Foreign(f) if f.name == name("k")), "{answer:?}");
     let foreign = NotHeld::Foreign(kind.clone());
-    let renewed = renew(store, "k", ours).await.expect("the store answers");
+    let renewed = renew(store, "k", ours).await.expect("a reply");
     assert_eq!(renewed, Renewed::NotHeld(foreign.clone()));
     let shorten = ShortenRequest::new(name("k"), ours, ttl(1_000));
-    let answer = store.shorten(&shorten, by).await.expect("the store answers").answer;
+    let answer = store.shorten(&shorten, by).await.expect("a reply").answer;
     assert_eq!(answer, Shortened::NotHeld(foreign.clone()));
-    assert_eq!(release(store, "k", ours).await.expect("the store answers"), Released::Taken);
+    assert_eq!(release(store, "k", ours).await.expect("a reply"), Released::Taken);
     let exchange = ExchangeRequest::new(name("k"), ours, token(), ttl(1_000));
-    let answer = store.exchange_token(&exchange, by).await.expect("the store answers").answer;
+    let answer = store.exchange_token(&exchange, by).await.expect("a reply").answer;
     assert_eq!(answer, fencelock_core::Exchanged::NotHeld(foreign.clone()));
     if store.capabilities().fencing {
         let one = FencingToken::new(1).expect("a fencing token");
         let raise = RaiseFenceRequest::new(name("k"), ours, one);
-        let answer = store.raise_fence(&raise, by).await.expect("the store answers").answer;
+        let answer = store.raise_fence(&raise, by).await.expect("a reply").answer;
         assert_eq!(answer, Raised::NotHeld(foreign));
     }
     let heal = HealRequest::new(name("k"), ours, ttl(1_000));
-    let answer = store.heal(&heal, by).await.expect("the store answers").answer;
+    let answer = store.heal(&heal, by).await.expect("a reply").answer;
     assert!(matches!(&answer, Healed::Foreign(f) if f.kind == *kind), "{answer:?}");
     assert_eq!(inspect(store, "k").await, Inspection::Foreign(kind.clone()));
-    let page = store.list(&ListRequest::new("k"), by).await.expect("the store answers").answer;
+    let page = store.list(&ListRequest::new("k"), by).await.expect("a reply").answer;
     assert_eq!(page.locks, [(name("k"), Inspection::Foreign(kind.clone()))]);
     let force = ForceReleaseRequest::new(name("k"));
-    let answer = store.force_release(&force, by).await.expect("the store answers").answer;
+    let answer = store.force_release(&force, by).await.expect("a reply").answer;
     assert_eq!(answer, Forced::Foreign(kind.clone()));
     if store.capabilities().queue {
-        let answer =
-            store.acquire(&queued_request("k", None), by).await.expect("the store answers").answer;
+        let answer = store.acquire(&queued_request("k", None), by).await.expect("a reply").answer;
         assert!(matches!(&answer, Acquired::Foreign(f) if f.kind == *kind), "{answer:?}");
         let revoke = RevokeRequest::new(name("k"));
-        let answer = store.revoke(&revoke, by).await.expect("the store answers").answer;
+        let answer = store.revoke(&revoke, by).await.expect("a reply").answer;
         assert_eq!(answer, Revoked::Foreign(kind.clone()));
     }
 }
 
 #[tokio::test]
-async fn a_free_record_of_another_kind_is_taken_over_with_its_fencing_token() {
+async fn free_record_of_another_kind_is_reused_with_its_fencing_token() {
     let server = RedisServer::start();
-    // Far ahead of the clock, so that the next one can only come from it.
+    // This is far ahead of the clock, so the next fencing token can only derive from it.
     let fence = 7_000_000_000_000_000_u64;
     let record = format!("fl2rf{}1{fence:016}", "a".repeat(32));
     server.cli(&["SET", "fencelock:k", &record, "PX", "600000"]);
@@ -253,15 +251,15 @@ async fn a_free_record_of_another_kind_is_taken_over_with_its_fencing_token() {
 }
 
 #[tokio::test]
-async fn a_lock_of_another_library_without_ttl_is_busy_for_ever() {
+async fn peer_lock_without_a_ttl_is_busy_indefinitely() {
     let server = RedisServer::start();
     server.cli(&["SET", "k", "somebody\u{e9}"]);
     let store = store_at(&server.url(), Dialect::Plain);
-    match acquire(&store, "k", token()).await.expect("the store answers").answer {
+    match acquire(&store, "k", token()).await.expect("a reply").answer {
         Acquired::Busy(busy) => assert_eq!(busy.holder.remaining, None),
         other => panic!("{other:?}"),
     }
-    assert_eq!(release(&store, "k", token()).await.expect("the store answers"), Released::Taken);
+    assert_eq!(release(&store, "k", token()).await.expect("a reply"), Released::Taken);
     match inspect(&store, "k").await {
         Inspection::Held(holder) => {
             let proof = holder.proof.expect("the value");
@@ -272,7 +270,7 @@ async fn a_lock_of_another_library_without_ttl_is_busy_for_ever() {
 }
 
 #[tokio::test]
-async fn a_lock_key_never_exists_without_a_ttl() {
+async fn lock_key_never_exists_without_a_ttl() {
     let server = RedisServer::start();
     let monitor = server.monitor();
     for dialect in DIALECTS {
@@ -298,7 +296,7 @@ async fn a_lock_key_never_exists_without_a_ttl() {
 }
 
 #[tokio::test]
-async fn when_memory_is_full_renewals_and_releases_work_and_a_grant_is_refused_whole() {
+async fn full_memory_fails_only_new_grants() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["CONFIG", "SET", "maxmemory", "0"]);
@@ -307,26 +305,26 @@ async fn when_memory_is_full_renewals_and_releases_work_and_a_grant_is_refused_w
         let holder = token();
         let _ = take(&store, "k", holder).await;
         server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
-        let error = acquire(&store, "new", token()).await.expect_err("there is no room");
+        let error = acquire(&store, "new", token()).await.expect_err("memory is full");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
         let set = names(&["new", "other"]);
         let request = AcquireRequest::new(set, token(), ttl(30_000));
-        let error = store.acquire(&request, soon(&store)).await.expect_err("there is no room");
+        let error = store.acquire(&request, soon(&store)).await.expect_err("memory is full");
         assert_eq!(error.kind(), StoreErrorKind::Full);
         if dialect == Dialect::Native {
-            let busy = acquire(&store, "k", token()).await.expect("the store answers").answer;
+            let busy = acquire(&store, "k", token()).await.expect("a reply").answer;
             assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
         }
-        let renewed = renew(&store, "k", holder).await.expect("the store answers");
+        let renewed = renew(&store, "k", holder).await.expect("a reply");
         assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
-        assert_eq!(release(&store, "k", holder).await.expect("the store answers"), Released::Held);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         let keys = server.cli(&["EXISTS", "new", "other", "fencelock:new", "fencelock:other"]);
         assert_eq!(keys, redis::Value::Int(0));
     }
 }
 
 #[tokio::test]
-async fn odd_replies_are_protocol_errors_and_never_an_answer() {
+async fn unexpected_replies_are_protocol_errors() {
     let odd = [
         Reply::Int(1),
         Reply::Int(0),
@@ -368,7 +366,7 @@ async fn odd_replies_are_protocol_errors_and_never_an_answer() {
 }
 
 #[tokio::test]
-async fn refusals_of_the_server_are_errors_of_their_kind() {
+async fn server_errors_map_to_their_kinds() {
     let table = [
         ("LOADING Redis is loading the dataset in memory", StoreErrorKind::Unavailable),
         ("MASTERDOWN Link with MASTER is down", StoreErrorKind::Unavailable),
@@ -400,39 +398,39 @@ async fn refusals_of_the_server_are_errors_of_their_kind() {
 }
 
 #[tokio::test]
-async fn an_old_server_is_named_and_holds_no_lock() {
+async fn unsupported_version_is_rejected_by_name() {
     let server = FakeServer::start(|args| match args[0].as_slice() {
         b"INFO" => Reply::bulk("# Server\r\nredis_version:6.2.14\r\nrun_id:abc\r\n"),
         _ => Reply::error("ERR syntax error"),
     });
     let store = store_at(&server.url(), Dialect::Plain);
     for _ in 0..2 {
-        let error = acquire(&store, "k", token()).await.expect_err("it is too old");
+        let error = acquire(&store, "k", token()).await.expect_err("the server is too old");
         assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
         assert!(error.to_string().contains("redis 6.2.14"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn what_an_old_server_has_done_is_not_said_to_be_undone() {
-    // It understands the script for several names.
+async fn script_sent_to_an_unsupported_version_has_an_unknown_outcome() {
+    // This old server can run the script for several names.
     let server = FakeServer::start(|args| match args[0].as_slice() {
         b"INFO" => Reply::bulk("# Server\r\nredis_version:6.2.14\r\nrun_id:abc\r\n"),
         b"EVAL" => Reply::Array(vec![Reply::bulk("g")]),
         _ => Reply::simple("OK"),
     });
     let store = store_at(&server.url(), Dialect::Plain);
-    let asked = AcquireRequest::new(names(&["a", "b"]), token(), ttl(30_000));
-    let error = store.acquire(&asked, soon(&store)).await.expect_err("it is too old");
-    // The first request is on its way before the server has said how old it is.
+    let attempted = AcquireRequest::new(names(&["a", "b"]), token(), ttl(30_000));
+    let error = store.acquire(&attempted, soon(&store)).await.expect_err("the server is too old");
+    // The first request is sent before the server reports its version.
     let was_sent = server.take_requests().iter().any(|args| args[0] == b"EVAL");
     let outcome = if was_sent { Outcome::Unknown } else { Outcome::NotDone };
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, outcome));
-    assert!(was_sent, "the test saw nothing");
+    assert!(was_sent, "the script was not sent");
 }
 
 #[tokio::test]
-async fn binary_names_and_names_with_braces_are_different_locks_with_the_documented_keys() {
+async fn special_names_map_to_the_documented_keys() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     let table: [(&[u8], &[u8]); 6] = [
@@ -447,17 +445,16 @@ async fn binary_names_and_names_with_braces_are_different_locks_with_the_documen
     for (bytes, key) in table {
         let request = AcquireRequest::new(name(bytes), token(), ttl(30_000));
         let _ = granted(store.acquire(&request, soon(&store)).await);
-        let exists: bool =
-            redis::cmd("EXISTS").arg(key).query(&mut connection).expect("the server answers");
+        let exists: bool = redis::cmd("EXISTS").arg(key).query(&mut connection).expect("a reply");
         assert!(exists, "{}", key.escape_ascii());
     }
-    // What is the library's own, or nobody's, is not listed.
+    // Fencelock's own keys are not listed.
     server.cli(&["SET", "fencelock:!boot", "x"]);
     let mut listed = Vec::new();
     let mut request = ListRequest::new("");
     request.limit = 1;
     loop {
-        let page = store.list(&request, soon(&store)).await.expect("the store answers").answer;
+        let page = store.list(&request, soon(&store)).await.expect("a reply").answer;
         listed.extend(page.locks.into_iter().map(|(name, _)| name));
         let Some(next) = page.next else { break };
         request.cursor = Some(next);
@@ -468,9 +465,9 @@ async fn binary_names_and_names_with_braces_are_different_locks_with_the_documen
 }
 
 #[tokio::test]
-async fn a_prefix_moves_all_keys() {
+async fn prefix_applies_to_all_keys() {
     let server = RedisServer::start();
-    let url = server.url().parse().expect("a url");
+    let url = server.url().parse().expect("a URL");
     let store = RedisStore::builder(url).prefix("app:").build().expect("a store");
     let _ = take(&store, "k", token()).await;
     assert_eq!(server.cli(&["EXISTS", "app:k"]), redis::Value::Int(1));
@@ -478,7 +475,7 @@ async fn a_prefix_moves_all_keys() {
 }
 
 #[tokio::test]
-async fn a_batch_of_more_keys_than_one_step_bears_is_renewed_whole() {
+async fn batch_larger_than_one_call_is_fully_renewed() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
@@ -492,7 +489,7 @@ async fn a_batch_of_more_keys_than_one_step_bears_is_renewed_whole() {
             let _ = granted(store.acquire(&request, soon(&store)).await);
             batch.push(fencelock_core::RenewRequest::new(set, holder, ttl(60_000)));
         }
-        let reply = store.renew(&batch, soon(&store)).await.expect("the store answers").answer;
+        let reply = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
         assert_eq!(reply.len(), batch.len());
         for answer in reply {
             let Renewed::Extended { remaining, .. } = answer else { panic!("{answer:?}") };
@@ -502,7 +499,7 @@ async fn a_batch_of_more_keys_than_one_step_bears_is_renewed_whole() {
 }
 
 #[tokio::test]
-async fn a_call_without_time_sends_nothing() {
+async fn expired_deadline_sends_nothing() {
     let server = RedisServer::start();
     let store = store_at(&server.url(), Dialect::Native);
     let _ = store.connect(soon(&store)).await.expect("connected");

@@ -35,7 +35,7 @@ fn shared(mode: Mode, token: Token) -> AcquireRequest {
 }
 
 async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
-    store.acquire(request, soon(store)).await.expect("the store answers").answer
+    store.acquire(request, soon(store)).await.expect("a reply").answer
 }
 
 async fn join(store: &RedisStore, mode: Mode, token: Token) -> Grant {
@@ -53,7 +53,7 @@ async fn join_many(store: &RedisStore, mode: &Mode, count: usize) -> Vec<Token> 
     tokens
 }
 
-/// Commands that a call sent, with what they were about.
+/// Returns the commands that scripts ran, with their arguments.
 fn commands(seen: &[Seen]) -> Vec<Vec<String>> {
     let inside = seen.iter().filter(|seen| !seen.name().starts_with("EVAL"));
     inside.map(Seen::text).collect()
@@ -71,14 +71,14 @@ async fn weights_are_summed_over_more_holders_than_one_command_reads() {
 }
 
 #[tokio::test]
-async fn a_mutex_pays_nothing_for_it() {
+async fn exclusive_lock_runs_no_sharing_commands() {
     let server = RedisServer::start();
     let store = native(&server);
     let (first, second) = (token(), token());
     let watched = server.monitor();
     let _ = take(&store, "k", first).await;
-    let _ = renew(&store, "k", first).await.expect("the store answers");
-    assert_eq!(release(&store, "k", first).await.expect("it answers"), Released::Held);
+    let _ = renew(&store, "k", first).await.expect("a reply");
+    assert_eq!(release(&store, "k", first).await.expect("a reply"), Released::Held);
     let _ = take(&store, "k", second).await;
     let names: Vec<_> =
         commands(&watched.take()).iter().map(|words| words[0].to_uppercase()).collect();
@@ -90,7 +90,7 @@ async fn a_mutex_pays_nothing_for_it() {
 }
 
 #[tokio::test]
-async fn a_name_has_as_many_holders_as_a_step_can_look_at() {
+async fn shares_are_limited_to_the_maximum() {
     let server = RedisServer::start();
     let store = native(&server);
     let mut tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SHARES).await;
@@ -100,30 +100,28 @@ async fn a_name_has_as_many_holders_as_a_step_can_look_at() {
     waiting.mode = Mode::Shared;
     let queued = send_acquire(&store, &waiting).await;
     let Acquired::Queued(queued) = queued else { panic!("{queued:?}") };
-    let sharing = queued.busy.holder.sharing.expect("it is shared");
+    let sharing = queued.busy.holder.sharing.expect("a shared lock");
     assert_eq!(sharing.holders as usize, Crowd::MAX_SHARES);
-    let Inspection::Held(holder) = inspect(&store, "k").await else { panic!("it is held") };
-    let others = holder.sharing.expect("it is shared").others;
+    let Inspection::Held(holder) = inspect(&store, "k").await else { panic!("not held") };
+    let others = holder.sharing.expect("a shared lock").others;
     assert_eq!(others.len(), Sharing::MAX_OTHERS);
-    // The last comes first.
+    // The latest holder is reported first.
     let last = tokens.pop().expect("many");
     assert_eq!(holder.proof.expect("a token").reveal(), last.to_hex());
-    assert_eq!(release(&store, "k", last).await.expect("it answers"), Released::Held);
-    // Its place went to who waited.
-    assert_eq!(release(&store, "k", waiting.token).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", last).await.expect("a reply"), Released::Held);
+    // The freed share was handed to the waiter.
+    assert_eq!(release(&store, "k", waiting.token).await.expect("a reply"), Released::Held);
     let force = ForceReleaseRequest::new(name("k"));
-    let forced = store.force_release(&force, soon(&store)).await.expect("it answers").answer;
+    let forced = store.force_release(&force, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
-    let renewed = renew(&store, "k", tokens[0]).await.expect("it answers");
+    let renewed = renew(&store, "k", tokens[0]).await.expect("a reply");
     assert_eq!(renewed, Renewed::NotHeld(NotHeld::Expired));
     let _ = take(&store, "k", token()).await;
     assert_eq!(server.cli(&["TYPE", KEY]), redis::Value::SimpleString("string".into()));
 }
 
-/// Goal: in full memory those who hold go on and go, and nobody comes. Method: each verb with a limit
-/// that is reached already.
 #[tokio::test]
-async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_granted() {
+async fn full_memory_fails_only_new_shares_and_waiters() {
     let server = RedisServer::start();
     let store = native(&server);
     let (writer, subscriber) = (token(), Arc::new(Subscriber::default()));
@@ -149,25 +147,25 @@ async fn when_memory_is_full_shares_are_renewed_and_given_back_and_none_is_grant
     assert_eq!(fields(&server), before, "a refusal changes nothing");
     let mut free = shared(Mode::Shared, token());
     free.names = name("free").into();
-    let error = store.acquire(&free, soon(&store)).await.expect_err("there is no room");
+    let error = store.acquire(&free, soon(&store)).await.expect_err("memory is full");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
-    // A place is refreshed, a lease renewed, made shared and handed over, and given back.
+    // Refreshing a queue entry, renewing, downgrading, handing off and releasing still work.
     waiting.listener = Some(subscription.listener);
     assert!(matches!(send_acquire(&store, &waiting).await, Acquired::Queued(_)));
-    let renewed = renew(&store, "k", tokens[0]).await.expect("it answers");
+    let renewed = renew(&store, "k", tokens[0]).await.expect("a reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     let down = DowngradeRequest::new(name("w"), writer);
-    let down = store.downgrade(&down, soon(&store)).await.expect("it answers").answer;
+    let down = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(down, Downgraded::Shared { .. }), "{down:?}");
     for token in [writer, reader.token] {
-        assert_eq!(release(&store, "w", token).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "w", token).await.expect("a reply"), Released::Held);
     }
     for token in tokens {
-        assert_eq!(release(&store, "k", token).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", token).await.expect("a reply"), Released::Held);
     }
-    subscriber.until("the writer is told", |sink| is_notified(sink, waiting.token)).await;
+    subscriber.until("the writer is notified", |sink| is_notified(sink, waiting.token)).await;
     assert!(is_notified(&subscriber, reader.token));
-    assert_eq!(release(&store, "k", waiting.token).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", waiting.token).await.expect("a reply"), Released::Held);
     assert_eq!(server.cli(&["EXISTS", "fencelock:free"]), redis::Value::Int(0));
 }
 
@@ -185,17 +183,16 @@ fn is_notified(subscriber: &Subscriber, token: Token) -> bool {
         .any(|received| matches!(received, Wakeup::Granted(hand_off) if hand_off.token == token))
 }
 
-/// Goal: what does not fit together is left as it is. Method: a crowd of three with somebody in its
-/// line, of which a part is taken away or written over.
+/// Deletes or overwrites one part of a lock with three shares, with and without a waiter.
 #[tokio::test]
-async fn a_crowd_whose_parts_do_not_fit_is_foreign_and_never_touched() {
+async fn inconsistent_shared_record_is_foreign_and_left_unchanged() {
     let server = RedisServer::start();
     let store = native(&server);
-    for has_line in [false, true] {
+    for has_queue in [false, true] {
         for number in 0..9 {
             server.cli(&["FLUSHALL"]);
             let tokens = join_many(&store, &permits(1), 3).await;
-            if has_line {
+            if has_queue {
                 let mut waiting = queued_request("k", None);
                 waiting.mode = permits(2);
                 assert!(matches!(send_acquire(&store, &waiting).await, Acquired::Queued(_)));
@@ -223,13 +220,13 @@ async fn a_crowd_whose_parts_do_not_fit_is_foreign_and_never_touched() {
     }
 }
 
-/// What is in the hash, in an order of its own.
+/// Returns the fields of the hash, in order.
 fn fields(server: &RedisServer) -> BTreeMap<String, Vec<u8>> {
-    redis::cmd("HGETALL").arg(KEY).query(&mut server.connect()).expect("it is a hash")
+    redis::cmd("HGETALL").arg(KEY).query(&mut server.connect()).expect("a hash")
 }
 
 fn field(server: &RedisServer, at: &str) -> String {
-    String::from_utf8(fields(server)[at].clone()).expect("it is text")
+    String::from_utf8(fields(server)[at].clone()).expect("text")
 }
 
 async fn assert_left_untouched(store: &RedisStore, own: Token, number: usize) {
@@ -239,74 +236,75 @@ async fn assert_left_untouched(store: &RedisStore, own: Token, number: usize) {
         assert!(matches!(answer, Acquired::Foreign(_)), "{number}: {answer:?}");
     }
     assert!(matches!(inspect(store, "k").await, Inspection::Foreign(_)), "{number}");
-    let released = release(store, "k", own).await.expect("it answers");
+    let released = release(store, "k", own).await.expect("a reply");
     assert_eq!(released, Released::Taken, "{number}");
-    // What stands in a share of somebody else is not looked at.
+    // A renewal reads only its own share, not the list of tokens.
     if number != 4 {
-        let renewed = renew(store, "k", own).await.expect("it answers");
+        let renewed = renew(store, "k", own).await.expect("a reply");
         let foreign = matches!(renewed, Renewed::NotHeld(NotHeld::Foreign(_)));
         assert!(foreign, "{number}: {renewed:?}");
     }
     let exchange = ExchangeRequest::new(name("k"), own, token(), ttl(1_000));
-    let answer = store.exchange_token(&exchange, by).await.expect("it answers").answer;
+    let answer = store.exchange_token(&exchange, by).await.expect("a reply").answer;
     assert!(matches!(answer, Exchanged::NotHeld(NotHeld::Foreign(_))), "{number}: {answer:?}");
     let down = DowngradeRequest::new(name("k"), own);
-    let answer = store.downgrade(&down, by).await.expect("it answers").answer;
+    let answer = store.downgrade(&down, by).await.expect("a reply").answer;
     assert!(matches!(answer, Downgraded::NotHeld(NotHeld::Foreign(_))), "{number}: {answer:?}");
     let limit = SetLimitRequest::new(name("k"), 9);
-    let answer = store.set_limit(&limit, by).await.expect("it answers").answer;
+    let answer = store.set_limit(&limit, by).await.expect("a reply").answer;
     assert!(matches!(answer, LimitSet::Foreign(_)), "{number}: {answer:?}");
     let force = ForceReleaseRequest::new(name("k"));
-    let answer = store.force_release(&force, by).await.expect("it answers").answer;
+    let answer = store.force_release(&force, by).await.expect("a reply").answer;
     assert!(matches!(answer, Forced::Foreign(_)), "{number}: {answer:?}");
-    let answer = store.revoke(&RevokeRequest::new(name("k")), by).await.expect("it answers").answer;
+    let answer = store.revoke(&RevokeRequest::new(name("k")), by).await.expect("a reply").answer;
     assert!(matches!(answer, Revoked::Foreign(_)), "{number}: {answer:?}");
 }
 
 #[tokio::test]
-async fn another_kind_is_named_by_its_word() {
+async fn other_lock_kind_is_named() {
     let server = RedisServer::start();
     let store = native(&server);
     let _ = join(&store, permits(1), token()).await;
     let Acquired::Foreign(foreign) = send_acquire(&store, &shared(Mode::Shared, token())).await
     else {
-        panic!("it is a semaphore");
+        panic!("not foreign");
     };
     assert_eq!(foreign.kind, ForeignKind::Kind("semaphore".into()));
     let error = store_at(&server.url(), Dialect::Plain);
     let error = error.acquire(&shared(Mode::Shared, token()), soon(&error)).await;
-    let error = error.expect_err("it has no room for two");
+    let error = error.expect_err("shared locks are unsupported");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unsupported, Outcome::NotDone));
 }
 
-/// Goal: a batch is told in few messages, after it was written. Method: many readers of one process
-/// wait behind a writer; the messages are counted.
+/// The message must be published after the grants are written.
 #[tokio::test]
-async fn readers_of_one_process_are_told_in_one_message() {
+async fn readers_of_one_listener_are_notified_in_one_message() {
     let server = RedisServer::start();
     let store = native(&server);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let writer = token();
     let _ = take(&store, "k", writer).await;
-    let readers = wait_all(&store, 30, subscription.listener).await;
+    let readers = enqueue_readers(&store, 30, subscription.listener).await;
     let monitor = server.monitor();
-    assert_eq!(release(&store, "k", writer).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", writer).await.expect("a reply"), Released::Held);
     let seen = commands(&monitor.take());
     let published = seen.iter().filter(|words| words[0].eq_ignore_ascii_case("PUBLISH")).count();
     assert_eq!(published, 1, "{seen:?}");
     let written = seen.iter().rposition(|words| words[0].eq_ignore_ascii_case("HSET"));
-    let told = seen.iter().position(|words| words[0].eq_ignore_ascii_case("PUBLISH"));
-    assert!(written < told, "{seen:?}");
+    let published_at = seen.iter().position(|words| words[0].eq_ignore_ascii_case("PUBLISH"));
+    assert!(written < published_at, "{seen:?}");
     subscriber
-        .until("all are told", |sink| readers.iter().all(|token| is_notified(sink, *token)))
+        .until("all readers are notified", |sink| {
+            readers.iter().all(|token| is_notified(sink, *token))
+        })
         .await;
     for reader in readers {
-        assert_eq!(release(&store, "k", reader).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", reader).await.expect("a reply"), Released::Held);
     }
     assert!(matches!(inspect(&store, "k").await, Inspection::Free { .. }));
 }
 
-async fn wait_all(store: &RedisStore, count: usize, listener: ListenerId) -> Vec<Token> {
+async fn enqueue_readers(store: &RedisStore, count: usize, listener: ListenerId) -> Vec<Token> {
     let mut tokens = Vec::new();
     for _ in 0..count {
         let mut reader = queued_request("k", Some(listener));
@@ -318,7 +316,7 @@ async fn wait_all(store: &RedisStore, count: usize, listener: ListenerId) -> Vec
 }
 
 #[tokio::test]
-async fn a_key_that_several_hold_ends_when_the_last_of_them_may_be_forgotten() {
+async fn key_expires_with_its_last_share() {
     let server = RedisServer::builder().clock().start();
     let store = native(&server);
     let (short, long) = (token(), token());
@@ -329,33 +327,30 @@ async fn a_key_that_several_hold_ends_when_the_last_of_them_may_be_forgotten() {
     let _ = granted(store.acquire(&request, soon(&store)).await);
     let mut given = ReleaseRequest::new(name("k"), short);
     given.retain = fencelock_core::Retain::NOTHING;
-    assert_eq!(
-        store.release(&given, soon(&store)).await.expect("it answers").answer,
-        Released::Held
-    );
+    assert_eq!(store.release(&given, soon(&store)).await.expect("a reply").answer, Released::Held);
     server.clock().advance(Duration::from_secs(40));
     assert!(matches!(inspect(&store, "k").await, Inspection::Held(_)));
     server.clock().advance(Duration::from_secs(25));
     assert_eq!(server.cli(&["EXISTS", KEY]), redis::Value::Int(0));
-    // Without a memory of it there is no limit.
+    // The limit expired with the key.
     let other = Mode::Permits { permits: 1, limit: 9 };
     let _ = granted(store.acquire(&shared(other, token()), soon(&store)).await);
     assert!(matches!(
-        acquire(&store, "k", token()).await.expect("it answers").answer,
+        acquire(&store, "k", token()).await.expect("a reply").answer,
         Acquired::Foreign(_)
     ));
 }
 
-/// A server that may have forgotten leases lets nobody in, neither who asks nor who waits; those who
-/// hold a name go on and go.
+/// A quarantined server admits neither new readers nor waiting ones. Existing holders can still
+/// renew and release.
 #[tokio::test]
-async fn a_server_that_rests_grants_no_share() {
+async fn quarantined_server_grants_no_share() {
     let server = RedisServer::start();
-    let url = server.url().parse().expect("a url");
+    let url = server.url().parse().expect("a URL");
     let max_ttl = ttl(60_000);
     let store = RedisStore::builder(url).strict_restart_guard(max_ttl).build().expect("valid");
     let by = soon(&store);
-    let _ = store.initialise(max_ttl, IfUsed::Refuse, by).await.expect("the store answers");
+    let _ = store.initialise(max_ttl, IfUsed::Refuse, by).await.expect("a reply");
     let writer = token();
     let _ = take(&store, "k", writer).await;
     let mut reader = queued_request("k", None);
@@ -365,91 +360,90 @@ async fn a_server_that_rests_grants_no_share() {
     for (at, mode) in [("k", Mode::Shared), ("l", permits(1))] {
         let mut request = shared(mode, token());
         request.names = name(at).into();
-        let error = store.acquire(&request, soon(&store)).await.expect_err("it rests");
+        let error = store.acquire(&request, soon(&store)).await.expect_err("quarantined");
         let what = (error.kind(), error.outcome());
         assert_eq!(what, (StoreErrorKind::Unavailable, Outcome::NotDone), "{error}");
     }
     let down = DowngradeRequest::new(name("k"), writer);
-    let down = store.downgrade(&down, soon(&store)).await.expect("it answers").answer;
+    let down = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(down, Downgraded::Shared { .. }), "{down:?}");
-    let Inspection::Held(holder) = inspect(&store, "k").await else { panic!("it is held") };
+    let Inspection::Held(holder) = inspect(&store, "k").await else { panic!("not held") };
     let holders = holder.sharing.map(|sharing| sharing.holders);
-    assert_eq!((holders, holder.waiting), (Some(1), 1), "the reader was not let in");
-    let renewed = renew(&store, "k", writer).await.expect("it answers");
+    assert_eq!((holders, holder.waiting), (Some(1), 1), "the reader is still waiting");
+    let renewed = renew(&store, "k", writer).await.expect("a reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
-    assert_eq!(release(&store, "k", writer).await.expect("it answers"), Released::Held);
-    let Inspection::Free { .. } = inspect(&store, "k").await else { panic!("nobody has it") };
+    assert_eq!(release(&store, "k", writer).await.expect("a reply"), Released::Held);
+    let Inspection::Free { .. } = inspect(&store, "k").await else { panic!("not free") };
 }
 
-/// Goal: a share, and a lease that becomes one, count when a replica has them. Method: the server has
-/// one, and then not as many as are asked for.
+/// Covers shared acquires and downgrades, with enough replicas and with too few.
 #[tokio::test]
-async fn a_share_is_acknowledged_like_any_grant() {
+async fn share_is_acknowledged_like_any_grant() {
     let service = Replicated::without_sentinels(1);
     let primary = &service.servers()[0];
     let wants = |replicas: usize, within: &str| {
-        let wish = format!("?replicas={replicas}&acknowledge_within={within}");
-        store_at(&format!("{}{wish}", primary.url()), Dialect::Native)
+        let query = format!("?replicas={replicas}&acknowledge_within={within}");
+        store_at(&format!("{}{query}", primary.url()), Dialect::Native)
     };
     let (enough, too_few) = (wants(1, "60s"), wants(2, "50ms"));
     let writer = token();
     let _ = take(&enough, "k", writer).await;
     let down = DowngradeRequest::new(name("k"), writer);
-    let error = too_few.downgrade(&down, soon(&too_few)).await.expect_err("too few");
+    let error = too_few.downgrade(&down, soon(&too_few)).await.expect_err("too few replicas");
     let unknown = (StoreErrorKind::NotAcknowledged, Outcome::Unknown);
     assert_eq!((error.kind(), error.outcome()), unknown, "{error}");
-    let again = enough.downgrade(&down, soon(&enough)).await.expect("it answers").answer;
+    let again = enough.downgrade(&down, soon(&enough)).await.expect("a reply").answer;
     assert!(matches!(again, Downgraded::Shared { .. }), "{again:?}");
     let reader = shared(Mode::Shared, token());
-    let error = too_few.acquire(&reader, soon(&too_few)).await.expect_err("too few");
-    let taken_back = (StoreErrorKind::NotAcknowledged, Outcome::NotDone);
-    assert_eq!((error.kind(), error.outcome()), taken_back, "{error}");
+    let error = too_few.acquire(&reader, soon(&too_few)).await.expect_err("too few replicas");
+    let rolled_back = (StoreErrorKind::NotAcknowledged, Outcome::NotDone);
+    assert_eq!((error.kind(), error.outcome()), rolled_back, "{error}");
     let _ = join(&enough, Mode::Shared, token()).await;
-    let Inspection::Held(holder) = inspect(&enough, "k").await else { panic!("it is held") };
+    let Inspection::Held(holder) = inspect(&enough, "k").await else { panic!("not held") };
     assert_eq!(holder.sharing.map(|sharing| sharing.holders), Some(2));
 }
 
-/// A token that was released, sent again in every way.
+/// Checks that a released token is recognised by an acquire, a heal and a release.
 async fn assert_retired(store: &RedisStore, own: Token) {
     let retired = Acquired::Refused(Refusal::TokenRetired);
     assert_eq!(send_acquire(store, &shared(Mode::Shared, own)).await, retired);
     let heal = HealRequest::new(name("k"), own, ttl(1_000));
-    let healed = store.heal(&heal, soon(store)).await.expect("it answers").answer;
+    let healed = store.heal(&heal, soon(store)).await.expect("a reply").answer;
     assert_eq!(healed, Healed::Refused(Refusal::TokenRetired));
-    assert_eq!(release(store, "k", own).await.expect("it answers"), Released::Held);
+    assert_eq!(release(store, "k", own).await.expect("a reply"), Released::Held);
 }
 
-/// Goal: as many released tokens are known as the rules say, which random sequences do not reach.
+/// Random sequences do not reach this limit.
 #[tokio::test]
-async fn the_last_released_tokens_are_known_and_no_more() {
+async fn spent_tokens_are_limited_to_the_latest() {
     let server = RedisServer::start();
     let store = native(&server);
     let tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SPENT + 3).await;
     let (last, others) = tokens.split_last().expect("some");
     for token in others {
-        assert_eq!(release(&store, "k", *token).await.expect("it answers"), Released::Held);
+        assert_eq!(release(&store, "k", *token).await.expect("a reply"), Released::Held);
     }
     for token in &others[2..] {
         assert_retired(&store, *token).await;
     }
-    assert_eq!(release(&store, "k", others[1]).await.expect("it answers"), Released::Expired);
-    assert_eq!(release(&store, "k", *last).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "k", others[1]).await.expect("a reply"), Released::Expired);
+    assert_eq!(release(&store, "k", *last).await.expect("a reply"), Released::Held);
     assert_eq!(server.cli(&["TYPE", KEY]), redis::Value::SimpleString("string".into()));
     for token in &tokens[3..] {
         assert_retired(&store, *token).await;
     }
-    assert_eq!(release(&store, "k", others[2]).await.expect("it answers"), Released::Expired);
+    assert_eq!(release(&store, "k", others[2]).await.expect("a reply"), Released::Expired);
 }
 
 #[tokio::test]
-async fn a_step_prolongs_the_whole_latch_also_when_memory_is_full() {
+async fn renewal_extends_the_whole_latch_even_with_full_memory() {
     let server = RedisServer::start();
     let store = native(&server);
     let steps = join_many(&store, &Mode::CountDown { count: 3 }, 3).await;
     let ends = |token: &Token| field(&server, &format!("s{}", token.reveal()))[..16].to_owned();
     let before = ends(&steps[0]);
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
-    let renewed = renew(&store, "k", steps[1]).await.expect("it answers");
+    let renewed = renew(&store, "k", steps[1]).await.expect("a reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     let after = ends(&steps[0]);
     assert!(after > before, "{after} {before}");
@@ -457,13 +451,13 @@ async fn a_step_prolongs_the_whole_latch_also_when_memory_is_full() {
     assert_eq!(field(&server, "r")[72..88], after);
 }
 
-/// Goal: whoever is handed the name by a question for another kind keeps it. Method: the lease
-/// is over, and the place of the first in line has lapsed, so nothing says what the name is.
+/// The lease has expired and the first waiter has lapsed. A request for another kind of lock then
+/// triggers the hand-off to the second waiter, which must be stored.
 #[tokio::test]
-async fn who_is_granted_it_by_a_question_for_another_kind_keeps_it() {
+async fn hand_off_triggered_by_a_foreign_request_is_kept() {
     let server = RedisServer::builder().clock().start();
     let store = native(&server);
-    for question in 0..3 {
+    for case in 0..3 {
         let _ = server.cli(&["FLUSHALL"]);
         let _ = take(&store, "k", token()).await;
         let mut short = queued_request("k", None);
@@ -471,18 +465,18 @@ async fn who_is_granted_it_by_a_question_for_another_kind_keeps_it() {
         let second = queued_request("k", None);
         assert!(matches!(send_acquire(&store, &short).await, Acquired::Queued(_)));
         assert!(matches!(send_acquire(&store, &second).await, Acquired::Queued(_)));
-        // The lease is over, and so is the place of the first, but not that of the second.
+        // The lease and the first queue entry expire, but the second entry does not.
         server.clock().advance(Duration::from_secs(35));
         let mode = [Mode::Meeting { parties: 2 }, Mode::Opening { count: 1 }];
-        if let Some(mode) = mode.get(question) {
+        if let Some(mode) = mode.get(case) {
             let answer = send_acquire(&store, &shared(mode.clone(), token())).await;
             assert!(matches!(answer, Acquired::Foreign(_)), "{answer:?}");
         } else {
             let request = SetLimitRequest::new(name("k"), 3);
-            let answer = store.set_limit(&request, soon(&store)).await.expect("it answers").answer;
+            let answer = store.set_limit(&request, soon(&store)).await.expect("a reply").answer;
             assert!(matches!(answer, LimitSet::Foreign(_)), "{answer:?}");
         }
-        let renewed = renew(&store, "k", second.token).await.expect("it answers");
+        let renewed = renew(&store, "k", second.token).await.expect("a reply");
         assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
     }
 }

@@ -19,7 +19,7 @@ fn shared(at: &str) -> AcquireRequest {
 }
 
 async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
-    store.acquire(request, soon(store)).await.expect("the servers answer").answer
+    store.acquire(request, soon(store)).await.expect("a reply").answer
 }
 
 fn is_notified(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
@@ -29,7 +29,7 @@ fn is_notified(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
 }
 
 #[tokio::test]
-async fn readers_are_let_in_on_every_server_and_semaphores_have_their_limit() {
+async fn downgrade_and_set_limit_work_on_every_node() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -44,29 +44,30 @@ async fn readers_are_let_in_on_every_server_and_semaphores_have_their_limit() {
             readers.push(reader);
         }
         let down = DowngradeRequest::new(name(at), writer);
-        let down = store.downgrade(&down, soon(&store)).await.expect("an answer").answer;
+        let down = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(down, Downgraded::Shared { .. }), "{at}: {down:?}");
         subscriber
-            .until("both are told", |sink| readers.iter().all(|one| is_notified(sink, one)))
+            .until("both readers are notified", |sink| {
+                readers.iter().all(|one| is_notified(sink, one))
+            })
             .await;
         assert_eq!(release(&store, at, writer).await.ok(), Some(Released::Held), "{at}");
         for reader in readers {
             assert_eq!(release(&store, at, reader.token).await.ok(), Some(Released::Held), "{at}");
         }
         let limit = SetLimitRequest::new(name(at), 3);
-        let set = store.set_limit(&limit, soon(&store)).await.expect("an answer").answer;
+        let set = store.set_limit(&limit, soon(&store)).await.expect("a reply").answer;
         assert_eq!(set, LimitSet::Set { before: None, used: 0 }, "{at}");
     }
 }
 
-/// Goal: those who hold a name go with its slot, and nothing is lost on the way. Method: the keys move
-/// by hand. To make a hash of a string is to delete it, which a server must not do while it gives the
-/// slot away: whoever would be the first to share a name has to wait then.
+/// Turning a string into a hash deletes the key, which is unsafe on the source of a migrating slot.
+/// The first shared acquire of a name must therefore wait for its key to migrate.
 #[tokio::test]
-async fn those_who_hold_a_name_move_with_its_slot() {
+async fn shares_follow_their_migrating_slot() {
     let cluster = RedisCluster::start();
     let store = store_at(&cluster.url(), Dialect::Native);
-    // Two names of one slot: several hold the one, and the other is free, with a memory.
+    // Two names in one slot: one is shared, and the other is free but retains its fencing token.
     let (held, free, writer) = ("job:{x}", "free:{x}", token());
     let (first, second, third) = (shared(held), shared(held), shared(held));
     let _ = granted(store.acquire(&first, soon(&store)).await);
@@ -77,18 +78,19 @@ async fn those_who_hold_a_name_move_with_its_slot() {
     let from = cluster.primary(slot);
     let to = (from + 1) % 3;
     cluster.begin_move(slot, to);
-    // Not moved yet.
+    // The keys have not migrated yet.
     let _ = granted(store.acquire(&second, soon(&store)).await);
     assert!(matches!(renew(&store, held, first.token).await, Ok(Renewed::Extended { .. })));
     let reader = shared(free);
-    let error = store.acquire(&reader, within(&store, 400)).await.expect_err("it has to wait");
+    let error =
+        store.acquire(&reader, within(&store, 400)).await.expect_err("the key has not migrated");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error}");
     let Inspection::Free { fencing_token } = inspect(&store, free).await else {
-        panic!("nobody has it");
+        panic!("not free");
     };
-    assert_eq!(fencing_token, before, "its memory is there");
+    assert_eq!(fencing_token, before, "the fencing token is retained");
     cluster.migrate_keys(slot, to);
-    // At the new server, behind ASK.
+    // These requests reach the new server through `ASK`.
     let _ = granted(store.acquire(&third, soon(&store)).await);
     let _ = granted(store.acquire(&reader, soon(&store)).await);
     for one in [&first, &second, &third] {

@@ -9,7 +9,7 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store;
 use fencelock_testkit::Replicated;
 
-/// How long a whole fail-over may take on a starved machine.
+/// How long a failover may take on an overloaded machine.
 const FAILOVER_MS: u64 = 60_000;
 
 fn owned(owner: &str) -> Mode {
@@ -19,7 +19,7 @@ fn owned(owner: &str) -> Mode {
 async fn send_acquire(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Acquired {
     let mut request = AcquireRequest::new(name(at), token, ttl(300_000));
     request.mode = mode.clone();
-    store.acquire(&request, within(store, FAILOVER_MS)).await.expect("a primary answers").answer
+    store.acquire(&request, within(store, FAILOVER_MS)).await.expect("a primary replies").answer
 }
 
 async fn take(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Grant {
@@ -31,17 +31,16 @@ async fn take(store: &RedisStore, at: &str, token: Token, mode: &Mode) -> Grant 
 
 async fn release(store: &RedisStore, at: &str, token: Token) -> Released {
     let request = ReleaseRequest::new(name(at), token);
-    store.release(&request, within(store, FAILOVER_MS)).await.expect("a primary answers").answer
+    store.release(&request, within(store, FAILOVER_MS)).await.expect("a primary replies").answer
 }
 
-/// Goal: a hold beside others outlives the primary that granted it, with its number, and still keeps
-/// out whom it should. Method: two holds of each kind, replicated; the primary is killed.
+/// Acquires two shares of each kind, replicates them and kills the primary.
 #[tokio::test]
-async fn every_hold_of_several_outlives_a_fail_over() {
+async fn shares_survive_a_failover_and_still_exclude() {
     let service = Replicated::start(1);
     let store = store_at(&service.url(), Dialect::Native);
     let permits = Mode::Permits { permits: 2, limit: 5 };
-    // At each name: who may come beside them after, and who may not.
+    // Each name with the mode of its holders, a compatible mode and a conflicting one.
     let names = [
         ("readers", Mode::Shared, Mode::Shared, Mode::Exclusive),
         (
@@ -56,7 +55,7 @@ async fn every_hold_of_several_outlives_a_fail_over() {
     for (at, mode, ..) in &names {
         for holder in [token(), token()] {
             let grant = take(&store, at, holder, mode).await;
-            holds.push((*at, holder, grant.fence.token().expect("it has a number")));
+            holds.push((*at, holder, grant.fence.token().expect("a fencing token")));
         }
     }
     let old = service.primary();
@@ -66,20 +65,23 @@ async fn every_hold_of_several_outlives_a_fail_over() {
     for (at, holder, _) in &holds {
         let renewal = [RenewRequest::new(name(at), *holder, ttl(300_000))];
         let by = within(&store, FAILOVER_MS);
-        let renewed = store.renew(&renewal, by).await.expect("a primary answers").answer;
+        let renewed = store.renew(&renewal, by).await.expect("a primary replies").answer;
         assert!(matches!(renewed[0], Renewed::Extended { .. }), "{at}: {renewed:?}");
     }
     service.await_failover_from(old.port());
-    for (at, _, beside, against) in &names {
-        let Inspection::Held(holder) = inspect(&store, at).await else { panic!("{at} is held") };
-        assert_eq!(holder.sharing.expect("by several").holders, 2, "{at}");
-        let refused = send_acquire(&store, at, token(), against).await;
+    for (at, _, compatible, conflicting) in &names {
+        let Inspection::Held(holder) = inspect(&store, at).await else {
+            panic!("{at} is not held")
+        };
+        assert_eq!(holder.sharing.expect("a shared lock").holders, 2, "{at}");
+        let refused = send_acquire(&store, at, token(), conflicting).await;
         assert!(matches!(refused, Acquired::Busy(_)), "{at}: {refused:?}");
         let third = token();
-        let number = take(&store, at, third, beside).await.fence.token().expect("it has one");
+        let number =
+            take(&store, at, third, compatible).await.fence.token().expect("a fencing token");
         let of_name = holds.iter().filter(|(held, ..)| held == at);
-        let highest = of_name.map(|(.., number)| *number).max().expect("two hold it");
-        match beside {
+        let highest = of_name.map(|(.., number)| *number).max().expect("two holders");
+        match compatible {
             Mode::Owned(_) => assert_eq!(number, highest, "one owner has one fencing token"),
             _ => assert!(number > highest, "{at}: {number} after {highest}"),
         }
@@ -88,10 +90,10 @@ async fn every_hold_of_several_outlives_a_fail_over() {
     for (at, holder, _) in &holds {
         assert_eq!(release(&store, at, *holder).await, Released::Held, "{at}");
     }
-    for (at, .., against) in &names {
+    for (at, .., conflicting) in &names {
         let highest =
             holds.iter().filter(|(held, ..)| held == at).map(|(.., number)| *number).max();
-        let next = take(&store, at, token(), against).await;
+        let next = take(&store, at, token(), conflicting).await;
         assert!(next.fence.token() > highest, "{at}: {next:?} after {highest:?}");
     }
 }

@@ -22,11 +22,11 @@ fn store(server: &RedisServer) -> RedisStore {
 async fn acquire_shared(store: &RedisStore, token: Token) -> Acquired {
     let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
     request.mode = Mode::Shared;
-    store.acquire(&request, soon(store)).await.expect("it answers").answer
+    store.acquire(&request, soon(store)).await.expect("a reply").answer
 }
 
 #[tokio::test]
-async fn a_writer_is_two_members_that_end_with_the_key() {
+async fn writer_is_two_members_that_expire_with_the_key() {
     let server = RedisServer::start();
     let store = store(&server);
     let holder = token();
@@ -37,12 +37,12 @@ async fn a_writer_is_two_members_that_end_with_the_key() {
     assert_eq!((members.len(), scores[0]), (2, scores[1]));
     let ends: i64 = query(&server, &["PEXPIRETIME", "n"]);
     assert_eq!(ends as f64, scores[0]);
-    assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "n", holder).await.expect("a reply"), Released::Held);
     assert_eq!(query::<i64>(&server, &["EXISTS", "n"]), 0);
 }
 
 #[tokio::test]
-async fn theirs_excludes_ours_and_is_untouched() {
+async fn peer_writer_excludes_us_and_is_left_unchanged() {
     let server = RedisServer::builder().clock().start();
     let store = store(&server);
     let (seconds, micros): (i64, i64) = query(&server, &["TIME"]);
@@ -52,31 +52,34 @@ async fn theirs_excludes_ours_and_is_untouched() {
     }
     server.cli(&["PEXPIREAT", "n", &ends]);
     for answer in [
-        acquire(&store, "n", token()).await.expect("it answers").answer,
+        acquire(&store, "n", token()).await.expect("a reply").answer,
         acquire_shared(&store, token()).await,
     ] {
         let Acquired::Busy(busy) = answer else { panic!("{answer:?}") };
         assert!(busy.holder.remaining.is_some_and(|left| left <= Duration::from_secs(20)));
     }
-    assert_eq!(release(&store, "n", token()).await.expect("it answers"), Released::Taken);
+    assert_eq!(release(&store, "n", token()).await.expect("a reply"), Released::Taken);
     assert_eq!(query::<i64>(&server, &["ZCARD", "n"]), 2);
     server.cli(&["ZREM", "n", "__write__"]);
-    assert!(matches!(acquire_shared(&store, token()).await, Acquired::Granted(_)), "they read");
+    assert!(
+        matches!(acquire_shared(&store, token()).await, Acquired::Granted(_)),
+        "the peer is now a reader"
+    );
     server.clock().advance(Duration::from_secs(21));
-    // Theirs is over; ours reads on.
-    let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("we read") };
+    // The peer's lease has expired, and ours has not.
+    let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("not held") };
     assert_eq!(holder.sharing.map(|sharing| sharing.holders), Some(1));
 }
 
 #[tokio::test]
-async fn readers_end_by_themselves_and_a_writer_becomes_one() {
+async fn downgraded_writer_expires_independently_of_other_readers() {
     let server = RedisServer::builder().clock().start();
     let store = store(&server);
     let (holder, other) = (token(), token());
     let _ = take(&store, "n", holder).await;
     let down = DowngradeRequest::new(name("n"), holder);
     for _ in 0..2 {
-        let answer = store.downgrade(&down, soon(&store)).await.expect("it answers").answer;
+        let answer = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(answer, Downgraded::Shared { .. }), "{answer:?}");
     }
     for novelty in [Novelty::Fresh, Novelty::Repeated] {
@@ -88,12 +91,12 @@ async fn readers_end_by_themselves_and_a_writer_becomes_one() {
     }
     server.clock().advance(Duration::from_secs(10));
     let batch = [RenewRequest::new(name("n"), other, ttl(60_000))];
-    let renewed = store.renew(&batch, soon(&store)).await.expect("it answers").answer;
+    let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(renewed[..], [Renewed::Extended { .. }]), "{renewed:?}");
     server.clock().advance(Duration::from_secs(25));
-    assert_eq!(release(&store, "n", holder).await.expect("it answers"), Released::Taken);
-    let busy = acquire(&store, "n", token()).await.expect("it answers").answer;
+    assert_eq!(release(&store, "n", holder).await.expect("a reply"), Released::Taken);
+    let busy = acquire(&store, "n", token()).await.expect("a reply").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
-    assert_eq!(release(&store, "n", other).await.expect("it answers"), Released::Held);
+    assert_eq!(release(&store, "n", other).await.expect("a reply"), Released::Held);
     let _ = granted(acquire(&store, "n", token()).await);
 }

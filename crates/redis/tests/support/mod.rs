@@ -1,6 +1,6 @@
 //! Helpers for the Redis integration tests.
 
-// Each test file uses its own part of it.
+// Each test binary uses only some of the helpers.
 #![allow(dead_code)]
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use fencelock_testkit::RedisServer;
 /// The native and plain dialects.
 pub(crate) const DIALECTS: [Dialect; 2] = [Dialect::Native, Dialect::Plain];
 
-/// A store for a URL.
+/// Returns a store for a URL.
 pub(crate) fn store_at(url: &str, dialect: Dialect) -> RedisStore {
     let url = url.parse().unwrap_or_else(|error| panic!("{url}: {error}"));
     RedisStore::builder(url).dialect(dialect).build().expect("the settings are valid")
@@ -57,7 +57,10 @@ pub(crate) fn server_with_permissions(dialect: Dialect, commands: &[String]) -> 
 
 /// Sends a raw command on a new connection.
 pub(crate) fn query<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
-    redis::cmd(words[0]).arg(&words[1..]).query(&mut server.connect()).expect("the command failed")
+    redis::cmd(words[0])
+        .arg(&words[1..])
+        .query(&mut server.connect())
+        .expect("the command succeeds")
 }
 
 pub(crate) fn name(text: impl AsRef<[u8]>) -> LockName {
@@ -69,7 +72,7 @@ pub(crate) fn names(texts: &[&str]) -> Names {
 }
 
 pub(crate) fn ttl(millis: u64) -> Ttl {
-    Ttl::from_millis(millis).expect("a ttl")
+    Ttl::from_millis(millis).expect("a TTL")
 }
 
 pub(crate) fn token() -> Token {
@@ -92,7 +95,7 @@ pub(crate) async fn acquire(store: &RedisStore, at: &str, token: Token) -> Store
 }
 
 pub(crate) fn granted(result: StoreResult<Acquired>) -> Grant {
-    match result.expect("the store answers").answer {
+    match result.expect("a reply").answer {
         Acquired::Granted(grant) => grant,
         other => panic!("not granted: {other:?}"),
     }
@@ -122,7 +125,7 @@ pub(crate) async fn renew(
 
 pub(crate) async fn inspect(store: &RedisStore, at: &str) -> Inspection {
     let request = InspectRequest::new(name(at));
-    store.inspect(&request, soon(store)).await.expect("the store answers").answer
+    store.inspect(&request, soon(store)).await.expect("a reply").answer
 }
 
 /// Formats an error and all of its sources.
@@ -150,7 +153,7 @@ pub(crate) async fn run_shared_operations(
     before: impl Fn(),
 ) -> Result<(), StoreError> {
     let (at, by) = (name("t"), soon(store));
-    let ask = |mode: Mode| {
+    let attempt = |mode: Mode| {
         let mut request = AcquireRequest::new(at.clone(), token(), ttl(30_000));
         request.mode = mode;
         request
@@ -161,7 +164,7 @@ pub(crate) async fn run_shared_operations(
     before();
     let down = DowngradeRequest::new(at.clone(), first.token);
     let _ = store.downgrade(&down, by).await?;
-    let second = ask(Mode::Shared);
+    let second = attempt(Mode::Shared);
     for _ in 0..2 {
         before();
         let _ = store.acquire(&second, by).await?;
@@ -190,7 +193,7 @@ pub(crate) async fn run_shared_operations(
     let _ = store.set_limit(&SetLimitRequest::new(at.clone(), 2), by).await?;
     for _ in 0..2 {
         before();
-        let _ = store.acquire(&ask(Mode::Permits { permits: 1, limit: 2 }), by).await?;
+        let _ = store.acquire(&attempt(Mode::Permits { permits: 1, limit: 2 }), by).await?;
     }
     before();
     let _ = store.force_release(&ForceReleaseRequest::new(at), by).await?;

@@ -102,7 +102,7 @@ mod tests {
     use crate::config::url::RedisUrl;
 
     #[test]
-    fn each_level_is_read_behind_every_kind_of_url() {
+    fn each_level_is_parsed_in_every_kind_of_url() {
         for start in ["redis://h/1?", "redis+unix:///s?db=1&", "redis+sentinel://a,b/m/1?"] {
             for (query, level, within) in [
                 ("replicas=0", Acknowledge::None, None),
@@ -112,7 +112,7 @@ mod tests {
                 ("fsync=yes&acknowledge_within=2s", Acknowledge::Disk { replicas: 0 }, Some(2_000)),
                 ("fsync=yes&replicas=1", Acknowledge::Disk { replicas: 1 }, None),
             ] {
-                let url: RedisUrl = format!("{start}{query}").parse().expect("a url");
+                let url: RedisUrl = format!("{start}{query}").parse().expect("a URL");
                 let within = within.map(Duration::from_millis);
                 assert_eq!(url.acknowledge, AckSettings { level, within }, "{start}{query}");
                 assert_eq!(url.database, 1);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_is_refused_by_name() {
+    fn invalid_setting_is_named() {
         for (query, description) in [
             ("replicas=x", "replicas"),
             ("replicas=256", "replicas"),

@@ -46,7 +46,7 @@ mod tests {
     use crate::config::url::RedisUrl;
 
     #[test]
-    fn the_address_database_and_credentials_are_kept() {
+    fn address_database_and_credentials_are_kept() {
         let read = |text: &str| text.parse::<RedisUrl>().expect(text);
         let convert = |info| read(&url_from_connection_info(&info).expect("supported"));
         for url in ["redis://h", "redis://u:p%26%40@[::1]:7/3", "unix:///a/b%20c?db=2&pass=p"] {

@@ -43,7 +43,7 @@ mod tests {
     use crate::config::url::RedisUrl;
 
     #[test]
-    fn a_misplaced_password_is_rejected_without_being_quoted() {
+    fn misplaced_password_is_rejected_without_being_quoted() {
         for text in [
             "redis://h,password=sekret",
             "redis://h;pwd=sekret",

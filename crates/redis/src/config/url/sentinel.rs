@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_no_password_shows() {
+    fn error_names_the_problem_and_omits_the_password() {
         for (text, description) in [
             ("redis+sentinel://h", "needs the Sentinel service name"),
             ("redis+sentinel://h/", "needs the Sentinel service name"),

@@ -62,7 +62,7 @@ fn tls_and_its_files_are_read_from_the_url() {
 }
 
 #[test]
-fn only_what_stays_on_this_machine_is_local() {
+fn only_loopback_and_unix_sockets_are_local() {
     for local in ["redis://localhost", "redis://127.8.0.1", "redis://[::1]", "unix:///s"] {
         assert!(read(local).endpoint.is_local(), "{local}");
     }
@@ -72,7 +72,7 @@ fn only_what_stays_on_this_machine_is_local() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn error_names_the_problem() {
     let table = [
         ("redis", "invalid Redis URL"),
         ("http://h", "unsupported URL scheme"),
@@ -105,7 +105,7 @@ fn what_is_wrong_is_named() {
 }
 
 #[test]
-fn a_password_shows_nowhere() {
+fn password_is_never_displayed() {
     let secret = "hunter2";
     let url = read("redis://app:hunter2@h/1");
     let unix = read("unix:///s?pass=hunter2");
@@ -127,7 +127,7 @@ fn a_password_shows_nowhere() {
 }
 
 #[test]
-fn what_is_shown_reads_back_without_the_password() {
+fn display_round_trips_without_the_password() {
     for text in [
         "redis://app:x@h/1",
         "rediss://h:7/0",

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_with_jitter_and_stays_below_half_a_second() {
+    fn pause_grows_with_jitter_and_stays_below_half_a_second() {
         assert!(Backoff::pause(1, u32::MAX) <= Duration::from_millis(10));
         for failures in 0..40 {
             let (least, most) = (Backoff::pause(failures, 0), Backoff::pause(failures, u32::MAX));

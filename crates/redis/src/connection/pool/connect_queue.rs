@@ -204,36 +204,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_are_woken_once_it_is_open_and_go_in_their_order() {
+    async fn opening_wakes_all_callers_and_keeps_their_order() {
         let queue = ConnectQueue::default();
         let woken: [Arc<Count>; 4] = Default::default();
         let wakers = woken.clone().map(Waker::from);
         let mut waits = [(); 4].map(|()| Box::pin(queue.enter()));
         let mut poll =
             |who: usize| waits[who].as_mut().poll(&mut Context::from_waker(&wakers[who]));
-        assert!(queue.is_empty(), "nobody was polled yet");
-        let Poll::Ready(first) = poll(0) else { panic!("it is alone") };
+        assert!(queue.is_empty(), "no caller has been polled");
+        let Poll::Ready(first) = poll(0) else { panic!("the queue is not empty") };
         assert!(poll(1).is_pending() && poll(2).is_pending() && poll(3).is_pending());
         first.open();
         assert_eq!(woken.each_ref().map(|count| count.0.load(Ordering::SeqCst)), [0, 1, 1, 1]);
-        assert!(poll(2).is_pending(), "one is before it");
-        let Poll::Ready(second) = poll(1) else { panic!("it is first now") };
+        assert!(poll(2).is_pending(), "the second caller is ahead");
+        let Poll::Ready(second) = poll(1) else { panic!("not at the head") };
         assert_eq!(woken[2].0.load(Ordering::SeqCst), 1);
         drop(second);
-        assert_eq!(woken[2].0.load(Ordering::SeqCst), 2, "it had looked too early");
-        let Poll::Ready(third) = poll(2) else { panic!("it is first now") };
+        assert_eq!(woken[2].0.load(Ordering::SeqCst), 2, "the third caller is woken again");
+        let Poll::Ready(third) = poll(2) else { panic!("not at the head") };
         let Poll::Ready(fourth) = ({
             drop(third);
             poll(3)
         }) else {
-            panic!("it is first now")
+            panic!("not at the head")
         };
         drop(fourth);
         assert!(queue.is_empty());
     }
 
     #[tokio::test]
-    async fn who_gives_up_is_in_nobodys_way() {
+    async fn cancelled_caller_does_not_block_the_queue() {
         let queue = ConnectQueue::default();
         let woken = Arc::<Count>::default();
         let waker = Waker::from(Arc::clone(&woken));
@@ -241,7 +241,9 @@ mod tests {
         let mut last = pin!(queue.enter());
         let first = {
             let mut first = pin!(queue.enter());
-            let Poll::Ready(entry) = first.as_mut().poll(context) else { panic!("it is alone") };
+            let Poll::Ready(entry) = first.as_mut().poll(context) else {
+                panic!("the queue is not empty")
+            };
             entry
         };
         {

@@ -146,7 +146,7 @@ mod tests {
     use super::{marker::Marker, *};
 
     fn guard(max_ttl_ms: u64) -> RestartGuard {
-        let max_ttl = Ttl::from_millis(max_ttl_ms).expect("a ttl");
+        let max_ttl = Ttl::from_millis(max_ttl_ms).expect("a TTL");
         RestartGuard {
             form: Form::Uptime,
             max_ttl,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_counts_a_whole_second_after_the_longest_lease() {
+    fn quarantine_lasts_a_second_longer_than_the_maximum_ttl() {
         let guard = guard(60_000);
         let left =
             |uptime, ago_ms| guard.left(Duration::from_secs(uptime), Duration::from_millis(ago_ms));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_says_how_long_and_names_the_way_out() {
+    fn refusal_gives_the_remaining_time_and_the_remedy() {
         let guard = guard(60_000);
         let failure = guard.restarted(
             "redis://b:6379/0",
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_read_and_anything_else_is_none() {
+    fn only_a_valid_marker_is_parsed() {
         let marker = Marker::read(b"abc|0000000000000012|00060000|i").expect("a marker");
         assert_eq!((marker.run_id, marker.since.as_micros()), ("abc", 12));
         assert!(marker.is_good_for(&guard(60_000)) && !marker.is_good_for(&guard(60_001)));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_servers_that_have_the_command_are_asked() {
+    fn support_is_inferred_from_the_version() {
         let has = |info: &str| {
             let compare_and_delete = CompareAndDelete::default();
             compare_and_delete.learn(&Value::BulkString(info.as_bytes().to_vec()));

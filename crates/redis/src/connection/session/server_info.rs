@@ -173,11 +173,11 @@ mod tests {
     use super::*;
 
     fn server_info(text: &str) -> ServerInfo {
-        ServerInfo::read(&Value::BulkString(text.as_bytes().to_vec())).expect("a greeting")
+        ServerInfo::read(&Value::BulkString(text.as_bytes().to_vec())).expect("valid INFO")
     }
 
     #[test]
-    fn the_life_and_the_age_of_a_server_are_read() {
+    fn run_id_version_uptime_and_role_are_parsed() {
         let text = "# Server\r\nredis_version:7.0.15\r\nrun_id:abc\r\n";
         let new = server_info(text);
         assert_eq!(new.incarnation, Some(Incarnation::new("abc")));

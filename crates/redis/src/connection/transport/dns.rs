@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stale_address_is_given_up_only_if_the_host_has_moved() {
+    async fn stale_address_is_abandoned_only_if_the_host_has_moved() {
         let address = |last| SocketAddr::from(([127, 0, 0, last], 0));
         let limit = Duration::from_secs(60);
         let lookup = Lookup::new(limit, move || Box::pin(async move { Ok(vec![address(2)]) }));

@@ -112,7 +112,7 @@ mod tests {
         [TokenFormat::Hex, TokenFormat::Base64Url, TokenFormat::Base64, TokenFormat::Uuid];
 
     #[test]
-    fn each_shape_is_that_of_its_libraries() {
+    fn each_format_matches_its_libraries() {
         let token =
             Token::from_bytes(*b"\xff\xfe\xfd\x00lease of ours\0".first_chunk().expect("16"));
         let shown = |owner: TokenFormat| String::from_utf8(owner.write(&token)).expect("text");
@@ -123,7 +123,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_comes_back(bytes in any::<[u8; 16]>()) {
+        fn token_round_trips(bytes in any::<[u8; 16]>()) {
             let token = Token::from_bytes(bytes);
             for format in FORMATS {
                 prop_assert_eq!(format.proof(&format.write(&token)), Proof::from(token));
@@ -131,7 +131,7 @@ mod tests {
         }
 
         #[test]
-        fn what_no_token_has_is_shown_as_it_is(value in "[-_+/=A-Za-z0-9]{0,40}") {
+        fn value_that_is_not_a_token_is_reported_unchanged(value in "[-_+/=A-Za-z0-9]{0,40}") {
             for format in FORMATS {
                 if let Some(token) = format.read(value.as_bytes()) {
                     prop_assert_eq!(format.write(&token), value.as_bytes());

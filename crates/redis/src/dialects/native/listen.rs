@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_of_two_parts_is_two_wakeups() {
+    fn message_of_two_parts_is_two_wakeups() {
         let (first, second) = (Token::from_bytes([1; 16]), Token::from_bytes([2; 16]));
         let text = |token: Token| token.reveal().to_string();
         let message = format!(
@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_message_is_read_or_refused(message in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn no_message_causes_a_panic(message in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = read(&message);
         }
     }

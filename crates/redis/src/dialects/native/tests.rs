@@ -11,7 +11,7 @@ use super::*;
 use crate::{dialects::common::arbitrary::any_value, keys::KeyMapping, topology::Topology};
 
 fn executor() -> Executor {
-    let url = "redis://127.0.0.1:1/".parse().expect("a url");
+    let url = "redis://127.0.0.1:1/".parse().expect("a URL");
     Executor::new(
         Topology::new(&url, None, &[]).expect("nothing is sent"),
         KeyMapping::After(Vec::new()),
@@ -24,13 +24,13 @@ fn response(value: Value) -> Response {
 
 fn request() -> AcquireRequest {
     let names = Names::new(["a", "b"].map(|name| LockName::new(name).expect("a name")));
-    let ttl = Ttl::from_millis(1_000).expect("a ttl");
+    let ttl = Ttl::from_millis(1_000).expect("a TTL");
     AcquireRequest::new(names.expect("names"), Token::from_bytes([7; 16]), ttl)
 }
 
 proptest! {
     #[test]
-    fn any_reply_is_an_answer_or_a_protocol_error(value in any_value()) {
+    fn any_reply_is_a_result_or_a_protocol_error(value in any_value()) {
         let (executor, request) = (executor(), request());
         let a_string = bytes(&value).is_ok();
         let acquired = read(&executor, &response(value.clone()), |letter, fields, at| {
@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn a_letter_more_or_less_is_noticed(cut in 1usize..40) {
+    fn truncated_reply_is_rejected(cut in 1usize..40) {
         let whole = format!("{:016}g1{:016}", 1_700_000_000_000_000_u64, 1_700_000_000_000_000_u64);
         let cut = whole.len().saturating_sub(cut);
         let value = Value::BulkString(whole.as_bytes()[..cut].to_vec());
@@ -70,7 +70,7 @@ proptest! {
 }
 
 #[test]
-fn numbers_are_written_with_all_their_digits() {
+fn numbers_are_zero_padded() {
     assert_eq!(&digits::<8>(60_000), b"00060000");
     assert_eq!(&fence_digits(FencingToken::new((1 << 53) - 1).ok()), b"9007199254740991");
     assert_eq!(&fence_digits(None), b"0000000000000000");
@@ -80,7 +80,7 @@ fn numbers_are_written_with_all_their_digits() {
 
 /// Builds `plain` simple renewals followed by `others` with extra options.
 fn renewals(plain: u8, others: u8) -> Vec<RenewRequest> {
-    let ttl = Ttl::from_millis(1_000).expect("a ttl");
+    let ttl = Ttl::from_millis(1_000).expect("a TTL");
     let all = (0..plain + others).map(|number| {
         let name = LockName::new([b'a' + number]).expect("a name");
         let mut request = RenewRequest::new(name, Token::from_bytes([number; 16]), ttl);
@@ -97,10 +97,10 @@ fn renewed(batch: &[RenewRequest], result: &str) -> StoreResult<Vec<Renewed>> {
 }
 
 #[test]
-fn a_renewal_that_the_server_could_not_do_is_unknown() {
+fn failed_renewal_is_unknown() {
     let batch = renewals(3, 0);
     let result = "000300010025eNOREPLICAS Too few of us00030002na";
-    let answers = renewed(&batch, result).expect("it is well formed").answer;
+    let answers = renewed(&batch, result).expect("a well-formed reply").answer;
     assert_eq!(answers[0], Renewed::Unknown);
     assert_eq!(answers[1], Renewed::extended(Duration::from_secs(1)));
     assert_eq!(answers[2], Renewed::NotHeld(fencelock_core::NotHeld::Absent));
@@ -108,20 +108,20 @@ fn a_renewal_that_the_server_could_not_do_is_unknown() {
     let value = Value::BulkString(format!("17000000000000000001{}", &result[4..37]).into_bytes());
     let reply =
         renew::RenewalBatch::new(&batch[..1]).read(&executor(), &response(value), &mut refused);
-    assert_eq!(reply.expect("it is well formed").answer, [Renewed::Unknown]);
+    assert_eq!(reply.expect("a well-formed reply").answer, [Renewed::Unknown]);
     assert_eq!(refused.as_deref(), Some("NOREPLICAS Too few of us"));
 }
 
 #[test]
-fn what_a_replica_read_of_other_leases_says_nothing() {
+fn readonly_error_voids_the_other_results() {
     let result = "000200010025eREADONLY You can't write00020002na";
     let mut refused = None;
     let value = Value::BulkString(format!("1700000000000000{result}").into_bytes());
     let reply =
         renew::RenewalBatch::new(&renewals(2, 0)).read(&executor(), &response(value), &mut refused);
-    let failure = executor().embedded_error(&refused.expect("it was said"));
+    let failure = executor().embedded_error(&refused.expect("an embedded error"));
     assert_eq!((failure.kind, failure.outcome), (StoreErrorKind::Unavailable, Outcome::NotDone));
-    assert!(failure.voids(&reply.expect("it is well formed").answer));
+    assert!(failure.voids(&reply.expect("a well-formed reply").answer));
     let on_primary = executor().embedded_error("NOREPLICAS Too few of us");
     assert!(
         !on_primary.voids(&[Renewed::Unknown, Renewed::NotHeld(fencelock_core::NotHeld::Absent)])
@@ -129,14 +129,14 @@ fn what_a_replica_read_of_other_leases_says_nothing() {
 }
 
 #[test]
-fn what_is_asked_in_another_order_is_answered_in_its_own() {
+fn regrouped_renewals_are_returned_in_request_order() {
     let mut batch = renewals(2, 2);
     batch.rotate_left(3);
     // A different TTL forms its own group, and longer TTLs come last.
-    batch[1].ttl = Ttl::from_millis(3_000).expect("a ttl");
+    batch[1].ttl = Ttl::from_millis(3_000).expect("a TTL");
     let kept = format!("k17000000000000000000{}{:016}1{:08}", "9000", 0, 7);
     let result = format!("000400030002nr0004{:04}{kept}", kept.len());
-    let answers = renewed(&batch, &result).expect("it is well formed").answer;
+    let answers = renewed(&batch, &result).expect("a well-formed reply").answer;
     assert_eq!(answers[0], Renewed::NotHeld(fencelock_core::NotHeld::Released));
     assert_eq!(answers[1], Renewed::extended(Duration::from_secs(3)));
     assert_eq!(answers[2], Renewed::extended(Duration::from_secs(1)));
@@ -147,7 +147,7 @@ fn what_is_asked_in_another_order_is_answered_in_its_own() {
 }
 
 #[test]
-fn an_answer_to_other_renewals_is_none() {
+fn reply_that_does_not_match_the_batch_is_rejected() {
     let batch = renewals(2, 1);
     for result in [
         "",
@@ -176,7 +176,7 @@ fn an_answer_to_other_renewals_is_none() {
 }
 
 #[test]
-fn those_who_hold_a_name_together_are_read_and_nothing_less_is() {
+fn shared_holders_are_decoded_and_truncation_is_rejected() {
     let (first, second) = ("a".repeat(32), "b".repeat(32));
     let end = 1_700_000_009_000_000_u64;
     let whole = format!(
@@ -187,19 +187,19 @@ fn those_who_hold_a_name_together_are_read_and_nothing_less_is() {
     let value = |text: &str| Value::BulkString(text.as_bytes().to_vec());
     let decode_inspection = |text: &str| read(&executor(), &response(value(text)), inspect::decode);
     let Inspection::Held(holder) = decode_inspection(&whole).expect("well formed").answer else {
-        panic!("it is held");
+        panic!("not held");
     };
     assert_eq!((holder.waiting, holder.revoked, holder.unattended), (3, true, false));
     assert_eq!(holder.remaining, Some(Duration::from_secs(9)));
     assert_eq!(holder.kind, fencelock_core::Kind::Semaphore);
-    let sharing = holder.sharing.expect("it is shared");
+    let sharing = holder.sharing.expect("a shared lock");
     assert_eq!((sharing.holders, sharing.used, sharing.limit), (2, 3, Some(9)));
     let [other] = &sharing.others[..] else { panic!("{:?}", sharing.others) };
     assert_eq!(other.proof.as_ref().map(|proof| proof.reveal()), Some(second.as_bytes()));
     assert_eq!((other.unattended, other.metadata.as_bytes()), (true, &b"old"[..]));
     for length in 0..whole.len() {
-        assert!(decode_inspection(&whole[..length]).is_err(), "{length} bytes are enough");
+        assert!(decode_inspection(&whole[..length]).is_err(), "{length} bytes were accepted");
     }
-    assert!(decode_inspection(&whole.replacen("5s", "5x", 1)).is_err(), "a kind that is not known");
-    assert!(decode_inspection(&whole.replacen("5s", "9s", 1)).is_err(), "marks that are not known");
+    assert!(decode_inspection(&whole.replacen("5s", "5x", 1)).is_err(), "an unknown kind");
+    assert!(decode_inspection(&whole.replacen("5s", "9s", 1)).is_err(), "unknown marks");
 }

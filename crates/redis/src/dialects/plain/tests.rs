@@ -11,7 +11,7 @@ use crate::dialects::common::{
 
 fn renew_request() -> RenewRequest {
     let name = LockName::new("a").expect("a name");
-    let ttl = Ttl::from_millis(1_000).expect("a ttl");
+    let ttl = Ttl::from_millis(1_000).expect("a TTL");
     RenewRequest::new(name, Token::from_bytes([7; 16]), ttl)
 }
 
@@ -36,7 +36,7 @@ fn decode_everything(value: &Value) {
 }
 
 #[test]
-fn numbers_in_every_form_are_times_and_reasons_are_reasons() {
+fn renewal_reply_is_a_remaining_time_or_a_reason() {
     let bulk = |text: &str| Value::BulkString(text.as_bytes().to_vec());
     for value in [Value::Int(900), Value::Double(900.0), bulk("900")] {
         let response = lease::decode_renewal(&renew_request(), &value, &mut None);

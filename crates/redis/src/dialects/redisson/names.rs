@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn braces_of_a_name_stay_as_they_are() {
+    fn existing_hash_tag_is_kept() {
         assert_eq!(prefixed("p", b"n"), b"p:{n}");
         assert_eq!(prefixed("p", b"a{b}c"), b"p:a{b}c");
         assert_eq!(suffixed(b"n", "s"), b"{n}:s");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_a_thread_that_there_is_none_of() {
+    fn token_is_encoded_as_thread_zero() {
         let token = Token::from_bytes([7; 16]);
         let field = own_field(&token);
         assert_eq!(field, b"07070707-0707-0707-0707-070707070707:0");

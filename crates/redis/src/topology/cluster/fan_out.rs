@@ -80,17 +80,20 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_in_order_and_a_failed_group_spoils_no_other() {
+    fn results_keep_their_order_and_a_failed_group_affects_no_other() {
         let groups = [vec![1, 3], vec![0], vec![2]];
         let send = |number: usize| async move {
             match number {
-                1 => Err(StoreError::unavailable("it is down")),
+                1 => Err(StoreError::unavailable("the node is down")),
                 number => Ok(Reply::new(vec![number * 10, number * 10 + 1])),
             }
         };
-        let reply = rt::block_on(gather(&groups, Some(&99), send)).expect("some answered");
+        let reply = rt::block_on(gather(&groups, Some(&99), send)).expect("some groups succeed");
         assert_eq!(reply.answer, [99, 0, 20, 1]);
-        assert!(rt::block_on(gather(&groups, None, send)).is_err(), "nothing stands in");
-        assert!(rt::block_on(gather(&groups[1..2], Some(&9), |_| send(1))).is_err(), "all failed");
+        assert!(rt::block_on(gather(&groups, None, send)).is_err(), "there is no fallback result");
+        assert!(
+            rt::block_on(gather(&groups[1..2], Some(&9), |_| send(1))).is_err(),
+            "all groups failed"
+        );
     }
 }

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_server_of_a_range_is_its_primary() {
+    fn first_server_of_a_range_is_its_primary() {
         let response = Value::Array(vec![
             range(0, 99, text("10.0.0.1"), 7_001),
             range(100, 16_383, text("::1"), 7_002),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_know_its_host_is_where_it_was_asked() {
+    fn missing_host_defaults_to_the_queried_node() {
         for host in [Value::Nil, text(""), text("?")] {
             let response = Value::Array(vec![range(5, 5, host, 7_001)]);
             let map = SlotMap::read(&response, "db.example:7009").expect("a map");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_map_is_rejected() {
         for response in [
             Value::Nil,
             Value::Array(vec![]),

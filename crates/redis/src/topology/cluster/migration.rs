@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_target_is_found_by_its_node_id() {
+    fn target_is_found_by_its_node_id() {
         let nodes = "aa 10.0.0.1:7@17 myself,master - 0 0 1 connected 0-99 [5->-cc] [15->-bb] [6-<-bb]\n\
                      bb 10.0.0.2:7@17,,shard-id=cc master - 0 0 2 connected 100-16383\n\
                      cc ::1:7@17 master - 0 0 3 connected\n";

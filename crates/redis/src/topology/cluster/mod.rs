@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_with_jitter_and_stays_within_its_bound() {
+    fn pause_grows_with_jitter_and_stays_within_its_bound() {
         for hops in 0..40 {
             let attempt = Attempt { hops, ..Attempt::default() };
             let (least, most) = (attempt.pause(0), attempt.pause(u32::MAX));

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refusal_says_where_to_ask_next() {
+    fn server_errors_map_to_redirections() {
         let at = |text: &str| Address::from(text);
         assert_eq!(
             read("MOVED", "3999 127.0.0.1:6381"),

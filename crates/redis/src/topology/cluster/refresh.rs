@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn looks_are_no_closer_than_their_bound() {
+    fn refreshes_are_rate_limited() {
         let rate_limit = RateLimit::default();
         let start = Moment::START.saturating_add(Duration::from_secs(7));
         assert!(rate_limit.is_due(start));

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_that_answers_throughout_has_refused() {
+    fn only_a_replica_that_replies_throughout_has_refused() {
         assert_eq!(refused_at(true, |_| Some(1)), Some(8));
         assert_eq!(refused_at(false, |_| Some(1)), None, "the start was missed");
         assert_eq!(refused_at(true, Some), None, "frozen");

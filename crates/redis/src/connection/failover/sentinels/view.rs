@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_outranks_sentinels_that_lag() {
+    fn leader_outranks_sentinels_that_lag() {
         for new_epoch in [0, 1] {
             let view = &mut View::default();
             assert_eq!(report(view, 1, 0, OLD, Phase::Stable), Some(OLD));
@@ -178,14 +178,14 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_failover_returns_to_the_old_primary() {
+    fn aborted_failover_returns_to_the_old_primary() {
         let view = &mut View::default();
         assert_eq!(report(view, 1, 0, OLD, Phase::Selecting), None);
         assert_eq!(report(view, 1, 0, OLD, Phase::Stable), Some(OLD));
     }
 
     #[test]
-    fn a_dead_leader_blocks_only_until_its_report_expires() {
+    fn dead_leader_blocks_only_until_its_report_expires() {
         let view = &mut View::default();
         report(view, 1, 0, OLD, Phase::Stable);
         report(view, 2, 0, OLD, Phase::Selecting);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_sentinel_is_awaited_briefly() {
+    fn silent_sentinel_is_awaited_briefly() {
         let view = &mut View::default();
         view.add(&at(2), NOW);
         report(view, 1, 0, OLD, Phase::Stable);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_marker_accepts_one_redirection_and_then_only_a_map() {
+    fn marker_accepts_one_redirection_and_then_only_a_map() {
         let value = |text: &str| redis::parse_redis_value(text.as_bytes()).expect("valid RESP");
         let marker = || Expected::of(&Command::new("SUNSUBSCRIBE"));
         for reply in ["-ERR unknown command\r\n", "-NOPERM no\r\n", "_\r\n", "*1\r\n+g\r\n"] {

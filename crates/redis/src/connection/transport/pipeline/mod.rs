@@ -212,7 +212,7 @@ mod tests {
     /// Replies stay matched when the server and the client end a subscription at the same time. A
     /// real cluster cannot do this on demand, so a stand-in sends the push message and `MOVED`.
     #[tokio::test]
-    async fn the_end_of_a_subscription_takes_no_answer_of_others() {
+    async fn unsubscribe_consumes_no_other_reply() {
         const MESSAGE: &str = ">3\r\n$12\r\nsunsubscribe\r\n$2\r\nch\r\n:0\r\n";
         const MOVED: &str = "-MOVED 1 127.0.0.1:1\r\n";
         for reported in [MESSAGE.to_owned(), MOVED.to_owned(), [MESSAGE, MOVED].concat()] {
@@ -227,10 +227,10 @@ mod tests {
                     request.push(byte[0]);
                 }
                 let all = [&reported[..], "%1\r\n$5\r\nproto\r\n:3\r\n", "+PONG\r\n"].concat();
-                stream.write_all(all.as_bytes()).expect("it reads");
+                stream.write_all(all.as_bytes()).expect("the client is reading");
                 request
             });
-            let stream = TcpStream::connect(address).await.expect("it listens");
+            let stream = TcpStream::connect(address).await.expect("the server is listening");
             let pipeline = Pipeline::new(Stream::Tcp(stream), Arc::default());
             let mut end = Command::new("SUNSUBSCRIBE");
             end.arg("ch");
