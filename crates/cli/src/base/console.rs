@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_can_neither_break_its_line_nor_move_the_cursor() {
+    fn control_characters_are_removed() {
         assert_eq!(clean("a\nb\r\x1b[31mc\u{9b}d\u{202e}e"), "a b [31mcde");
         assert_eq!(clean("naïve 🔒"), "naïve 🔒");
     }

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_need_a_unit_and_nothing_else_is_let_through() {
+    fn parse_requires_a_valid_unit() {
         for (text, millis) in [
             ("500ms", 500),
             ("2s", 2_000),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_shown_in_two_parts_at_most() {
+    fn show_uses_at_most_two_units() {
         for (millis, text) in [
             (0, "0ms"),
             (250, "250ms"),

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hexadecimal_digits_give_any_bytes() {
+    fn hex_accepts_any_bytes() {
         let name = parse(OsStr::new("00ff0A"), NameEncoding::Hex).expect("a name");
         assert_eq!(name.as_bytes(), [0, 0xff, 0x0a]);
         assert_eq!(to_hex(name.as_bytes()), "00ff0a");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn names_in_an_advice_can_be_typed_as_they_stand_there() {
+    fn shell_words_are_quoted() {
         for (names, words) in [
             (&["job"][..], "job"),
             (&["a/b:1", "日本"], "a/b:1 日本"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_taken_as_it_is() {
+    fn text_names_are_validated() {
         assert!(parse(OsStr::new("job {a}/b ü"), NameEncoding::Text).is_ok());
         for text in ["", "a\nb", "a\u{0}", "\u{9b}x", &"x".repeat(513)] {
             assert!(parse(OsStr::new(text), NameEncoding::Text).is_err(), "{text:?}");

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_never_survives_in_a_message() {
+    fn passwords_are_redacted() {
         for (text, shown) in [
             ("redis://:s3cret@h:1/0", "redis://:***@h:1/0"),
             ("redis://me:s3cret@h", "redis://me:***@h"),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_without_a_password_may_be_one() {
+    fn lone_user_is_treated_as_a_password() {
         let stripped = without_lone_user;
         assert_eq!(stripped("redis://h,password=s3c@ret"), None);
         assert_eq!(stripped("redis://s3c@ret@h/0").as_deref(), Some("redis://h/0"));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_url_has_the_user_but_no_password() {
+    fn without_password_keeps_the_user() {
         for (url, handed_on) in [
             ("redis://:s3cret@h:1/0", "redis://h:1/0"),
             ("redis://me:s3cret@h", "redis://me@h"),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_is_passed_through_and_a_signal_is_128_and_n() {
+    fn exit_code_is_the_code_or_128_plus_signal() {
         assert_eq!(Status::Code(0).exit_code(), 0);
         assert_eq!(Status::Code(255).exit_code(), 255);
         assert_eq!(Status::Signal(9).exit_code(), 137);

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grace_is_refused_from_the_first_millisecond_that_does_not_fit() {
+    fn grace_is_refused_just_above_its_limit() {
         // Half of 10 s, less 2 %.
         assert!(timing("10s", Some("4800ms")).is_ok());
         let failure = timing("10s", Some("4801ms")).expect_err("too long");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longest_hold_leaves_room_for_the_command_to_die_in() {
+    fn max_hold_leaves_time_for_grace_and_kill() {
         let timing = holding(&[(Key::MaxHold, "2s")]).expect("it fits");
         assert_eq!(timing.grace, Duration::from_millis(500));
         assert_eq!(timing.kill_margin, Duration::from_millis(40));

@@ -86,7 +86,7 @@ mod tests {
         let warning = warning.expect("a warning");
         assert!(warning.contains("FENCELOCK_TLL (did you mean FENCELOCK_TTL?)"), "{warning}");
         assert!(warning.contains("FENCELOCK_STORES (did you mean FENCELOCK_STORE?)"), "{warning}");
-        assert!(warning.ends_with("FENCELOCK_VERSION"), "a guess in the dark: {warning}");
+        assert!(warning.ends_with("FENCELOCK_VERSION"), "unexpected suggestion: {warning}");
         assert!(!warning.contains('\n'));
     }
 }

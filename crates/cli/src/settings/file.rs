@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_key_is_named_with_its_line_and_the_nearest() {
+    fn unknown_key_reports_line_and_suggestion() {
         let failure =
             parse(Path::new("f.toml"), "# c\nttl = \"3s\"\nstroe = \"x\"\n", &mut Vec::new())
                 .expect_err("unknown");

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_place_that_says_anything_decides_how_a_lock_is_held() {
+    fn first_layer_with_a_mode_wins() {
         use Key::{Limit, Permits, Shared};
         let permits = |permits, limit| Some(LockMode::Permits { permits, limit });
         for (flags, variables, expected) in [
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused_where_it_stands() {
+    fn conflicts_are_reported_at_their_source() {
         use Key::{Limit, Permits, Shared};
         for (flags, variables, code, word) in [
             (&[(Permits, "1")][..], &[][..], 64, "--permits needs --limit"),

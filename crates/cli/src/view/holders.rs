@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_all_is_told_of_the_last_only_where_it_is_certain() {
+    fn aggregate_fields_apply_to_the_latest_holder_only_if_certain() {
         let certain = shared(2, view("b", 30), vec![view("a", 20)]);
         let seen = each(&certain);
         assert_eq!(seen[0].left, Some(Duration::from_secs(30)));
@@ -152,14 +152,18 @@ mod tests {
 
         let mut unclear = shared(2, view("b", 30), vec![view("a", 30)]);
         unclear.revoked = true;
-        unclear.sharing.as_mut().expect("a crowd").others[0].revoked = true;
+        unclear.sharing.as_mut().expect("shared holders").others[0].revoked = true;
         let seen = each(&unclear);
-        assert_eq!((seen[0].left, seen[0].revoked), (None, None), "it may have less");
+        assert_eq!(
+            (seen[0].left, seen[0].revoked),
+            (None, None),
+            "the latest holder's TTL may be shorter"
+        );
         assert_eq!(seen[1].left, Some(Duration::from_secs(30)));
     }
 
     #[test]
-    fn a_grant_that_is_not_told_of_may_be_one_of_the_rest() {
+    fn unlisted_holder_is_unknown_if_the_list_is_truncated() {
         let few = shared(2, view("b", 1), vec![view("a", 1)]);
         assert_eq!(
             (is_held_by(&few, "a"), is_held_by(&few, "b"), is_held_by(&few, "c")),
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_it_is_said_how_many() {
+    fn description_counts_shared_holders() {
         let mut one = view("a", 1);
         one.pid = Some(7);
         assert_eq!(describe_holders(&one), "process 7");
@@ -179,7 +183,7 @@ mod tests {
         assert_eq!(describe_holders(&several), "3 holders, latest process 7");
         assert_eq!(describe_mode(&several).as_deref(), Some("shared"));
         several.kind = Kind::Semaphore;
-        several.sharing.as_mut().expect("a crowd").limit = Some(4);
+        several.sharing.as_mut().expect("shared holders").limit = Some(4);
         assert_eq!(describe_holders(&several), "3 holders (3 of 4 permits), latest process 7");
         assert_eq!(describe_mode(&several).as_deref(), Some("semaphore, 3 of 4 permits"));
         assert_eq!(describe_mode(&one), None);

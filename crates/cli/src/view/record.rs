@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fields_are_those_of_the_contract_and_no_others() {
+    fn record_has_exactly_the_documented_fields() {
         let name = LockName::new("job").expect("a name");
         let mut holder = HolderView::default();
         holder.host = Some("h\u{9b}".to_owned());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_not_text_is_given_in_digits() {
+    fn binary_name_is_printed_as_hex() {
         let name = LockName::new([0xff, 0]).expect("a name");
         let line = Record::new(&name, "plain").to_line();
         assert!(line.starts_with("{\"name_hex\":\"ff00\",\"token_hash\":null,"), "{line}");

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_below_each_other_also_behind_wide_letters() {
+    fn columns_align_after_wide_characters() {
         let names = ["a", "日本", "🔒 lock"].map(|name| LockName::new(name).expect("a name"));
         let rows = names.map(|name| (name, HolderView::default()));
         let text = list(&rows, false);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_special_about_a_hold_is_shown() {
+    fn holder_flags_are_shown() {
         let name = LockName::new("job").expect("a name");
         let mut holder = HolderView::default();
         let plain = list(&[(name.clone(), holder.clone())], false);

@@ -3,7 +3,7 @@
 use crate::support::{Driver, children_of, is_alive, stat, until};
 
 #[test]
-fn the_commands_exit_code_comes_back() {
+fn exit_code_is_propagated() {
     for code in [0, 1, 2, 42, 125, 126, 127, 255] {
         let ended = Driver::shell(&[], &format!("exit {code}")).ended();
         assert_eq!(ended.code, Some(code));
@@ -12,7 +12,7 @@ fn the_commands_exit_code_comes_back() {
 }
 
 #[test]
-fn a_signal_that_ends_the_command_comes_back_as_128_and_n() {
+fn fatal_signal_exits_128_plus_n() {
     for (name, number) in [("TERM", 15), ("KILL", 9), ("SEGV", 11), ("HUP", 1), ("INT", 2)] {
         let ended = Driver::shell(&[], &format!("kill -{name} $$")).ended();
         assert_eq!(ended.code, Some(128 + number), "{name}");
@@ -21,7 +21,7 @@ fn a_signal_that_ends_the_command_comes_back_as_128_and_n() {
 }
 
 #[test]
-fn a_command_that_is_not_there_is_127_and_says_so() {
+fn missing_command_exits_127() {
     for name in ["surely-no-such-command", "/surely/not/there"] {
         let ended = Driver::start(&[], &[name]).ended();
         assert_eq!(ended.code, Some(127));
@@ -31,7 +31,7 @@ fn a_command_that_is_not_there_is_127_and_says_so() {
 }
 
 #[test]
-fn a_file_that_cannot_be_executed_is_126_and_says_so() {
+fn non_executable_file_exits_126() {
     for name in ["/etc/passwd", "/etc", "/etc/passwd/x"] {
         let ended = Driver::start(&[], &[name]).ended();
         assert_eq!(ended.code, Some(126), "{name}: {}", ended.stderr);
@@ -40,7 +40,7 @@ fn a_file_that_cannot_be_executed_is_126_and_says_so() {
 }
 
 #[test]
-fn a_script_whose_interpreter_is_missing_names_that_as_the_reason() {
+fn missing_interpreter_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("script");
     let text = "cp /dev/stdin \"$0\" <<X\n#!/surely/not/there\nX\nchmod +x \"$0\"; exec \"$0\"";
@@ -52,14 +52,14 @@ fn a_script_whose_interpreter_is_missing_names_that_as_the_reason() {
 }
 
 #[test]
-fn the_environment_is_set_and_removed_as_asked() {
+fn variables_are_set_and_removed() {
     let script = r#"echo "$DRIVER_SET-${DRIVER_REMOVED-gone}" > "$DIR/env""#;
     let ended = Driver::shell(&[], script).ended();
     assert_eq!(ended.text("env"), "1-gone\n");
 }
 
 #[test]
-fn what_the_command_leaves_in_its_group_is_stopped_and_reported() {
+fn leftover_process_is_stopped_and_reported() {
     let script = r#"
         (trap 'echo term > "$DIR/term"; exit 0' TERM; echo ready > "$DIR/ready"
          while :; do sleep 0.02; done) &
@@ -76,7 +76,7 @@ fn what_the_command_leaves_in_its_group_is_stopped_and_reported() {
 }
 
 #[test]
-fn what_is_left_behind_and_ignores_term_is_killed_after_the_grace() {
+fn leftover_ignoring_term_is_killed_after_grace() {
     let script = r#"
         (trap '' TERM; echo ready > "$DIR/ready"; while :; do sleep 0.02; done) &
         echo $! > "$DIR/left"
@@ -90,7 +90,7 @@ fn what_is_left_behind_and_ignores_term_is_killed_after_the_grace() {
 }
 
 #[test]
-fn an_orphan_that_ends_is_reaped_and_not_taken_for_the_command() {
+fn orphan_is_reaped_without_ending_the_run() {
     let script = r#"
         for i in 1 2 3 4 5; do (sh -c 'exit 9' &); (setsid sh -c 'exit 8' &); done
         echo $$ > "$DIR/pid"

@@ -6,22 +6,22 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{Driver, is_alive, is_stopped, members_of, until};
 
-/// A command with a grandchild; neither heeds TERM.
-const STUBBORN: &str = r#"
+/// A command and a grandchild that both ignore TERM.
+const IGNORES_TERM: &str = r#"
     trap '' TERM HUP INT
     (while :; do sleep 0.05; done) & echo $! > "$DIR/grandchild"
     echo $$ > "$DIR/pid"; while :; do sleep 0.05; done"#;
 
-fn stubborn(options: &[&str]) -> (Driver, Pid, Pid) {
-    let driver = Driver::shell(options, STUBBORN);
+fn start_ignoring_term(options: &[&str]) -> (Driver, Pid, Pid) {
+    let driver = Driver::shell(options, IGNORES_TERM);
     let (grandchild, command) = (driver.pid_from("grandchild"), driver.pid_from("pid"));
     assert!(is_alive(grandchild) && is_alive(command));
     (driver, command, grandchild)
 }
 
 #[test]
-fn a_killed_wrapper_takes_the_whole_group_with_it_at_once() {
-    let (mut driver, command, grandchild) = stubborn(&["--kill-at", "3600000"]);
+fn killed_wrapper_kills_the_group_immediately() {
+    let (mut driver, command, grandchild) = start_ignoring_term(&["--kill-at", "3600000"]);
     let watchdog = driver.watchdog();
     let start = Instant::now();
     driver.signal(Signal::KILL);
@@ -33,12 +33,12 @@ fn a_killed_wrapper_takes_the_whole_group_with_it_at_once() {
 }
 
 #[test]
-fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
+fn frozen_wrapper_cannot_extend_the_deadline() {
     let lease = Duration::from_millis(800);
-    let (driver, command, _) = stubborn(&["--kill-at", "800", "--renew-every", "100"]);
+    let (driver, command, _) = start_ignoring_term(&["--kill-at", "800", "--renew-every", "100"]);
     let watchdog = driver.watchdog();
     let start = Instant::now();
-    // Renewals carry it beyond its first deadline.
+    // Renewals keep the command running past its first deadline.
     until("renewed", || start.elapsed() > 2 * lease);
     assert!(is_alive(command));
     let frozen = Instant::now();
@@ -46,7 +46,7 @@ fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
     until("the group is empty", || members_of(command).is_empty());
     let died_after = frozen.elapsed();
     assert!(is_stopped(driver.pid()));
-    assert!(died_after > lease / 2, "not before its time: {died_after:?}");
+    assert!(died_after > lease / 2, "killed too early: {died_after:?}");
     assert!(died_after < lease + Duration::from_millis(500), "too late: {died_after:?}");
     until("the watchdog has ended", || !is_alive(watchdog));
     driver.signal(Signal::CONT);
@@ -56,9 +56,9 @@ fn a_frozen_wrapper_can_not_keep_the_group_alive_beyond_the_deadline() {
 }
 
 #[test]
-fn a_wrapper_that_wakes_up_with_a_lost_lease_kills_instead_of_continuing() {
+fn resume_with_lost_lease_kills_the_command() {
     // The watchdog's deadline is far away: this is the wrapper's own check.
-    let (driver, command, _) = stubborn(&["--invalid-at", "300"]);
+    let (driver, command, _) = start_ignoring_term(&["--invalid-at", "300"]);
     let start = Instant::now();
     driver.signal(Signal::STOP);
     until("the lease has ended", || start.elapsed() > Duration::from_millis(350));
@@ -71,8 +71,8 @@ fn a_wrapper_that_wakes_up_with_a_lost_lease_kills_instead_of_continuing() {
 }
 
 #[test]
-fn a_wrapper_that_wakes_up_with_a_valid_lease_goes_on() {
-    let (driver, command, _) = stubborn(&["--kill-at", "3600000"]);
+fn resume_with_valid_lease_continues() {
+    let (driver, command, _) = start_ignoring_term(&["--kill-at", "3600000"]);
     driver.signal(Signal::STOP);
     until("frozen", || is_stopped(driver.pid()));
     driver.signal(Signal::CONT);
@@ -82,8 +82,8 @@ fn a_wrapper_that_wakes_up_with_a_valid_lease_goes_on() {
 }
 
 #[test]
-fn a_killed_watchdog_is_noticed_and_the_group_killed_at_once() {
-    let (driver, command, _) = stubborn(&["--kill-at", "3600000"]);
+fn killed_watchdog_kills_the_group_immediately() {
+    let (driver, command, _) = start_ignoring_term(&["--kill-at", "3600000"]);
     let start = Instant::now();
     kill_process(driver.watchdog(), Signal::KILL).unwrap();
     let ended = driver.ended();
@@ -94,7 +94,7 @@ fn a_killed_watchdog_is_noticed_and_the_group_killed_at_once() {
 }
 
 #[test]
-fn a_watchdog_that_died_before_the_start_means_that_nothing_starts() {
+fn dead_watchdog_prevents_the_start() {
     // The command line waits for a lock here; the driver waits for this signal instead.
     let driver = Driver::shell(&["--hold-before-start", "1"], r#"echo ran > "$DIR/ran""#);
     until("it waits", || driver.stderr().contains("holding"));
@@ -106,8 +106,8 @@ fn a_watchdog_that_died_before_the_start_means_that_nothing_starts() {
 }
 
 #[test]
-fn the_watchdog_shrugs_off_every_signal_that_it_can() {
-    let (driver, command, _) = stubborn(&[]);
+fn watchdog_ignores_catchable_signals() {
+    let (driver, command, _) = start_ignoring_term(&[]);
     let watchdog = driver.watchdog();
     for signal in [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::PIPE, Signal::USR1]
     {
@@ -119,7 +119,7 @@ fn the_watchdog_shrugs_off_every_signal_that_it_can() {
 }
 
 #[test]
-fn a_wrapper_that_dies_while_it_waits_leaves_no_watchdog() {
+fn watchdog_exits_with_a_waiting_wrapper() {
     let driver = Driver::shell(&["--wait-first", "1"], "true");
     until("it waits", || driver.stderr().contains("waiting"));
     let watchdog = driver.watchdog();

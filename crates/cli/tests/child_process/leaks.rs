@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use crate::support::{Driver, all_processes, driver_path, name_of, until};
 
 #[test]
-fn the_command_has_the_descriptors_that_it_would_have_without_us() {
+fn command_inherits_no_extra_descriptors() {
     let list = ["sh", "-c", "exec ls /proc/self/fd"];
     let alone = Command::new(list[0]).args(&list[1..]).stdin(Stdio::null()).output().unwrap();
     let under = Command::new(driver_path())
@@ -21,7 +21,7 @@ fn the_command_has_the_descriptors_that_it_would_have_without_us() {
 }
 
 #[test]
-fn closed_standard_streams_do_not_hand_a_line_of_ours_to_the_command() {
+fn closed_standard_streams_leak_no_descriptors() {
     let path = driver_path();
     let script = format!(
         r#"exec 0<&- 1>&- 2>&-; {} -- sh -c 'ls -l /proc/self/fd > "$DIR/fds"'"#,
@@ -34,21 +34,21 @@ fn closed_standard_streams_do_not_hand_a_line_of_ours_to_the_command() {
 }
 
 #[test]
-fn the_commands_signal_mask_and_dispositions_are_the_default() {
+fn command_has_default_signal_state() {
     let script = r#"trap '' USR1; exec grep -E '^Sig(Blk|Ign)' /proc/self/status > "$DIR/s""#;
     let status = Driver::shell(&[], script).ended().text("s");
     let values: Vec<_> = status
         .lines()
         .filter_map(|line| u64::from_str_radix(line.split('\t').nth(1)?, 16).ok())
-        // 32 and 33 belong to the C library, which lets nobody change them.
+        // The C library reserves signals 32 and 33.
         .map(|mask| mask & !(0b11 << 31))
         .collect();
-    // Nothing blocked; of the ignored only what the script itself set.
+    // No signal is blocked, and only the script's own signal is ignored.
     assert_eq!(values, [0, 1 << (10 - 1)], "{status}");
 }
 
 #[test]
-fn the_watchdog_holds_nothing_of_the_wrappers() {
+fn watchdog_closes_inherited_descriptors() {
     let driver = Driver::shell(&[], r#"echo $$ > "$DIR/pid"; exec sleep 1000"#);
     driver.pid_from("pid");
     let watchdog = driver.watchdog();
@@ -73,7 +73,7 @@ fn the_watchdog_holds_nothing_of_the_wrappers() {
 }
 
 #[test]
-fn a_reader_behind_run_sees_the_end_when_run_ends() {
+fn output_pipe_closes_when_run_exits() {
     let mut process = Command::new(driver_path())
         .args(["--", "sh", "-c", "echo text"])
         .stdin(Stdio::null())
@@ -99,7 +99,7 @@ fn two_hundred_runs_leave_no_watchdog_and_no_zombie() {
             .unwrap();
         assert!(status.success());
     }
-    // The watchdog is reaped before its wrapper ends: there is nothing to wait for.
+    // The wrapper reaps the watchdog before it exits, so no wait is needed.
     let left: Vec<_> = all_processes()
         .into_iter()
         .filter(|pid| {

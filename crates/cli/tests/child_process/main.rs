@@ -3,7 +3,7 @@
 //! Each test starts the `child_driver` example, which runs a command as `run` does but with a
 //! simulated lease. Tests poll the system's state with a timeout instead of relying on sleeps.
 #![cfg(target_os = "linux")]
-// A test may unwrap: a panic is how it fails.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 mod default_signals;

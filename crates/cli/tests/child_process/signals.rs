@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::support::{Driver, is_stopped, until};
 
-/// Logs every signal of the contract; TERM also ends it.
+/// Logs every forwarded signal, and exits on TERM.
 const LOGGER: &str = r#"
     for s in HUP INT QUIT USR1 USR2 WINCH CONT TSTP PIPE ALRM; do
         trap "echo $s >> \"\$DIR/log\"" $s
@@ -30,7 +30,7 @@ const SENT: [(&str, Signal); 11] = [
 ];
 
 #[test]
-fn every_signal_of_the_contract_reaches_the_command_exactly_once() {
+fn each_signal_is_forwarded_once() {
     let driver = Driver::shell(&[], LOGGER);
     driver.pid_from("pid");
     let mut expected = String::new();
@@ -46,7 +46,7 @@ fn every_signal_of_the_contract_reaches_the_command_exactly_once() {
 }
 
 #[test]
-fn a_signal_that_the_command_does_not_catch_ends_it_and_comes_back() {
+fn uncaught_signal_sets_the_exit_code() {
     for (name, signal) in SENT {
         if matches!(signal, Signal::WINCH | Signal::CONT | Signal::TSTP) {
             continue;
@@ -59,7 +59,7 @@ fn a_signal_that_the_command_does_not_catch_ends_it_and_comes_back() {
 }
 
 #[test]
-fn a_signal_while_waiting_ends_the_waiting() {
+fn signal_ends_the_wait() {
     for (name, signal) in SENT {
         if matches!(signal, Signal::WINCH | Signal::CONT | Signal::TSTP) {
             continue;
@@ -94,9 +94,9 @@ fn a_second_term_kills() {
 }
 
 #[test]
-fn tstp_stops_the_group_and_then_the_wrapper_and_cont_continues_both() {
+fn tstp_and_cont_apply_to_group_and_wrapper() {
     let script = r#"echo $$ > "$DIR/pid"; while ! [ -e "$DIR/quit" ]; do sleep 0.02; done; exit 3"#;
-    // Not dash, which is unstoppable while it starts a command by vfork.
+    // Use bash, because dash cannot be stopped while it starts a command with vfork.
     let driver = Driver::start(&["--kill-at", "3600000"], &["bash", "-c", script]);
     let command = driver.pid_from("pid");
     driver.signal(Signal::TSTP);
@@ -109,7 +109,7 @@ fn tstp_stops_the_group_and_then_the_wrapper_and_cont_continues_both() {
 }
 
 #[test]
-fn what_nohup_ignored_stays_ignored() {
+fn ignored_hup_stays_ignored() {
     let path = crate::support::driver_path();
     let path = path.to_str().unwrap();
     // Both the wrapper (blocked or ignored) and the command must survive the HUP.

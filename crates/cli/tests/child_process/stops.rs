@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::{Driver, members_of};
 
 #[test]
-fn a_command_that_heeds_term_ends_well_before_the_kill() {
+fn command_exits_on_term_before_the_deadline() {
     let start = Instant::now();
     let script = r#"trap 'echo term > "$DIR/term"; exit 0' TERM; while :; do sleep 0.02; done"#;
     let ended = Driver::shell(&["--stop-at", "100", "--stop-grace", "60000"], script).ended();
@@ -16,7 +16,7 @@ fn a_command_that_heeds_term_ends_well_before_the_kill() {
 }
 
 #[test]
-fn a_command_that_ignores_term_is_killed_at_the_instant_and_not_before() {
+fn command_ignoring_term_is_killed_at_the_deadline() {
     for clock in ["boottime", "monotonic"] {
         let start = Instant::now();
         let script = r#"trap '' TERM; echo $$ > "$DIR/pid"; while :; do sleep 0.02; done"#;
@@ -32,7 +32,7 @@ fn a_command_that_ignores_term_is_killed_at_the_instant_and_not_before() {
 }
 
 #[test]
-fn a_stop_also_reaches_the_grandchild_that_ignores_term_and_outlives_the_command() {
+fn grandchild_ignoring_term_is_killed() {
     let script = r#"
         (trap '' TERM; echo ready > "$DIR/ready"; while :; do sleep 0.02; done) &
         while ! [ -e "$DIR/ready" ]; do sleep 0.01; done
@@ -46,7 +46,7 @@ fn a_stop_also_reaches_the_grandchild_that_ignores_term_and_outlives_the_command
 }
 
 #[test]
-fn a_stopped_command_is_continued_so_that_it_can_heed_term() {
+fn suspended_command_is_resumed_for_term() {
     let script = r#"trap 'echo term > "$DIR/term"; exit 1' TERM; kill -STOP $$
         while :; do sleep 0.02; done"#;
     let options = ["--stop-at", "200", "--stop-grace", "60000", "--stop-for", "max-hold"];
@@ -56,7 +56,7 @@ fn a_stopped_command_is_continued_so_that_it_can_heed_term() {
 }
 
 #[test]
-fn the_end_of_the_lease_kills_even_if_nobody_asks_for_a_stop() {
+fn lease_end_kills_without_a_stop_request() {
     let start = Instant::now();
     let ended = Driver::shell(&["--kill-at", "250"], "sleep 1000").ended();
     assert!(start.elapsed() >= Duration::from_millis(250));

@@ -114,7 +114,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // A test that failed must leave nothing behind; the watchdog sees to the command.
+        // Clean up after a failed test. The watchdog kills the command.
         if let Ok(None) = self.process.try_wait() {
             let _ = kill_process_group(self.pid(), Signal::KILL);
             let _ = self.process.wait();

@@ -77,10 +77,10 @@ impl Terminal {
         self.directory.path().join(name)
     }
 
-    /// Starts the driver in the foreground on a command that loops; both pids.
+    /// Starts the driver in the foreground on a loop, and returns the wrapper's and command's pids.
     ///
-    /// The command is bash because dash starts its own commands by vfork: a stop that hits the new
-    /// one before its exec leaves the shell waiting for it, unstoppable, with or without us.
+    /// The command is bash because dash uses vfork. If its child is stopped before exec, dash waits
+    /// for it and cannot be stopped itself.
     fn start_loop(&self, options: &str) -> (Pid, Pid) {
         let script = r#"echo $$ > "$DIR/pid"
             while ! [ -e "$DIR/quit" ]; do sleep 0.02; done; exit 3"#;
@@ -91,8 +91,8 @@ impl Terminal {
         (ancestors.find(|pid| name_of(*pid) == "child_driver").unwrap(), command)
     }
 
-    /// The group in front, as the kernel reports it for a process of the session.
-    fn in_front(&self, of: Pid) -> Option<i32> {
+    /// Returns the foreground process group of a process's terminal.
+    fn foreground_group(&self, of: Pid) -> Option<i32> {
         let text = fs::read_to_string(format!("/proc/{of}/stat")).ok()?;
         text.get(text.rfind(')')? + 1..)?.split_ascii_whitespace().nth(5)?.parse().ok()
     }
@@ -109,10 +109,10 @@ impl Drop for Terminal {
 }
 
 #[test]
-fn the_command_is_in_front_while_it_runs_and_the_shell_is_afterwards() {
+fn command_has_the_foreground_until_it_exits() {
     let terminal = Terminal::start();
     let (wrapper, command) = terminal.start_loop("");
-    assert_eq!(terminal.in_front(command), Some(command.as_raw_pid()));
+    assert_eq!(terminal.foreground_group(command), Some(command.as_raw_pid()));
     assert_ne!(command, wrapper);
     fs::write(terminal.file("quit"), "").unwrap();
     terminal.shows("code=3.");
@@ -121,7 +121,7 @@ fn the_command_is_in_front_while_it_runs_and_the_shell_is_afterwards() {
 }
 
 #[test]
-fn the_command_reads_what_is_typed() {
+fn command_reads_terminal_input() {
     let terminal = Terminal::start();
     terminal.type_in("$RUN -- sh -c 'echo asks; read x; echo got-$x'\n");
     terminal.shows("asks");
@@ -130,7 +130,7 @@ fn the_command_reads_what_is_typed() {
 }
 
 #[test]
-fn in_a_pipeline_the_command_gets_the_terminal_when_it_wants_it() {
+fn piped_command_gets_the_terminal_on_read() {
     let terminal = Terminal::start();
     terminal.type_in("$RUN -- sh -c 'echo asks; read x; echo got-$x' | cat; echo end'ed'\n");
     terminal.shows("asks");
@@ -140,7 +140,7 @@ fn in_a_pipeline_the_command_gets_the_terminal_when_it_wants_it() {
 }
 
 #[test]
-fn a_typed_interrupt_ends_the_command_and_the_script_around_it() {
+fn ctrl_c_ends_the_command_and_enclosing_script() {
     let terminal = Terminal::start();
     let script = r#"echo $$ > "$DIR/script"; "$RUN" -- sh -c 'echo $$ > "$DIR/pid"; exec sleep 1000'
         echo went-on"#;
@@ -156,17 +156,17 @@ fn a_typed_interrupt_ends_the_command_and_the_script_around_it() {
 }
 
 #[test]
-fn a_typed_stop_stops_both_and_fg_continues_both() {
+fn ctrl_z_and_fg_apply_to_wrapper_and_command() {
     let terminal = Terminal::start();
     let (wrapper, command) = terminal.start_loop("--kill-at 3600000");
     for _ in 0..3 {
         terminal.type_in("\x1a");
         until("both are stopped", || is_stopped(wrapper) && is_stopped(command));
         terminal.type_in("fg\n");
-        until("both run, the command in front", || {
+        until("both run with the command in the foreground", || {
             !is_stopped(wrapper)
                 && !is_stopped(command)
-                && terminal.in_front(command) == Some(command.as_raw_pid())
+                && terminal.foreground_group(command) == Some(command.as_raw_pid())
         });
     }
     fs::write(terminal.file("quit"), "").unwrap();
@@ -176,7 +176,7 @@ fn a_typed_stop_stops_both_and_fg_continues_both() {
 }
 
 #[test]
-fn bg_continues_both_and_leaves_the_terminal_to_the_shell() {
+fn bg_resumes_without_taking_the_terminal() {
     let terminal = Terminal::start();
     let (wrapper, command) = terminal.start_loop("");
     terminal.type_in("\x1a");
@@ -184,13 +184,13 @@ fn bg_continues_both_and_leaves_the_terminal_to_the_shell() {
     terminal.type_in("bg; echo front-$$.\n");
     until("both run", || !is_stopped(wrapper) && !is_stopped(command));
     terminal.shows("front-");
-    assert_ne!(terminal.in_front(command), Some(command.as_raw_pid()));
+    assert_ne!(terminal.foreground_group(command), Some(command.as_raw_pid()));
     fs::write(terminal.file("quit"), "").unwrap();
     until("both have ended", || !is_alive(wrapper) && !is_alive(command));
 }
 
 #[test]
-fn a_typed_stop_that_outlasts_the_lease_ends_in_a_kill_and_not_in_a_return() {
+fn fg_after_lease_expiry_kills_the_command() {
     let terminal = Terminal::start();
     let start = Instant::now();
     let (wrapper, command) = terminal.start_loop("--invalid-at 300");
@@ -204,7 +204,7 @@ fn a_typed_stop_that_outlasts_the_lease_ends_in_a_kill_and_not_in_a_return() {
 }
 
 #[test]
-fn a_typed_stop_without_a_shell_to_continue_it_is_dropped() {
+fn ctrl_z_without_a_shell_is_ignored() {
     let terminal = Terminal::start();
     // The wrapper leads a session of its own on the same terminal, as under `ssh -t host run ...`.
     terminal.type_in(
@@ -216,10 +216,10 @@ fn a_typed_stop_without_a_shell_to_continue_it_is_dropped() {
     terminal.shows("got-hello");
 }
 
-/// There the kernel answers 0 to the question for the session and for the group.
+/// In a new PID namespace, the kernel reports 0 as the session and process group.
 #[test]
 #[ignore = "needs user namespaces"]
-fn the_first_process_of_a_container_runs_its_command_and_drops_a_typed_stop_needs_namespaces() {
+fn pid_1_runs_its_command_and_ignores_ctrl_z_needs_namespaces() {
     let namespace = ["--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let allowed =
         Command::new("unshare").args(namespace).arg("true").status().is_ok_and(|s| s.success());

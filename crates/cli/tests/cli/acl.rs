@@ -5,7 +5,7 @@ use fencelock_testkit::{Process, RedisServer, eventually};
 
 use crate::support::{Bench, Finished, LIMIT, finish};
 
-/// The rights of the line for a dialect, by the pattern of its keys.
+/// Returns the documented ACL rules for the user with this key pattern.
 fn documented(keys: &str) -> Vec<&'static str> {
     let page = include_str!("../../../../docs/operating/acl.md");
     let line = page.lines().find(|line| line.starts_with("user ") && line.contains(keys));
@@ -22,8 +22,8 @@ fn bench_on(server: &RedisServer, dialect: &str) -> Bench {
         .set("FENCELOCK_DIALECT", dialect)
 }
 
-/// One call of every command, and how each ended; the last lock is handed to one that waits. A lock
-/// on two names is held for so many seconds; it is renewed after a third of one.
+/// Runs every command once, ending with a hand-off to waiters, and returns the results. One lock is
+/// held for `holds` seconds, and is renewed every third of a second.
 fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finished> {
     let bench = bench_on(server, dialect);
     let is_native = dialect == "native";
@@ -34,7 +34,7 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
         ended.push(end);
         said
     };
-    // Names of their own: what can't be released must hold up nobody.
+    // Each step uses its own names, so a denied release blocks no later step.
     call(&["run", "app:a", "--", "true"]);
     call(&["run", "app:b", "app:c", "--ttl", "1s", "--", "sleep", holds]);
     let token = call(&["acquire", "app:d", "--ttl", "60s"]);
@@ -47,7 +47,7 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
     if is_native {
         let script = "echo inside; exec sleep 30";
         let mut holder = bench.start(["run", "app:r", "--", "sh", "-c", script]);
-        eventually(LIMIT, "it has the lock, or may not", || {
+        eventually(LIMIT, "the holder acquires the lock or is denied", || {
             holder.exited().is_some() || holder.stdout().contains("inside")
         });
         call(&["revoke", "app:r"]);
@@ -56,15 +56,15 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
     let mut waiters: Vec<Process> =
         (0..2).map(|_| bench.start(["run", "app:w", "--wait", "20s", "--", "true"])).collect();
     for waiter in &mut waiters {
-        eventually(LIMIT, "it waits, or says why it can't, or has the lock", || {
+        eventually(LIMIT, "the waiter waits, fails or acquires the lock", || {
             waiter.exited().is_some() || waiter.stderr().contains("fencelock: ")
         });
     }
     call(&["release", "app:w", "--token", &token]);
-    let is_given_back = ended.last().is_some_and(|release| release.code == 0);
+    let is_released = ended.last().is_some_and(|release| release.code == 0);
     for waiter in &mut waiters {
-        // What is never given back is not waited for.
-        if is_given_back || waiter.exited().is_some() {
+        // If the release failed, the waiter would never finish.
+        if is_released || waiter.exited().is_some() {
             ended.push(finish(waiter));
         }
     }
@@ -72,28 +72,28 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
 }
 
 #[test]
-fn every_command_works_with_the_documented_rights_and_each_that_is_missing_is_named() {
+fn documented_rules_suffice_and_missing_ones_are_named() {
     for (dialect, keys) in [("native", "~fencelock:*"), ("plain", "~app:*")] {
         let rights = documented(keys);
         let server = server_with(&rights);
         for ended in every_command(&server, dialect, "0.5") {
             assert_eq!(ended.code, 0, "{dialect}: {ended:?}");
         }
-        // Without these everything works: see the page.
+        // The page documents these permissions as optional.
         let spared = ["+evalsha", "+mget", "+setrange", "+type", "+info", "+pubsub|numsub"];
         let told = ["+publish", "+subscribe", "+unsubscribe"];
         let without = |right: &str| {
             let fewer: Vec<_> = rights.iter().copied().filter(|word| *word != right).collect();
             let works = spared.contains(&right) || told.contains(&right);
             let ended = every_command(&server_with(&fewer), dialect, "0");
-            let is_as_said = if works {
+            let is_as_documented = if works {
                 ended.iter().all(|ended| ended.code == 0)
             } else {
                 ended.iter().any(|ended| ended.code == 77 && ended.stderr.contains(right))
             };
-            assert!(is_as_said, "{dialect} {right}: {ended:?}");
+            assert!(is_as_documented, "{dialect} {right}: {ended:?}");
         };
-        // Most of it is waiting for what does not come: six at a time.
+        // These cases mostly wait for timeouts, so run six at a time.
         let commands: Vec<_> = rights.iter().filter(|right| right.starts_with('+')).collect();
         for some in commands.chunks(6) {
             std::thread::scope(|scope| {
@@ -106,7 +106,7 @@ fn every_command_works_with_the_documented_rights_and_each_that_is_missing_is_na
 }
 
 #[test]
-fn whoever_only_looks_needs_no_right_to_write() {
+fn viewer_needs_no_write_permission() {
     let page = include_str!("../../../../docs/operating/acl.md");
     let line = page.lines().find(|line| line.starts_with("user viewer "));
     let rights: Vec<_> = line.expect("the page has the line").split(' ').skip(4).collect();
@@ -131,9 +131,9 @@ fn whoever_only_looks_needs_no_right_to_write() {
     assert_eq!(finish(&mut waiter).code, 0);
 }
 
-/// The documented users may not read the keys of the other dialect, and nobody asked for it.
+/// The documented users cannot read the keys of the other dialect.
 #[test]
-fn show_and_revoke_need_no_right_to_the_dialect_that_was_not_asked_for() {
+fn show_and_revoke_skip_a_denied_implicit_dialect() {
     let server = server_with(&documented("~fencelock:*"));
     let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
     let free = bench.run(["show", "app:a"]);
@@ -146,12 +146,12 @@ fn show_and_revoke_need_no_right_to_the_dialect_that_was_not_asked_for() {
     assert!(held.code == 0 && held.stderr.is_empty(), "{held:?}");
     let free = bench.run(["revoke", "app:b"]);
     assert!(free.code != 77, "{free:?}");
-    // What was asked for is denied as ever.
+    // An explicitly requested dialect is still denied.
     bench.run(["show", "app:a", "--dialect", "plain"]).assert_refused(77, &["key pattern"]);
 }
 
 #[test]
-fn another_database_without_the_right_to_select_is_denied_with_its_name() {
+fn denied_select_is_named() {
     let server = server_with(&documented("~fencelock:*"));
     let url = server.url_as("app", "p");
     let url = format!("{}/3", url.trim_end_matches("/0").trim_end_matches('/'));
@@ -160,7 +160,7 @@ fn another_database_without_the_right_to_select_is_denied_with_its_name() {
 }
 
 #[test]
-fn a_name_outside_of_the_granted_keys_is_denied_with_a_sentence() {
+fn name_outside_the_key_pattern_exits_77() {
     let server = server_with(&documented("~app:*"));
     let bench = bench_on(&server, "plain");
     let ended = bench.run(["run", "other:a", "--", "true"]);

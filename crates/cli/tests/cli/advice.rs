@@ -6,7 +6,7 @@ use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::{Bench, Finished, finish};
 
-/// The first command that a message advises and that begins with these words.
+/// Returns the first suggested command that starts with `beginning`.
 #[track_caller]
 fn advice(ended: &Finished, beginning: &str) -> String {
     let quotes = ended.stderr.split('`').skip(1).step_by(2);
@@ -14,7 +14,7 @@ fn advice(ended: &Finished, beginning: &str) -> String {
     advised.next().unwrap_or_else(|| panic!("no {beginning:?} in {ended:?}")).to_owned()
 }
 
-/// Types a command into a shell that knows nothing of the call before, in another folder.
+/// Runs a command in a new shell and a different directory.
 fn paste(bench: &Bench, command: &str) -> Finished {
     let words = command.strip_prefix("fencelock ").unwrap();
     let mut shell = Command::new("sh");
@@ -24,7 +24,7 @@ fn paste(bench: &Bench, command: &str) -> Finished {
 }
 
 #[test]
-fn an_advice_can_be_typed_as_it_stands_there() {
+fn arguments_are_shell_quoted() {
     let bench = Bench::new();
     for (name, words) in [("my job", "'my job'"), ("it's", "'it'\\''s'"), ("日本", "日本")] {
         bench.acquire(&[name, "--ttl", "1h"]);
@@ -43,9 +43,9 @@ fn an_advice_can_be_typed_as_it_stands_there() {
     asked.assert_refused(64, &["expires in", "`fencelock release 'my job'`"]);
 }
 
-/// With another format, key prefix or store the advised command said that the lock was free.
+/// Without the dialect, key prefix or store, the suggested command would report a free lock.
 #[test]
-fn an_advised_command_finds_the_same_lock_wherever_the_settings_were() {
+fn settings_from_every_source_are_included() {
     let server = RedisServer::builder().password("s3cret").start();
     server.cli(&["HSET", "app:orders", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"]);
     let bench = Bench::new();
@@ -80,9 +80,9 @@ fn an_advised_command_finds_the_same_lock_wherever_the_settings_were() {
     }
 }
 
-/// What stands in the user's own file is read by every command.
+/// Every command reads the user's configuration file.
 #[test]
-fn an_advice_is_no_longer_than_it_has_to_be() {
+fn user_file_settings_are_omitted() {
     let server = RedisServer::start();
     let bench = Bench::new();
     std::fs::create_dir(bench.user_file().parent().unwrap()).unwrap();
@@ -93,9 +93,9 @@ fn an_advice_is_no_longer_than_it_has_to_be() {
     assert_eq!(paste(&bench, "fencelock show job").code, 0);
 }
 
-/// The URL can't be said without its password, and without the URL the default store would be asked.
+/// The URL contains a password and must be omitted, but the default store must not replace it.
 #[test]
-fn a_password_is_in_no_advice_and_no_other_store_is_asked_without_it() {
+fn password_is_omitted_without_changing_the_store() {
     let server = RedisServer::builder().password("s3cret").start();
     let url = format!("redis://:s3cret@{}/0", server.addr());
     let bench = Bench::new();
@@ -108,9 +108,9 @@ fn a_password_is_in_no_advice_and_no_other_store_is_asked_without_it() {
     assert_eq!(paste(&bench.set("FENCELOCK_STORE", &url), &command).code, 0);
 }
 
-/// A prefix is that of one dialect: with it the advised command looked for another lock.
+/// A key prefix belongs to one dialect, and would select a different lock in another.
 #[test]
-fn an_advice_about_another_dialect_has_no_prefix_of_this_one() {
+fn other_dialect_omits_the_key_prefix() {
     let server = RedisServer::start();
     let bench = Bench::on(&server).set("FENCELOCK_KEY_PREFIX", "app:");
     server.cli(&["SET", "job", "theirs", "PX", "600000"]);
@@ -120,9 +120,9 @@ fn an_advice_about_another_dialect_has_no_prefix_of_this_one() {
     assert!(freed.code == 0 && freed.stdout.contains("force-released lock `job`"), "{freed:?}");
 }
 
-/// The advice was to look at the first name, which was free.
+/// The first name may be free.
 #[test]
-fn a_busy_one_of_several_names_is_not_said_to_be_the_first() {
+fn busy_set_suggests_showing_every_name() {
     let bench = Bench::new();
     bench.acquire(&["b"]);
     let ended = bench.run(["run", "a", "b", "-n", "--", "true"]);

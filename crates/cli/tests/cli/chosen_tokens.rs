@@ -9,7 +9,7 @@ fn redislock(server: &RedisServer) -> Bench {
 }
 
 #[test]
-fn a_chosen_token_retakes_and_only_the_new_holder_renews_and_releases() {
+fn retake_invalidates_the_previous_token() {
     let server = RedisServer::start();
     for bench in [Bench::new(), Bench::on(&server), redislock(&server)] {
         let first = bench.acquire(&["a", "b", "--chosen-token", "w", "--ttl", "1h"]);
@@ -32,7 +32,7 @@ fn a_chosen_token_retakes_and_only_the_new_holder_renews_and_releases() {
 }
 
 #[test]
-fn a_living_predecessor_is_stopped_and_leaves_the_new_lock() {
+fn running_predecessor_exits_without_releasing() {
     let server = RedisServer::start();
     let bench = redislock(&server);
     let mut predecessor = bench.hold(&["k", "--chosen-token", "w", "--ttl", "6s"]);

@@ -5,7 +5,7 @@ use fencelock_testkit::RedisCluster;
 use crate::support::Bench;
 
 #[test]
-fn run_show_ls_and_release_work_on_every_server_of_a_cluster() {
+fn commands_reach_every_node() {
     let cluster = RedisCluster::start();
     let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
     let names = ["alpha", "beta", "gamma", "job:{1", "delta"];
@@ -39,14 +39,14 @@ fn run_show_ls_and_release_work_on_every_server_of_a_cluster() {
 }
 
 #[test]
-fn init_says_that_a_cluster_has_nothing_to_initialise() {
+fn init_is_refused() {
     let cluster = RedisCluster::start();
     let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
     bench.run(["init"]).assert_refused(64, &["cluster", "nothing to initialise"]);
 }
 
 #[test]
-fn names_in_different_slots_are_refused_with_a_hint_and_nothing_runs() {
+fn cross_slot_names_are_refused_with_a_hint() {
     let cluster = RedisCluster::start();
     let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
     let ended = bench.run(["run", "alpha", "beta", "--", "touch", "ran"]);
@@ -55,7 +55,10 @@ fn names_in_different_slots_are_refused_with_a_hint_and_nothing_runs() {
     for words in [&["run", "alpha", "beta", "--", "true"][..], &["acquire", "alpha", "beta"]] {
         let ended = bench.run(words);
         ended.assert_refused(64, &["-- fencelock run", "{order}:a"]);
-        assert!(!ended.stderr.contains("across_slots"), "no calls of a library: {ended:?}");
+        assert!(
+            !ended.stderr.contains("across_slots"),
+            "the hint names a library method: {ended:?}"
+        );
     }
     let ended = bench.run(["run", "{order:1}a", "{order:1}b", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");

@@ -36,7 +36,7 @@ fn assert_gone_for_next_holder(bench: &Bench, lock: &str, worker: u32) {
     assert!(matches!((next.code, next.stdout.trim()), (1, "") | (0, "Z")), "{next:?}");
 }
 
-fn every_stop_ends(script: &str) {
+fn assert_every_stop_ends(script: &str) {
     for command in ["run", "elect"] {
         for signal in [Signal::TERM, Signal::KILL] {
             let (bench, mut run, worker) = start(&[command, "--ttl=10s"], script);
@@ -66,12 +66,12 @@ fn every_stop_ends(script: &str) {
 
 #[test]
 fn every_stop_ends_work_under_timeout() {
-    every_stop_ends(TIMEOUT);
+    assert_every_stop_ends(TIMEOUT);
 }
 
 #[test]
 fn on_linux_every_stop_ends_a_daemon() {
-    every_stop_ends(DAEMON);
+    assert_every_stop_ends(DAEMON);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn on_linux_a_killed_wrapper_frees_nested_locks_only_after_the_work() {
 }
 
 #[test]
-fn revoke_without_kill_asks_and_keeps_the_lock() {
+fn revoke_without_kill_sends_term_and_keeps_the_lock() {
     let (bench, mut run, worker) = start(&["run"], TIMEOUT);
     assert_eq!(bench.run(["revoke", "job"]).code, 0);
     wait_for_stderr(&mut run, "waiting before releasing the lock");
@@ -170,7 +170,7 @@ fn on_linux_work_that_outlives_a_failed_command_is_reported() {
 }
 
 #[test]
-fn a_child_of_a_forwarding_parent_receives_one_term() {
+fn child_of_forwarding_parent_gets_one_term() {
     let script = "setsid sh worker pid &
         trap 'sleep 0.5; echo forwarding >> signals; kill $!; wait; exit' TERM
         echo $$ > parent; wait";
@@ -186,7 +186,7 @@ fn a_child_of_a_forwarding_parent_receives_one_term() {
 }
 
 #[test]
-fn a_child_of_a_parent_that_does_not_forward_receives_term_before_kill() {
+fn child_of_non_forwarding_parent_gets_term_before_kill() {
     let bench = Bench::new();
     let script = "trap : TERM; setsid sh -c 'echo $$ > pid; exec sleep 60'; echo $? > status";
     let mut run = bench.start(["run", "job", "--kill", "--grace=4s", "--", "sh", "-c", script]);

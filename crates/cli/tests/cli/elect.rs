@@ -5,7 +5,7 @@ use fencelock_testkit::{Process, RedisServer, eventually, process_exists};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
-/// A command that says its term and goes on until it is told to end, or may go.
+/// Records its fencing token, then runs until it is signalled or the file `go` appears.
 const LEAD: &str = "echo $$ >pid; echo $FENCELOCK_FENCING_TOKEN >>terms; \
                     while [ ! -e go ]; do sleep 0.01; done";
 
@@ -13,9 +13,9 @@ fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
     bench.start([&["elect", "job"], flags, &["--", "sh", "-c", script]].concat())
 }
 
-/// Waits until so many terms have begun; they grow.
+/// Waits for `count` terms, and asserts that their fencing tokens increase.
 #[track_caller]
-fn terms(bench: &Bench, count: usize) {
+fn await_terms(bench: &Bench, count: usize) {
     let read =
         || -> Vec<u64> { bench.read("terms").lines().map(|line| line.parse().unwrap()).collect() };
     eventually(LIMIT, &format!("{count} terms"), || {
@@ -27,7 +27,7 @@ fn terms(bench: &Bench, count: usize) {
     assert!(terms.windows(2).all(|pair| pair[0] < pair[1]), "{terms:?}");
 }
 
-/// Ends an elector that may be leading or not.
+/// Terminates a candidate, whether or not it is the leader.
 #[track_caller]
 fn end(mut elector: Process) {
     elector.signal(Signal::TERM);
@@ -41,7 +41,7 @@ fn assert_free(bench: &Bench) {
 }
 
 #[test]
-fn a_command_that_ends_well_ends_the_election() {
+fn successful_command_ends_the_election() {
     let bench = Bench::new();
     let script = "echo \"$FENCELOCK_NAME\"; test -n \"$FENCELOCK_FENCING_TOKEN\"";
     let ended = finish(&mut start(&bench, &[], script));
@@ -51,17 +51,17 @@ fn a_command_that_ends_well_ends_the_election() {
 }
 
 #[test]
-fn a_command_that_fails_is_tried_again_in_another_term() {
+fn failed_command_restarts_in_a_new_term() {
     let bench = Bench::new();
     let script = "echo $FENCELOCK_FENCING_TOKEN >>terms; [ $(wc -l <terms) -ge 3 ]";
     let ended = finish(&mut start(&bench, &[], script));
     assert_eq!(ended.code, 0, "{ended:?}");
-    terms(&bench, 3);
+    await_terms(&bench, 3);
     assert_eq!(ended.stderr.matches("lock `job`: campaigning again in ").count(), 2, "{ended:?}");
 }
 
 #[test]
-fn restart_says_what_the_end_of_the_command_means() {
+fn restart_never_exits_and_always_repeats() {
     let bench = Bench::new();
     for (script, code) in [("exit 0", 0), ("exit 3", 3), ("kill -KILL $$", 137)] {
         let ended = finish(&mut start(&bench, &["--restart", "never"], script));
@@ -69,7 +69,7 @@ fn restart_says_what_the_end_of_the_command_means() {
     }
     let mut always = start(&bench, &["--restart", "always"], "echo x >>log; exit 0");
     eventually(LIMIT, "three starts", || bench.read("log").lines().count() >= 3);
-    // Told to end, it ends: in a pause, while it campaigns, or with the command's code.
+    // TERM may arrive during a pause, a campaign or the command.
     always.signal(Signal::TERM);
     let ended = finish(&mut always);
     assert!([0, 143].contains(&ended.code), "{ended:?}");
@@ -77,7 +77,7 @@ fn restart_says_what_the_end_of_the_command_means() {
 }
 
 #[test]
-fn where_the_command_fails_the_others_lead_first() {
+fn failed_leader_yields_to_other_candidates() {
     let bench = Bench::new();
     let first =
         start(&bench, &[], "echo first >>log; while [ ! -e fail ]; do sleep 0.01; done; exit 1");
@@ -94,83 +94,83 @@ fn where_the_command_fails_the_others_lead_first() {
     let mut first = first;
     first.signal(Signal::TERM);
     let ended = finish(&mut first);
-    // The command may fail in the very moment.
+    // The command may fail just as the signal arrives.
     assert!([1, 143].contains(&ended.code), "{ended:?}");
 }
 
 #[test]
-fn a_lost_leadership_stops_the_command_and_is_campaigned_for_again() {
+fn loss_stops_the_command_and_campaigns_again() {
     let bench = Bench::new();
     let mut elector = start(&bench, &["--ttl", "1s"], LEAD);
     for round in 1..4 {
-        terms(&bench, round);
+        await_terms(&bench, round);
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
     }
-    terms(&bench, 4);
+    await_terms(&bench, 4);
     wait_for_stderr(&mut elector, "lock `job` was lost");
     end(elector);
     assert_free(&bench);
 }
 
 #[test]
-fn told_so_a_lost_leadership_ends_with_79() {
+fn loss_with_restart_never_exits_79() {
     let bench = Bench::new();
     let mut elector = start(&bench, &["--ttl", "1s", "--restart", "never"], LEAD);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
     assert_eq!(finish(&mut elector).code, 79);
 }
 
 #[test]
-fn a_revoke_moves_the_leadership_to_the_one_that_waits() {
+fn revoke_elects_the_waiting_candidate() {
     let bench = Bench::new();
-    // Ending well when told to is no wish to end the election.
+    // Exit code 0 after a revoke does not end the election.
     let script = "trap 'exit 0' TERM; echo $FENCELOCK_FENCING_TOKEN >>terms; \
                   while :; do sleep 0.01; done";
     let mut one = start(&bench, &["--ttl", "2s"], script);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     let mut other = start(&bench, &["--ttl", "2s"], script);
     wait_for_stderr(&mut other, "waiting for lock `job`");
     for round in 2..5 {
         assert_eq!(bench.run(["revoke", "job", "--wait", "20s"]).code, 0);
-        terms(&bench, round);
+        await_terms(&bench, round);
     }
     wait_for_stderr(&mut one, "was revoked");
     wait_for_stderr(&mut other, "was revoked");
     for mut elector in [one, other] {
         elector.signal(Signal::TERM);
-        // The leader's command ends well, the candidate dies waiting.
+        // The leader's command exits with 0, and the waiting candidate with 143.
         assert!([0, 143].contains(&finish(&mut elector).code));
     }
     assert_free(&bench);
 }
 
 #[test]
-fn a_wrapper_that_was_frozen_leads_again_under_the_same_watchdog() {
+fn frozen_wrapper_leads_again_after_resuming() {
     let bench = Bench::new();
     let elector = start(&bench, &["--ttl", "1s"], LEAD);
     for round in 1..4 {
-        terms(&bench, round);
+        await_terms(&bench, round);
         let command = pid(&bench);
         stop_between_transactions(elector.pid());
         eventually(LIMIT, "the watchdog kills", || !is_alive(command));
         cont(elector.pid());
     }
-    terms(&bench, 4);
+    await_terms(&bench, 4);
     end(elector);
     assert_free(&bench);
 }
 
-/// The watchdog learns on two channels that its wrapper is gone, and acts on the first to close.
-/// Method: often.
+/// The watchdog detects the wrapper's death on whichever of two channels closes first. The test
+/// repeats to cover both orders.
 #[test]
-fn a_wrapper_that_is_killed_takes_all_of_its_command_along_every_time() {
+fn killed_wrapper_always_kills_the_group() {
     let bench = Bench::new();
     let script =
         "echo $$ >pid; echo $FENCELOCK_FENCING_TOKEN >>terms; (while :; do sleep 1; done) & wait";
     for round in 1..16 {
         let mut elector = start(&bench, &[], script);
-        terms(&bench, round);
+        await_terms(&bench, round);
         let group = pid(&bench);
         elector.signal(Signal::KILL);
         eventually(LIMIT, "the group is dead", || group_members(group).is_empty());
@@ -178,22 +178,22 @@ fn a_wrapper_that_is_killed_takes_all_of_its_command_along_every_time() {
 }
 
 #[test]
-fn a_wrapper_that_is_killed_in_a_later_term_takes_its_command_along() {
+fn wrapper_killed_in_a_later_term_kills_the_command() {
     let bench = Bench::new();
     let mut elector = start(&bench, &["--ttl", "1s"], LEAD);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
-    terms(&bench, 2);
+    await_terms(&bench, 2);
     let command = pid(&bench);
     elector.signal(Signal::KILL);
     eventually(LIMIT, "the command is dead", || !process_exists(command));
 }
 
 #[test]
-fn a_watchdog_that_is_killed_ends_it_with_70() {
+fn killed_watchdog_exits_70() {
     let bench = Bench::new();
     let mut elector = start(&bench, &[], LEAD);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     let command = pid(&bench);
     let children = format!("/proc/{0}/task/{0}/children", elector.pid());
     let children = std::fs::read_to_string(children).unwrap();
@@ -208,41 +208,41 @@ fn a_watchdog_that_is_killed_ends_it_with_70() {
 }
 
 #[test]
-fn a_signal_ends_the_candidate_and_the_leader() {
+fn term_ends_candidate_and_leader() {
     let bench = Bench::new();
     let script = format!("trap 'exit 7' TERM; {LEAD}");
     let mut leader = start(&bench, &["--restart", "always"], &script);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     let mut candidate = start(&bench, &[], &script);
     wait_for_stderr(&mut candidate, "waiting for lock `job`");
     candidate.signal(Signal::TERM);
     assert_eq!(finish(&mut candidate).code, 143);
     leader.signal(Signal::TERM);
     assert_eq!(finish(&mut leader).code, 7);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     assert_free(&bench);
 }
 
 #[test]
-fn an_outage_of_the_store_is_survived() {
+fn election_survives_an_outage() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let elector = start(&bench, &["--ttl", "1s"], LEAD);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     let command = pid(&bench);
     server.stop_signal();
     eventually(LIMIT, "the command is stopped", || !is_alive(command));
     server.cont();
-    terms(&bench, 2);
+    await_terms(&bench, 2);
     end(elector);
-    // A store that was never there is another matter.
+    // A store that is unavailable at start-up is fatal.
     drop(server);
     let ended = finish(&mut start(&bench, &[], LEAD));
     assert_eq!(ended.code, 69, "{ended:?}");
 }
 
 #[test]
-fn what_makes_no_sense_for_an_election_is_unknown_or_does_not_count() {
+fn run_only_options_are_refused_or_ignored() {
     let bench = Bench::new();
     for flag in ["--wait=1s", "--no-wait", "--max-hold=1s", "--min-hold=1s", "--on-lost=ignore"] {
         let ended = bench.run(["elect", "job", flag, "--", "true"]);
@@ -259,7 +259,7 @@ fn what_makes_no_sense_for_an_election_is_unknown_or_does_not_count() {
     wrong.assert_refused(64, &["--restart", "on-failure", "`sometimes`"]);
     bench.run(["elect", "one", "two", "--", "true"]).assert_refused(64, &["two"]);
     assert_eq!(bench.run(["elect", "job", "--", "no-such-command"]).code, 127);
-    // Set for `run`: a candidate waits, and a lost leader stops, all the same.
+    // These variables configure `run` and do not affect an election.
     let mut holder = bench.hold(&["job"]);
     let others = [
         ("FENCELOCK_NO_WAIT", "true"),
@@ -279,7 +279,7 @@ fn what_makes_no_sense_for_an_election_is_unknown_or_does_not_count() {
 }
 
 #[test]
-fn where_there_are_no_terms_it_has_to_be_allowed() {
+fn unfenced_dialect_needs_allow_unfenced() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let words = ["elect", "job", "--dialect", "plain"];
@@ -291,22 +291,22 @@ fn where_there_are_no_terms_it_has_to_be_allowed() {
 }
 
 #[test]
-fn what_a_leader_says_of_itself_is_shown() {
+fn show_reports_leader_metadata() {
     let bench = Bench::new();
     let elector = start(&bench, &["--meta", "info=10.0.0.7:8080"], LEAD);
-    terms(&bench, 1);
+    await_terms(&bench, 1);
     let shown = &bench.run(["show", "job", "--json"]).objects()[0];
     assert_eq!(shown["meta"]["info"], "10.0.0.7:8080");
     assert_eq!(shown["fencing_token"].as_u64().unwrap().to_string(), bench.read("terms").trim());
     end(elector);
 }
 
-/// The command that leads, or led last.
+/// Returns the pid of the latest leader's command.
 fn pid(bench: &Bench) -> u32 {
     bench.read("pid").trim().parse().unwrap()
 }
 
-/// Whether a process runs: a frozen parent does not reap it.
+/// Returns whether a process is running. A frozen parent leaves its dead child as a zombie.
 fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());

@@ -7,7 +7,7 @@ use fencelock_testkit::{Process, eventually};
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
 #[test]
-fn two_at_once_never_interleave_and_the_second_says_who_it_waits_for() {
+fn second_run_waits_and_names_the_holder() {
     let bench = Bench::new();
     let script = "echo start >> log; [ -e second ] || while [ ! -e go ]; do sleep 0.01; done; echo end >> log";
     let mut first = bench.start(["run", "job", "--", "sh", "-c", script]);
@@ -27,7 +27,7 @@ fn two_at_once_never_interleave_and_the_second_says_who_it_waits_for() {
 }
 
 #[test]
-fn no_wait_exits_75_at_once_and_a_wait_exits_75_after_it() {
+fn busy_lock_exits_75() {
     let bench = Bench::new();
     let _holder = bench.hold(&["job"]);
     for never in [&["-n"][..], &["--no-wait"], &["--wait", "0s"]] {
@@ -50,7 +50,7 @@ fn no_wait_exits_75_at_once_and_a_wait_exits_75_after_it() {
 }
 
 #[test]
-fn a_counter_under_one_lock_is_exact() {
+fn counter_loses_no_updates() {
     let bench = Bench::new();
     bench.write("count", "0");
     let script = "n=$(cat count); echo $((n + 1)) > count.new; mv count.new count";
@@ -74,7 +74,7 @@ fn a_counter_under_one_lock_is_exact() {
 }
 
 #[test]
-fn standard_input_and_output_are_the_commands() {
+fn standard_streams_pass_through() {
     let bench = Bench::new();
     let mut command = std::process::Command::new("sh");
     bench.prepare(&mut command);
@@ -85,7 +85,7 @@ fn standard_input_and_output_are_the_commands() {
 }
 
 #[test]
-fn several_names_are_taken_together_or_not_at_all() {
+fn multiple_names_are_acquired_atomically() {
     let bench = Bench::new();
     let _holder = bench.hold(&["b"]);
     assert_eq!(bench.run(["run", "a", "b", "-n", "--", "true"]).code, 75);
@@ -96,7 +96,7 @@ fn several_names_are_taken_together_or_not_at_all() {
 }
 
 #[test]
-fn a_lock_is_free_within_its_ttl_when_everything_that_held_it_is_killed() {
+fn killed_holder_frees_the_lock_within_its_ttl() {
     let bench = Bench::new();
     let holder = bench.hold(&["job", "--ttl", "1s"]);
     let start = Instant::now();
@@ -107,7 +107,7 @@ fn a_lock_is_free_within_its_ttl_when_everything_that_held_it_is_killed() {
 }
 
 #[test]
-fn names_of_any_bytes_go_through_digits() {
+fn hex_names_accept_any_bytes() {
     let bench = Bench::new();
     let _token = bench.acquire(&["ff000a", "--name-hex"]);
     assert_eq!(bench.run(["run", "ff000a", "--name-hex", "-n", "--", "true"]).code, 75);
@@ -124,7 +124,7 @@ fn names_of_any_bytes_go_through_digits() {
 }
 
 #[test]
-fn another_file_is_another_store() {
+fn different_files_are_independent() {
     let bench = Bench::new();
     let _token = bench.acquire(&["job", "--store", "sqlite:a b.db"]);
     assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
@@ -137,13 +137,13 @@ fn another_file_is_another_store() {
 }
 
 #[test]
-fn verbose_tells_the_grant_and_the_release_and_quiet_nothing() {
+fn verbose_logs_grant_and_release_and_quiet_is_silent() {
     let bench = Bench::new();
     let loud = bench.run(["run", "job", "-v", "--", "true"]);
     assert!(loud.stderr.contains("acquired lock `job` with fencing token"), "{loud:?}");
     assert!(loud.stderr.contains("released lock `job` ["), "{loud:?}");
     for word in ["Held", "Some(", "Ok("] {
-        assert!(!loud.stderr.contains(word), "no words of a program: {loud:?}");
+        assert!(!loud.stderr.contains(word), "Debug output in a message: {loud:?}");
     }
     let holder = bench.hold(&["job"]);
     let mut quiet = bench.start(["run", "job", "-q", "--", "true"]);

@@ -2,7 +2,7 @@
 
 use crate::support::Bench;
 
-/// The variables of ours that a command sees.
+/// Returns the `FENCELOCK_` variables that the command receives.
 fn seen(bench: &Bench, variables: &[(&str, &str)], flags: &[&str]) -> Vec<String> {
     let words = [&["run", "job"], flags, &["--", "env"]].concat();
     let ended = bench.run_with(variables, &words);
@@ -22,7 +22,7 @@ fn value<'a>(lines: &'a [String], variable: &str) -> Option<&'a str> {
 }
 
 #[test]
-fn the_command_is_told_of_its_lock() {
+fn variables_describe_the_lock() {
     let bench = Bench::new();
     let now =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
@@ -40,7 +40,7 @@ fn the_command_is_told_of_its_lock() {
 }
 
 #[test]
-fn nothing_of_an_outer_lock_shines_through() {
+fn outer_lock_variables_are_replaced() {
     let bench = Bench::new();
     let variables = [
         ("FENCELOCK_NAME", "outer"),
@@ -56,7 +56,7 @@ fn nothing_of_an_outer_lock_shines_through() {
 }
 
 #[test]
-fn the_token_is_given_only_when_asked_for_and_it_holds_the_lock() {
+fn token_is_exported_only_on_request() {
     let bench = Bench::new();
     assert_eq!(value(&seen(&bench, &[], &[]), "FENCELOCK_TOKEN"), None);
     let program = env!("CARGO_BIN_EXE_fencelock");

@@ -8,7 +8,7 @@ use fencelock_testkit::{RedisServer, eventually};
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
 #[test]
-fn a_commands_own_code_comes_back() {
+fn command_exit_code_is_propagated() {
     let bench = Bench::new();
     for code in [0, 1, 2, 7, 42, 64, 75, 79, 125, 126, 127, 255] {
         let ended = bench.run(["run", "x", "--", "sh", "-c", &format!("exit {code}")]);
@@ -17,7 +17,7 @@ fn a_commands_own_code_comes_back() {
 }
 
 #[test]
-fn a_command_killed_by_a_signal_gives_128_and_the_signal() {
+fn killed_command_exits_128_plus_n() {
     let bench = Bench::new();
     for (signal, code) in [("TERM", 143), ("KILL", 137), ("SEGV", 139), ("HUP", 129)] {
         let ended = bench.run(["run", "x", "--", "sh", "-c", &format!("kill -{signal} $$")]);
@@ -26,7 +26,7 @@ fn a_command_killed_by_a_signal_gives_128_and_the_signal() {
 }
 
 #[test]
-fn a_signal_while_waiting_gives_128_and_the_signal_and_leaves_nothing() {
+fn interrupted_waiter_exits_128_plus_n() {
     let bench = Bench::new();
     let holder = bench.hold(&["job"]);
     let signals = [
@@ -81,7 +81,7 @@ fn signals_reach_the_command() {
 }
 
 #[test]
-fn a_command_that_is_not_there_is_found_out_before_the_wait() {
+fn missing_command_fails_before_waiting() {
     let bench = Bench::new();
     let _token = bench.acquire(&["job"]);
     bench.run(["run", "job", "--", "no-such-command-here"]).assert_refused(127, &["not found"]);
@@ -96,7 +96,7 @@ fn a_command_that_is_not_there_is_found_out_before_the_wait() {
 }
 
 #[test]
-fn an_interpreter_that_is_not_there_gives_127_and_the_lock_back() {
+fn missing_interpreter_exits_127_and_releases() {
     let bench = Bench::new();
     let script = bench.write("script", "#!/no/such/interpreter\n");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -105,7 +105,7 @@ fn an_interpreter_that_is_not_there_gives_127_and_the_lock_back() {
 }
 
 #[test]
-fn a_free_lock_shows_1_and_a_held_one_0() {
+fn show_exits_1_if_free_and_0_if_held() {
     let bench = Bench::new();
     let free = bench.run(["show", "job"]);
     let says =
@@ -117,7 +117,7 @@ fn a_free_lock_shows_1_and_a_held_one_0() {
 }
 
 #[test]
-fn an_output_that_can_not_be_written_gives_70() {
+fn unwritable_output_exits_70() {
     let bench = Bench::new();
     for command in ["acquire job", "show job", "ls", "--help", "completions bash", "man"] {
         let mut shell = std::process::Command::new("sh");
@@ -135,7 +135,7 @@ fn an_output_that_can_not_be_written_gives_70() {
 }
 
 #[test]
-fn a_store_that_is_not_there_gives_69_within_3_seconds() {
+fn unreachable_store_exits_69_within_3_seconds() {
     let port = fencelock_testkit::port::ReservedPort::draw();
     let url = format!("redis://:s3cret@127.0.0.1:{}/0", port.port());
     let bench = Bench::new().set("FENCELOCK_STORE", &url);
@@ -156,13 +156,13 @@ fn a_store_that_is_not_there_gives_69_within_3_seconds() {
         assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
     }
     assert!(!bench.path("ran").exists());
-    // One that was kept waiting by a busy machine proves nothing.
+    // A busy machine may delay one call.
     assert!(late <= 1, "{late} calls took more than 3 seconds");
 }
 
-/// The stand-in answers as a web server does, which no redis can be made to do.
+/// The stand-in replies like a web server, which Redis cannot be made to do.
 #[test]
-fn an_address_where_something_else_listens_gives_69() {
+fn non_redis_server_exits_69() {
     let other = fencelock_testkit::FakeServer::start_unassisted(|_| {
         fencelock_testkit::Reply::Raw(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec())
     });
@@ -171,7 +171,7 @@ fn an_address_where_something_else_listens_gives_69() {
 }
 
 #[test]
-fn a_store_that_denies_gives_77() {
+fn wrong_password_exits_77() {
     let server = RedisServer::builder().password("right").start();
     let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("default", "wr0ng"));
     for words in [&["run", "job", "--", "touch", "ran"][..], &["acquire", "job"], &["show", "job"]]
@@ -185,7 +185,7 @@ fn a_store_that_denies_gives_77() {
 }
 
 #[test]
-fn a_folder_that_can_not_be_made_gives_69() {
+fn uncreatable_directory_exits_69() {
     let bench = Bench::new();
     std::fs::write(bench.state().join("fencelock"), "a file").unwrap();
     let ended = bench.run(["run", "job", "--", "true"]);
@@ -203,17 +203,17 @@ fn background_work_ends_with_its_command() {
     eventually(LIMIT, "the background work is gone", || !fencelock_testkit::process_exists(pid));
 }
 
-/// The first words of the table in the help.
+/// Returns the first column of the help's exit code table.
 fn table(bench: &Bench) -> Vec<String> {
     let help = bench.run(["--help"]).stdout;
     let lines = help.lines().skip_while(|line| *line != "Exit codes:").skip(1);
-    // What goes on from the line before stands further in.
+    // Continuation lines are indented further.
     let codes = lines.filter(|line| !line.starts_with("   "));
     codes.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }
 
 #[test]
-fn the_table_of_the_help_is_what_is_observed() {
+fn help_table_matches_observed_codes() {
     let server = RedisServer::builder().password("right").start();
     let bench = Bench::new();
     bench.write("script", "#!/bin/sh\n");
@@ -249,9 +249,9 @@ fn the_table_of_the_help_is_what_is_observed() {
 }
 
 #[test]
-fn a_file_that_is_no_lock_file_is_said_once() {
+fn invalid_database_is_reported_once() {
     let bench = Bench::new();
-    bench.write("junk.db", "something of somebody else's, longer than the header of a database");
+    bench.write("junk.db", "unrelated content that is longer than the header of a database");
     let ended = bench.run(["run", "x", "--store", "sqlite:junk.db", "--", "true"]);
     ended.assert_refused(64, &["not a lock file"]);
     assert_eq!(ended.stderr.matches("file is not a database").count(), 1, "{ended:?}");

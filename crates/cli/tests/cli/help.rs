@@ -43,7 +43,7 @@ fn each_command_has_examples_and_the_table_of_exit_codes() {
 }
 
 #[test]
-fn the_reference_and_the_man_pages_have_the_same_table_of_exit_codes() {
+fn exit_code_tables_agree() {
     let bench = Bench::new();
     let help = bench.run(["run", "--help"]).stdout;
     let table = &help[help.find("Exit codes:\n").expect("a table")..];
@@ -93,9 +93,9 @@ fn each_variable_and_option_is_in_the_help() {
     assert!(overview.contains("locks.db") && overview.contains("--distributed"));
 }
 
-/// Both surprised somebody: a service that was gone with its `run`, and one that outlived the lock.
+/// Users need to know that the process group is stopped, and that a new session escapes it.
 #[test]
-fn what_ends_with_the_command_and_what_does_not_is_in_the_help() {
+fn run_help_explains_which_processes_are_stopped() {
     let run = Bench::new().run(["run", "--help"]).stdout;
     assert!(run.contains("processes left in its process group") && run.contains("setsid"), "{run}");
     assert!(
@@ -116,7 +116,7 @@ fn completions_are_made_for_each_shell() {
 }
 
 #[test]
-fn the_manual_is_a_page_for_each_command() {
+fn man_writes_a_page_per_command() {
     let bench = Bench::new();
     let all = bench.run(["man"]);
     assert_eq!((all.code, all.stderr.as_str()), (0, ""));

@@ -7,7 +7,7 @@ use fencelock_testkit::{RedisServer, eventually};
 
 use crate::support::{Bench, Finished, LIMIT, finish};
 
-/// Homes with each kind of store that two processes share, and what they need to live.
+/// Returns a Redis server, and fixtures for SQLite and the native and plain dialects.
 fn benches() -> (RedisServer, Vec<Bench>) {
     let server = RedisServer::start();
     let plain = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
@@ -20,7 +20,7 @@ fn left(shown: &Finished) -> u64 {
 }
 
 #[test]
-fn a_command_that_ends_early_leaves_its_lock_held_and_nobody_renews_it() {
+fn min_hold_leaves_the_lock_held() {
     let (_server, benches) = benches();
     for bench in benches {
         for ttl in ["500ms", "60s"] {
@@ -30,7 +30,7 @@ fn a_command_that_ends_early_leaves_its_lock_held_and_nobody_renews_it() {
             assert_eq!(ended.code, 3, "{ended:?}");
             assert!(started.elapsed() < Duration::from_secs(15), "it does not wait");
             assert!(ended.stderr.contains("held for") && ended.stderr.contains("--min-hold"));
-            // As long as on a machine whose clock is behind: the next start finds it busy.
+            // A later run, such as one on a host whose clock is behind, finds the lock busy.
             assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
             let shown = bench.run(["show", "job", "--json"]);
             assert!(left(&shown) <= 20_000 && left(&shown) > 1_000, "{ttl}: {shown:?}");
@@ -40,7 +40,7 @@ fn a_command_that_ends_early_leaves_its_lock_held_and_nobody_renews_it() {
 }
 
 #[test]
-fn show_says_of_a_lock_that_was_left_that_it_is_not_renewed() {
+fn min_hold_is_shown_as_not_renewed() {
     let server = RedisServer::start();
     for bench in [Bench::new(), Bench::on(&server)] {
         assert_eq!(bench.run(["run", "job", "--min-hold", "20s", "--", "true"]).code, 0);
@@ -57,7 +57,7 @@ fn show_says_of_a_lock_that_was_left_that_it_is_not_renewed() {
 }
 
 #[test]
-fn a_lock_that_was_left_is_free_when_its_time_is_over() {
+fn lock_is_free_after_min_hold() {
     let (_server, benches) = benches();
     for bench in benches {
         let words = ["run", "job", "--ttl", "60s", "--min-hold", "700ms", "--", "true"];
@@ -70,7 +70,7 @@ fn a_lock_that_was_left_is_free_when_its_time_is_over() {
 }
 
 #[test]
-fn a_command_that_outlives_the_least_time_gives_its_lock_back_at_once() {
+fn command_outlasting_min_hold_releases_immediately() {
     let bench = Bench::new();
     let words = ["run", "job", "--min-hold", "50ms", "--", "sh", "-c", "sleep 0.2"];
     assert_eq!(bench.run(words).code, 0);
@@ -78,7 +78,7 @@ fn a_command_that_outlives_the_least_time_gives_its_lock_back_at_once() {
 }
 
 #[test]
-fn a_command_that_can_not_be_started_keeps_nobody_out() {
+fn failed_start_ignores_min_hold() {
     let bench = Bench::new();
     bench.write("broken", "#!/no/such/interpreter\n");
     let path = bench.path("broken");
@@ -91,7 +91,7 @@ fn a_command_that_can_not_be_started_keeps_nobody_out() {
 }
 
 #[test]
-fn a_wrapper_that_is_killed_keeps_others_out_for_its_ttl_only() {
+fn killed_wrapper_holds_only_for_the_ttl() {
     let (_server, benches) = benches();
     for bench in benches {
         let mut run = bench.hold(&["job", "--ttl", "1s", "--min-hold", "1h"]);
@@ -102,7 +102,7 @@ fn a_wrapper_that_is_killed_keeps_others_out_for_its_ttl_only() {
 }
 
 #[test]
-fn at_the_hold_limit_the_command_gets_term_and_the_code_is_79_whatever_it_says() {
+fn max_hold_sends_term_and_exits_79() {
     let (_server, benches) = benches();
     for bench in benches {
         let script =
@@ -114,12 +114,12 @@ fn at_the_hold_limit_the_command_gets_term_and_the_code_is_79_whatever_it_says()
         assert_eq!(bench.read("log"), "term\n");
         ended.assert_one_own_line(&["lock `job`", "2s", "--max-hold", "stopping the command"]);
         assert!(started.elapsed() >= Duration::from_secs(1), "{:?}", started.elapsed());
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0, "it was given back");
+        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0, "the lock was released");
     }
 }
 
 #[test]
-fn a_command_that_ends_before_the_limit_knows_nothing_of_it() {
+fn early_exit_is_unaffected_by_max_hold() {
     let bench = Bench::new();
     let ended = bench.run(["run", "job", "--max-hold", "1h", "--", "sh", "-c", "exit 4"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (4, ""), "{ended:?}");
@@ -141,7 +141,7 @@ fn a_frozen_wrapper_does_not_stretch_the_hold_limit() {
 }
 
 #[test]
-fn holds_that_can_not_be_kept_are_refused_with_both_settings() {
+fn invalid_limits_are_refused() {
     let bench = Bench::new();
     for (flags, parts) in [
         (&["--min-hold", "25h"][..], &["--min-hold", "24h"][..]),
@@ -163,7 +163,7 @@ fn holds_that_can_not_be_kept_are_refused_with_both_settings() {
 }
 
 #[test]
-fn holds_come_from_the_environment_and_from_files_too() {
+fn limits_are_read_from_variables_and_files() {
     let bench = Bench::new();
     bench.write("fencelock.toml", "min-hold = \"20s\"\nkill = true\n");
     assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);

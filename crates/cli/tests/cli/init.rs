@@ -5,13 +5,13 @@ use fencelock_testkit::{Persistence, RedisServer};
 use crate::support::Bench;
 
 #[test]
-fn each_server_is_initialised_by_itself_and_told_about_in_a_line() {
+fn each_server_is_initialised_and_reported() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
     servers[1].kill();
     let ended = bench.run(["init", "--json"]);
-    assert_eq!(ended.code, 69, "one is away: {ended:?}");
+    assert_eq!(ended.code, 69, "one server is down: {ended:?}");
     ended.assert_one_line(&[&servers[1].addr()]);
     let lines = ended.objects();
     let states: Vec<_> = lines.iter().map(|line| line["state"].as_str().unwrap()).collect();
@@ -40,7 +40,7 @@ fn redis_text(server: &RedisServer) -> String {
 }
 
 #[test]
-fn a_server_that_was_in_use_before_it_restarted_is_refused_unless_told_otherwise() {
+fn restarted_server_needs_confirmation() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let bench = Bench::on(&server);
     assert_eq!(bench.run(["init"]).code, 0);
@@ -56,7 +56,7 @@ fn a_server_that_was_in_use_before_it_restarted_is_refused_unless_told_otherwise
 }
 
 #[test]
-fn what_has_no_restart_guard_is_refused() {
+fn unsupported_stores_and_arguments_are_refused() {
     let bench = Bench::new();
     bench.run(["init"]).assert_refused(64, &["--store"]);
     for store in ["sqlite:/tmp/x.db", "memory:"] {
@@ -75,7 +75,7 @@ fn what_has_no_restart_guard_is_refused() {
 }
 
 #[test]
-fn the_longest_ttl_only_grows() {
+fn max_ttl_only_increases() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     for (asked, kept) in [("2m", 120_000), ("30s", 120_000), ("10m", 600_000)] {
@@ -84,20 +84,20 @@ fn the_longest_ttl_only_grows() {
     }
 }
 
-/// Goal: a node of a quorum that lost its data is not taken for a new one. Method: of three one
-/// restarts empty while a lock is held on the others, and all are initialised again.
+/// A quorum node that lost its data must not be treated as new. One of three nodes restarts empty
+/// while the others hold locks, and `init` runs again.
 #[test]
-fn an_empty_server_among_servers_that_hold_locks_has_to_be_confirmed() {
+fn empty_server_needs_confirmation_if_peers_hold_locks() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(bench.run(["init"]).code, 0);
-    // On each by itself, so that it is known who holds how many.
+    // Lock each server separately, so that its number of locks is known.
     let _one = bench.acquire(&["job", "--store", &urls[0], "--ttl", "1h"]);
     let _other = bench.acquire(&["job", "--store", &urls[1], "--ttl", "1h"]);
     let _third = bench.acquire(&["task", "--store", &urls[1], "--ttl", "1h"]);
     let ended = bench.run(["init"]);
-    assert_eq!(ended.code, 0, "without locks, but not blank: {ended:?}");
+    assert_eq!(ended.code, 0, "an initialised server needs no locks: {ended:?}");
     servers[2].kill();
     servers[2].restart();
     let ended = bench.run(["init"]);
@@ -114,7 +114,7 @@ fn an_empty_server_among_servers_that_hold_locks_has_to_be_confirmed() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_keeps_no_other_from_being_initialised() {
+fn unreachable_server_does_not_block_the_others() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));

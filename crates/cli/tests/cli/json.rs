@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::support::{Bench, LIMIT, finish, objects};
 
-/// The fields in order, for one kind of line.
+/// Asserts that `object` has exactly the documented fields. `token` names its token field.
 #[track_caller]
 fn assert_fields(object: &Value, token: &str) {
     let mut expected = vec![
@@ -76,7 +76,7 @@ fn acquire_prints_the_token_and_show_and_ls_its_hash() {
 }
 
 #[test]
-fn renew_and_release_print_what_they_know() {
+fn renew_and_release_print_the_lease() {
     let bench = Bench::new();
     let token = bench.acquire(&["job"]);
     let hash = bench.run(["show", "job", "--json"]).objects()[0]["token_hash"].clone();
@@ -96,7 +96,7 @@ fn renew_and_release_print_what_they_know() {
 }
 
 #[test]
-fn a_free_lock_and_an_empty_list_are_valid_too() {
+fn free_lock_and_empty_list_are_valid() {
     let bench = Bench::new();
     let free = bench.run(["show", "job", "--json"]);
     assert_eq!(free.code, 1);
@@ -106,7 +106,7 @@ fn a_free_lock_and_an_empty_list_are_valid_too() {
 }
 
 #[test]
-fn each_name_is_a_line() {
+fn each_name_has_its_own_line() {
     let bench = Bench::new();
     let acquired = bench.run(["acquire", "b", "a", "--json"]);
     let lines = acquired.objects();
@@ -118,7 +118,7 @@ fn each_name_is_a_line() {
 }
 
 #[test]
-fn run_prints_its_grant_on_standard_error_and_leaves_standard_output_alone() {
+fn run_prints_its_grant_on_stderr() {
     let bench = Bench::new();
     let ended = bench.run(["run", "job", "--json", "--", "echo", "mine"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "mine\n"));
@@ -128,7 +128,7 @@ fn run_prints_its_grant_on_standard_error_and_leaves_standard_output_alone() {
 }
 
 #[test]
-fn run_is_bound_to_the_process_that_show_names() {
+fn holder_pid_is_the_run_process() {
     let bench = Bench::new();
     let mut holder = bench.hold(&["job"]);
     let shown = bench.run(["show", "job", "--json"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{cont, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, LIMIT, finish, lived_on};
+use crate::support::{Bench, LIMIT, finish, last_seen_alive};
 
 /// Leaves 400 ms between KILL and the end of validity, which is enough on a busy machine.
 const LEASE: Duration = Duration::from_secs(20);
@@ -82,6 +82,6 @@ fn assert_dies_within_the_lease(group: u32) {
     let start = Instant::now();
     // Polling reads the whole process table, so skip the time in which nothing is due.
     thread::sleep(LEASE * 9 / 10);
-    let lived = lived_on(group, start);
+    let lived = last_seen_alive(group, start);
     assert!(lived < LEASE, "still alive after {lived:?}");
 }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, group_members, send};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Bench, LIMIT, finish, lived_on, wait_for_stderr};
+use crate::support::{Bench, LIMIT, finish, last_seen_alive, wait_for_stderr};
 
-/// A command that notes TERM and ends by itself.
-const POLITE: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
+/// A command that logs TERM and exits.
+const EXITS_ON_TERM: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
                       while :; do sleep 0.01; done";
-/// A command that does not listen, with a child that does not either.
-const STUBBORN: &str = "trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & \
+/// A command and a child that both ignore TERM.
+const IGNORES_TERM: &str = "trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & \
                         echo $$ > pid; echo inside; while :; do sleep 1; done";
 
 fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
@@ -26,9 +26,9 @@ fn pid(bench: &Bench) -> u32 {
 }
 
 #[test]
-fn a_lock_taken_away_stops_the_command_with_79() {
+fn force_release_stops_the_command_with_79() {
     let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "1s"], POLITE);
+    let mut run = start(&bench, &["--ttl", "1s"], EXITS_ON_TERM);
     assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
@@ -47,7 +47,7 @@ fn self_releasing_script(code: u8) -> String {
 }
 
 #[test]
-fn a_command_that_gives_its_lock_back_goes_on_without_it() {
+fn command_continues_after_releasing_its_own_lock() {
     let server = RedisServer::start();
     for (bench, flag) in
         [(Bench::new(), "term"), (Bench::on(&server), "term"), (Bench::on(&server), "ignore")]
@@ -56,7 +56,7 @@ fn a_command_that_gives_its_lock_back_goes_on_without_it() {
             let flags = ["--export-token", "--ttl", "1s", "--on-lost", flag];
             let mut run = start(&bench, &flags, &self_releasing_script(code));
             wait_for_stderr(&mut run, "and continues without it");
-            // Its end would have come with that of the lease, which is past before the next is through.
+            // The next run outlasts the first lease, so a pending kill would have happened by then.
             let next = ["run", "job", "--ttl", "1s", "--", "sleep", "1.2"];
             assert_eq!(bench.run(next).code, 0);
             bench.release_holders();
@@ -68,16 +68,15 @@ fn a_command_that_gives_its_lock_back_goes_on_without_it() {
     }
 }
 
-/// Goal: only the store's own word that the token released the lock lets a command go on. Method: the
-/// command is told the token, and its lock ends in every other way; last in a format that remembers no
-/// tokens, where the command's own release can't be told from an eviction.
+/// A command continues only if the store confirms that its own token released the lock. The plain
+/// dialect keeps no tokens, so there a release is indistinguishable from an eviction.
 #[test]
-fn with_the_token_told_every_other_loss_stops_the_command() {
+fn other_losses_stop_a_command_with_an_exported_token() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let flags = ["--export-token", "--ttl", "1s"];
     for loss in ["force", "taken", "deleted"] {
-        let mut run = start(&bench, &flags, POLITE);
+        let mut run = start(&bench, &flags, EXITS_ON_TERM);
         match loss {
             "deleted" => {
                 server.cli(&["DEL", "fencelock:job"]);
@@ -99,9 +98,9 @@ fn with_the_token_told_every_other_loss_stops_the_command() {
 }
 
 #[test]
-fn what_does_not_listen_is_killed_with_everything_in_its_group() {
+fn group_ignoring_term_is_killed() {
     let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "1s", "--grace", "50ms"], STUBBORN);
+    let mut run = start(&bench, &["--ttl", "1s", "--grace", "50ms"], IGNORES_TERM);
     let group = pid(&bench);
     eventually(LIMIT, "two in the group", || group_members(group).len() >= 2);
     assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
@@ -111,10 +110,10 @@ fn what_does_not_listen_is_killed_with_everything_in_its_group() {
 }
 
 #[test]
-fn a_key_that_disappears_is_named_as_such() {
+fn deleted_key_is_reported() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
-    let mut run = start(&bench, &["--ttl", "1s"], POLITE);
+    let mut run = start(&bench, &["--ttl", "1s"], EXITS_ON_TERM);
     server.cli(&["DEL", "fencelock:job"]);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
@@ -124,7 +123,7 @@ fn a_key_that_disappears_is_named_as_such() {
 }
 
 #[test]
-fn ignored_a_loss_is_told_and_counts_only_when_the_command_succeeds() {
+fn ignored_loss_replaces_only_exit_code_0() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4), ("kill -KILL $$", 137)] {
         let bench = Bench::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
@@ -138,7 +137,7 @@ fn ignored_a_loss_is_told_and_counts_only_when_the_command_succeeds() {
 }
 
 #[test]
-fn a_command_that_ends_before_the_loss_is_noticed_gives_79_only_for_success() {
+fn loss_found_at_release_replaces_only_exit_code_0() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4)] {
         let bench = Bench::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
@@ -153,22 +152,22 @@ fn a_command_that_ends_before_the_loss_is_noticed_gives_79_only_for_success() {
 }
 
 #[test]
-fn on_linux_a_wrapper_that_is_killed_takes_its_command_along() {
+fn on_linux_killed_wrapper_kills_its_command() {
     let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "30s"], STUBBORN);
+    let mut run = start(&bench, &["--ttl", "30s"], IGNORES_TERM);
     let group = pid(&bench);
     let killed = Instant::now();
     run.signal(Signal::KILL);
-    let took = lived_on(group, killed);
+    let took = last_seen_alive(group, killed);
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Bound to processes that are gone, the lock of the embedded store is free long before its ttl.
+    // The lease is bound to the dead processes, so it ends long before its TTL.
     assert_eq!(bench.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
 }
 
 #[test]
-fn a_watchdog_that_is_killed_ends_the_command_with_70() {
+fn killed_watchdog_exits_70() {
     let bench = Bench::new();
-    let mut run = start(&bench, &[], STUBBORN);
+    let mut run = start(&bench, &[], IGNORES_TERM);
     let command = pid(&bench);
     let children =
         std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", run.pid())).unwrap();
@@ -184,7 +183,7 @@ fn a_watchdog_that_is_killed_ends_the_command_with_70() {
 }
 
 #[test]
-fn a_server_that_comes_back_with_its_records_loses_nothing() {
+fn restart_with_aof_keeps_the_lock() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let bench = Bench::on(&server);
     let mut run = bench.hold(&["job", "--ttl", "20s", "-v"]);
@@ -201,10 +200,10 @@ fn a_server_that_comes_back_with_its_records_loses_nothing() {
 }
 
 #[test]
-fn a_server_that_forgets_costs_the_holder_the_lock_and_the_next_token_is_larger() {
+fn empty_restart_loses_the_lock_and_tokens_increase() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
-    let script = format!("echo $FENCELOCK_FENCING_TOKEN > first; {POLITE}");
+    let script = format!("echo $FENCELOCK_FENCING_TOKEN > first; {EXITS_ON_TERM}");
     let mut run = start(&bench, &["--ttl", "2s"], &script);
     server.kill();
     server.restart();
@@ -217,18 +216,17 @@ fn a_server_that_forgets_costs_the_holder_the_lock_and_the_next_token_is_larger(
     assert!(second > first, "{second} {first}");
 }
 
-/// Goal: a reader of standard error that has stopped reading costs the command nothing but
-/// messages. Method: the command fills the pipe; renewals, which are told with `-v`, go on for
-/// several ttls. The thread that would block is the one that moves the watchdog's deadline on.
+/// The command fills the standard error pipe while `-v` logs renewals for several TTLs. A blocked
+/// write would stall the thread that extends the watchdog's deadline.
 #[test]
-fn a_standard_error_that_nobody_reads_does_not_stop_the_command() {
+fn blocked_stderr_does_not_stop_the_command() {
     let bench = Bench::new();
     let script = "head -c 1000000 /dev/zero >&2 & sleep 3; kill $!; exit 5";
     let words = ["run", "job", "-v", "--ttl", "1s", "--", "sh", "-c", script];
     let mut command = bench.command(words);
     command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::piped());
     let mut run = command.spawn().unwrap();
-    // Not read until it has ended.
+    // The pipe is never read.
     let status = run.wait().unwrap();
     assert_eq!(status.code(), Some(5));
 }

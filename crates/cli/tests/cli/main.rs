@@ -1,6 +1,6 @@
 //! Tests the program end to end on real stores. Each test has its own home directory.
 #![cfg(target_os = "linux")]
-#![allow(clippy::unwrap_used)] // A test has nothing better to do.
+#![allow(clippy::unwrap_used)] // Tests report failures by panicking.
 
 mod acl;
 mod advice;

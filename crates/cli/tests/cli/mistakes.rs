@@ -5,7 +5,7 @@ use fencelock_testkit::RedisServer;
 use crate::support::Bench;
 
 #[test]
-fn a_store_url_as_a_lock_name_warns_and_its_password_is_not_printed() {
+fn url_as_lock_name_warns_without_its_password() {
     let (bench, url) = (Bench::new(), "redis://:sekret@b.invalid");
     for words in [
         &["acquire", "job", url, "--ttl=1h"][..],

@@ -293,7 +293,7 @@ fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
 }
 
 #[test]
-fn acquire_waits_again_if_its_grant_vanishes_before_the_token_is_printed() {
+fn acquire_waits_again_after_an_unconfirmed_grant() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());

@@ -11,7 +11,7 @@ fn server() -> RedisServer {
 }
 
 #[test]
-fn the_command_sees_the_store_without_its_password() {
+fn exported_store_omits_the_password() {
     let server = server();
     let script = "env; cat /proc/$$/cmdline | tr '\\0' ' '; cat /proc/$PPID/environ | tr '\\0' '\\n' > outer";
     for (url, shown) in [
@@ -39,7 +39,7 @@ fn a_variable_with_a_password_is_not_inherited() {
 }
 
 #[test]
-fn a_password_file_works_also_for_a_nested_call() {
+fn nested_call_uses_the_password_file() {
     let server = server();
     let bench = Bench::new().set("FENCELOCK_STORE", &format!("redis://{}/0", server.addr()));
     let file = bench.write("password", &format!("{SECRET}\n"));
@@ -50,11 +50,11 @@ fn a_password_file_works_also_for_a_nested_call() {
     let bench = bench.set("FENCELOCK_STORE_PASSWORD_FILE", file);
     let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
     let ended = bench.run(["run", "job", "--", "sh", "-c", &nested]);
-    assert_eq!(ended.code, 75, "the nested call is let in and finds it busy: {ended:?}");
+    assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 }
 
 #[test]
-fn blank_lines_in_a_password_file_do_not_count() {
+fn blank_lines_in_the_file_are_ignored() {
     let server = server();
     let url = format!("redis://{}/0", server.addr());
     let bench = Bench::new().set("FENCELOCK_STORE", &url);
@@ -66,7 +66,7 @@ fn blank_lines_in_a_password_file_do_not_count() {
 }
 
 #[test]
-fn a_password_file_that_can_not_be_used_exits_78() {
+fn unusable_file_exits_78() {
     let bench = Bench::new();
     bench.write("empty", "\n \n\n");
     for file in ["nothing", "empty", "."] {
@@ -79,7 +79,7 @@ fn a_password_file_that_can_not_be_used_exits_78() {
 }
 
 #[test]
-fn no_message_about_a_broken_url_repeats_its_password() {
+fn invalid_url_errors_omit_the_password() {
     let bench = Bench::new();
     for url in [
         format!("redis://:{SECRET}@h:port/0"),
@@ -124,7 +124,7 @@ fn verbose_and_json_output_omit_an_invalid_url() {
 }
 
 #[test]
-fn a_wrong_password_is_not_repeated_either() {
+fn wrong_password_is_not_printed() {
     let server = server();
     for url in
         [server.url_as("default", "wr0ng-pass"), format!("redis://:wr0ng-pass@{}", server.addr())]
@@ -135,9 +135,9 @@ fn a_wrong_password_is_not_repeated_either() {
     }
 }
 
-/// A password without its colon is a user by the syntax of URLs, and users are shown.
+/// Without its colon, a password parses as a user name, which messages normally show.
 #[test]
-fn a_password_that_lost_its_colon_is_not_shown_as_the_user() {
+fn password_without_a_colon_is_not_printed() {
     let (closed, open) = (server(), RedisServer::start());
     let url = |server: &RedisServer| format!("redis://{SECRET}@{}/0", server.addr());
     for words in [&["run", "x", "--", "true"][..], &["acquire", "x"], &["show", "x"], &["init"]] {

@@ -6,7 +6,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::support::{Bench, Finished, finish, wait_for_stderr};
 
-/// Servers that count from the start.
+/// Starts initialised servers, which can vote immediately.
 fn servers(count: usize) -> Vec<RedisServer> {
     let servers: Vec<RedisServer> = (0..count).map(|_| RedisServer::start()).collect();
     let ended = bench(&servers).run(["init", "-q"]);
@@ -18,13 +18,13 @@ fn urls(servers: &[RedisServer]) -> Vec<String> {
     servers.iter().map(RedisServer::url).collect()
 }
 
-/// A home whose store is the quorum of these.
+/// Returns a fixture whose store is a quorum of `servers`.
 fn bench(servers: &[RedisServer]) -> Bench {
     Bench::new().set("FENCELOCK_STORE", &urls(servers).join(" "))
 }
 
-/// Longer than any call may take that finds no quorum: two seconds for a store that was never
-/// reached, and room on a busy machine.
+/// The time limit for a call that finds no quorum: the two-second connect timeout, plus a margin
+/// for a busy machine.
 const BOUND: Duration = Duration::from_secs(10);
 
 #[track_caller]
@@ -36,7 +36,7 @@ fn bounded(bench: &Bench, words: &[&str]) -> Finished {
 }
 
 #[test]
-fn every_command_works_on_a_quorum_with_one_of_three_dead() {
+fn commands_work_with_one_of_three_down() {
     let servers = servers(3);
     let bench = bench(&servers);
     servers[1].kill();
@@ -71,7 +71,7 @@ fn every_command_works_on_a_quorum_with_one_of_three_dead() {
 }
 
 #[test]
-fn the_command_is_told_all_stores_and_a_growing_fencing_token() {
+fn command_receives_all_stores_and_increasing_tokens() {
     let servers = servers(3);
     let bench = bench(&servers);
     let script = "echo $FENCELOCK_FENCING_TOKEN; echo $FENCELOCK_STORE";
@@ -90,11 +90,11 @@ fn the_command_is_told_all_stores_and_a_growing_fencing_token() {
         &[("FENCELOCK_STORE", &urls(&servers).join(" "))],
         &["run", "job", "--", "sh", "-c", &nested],
     );
-    assert_eq!(ended.code, 75, "the nested call asks the same quorum: {ended:?}");
+    assert_eq!(ended.code, 75, "the nested call uses the same quorum: {ended:?}");
 }
 
 #[test]
-fn three_of_five_dead_exit_69_in_bounded_time_with_what_each_said() {
+fn majority_down_exits_69_and_names_each_node() {
     let servers = servers(5);
     let bench = bench(&servers);
     let token = bench.acquire(&["held", "--ttl", "1m"]);
@@ -115,7 +115,7 @@ fn three_of_five_dead_exit_69_in_bounded_time_with_what_each_said() {
         let ended = bounded(&bench, words);
         ended.assert_refused(69, &[]);
         if ["renew", "release"].contains(&words[0]) {
-            assert!(!ended.stderr.contains("granted"), "nothing was: {ended:?}");
+            assert!(!ended.stderr.contains("granted"), "nothing was granted: {ended:?}");
         }
         for server in &servers[..3] {
             assert!(ended.stderr.contains(&server.addr()), "{words:?}: {ended:?}");
@@ -123,10 +123,10 @@ fn three_of_five_dead_exit_69_in_bounded_time_with_what_each_said() {
     }
 }
 
-/// Goal: who waits for a quorum that can't grant yet is told why, once, though the sentence counts down.
-/// Method: two of three servers forget, and the waiter runs as soon as somebody says that they are new.
+/// Two of three servers restart empty. The waiter reports the quarantine once, although its
+/// remaining time changes, and acquires the lock after `init`.
 #[test]
-fn a_majority_that_restarted_is_told_to_who_waits() {
+fn waiter_reports_a_restarted_majority_once() {
     let servers = servers(3);
     let bench = bench(&servers);
     for server in &servers[..2] {
@@ -135,7 +135,7 @@ fn a_majority_that_restarted_is_told_to_who_waits() {
     }
     let mut waiter = bench.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "still waiting: lock `job`: ");
-    // Long enough for other numbers, and for other words of the node that is well.
+    // Wait long enough for the remaining time and the healthy node's reply to change.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(3) {
         assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 69);
@@ -153,7 +153,7 @@ fn a_majority_that_restarted_is_told_to_who_waits() {
 }
 
 #[test]
-fn a_minority_that_is_killed_while_the_command_runs_does_not_stop_it() {
+fn minority_failure_does_not_stop_the_command() {
     let servers = servers(5);
     let bench = bench(&servers);
     let mut holder = bench.hold(&["job", "--ttl", "2s"]);
@@ -167,7 +167,7 @@ fn a_minority_that_is_killed_while_the_command_runs_does_not_stop_it() {
 }
 
 #[test]
-fn a_majority_that_is_killed_while_the_command_runs_stops_it_in_time() {
+fn majority_failure_stops_the_command() {
     let servers = servers(3);
     let bench = bench(&servers);
     let mut holder = bench.hold(&["job", "--ttl", "1s"]);
@@ -178,7 +178,7 @@ fn a_majority_that_is_killed_while_the_command_runs_stops_it_in_time() {
 }
 
 #[test]
-fn whoever_waits_gets_the_lock_after_its_release() {
+fn waiter_acquires_after_release() {
     let servers = servers(3);
     let bench = bench(&servers);
     let mut holder = bench.hold(&["job"]);
@@ -206,7 +206,7 @@ fn flags_variables_and_files_name_several_stores() {
     busy(&bench, &[]);
     bench.write("fencelock.toml", &format!("store = {:?}\n", urls.join(" ")));
     busy(&bench, &[]);
-    // Those of two places are never put together.
+    // Stores from different sources are never combined.
     let one = bench.run(["show", "job", "--store", &urls[0], "--json"]).objects();
     assert_eq!(one.len(), 1, "{one:?}");
     let ended = bench.run(["release", "job", "--token", &token]);
@@ -218,7 +218,7 @@ fn flags_variables_and_files_name_several_stores() {
 }
 
 #[test]
-fn what_is_no_quorum_is_refused_before_anything_is_sent() {
+fn invalid_quorum_is_refused_before_connecting() {
     let bench = Bench::new();
     for (stores, parts) in [
         (&["redis://a", "redis://a"][..], &["twice"][..]),
@@ -239,7 +239,7 @@ fn what_is_no_quorum_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn each_store_has_its_own_password_or_all_have_one() {
+fn password_file_has_one_line_or_one_per_store() {
     let passwords = ["p/w@0", "p w:1", "p%2"];
     let start =
         |password: &str| RedisServer::builder().password(&format!("\"{password}\"")).start();
@@ -257,15 +257,15 @@ fn each_store_has_its_own_password_or_all_have_one() {
     }
     let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
     let ended = bench.run(["run", "job", "--", "sh", "-c", &nested]);
-    assert_eq!(ended.code, 75, "the nested call is let in and finds it busy: {ended:?}");
+    assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 
     for text in ["a\nb\n", "a\nb\nc\nd\n"] {
         bench.write("each", text);
         bench.run(["ls"]).assert_refused(78, &["FENCELOCK_STORE_PASSWORD_FILE", "3 stores"]);
     }
     bench.write("each", "wrong\n");
-    assert_eq!(bench.run(["ls"]).code, 77, "none of them lets it in");
-    // The same for all, where a URL has none of its own.
+    assert_eq!(bench.run(["ls"]).code, 77, "every node denies access");
+    // A single password applies to every URL that has none.
     let same: Vec<RedisServer> = (0..3).map(|_| start("shared")).collect();
     let mut urls: Vec<String> =
         same.iter().map(|server| format!("redis://{}/0", server.addr())).collect();
@@ -277,9 +277,9 @@ fn each_store_has_its_own_password_or_all_have_one() {
     assert_eq!(bench.run_with(&variables, &["run", "job", "--", "true"]).code, 0);
 }
 
-/// A `--min-hold` of two minutes was accepted, and the lock was free after thirty seconds.
+/// A quorum cannot honour a TTL or `--min-hold` above its maximum TTL.
 #[test]
-fn what_is_longer_than_any_lock_on_a_quorum_is_refused_before_anything_is_sent() {
+fn duration_above_max_ttl_is_refused_before_connecting() {
     let bench = Bench::new().set("FENCELOCK_STORE", "redis://a redis://b redis://c");
     let token = "00000000000000000000000000000000";
     for words in [
@@ -299,7 +299,7 @@ fn what_is_longer_than_any_lock_on_a_quorum_is_refused_before_anything_is_sent()
 }
 
 #[test]
-fn without_a_majority_each_server_is_named_once_and_no_secret() {
+fn error_names_each_node_once_without_passwords() {
     let open = RedisServer::start();
     let closed = RedisServer::builder().password("s3cret-one").start();
     let gone = RedisServer::start();
@@ -322,7 +322,7 @@ fn without_a_majority_each_server_is_named_once_and_no_secret() {
 }
 
 #[test]
-fn a_longer_maximum_ttl_is_opt_in_and_must_match_what_init_recorded() {
+fn longer_max_ttl_must_match_init() {
     let servers = servers(3);
     let bench = bench(&servers);
     let long = ["acquire", "job", "--ttl", "30m", "--wait", "20s", "--max-ttl", "1h"];
@@ -356,32 +356,33 @@ fn a_longer_maximum_ttl_is_opt_in_and_must_match_what_init_recorded() {
 }
 
 #[test]
-fn a_quorum_of_new_servers_names_the_way_out() {
+fn uninitialised_quorum_suggests_init() {
     let young: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let bench = bench(&young);
-    // Not `-n`: on a starved machine one try is over before it has three connections.
+    // Avoid `-n`: on a busy machine, one attempt can end before all three nodes are connected.
     for words in
         [&["acquire", "job", "--wait", "2s"][..], &["run", "job", "--wait", "2s", "--", "true"]]
     {
         let ended = bounded(&bench, words);
         ended.assert_refused(69, &["restarted", "`fencelock init"]);
-        // Once, and never for one of them alone: what it forgot only the others know.
+        // The advice appears once and covers all nodes, because only its peers know what a node
+        // lost.
         assert_eq!(ended.stderr.matches("`fencelock init").count(), 1, "{ended:?}");
         let stores = ended.stderr.matches(" --store ").count();
         assert!([0, young.len()].contains(&stores), "{ended:?}");
     }
     let ended = bounded(&bench, &["acquire", "job", "--wait", "2s", "--key-prefix", "app:"]);
     ended.assert_refused(69, &["`fencelock init", " --key-prefix app:`"]);
-    assert_eq!(bench.run(["show", "job"]).code, 1, "looking is free");
+    assert_eq!(bench.run(["show", "job"]).code, 1, "inspection needs no initialisation");
     let ended = bench.run(["init"]);
     assert_eq!((ended.code, ended.stdout.lines().count()), (0, 3), "{ended:?}");
     assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
 }
 
-/// Goal: a server that forgot its lock must not vote for the next holder. Method: of three, the one
-/// that knows the lock only by itself is away, and one restarts empty; the third has it.
+/// The lock is granted while one of three nodes is down. That node and one of the others then
+/// restart empty, so only one node still has the lock.
 #[test]
-fn a_server_that_restarted_empty_does_not_vote_for_somebody_else() {
+fn node_restarted_empty_does_not_vote() {
     let servers = servers(3);
     let bench = bench(&servers);
     servers[2].kill();
@@ -389,7 +390,7 @@ fn a_server_that_restarted_empty_does_not_vote_for_somebody_else() {
     servers[0].kill();
     servers[0].restart();
     servers[2].restart();
-    // Two servers are free of the lock, a majority: only that they are young keeps it exclusive.
+    // A majority has no record of the lock, so only the restart guard preserves exclusion.
     let ended = bench.run(["run", "job", "-n", "--", "true"]);
     assert!(ended.code == 75 || ended.code == 69, "{ended:?}");
     let renewed = bench.run(["renew", "job", "--token", &token]);

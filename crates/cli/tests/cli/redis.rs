@@ -7,7 +7,7 @@ use fencelock_testkit::{Process, RedisServer};
 use crate::support::{Bench, finish};
 
 #[test]
-fn a_name_in_two_dialects_is_two_locks_and_show_lists_both() {
+fn show_lists_a_name_in_both_dialects() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let _native = bench.acquire(&["job"]);
@@ -24,7 +24,7 @@ fn a_name_in_two_dialects_is_two_locks_and_show_lists_both() {
 }
 
 #[test]
-fn a_key_prefix_makes_other_locks_in_each_dialect() {
+fn key_prefix_selects_a_different_lock() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     bench.acquire(&["job"]);
@@ -52,9 +52,9 @@ fn a_key_prefix_makes_other_locks_in_each_dialect() {
     assert_eq!(variable.run(["run", "job", "-n", "--", "true"]).code, 75);
 }
 
-/// With a colon too many the key was `orders::42`, which excludes no Spring application.
+/// A trailing colon would give the key `orders::42`, which excludes no Spring application.
 #[test]
-fn the_registry_key_of_spring_has_no_colon() {
+fn spring_prefix_with_a_colon_is_refused() {
     let server = RedisServer::start();
     let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "spring");
     server.cli(&["SET", "orders:42", "9d6c1ee2-3ba1-4c4a-93c1-25e6ba9c1a3e", "PX", "600000"]);
@@ -63,9 +63,9 @@ fn the_registry_key_of_spring_has_no_colon() {
     assert_eq!(bench.run(["run", "42", "-n", "--key-prefix", "orders", "--", "true"]).code, 75);
 }
 
-/// That a lock is free reads like "nobody does it", also where another store was asked by mistake.
+/// Naming the store lets users notice that they queried the wrong one.
 #[test]
-fn what_is_free_is_said_with_the_place_that_was_asked() {
+fn free_lock_message_names_the_store() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let flags = ["--dialect", "plain", "--key-prefix", "app:"];
@@ -88,7 +88,7 @@ fn what_is_free_is_said_with_the_place_that_was_asked() {
 }
 
 #[test]
-fn the_keys_of_the_native_dialect_are_no_locks_of_the_plain_one() {
+fn plain_listing_omits_native_keys() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     assert_eq!(bench.run(["init"]).code, 0);
@@ -112,7 +112,7 @@ fn the_plain_dialect_has_no_fencing_token_and_no_metadata() {
 }
 
 #[test]
-fn a_holder_of_another_library_is_waited_for_and_left_alone() {
+fn foreign_holder_is_respected() {
     let server = RedisServer::start();
     let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
     server.cli(&["SET", "job", "theirs", "NX", "PX", "60000"]);
@@ -152,18 +152,18 @@ fn a_foreign_value_is_reported_and_never_changed() {
     }
 }
 
-/// What other libraries leave at a key of their own, seen from the native dialect and the plain one.
+/// Inspects other libraries' keys in the native and plain dialects.
 #[test]
-fn what_is_said_of_the_locks_of_other_libraries_is_true() {
+fn other_libraries_locks_are_described_accurately() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
-    // A Redisson lock is a hash, one of ShedLock a string.
+    // A Redisson lock is a hash, and a ShedLock lock is a string.
     server.cli(&["HSET", "reports", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"]);
     server.cli(&["SET", "shed", "ADDED:2026-12-01T00:00:00.000Z@host", "PX", "600000"]);
     let shown = bench.run(["show", "shed"]);
     assert_eq!(shown.code, 0, "{shown:?}");
     assert!(shown.stdout.contains("unknown holder") && shown.stdout.contains("plain"), "{shown:?}");
-    // That it is free in the one dialect must not be taken for free in the other.
+    // A name that is free in one dialect may be held in the other.
     let forced = ["release", "shed", "--force", "--yes"];
     bench.run(forced).assert_refused(64, &["held in the plain dialect", "--dialect plain"]);
     bench.run(["revoke", "shed"]).assert_refused(64, &["plain dialect"]);
@@ -186,7 +186,7 @@ fn what_is_said_of_the_locks_of_other_libraries_is_true() {
 }
 
 #[test]
-fn a_string_without_an_end_is_a_holder_for_ever_in_the_plain_dialect() {
+fn plain_key_without_ttl_never_expires() {
     let server = RedisServer::start();
     let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
     server.cli(&["SET", "job", "for ever"]);
@@ -201,7 +201,7 @@ fn a_string_without_an_end_is_a_holder_for_ever_in_the_plain_dialect() {
 }
 
 #[test]
-fn a_counter_under_one_lock_is_exact() {
+fn counter_loses_no_updates() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     bench.write("count", "0");
@@ -226,7 +226,7 @@ fn a_counter_under_one_lock_is_exact() {
 }
 
 #[test]
-fn a_socket_and_a_database_of_the_url_are_used() {
+fn url_selects_socket_and_database() {
     let server = RedisServer::start();
     let bench = Bench::new();
     let _token = bench.acquire(&["job", "--store", &server.unix_url()]);
@@ -236,7 +236,7 @@ fn a_socket_and_a_database_of_the_url_are_used() {
 }
 
 #[test]
-fn distributed_is_content_with_a_server() {
+fn distributed_accepts_a_server() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     assert_eq!(bench.run(["run", "job", "--distributed", "--", "true"]).code, 0);
@@ -252,7 +252,7 @@ fn the_command_inherits_no_connection() {
 }
 
 #[test]
-fn a_lock_is_waited_for_across_a_restart_of_the_server() {
+fn waiter_survives_a_restart() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let _token = bench.acquire(&["job", "--ttl", "1m"]);
@@ -264,10 +264,10 @@ fn a_lock_is_waited_for_across_a_restart_of_the_server() {
     assert_eq!(finish(&mut waiter).code, 0);
 }
 
-/// Goal: after the command nobody waits longer than a release is tried, two seconds. Method: the
-/// server is frozen by the command itself, which writes down when it ended.
+/// A release is attempted for at most two seconds. The command freezes the server and records its
+/// own exit time.
 #[test]
-fn a_server_that_falls_silent_delays_the_end_by_no_more_than_one_release() {
+fn frozen_server_delays_exit_by_one_release_timeout() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     let script = format!("kill -STOP {}; date +%s%3N > ended; exit 3", server.pid());
@@ -278,12 +278,12 @@ fn a_server_that_falls_silent_delays_the_end_by_no_more_than_one_release() {
     ended.assert_one_line(&["`job`", "did not reply", &server.addr()]);
     let since: u64 = bench.read("ended").trim().parse().unwrap();
     let took = now.saturating_sub(Duration::from_millis(since));
-    // Twice two seconds it was when closing waited for the same server once more.
+    // A second timeout while closing the client would make this four seconds.
     assert!(took < Duration::from_millis(3_500), "{took:?}");
 }
 
 #[test]
-fn an_evicting_server_draws_one_warning_unless_quiet() {
+fn eviction_policy_warns_once_unless_quiet() {
     let server = RedisServer::start();
     server.cli(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "volatile-lru"]);
     let bench = Bench::on(&server);

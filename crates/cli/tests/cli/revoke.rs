@@ -6,11 +6,11 @@ use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
-/// A command that notes each TERM and ends by itself some time after the first.
-const POLITE: &str = "trap 'echo term >> log; sleep 0.3; exit 7' TERM; echo inside; \
+/// A command that logs each TERM and exits shortly after the first.
+const EXITS_ON_TERM: &str = "trap 'echo term >> log; sleep 0.3; exit 7' TERM; echo inside; \
                       while :; do sleep 0.01; done";
-/// A command that notes each TERM and goes on until the file `go` appears.
-const STUBBORN: &str = "trap 'echo term >> log' TERM; echo inside; \
+/// A command that logs each TERM and runs until the file `go` appears.
+const IGNORES_TERM: &str = "trap 'echo term >> log' TERM; echo inside; \
                         while [ ! -e go ]; do sleep 0.01; done; exit 5";
 
 /// Homes with each store that can do it and that two processes share.
@@ -28,10 +28,10 @@ fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
 }
 
 #[test]
-fn a_revoked_command_gets_one_term_and_its_own_code_counts() {
+fn command_gets_one_term_and_keeps_its_exit_code() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut run = start(&bench, &[], POLITE);
+        let mut run = start(&bench, &[], EXITS_ON_TERM);
         let revoked = bench.run(["revoke", "job"]);
         assert_eq!((revoked.code, revoked.stderr.as_str()), (0, ""), "{revoked:?}");
         assert!(revoked.stdout.starts_with("asked process "), "{revoked:?}");
@@ -39,12 +39,12 @@ fn a_revoked_command_gets_one_term_and_its_own_code_counts() {
         assert_eq!(ended.code, 7, "{ended:?}");
         ended.assert_one_own_line(&["lock `job`", "was revoked", "TERM"]);
         assert_eq!(bench.read("log"), "term\n");
-        assert_eq!(bench.run(["show", "job"]).code, 1, "it was given back");
+        assert_eq!(bench.run(["show", "job"]).code, 1, "the lock was released");
     }
 }
 
 #[test]
-fn a_command_that_term_ends_gives_143() {
+fn command_killed_by_term_exits_143() {
     let (_server, benches) = benches();
     for bench in benches {
         let mut run = start(&bench, &[], "echo inside; exec sleep 60");
@@ -56,15 +56,15 @@ fn a_command_that_term_ends_gives_143() {
 }
 
 #[test]
-fn without_kill_a_command_may_take_its_time_and_is_told_once() {
+fn without_kill_the_command_gets_only_one_term() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut run = start(&bench, &["--grace", "50ms"], STUBBORN);
+        let mut run = start(&bench, &["--grace", "50ms"], IGNORES_TERM);
         let started = Instant::now();
         let revoked = bench.run(["revoke", "job", "--wait", "3s"]);
         assert!(started.elapsed() >= Duration::from_secs(3), "{:?}", started.elapsed());
         revoked.assert_refused(75, &["lock `job`", "still held by process", "3s"]);
-        // Told by a message and by several renewals, and asked for once more: still one TERM.
+        // A notification, several renewals and a second revoke still cause only one TERM.
         assert_eq!(bench.run(["revoke", "job"]).code, 0);
         let shown = bench.run(["show", "job", "--json"]);
         assert_eq!(shown.objects()[0]["revoked"], true);
@@ -75,16 +75,16 @@ fn without_kill_a_command_may_take_its_time_and_is_told_once() {
         assert_eq!(finish(&mut run).code, 5);
         let mut next = bench.hold(&["job"]);
         let shown = bench.run(["show", "job", "--json"]);
-        assert_eq!(shown.objects()[0]["revoked"], false, "the next holder was not asked");
+        assert_eq!(shown.objects()[0]["revoked"], false, "the next holder is not revoked");
         assert_eq!(finish(&mut next).code, 0);
     }
 }
 
 #[test]
-fn with_kill_a_command_that_goes_on_is_killed_after_the_grace() {
+fn kill_applies_after_the_grace_period() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut run = start(&bench, &["--grace", "200ms", "--kill"], STUBBORN);
+        let mut run = start(&bench, &["--grace", "200ms", "--kill"], IGNORES_TERM);
         let revoked = bench.run(["revoke", "job", "--wait", "20s"]);
         assert_eq!(revoked.code, 0, "{revoked:?}");
         let ended = finish(&mut run);
@@ -95,10 +95,10 @@ fn with_kill_a_command_that_goes_on_is_killed_after_the_grace() {
 }
 
 #[test]
-fn a_loss_after_a_revoke_is_still_a_loss() {
+fn later_loss_exits_79() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut run = start(&bench, &["--grace", "100ms"], STUBBORN);
+        let mut run = start(&bench, &["--grace", "100ms"], IGNORES_TERM);
         assert_eq!(bench.run(["revoke", "job"]).code, 0);
         wait_for_stderr(&mut run, "was revoked");
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
@@ -108,7 +108,7 @@ fn a_loss_after_a_revoke_is_still_a_loss() {
 }
 
 #[test]
-fn a_free_lock_needs_no_asking() {
+fn free_lock_succeeds() {
     let (_server, benches) = benches();
     for bench in benches {
         for flags in [&[][..], &["--wait", "10s"]] {
@@ -122,7 +122,7 @@ fn a_free_lock_needs_no_asking() {
 }
 
 #[test]
-fn a_lock_that_nobody_renews_can_not_be_asked_back() {
+fn unattended_lock_is_refused() {
     let (_server, benches) = benches();
     for bench in benches {
         let token = bench.acquire(&["job", "--ttl", "60s"]);
@@ -130,7 +130,7 @@ fn a_lock_that_nobody_renews_can_not_be_asked_back() {
         let parts = ["lock `job`", "can't revoke", "no running process", "release"];
         bench.run(["revoke", "job"]).assert_refused(64, &parts);
         bench.run(["revoke", "job", "--wait", "1s"]).assert_refused(64, &parts);
-        // A renewal by hand does not make it a lease that hears.
+        // A manual renewal leaves the lease unattended.
         assert_eq!(bench.run(["renew", "job", "--token", &token]).code, 0);
         bench.run(["revoke", "job"]).assert_refused(64, &parts);
         assert_eq!(bench.run(["run", "left", "--min-hold", "60s", "--", "true"]).code, 0);
@@ -140,7 +140,7 @@ fn a_lock_that_nobody_renews_can_not_be_asked_back() {
 }
 
 #[test]
-fn foreign_values_and_other_dialects_can_not_be_asked() {
+fn foreign_values_and_other_dialects_are_refused() {
     let server = RedisServer::start();
     let bench = Bench::on(&server);
     server.cli(&["RPUSH", "fencelock:odd", "x"]);
@@ -155,10 +155,10 @@ fn foreign_values_and_other_dialects_can_not_be_asked() {
 }
 
 #[test]
-fn the_waiting_are_counted() {
+fn waiters_are_counted() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut run = start(&bench, &[], POLITE);
+        let mut run = start(&bench, &[], EXITS_ON_TERM);
         assert_eq!(bench.run(["show", "job", "--json"]).objects()[0]["queue"], 0);
         let mut waiter = bench.start(["run", "job", "--", "true"]);
         wait_for_stderr(&mut waiter, "waiting for lock `job`");
@@ -176,7 +176,7 @@ fn the_waiting_are_counted() {
 }
 
 #[test]
-fn what_is_asked_is_checked_before_anybody_is() {
+fn invalid_arguments_are_refused() {
     let bench = Bench::new();
     bench.run(["revoke"]).assert_refused(64, &["NAME"]);
     bench.run(["revoke", "a", "b"]).assert_refused(64, &["b"]);

@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::support::{Bench, Finished};
 
-/// What the command of a busy lock exits with tells which conflict code was in force.
+/// Returns the exit code for a busy lock, which shows the conflict code in effect.
 #[track_caller]
 fn conflict_code(bench: &Bench, variables: &[(&str, &str)], flags: &[&str]) -> i32 {
     let words = [&["run", "x", "-n"], flags, &["--", "true"]].concat();
@@ -13,7 +13,7 @@ fn conflict_code(bench: &Bench, variables: &[(&str, &str)], flags: &[&str]) -> i
 }
 
 #[test]
-fn stores_with_commas_between_them_are_refused_with_the_way_out() {
+fn comma_separated_stores_are_refused_with_a_hint() {
     let bench = Bench::new();
     for urls in ["redis://a,redis://:s3cret@b,redis://c", "redis://a, redis://b"] {
         let ended = bench.run_with(&[("FENCELOCK_STORE", urls)], &["run", "x", "--", "true"]);
@@ -24,7 +24,7 @@ fn stores_with_commas_between_them_are_refused_with_the_way_out() {
 }
 
 #[test]
-fn a_store_that_nobody_else_sees_is_pointed_out() {
+fn memory_store_warns() {
     let bench = Bench::new();
     let ended = bench.run(["run", "x", "--store", "memory:", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -34,7 +34,7 @@ fn a_store_that_nobody_else_sees_is_pointed_out() {
 }
 
 #[test]
-fn the_nearest_place_wins() {
+fn highest_precedence_source_wins() {
     let bench = Bench::new();
     let _token = bench.acquire(&["x"]);
     assert_eq!(conflict_code(&bench, &[], &[]), 75);
@@ -64,7 +64,7 @@ fn wait_and_no_wait_are_one_setting() {
 }
 
 #[test]
-fn a_wrong_variable_exits_78_and_names_itself() {
+fn invalid_variable_exits_78() {
     for (variable, value) in [
         ("FENCELOCK_TTL", "5"),
         ("FENCELOCK_TTL", "0s"),
@@ -92,7 +92,7 @@ fn a_wrong_variable_exits_78_and_names_itself() {
 }
 
 #[test]
-fn a_ttl_of_the_environment_that_is_too_short_for_run_exits_78() {
+fn ttl_variable_too_short_for_run_exits_78() {
     let bench = Bench::new();
     let variables = [("FENCELOCK_TTL", "50ms")];
     bench.run_with(&variables, &["run", "x", "--", "true"]).assert_refused(78, &["FENCELOCK_TTL"]);
@@ -100,7 +100,7 @@ fn a_ttl_of_the_environment_that_is_too_short_for_run_exits_78() {
 }
 
 #[test]
-fn an_unknown_variable_warns_in_one_line_and_quiet_takes_it_away() {
+fn unknown_variable_warns_unless_quiet() {
     let bench = Bench::new();
     let variables = [("FENCELOCK_TLL", "1s"), ("FENCELOCK_STORES", "x")];
     let ended = bench.run_with(&variables, &["run", "x", "--", "true"]);
@@ -124,7 +124,7 @@ fn variables_that_run_sets_are_not_options() {
 }
 
 #[test]
-fn a_wrong_file_exits_78_and_names_the_line() {
+fn invalid_file_exits_78_and_names_the_line() {
     for (text, parts) in [
         ("\nstroe = \"redis://h\"\n", &["fencelock.toml:2", "`stroe`", "`store`"][..]),
         ("no_wait = true\n", &["fencelock.toml:1", "`no_wait`", "`no-wait`"]),
@@ -149,9 +149,9 @@ fn a_wrong_file_exits_78_and_names_the_line() {
     }
 }
 
-/// Both were read for ever: the pipe until somebody writes, the device until memory is full.
+/// Reading would block on the pipe, and exhaust memory on the device.
 #[test]
-fn a_file_without_an_end_exits_78() {
+fn device_or_pipe_as_file_exits_78() {
     let bench = Bench::new();
     let file = bench.write("fencelock.toml", "");
     fs::remove_file(&file).unwrap();
@@ -163,7 +163,7 @@ fn a_file_without_an_end_exits_78() {
     bench.run(["ls"]).assert_refused(78, &["fencelock.toml", "pipe"]);
 }
 
-/// In a folder that all may write to, somebody else's file would choose our store.
+/// In a world-writable directory, another user's file could select the store.
 #[test]
 #[ignore = "needs root"]
 fn a_file_of_another_user_exits_78_needs_root() {
@@ -176,7 +176,7 @@ fn a_file_of_another_user_exits_78_needs_root() {
 }
 
 #[test]
-fn a_wrong_user_file_is_named_with_its_path() {
+fn invalid_user_file_is_named_by_path() {
     let bench = Bench::new();
     fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
     fs::write(bench.user_file(), "tll = \"1s\"\n").unwrap();
@@ -185,14 +185,14 @@ fn a_wrong_user_file_is_named_with_its_path() {
 }
 
 #[test]
-fn a_value_that_is_hidden_by_a_flag_is_still_read() {
+fn overridden_value_is_still_validated() {
     let bench = Bench::new();
     let ended = bench.run_with(&[("FENCELOCK_TTL", "5")], &["acquire", "x", "--ttl", "5s"]);
     ended.assert_refused(78, &["FENCELOCK_TTL"]);
 }
 
 #[test]
-fn a_whole_file_is_taken() {
+fn file_settings_are_applied() {
     let bench = Bench::new();
     bench.write(
         "fencelock.toml",
@@ -216,7 +216,7 @@ fn without_a_home_there_is_no_default_store() {
 }
 
 #[test]
-fn the_default_store_is_below_the_home_for_its_owner_only() {
+fn default_store_is_private_and_under_home() {
     use std::os::unix::fs::PermissionsExt;
 
     let bench = Bench::new();
@@ -230,7 +230,7 @@ fn the_default_store_is_below_the_home_for_its_owner_only() {
 }
 
 #[test]
-fn what_only_the_store_can_find_wrong_is_blamed_on_the_place_it_stands_in() {
+fn store_error_exit_code_depends_on_the_source() {
     let bench = Bench::new();
     let path = "sqlite:/proc/locks.db";
     let ended = bench.run(["run", "x", "--store", path, "--", "true"]);
@@ -243,7 +243,7 @@ fn what_only_the_store_can_find_wrong_is_blamed_on_the_place_it_stands_in() {
 }
 
 #[test]
-fn a_host_without_a_store_refuses_to_lock_only_itself() {
+fn distributed_refuses_a_local_store() {
     let bench = Bench::new();
     let ended = bench.run(["run", "x", "--distributed", "--", "true"]);
     ended.assert_refused(64, &["--distributed", "FENCELOCK_STORE"]);

@@ -7,9 +7,9 @@ use fencelock_testkit::{Process, RedisServer, eventually};
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
 /// Prints whether there is a fencing token.
-const TELL: &str = "echo ${FENCELOCK_FENCING_TOKEN-unset}";
-/// Ends by TERM, which it notes.
-const POLITE: &str =
+const PRINT_FENCING_TOKEN: &str = "echo ${FENCELOCK_FENCING_TOKEN-unset}";
+/// A command that logs TERM and exits.
+const EXITS_ON_TERM: &str =
     "trap 'echo term >> log; exit 7' TERM; echo inside; while :; do sleep 0.01; done";
 
 /// Homes with each store in which several may hold a name, and what they need to live.
@@ -36,7 +36,7 @@ fn release_holders(bench: &Bench, holders: Vec<Process>) {
 }
 
 #[test]
-fn readers_hold_beside_each_other_and_a_writer_alone() {
+fn readers_share_and_writers_exclude() {
     let (_server, benches) = benches();
     for bench in benches {
         let readers = vec![bench.hold(&["job", "--shared"]), bench.hold(&["job", "--shared"])];
@@ -54,7 +54,7 @@ fn readers_hold_beside_each_other_and_a_writer_alone() {
 }
 
 #[test]
-fn a_reader_that_comes_while_a_writer_waits_is_behind_it() {
+fn reader_queues_behind_a_waiting_writer() {
     let (_server, benches) = benches();
     for bench in benches {
         let reader = bench.hold(&["job", "--shared"]);
@@ -72,14 +72,14 @@ fn a_reader_that_comes_while_a_writer_waits_is_behind_it() {
 }
 
 #[test]
-fn who_wants_many_permits_is_not_passed_by_those_who_want_few() {
+fn large_request_is_not_overtaken() {
     let (_server, benches) = benches();
     for bench in benches {
         let small = bench.hold(&["job", "--limit", "4"]);
         let mut large =
             bench.start(["run", "job", "--limit", "4", "--permits", "4", "--", "echo", "all"]);
         wait_for_stderr(&mut large, "waiting for lock `job`, position 1 of 1: held by process");
-        // Three permits are free, and wait with it.
+        // Three permits are free, but the earlier waiter has priority.
         let late = bench.run(["run", "job", "--limit", "4", "-n", "--", "true"]);
         late.assert_refused(75, &["`job` is busy", "(1 of 4 permits)"]);
         release_holders(&bench, vec![small]);
@@ -96,7 +96,7 @@ fn permits_are_counted() {
         let busy = bench.run(["run", "job", "--permits", "2", "--limit", "4", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "(3 of 4 permits)"]);
         assert_eq!(bench.run(["run", "job", "--limit", "4", "-n", "--", "true"]).code, 0);
-        // One name is one lock: a semaphore is not held alone at the same time.
+        // A name in use as a semaphore cannot be locked in another mode.
         for flags in [&[][..], &["--shared"]] {
             let ended = bench.run([&["run", "job"], flags, &["--", "true"]].concat());
             ended.assert_refused(75, &["`job` is in use as a semaphore"]);
@@ -107,7 +107,7 @@ fn permits_are_counted() {
 }
 
 #[test]
-fn another_limit_is_refused_with_both_until_the_lock_was_held_alone() {
+fn changing_the_limit_needs_an_exclusive_hold() {
     let (_server, benches) = benches();
     for bench in benches {
         assert_eq!(bench.run(["run", "job", "--limit", "4", "--", "true"]).code, 0);
@@ -119,7 +119,7 @@ fn another_limit_is_refused_with_both_until_the_lock_was_held_alone() {
         }
         let elsewhere = bench.run_with(&[("FENCELOCK_LIMIT", "3")], &["acquire", "job"]);
         elsewhere.assert_refused(78, &[&parts[..], &["FENCELOCK_LIMIT is 3"]].concat());
-        // The advice was the very command that had been refused.
+        // The suggested command must override the file, or it would be refused too.
         bench.write("fencelock.toml", "limit = 3\n");
         let call = ["run", "job", "-q", "--", "true"];
         let by_file = bench.run(call);
@@ -131,17 +131,18 @@ fn another_limit_is_refused_with_both_until_the_lock_was_held_alone() {
 }
 
 #[test]
-fn only_who_is_alone_has_a_fencing_token() {
+fn only_exclusive_holders_have_a_fencing_token() {
     let (_server, benches) = benches();
     for bench in benches {
-        let alone = bench.run(["run", "job", "--", "sh", "-c", TELL]);
+        let alone = bench.run(["run", "job", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
         assert!(alone.stdout.trim_end().parse::<u64>().is_ok(), "{alone:?}");
         for (flags, said) in [
             (&["--shared"][..], "acquired lock `job` in shared mode"),
             (&["--limit", "2"], "with 1 of 2 permits"),
         ] {
-            // Nor does that of an outer run shine through.
-            let words = [&["run", "job", "-v"], flags, &["--", "sh", "-c", TELL]].concat();
+            // The fencing token of an outer run is not inherited either.
+            let words =
+                [&["run", "job", "-v"], flags, &["--", "sh", "-c", PRINT_FENCING_TOKEN]].concat();
             let ended = bench.run_with(&[("FENCELOCK_FENCING_TOKEN", "17")], &words);
             assert_eq!((ended.code, ended.stdout.as_str()), (0, "unset\n"), "{ended:?}");
             assert!(ended.stderr.contains(said), "{ended:?}");
@@ -149,18 +150,18 @@ fn only_who_is_alone_has_a_fencing_token() {
             let told = &crate::support::objects(&told.stderr)[0];
             assert_eq!(told["fencing_token"], serde_json::Value::Null, "{told}");
             assert_eq!(told["shared"], true);
-            // Alone once, so that the name is no lock of the other kind.
+            // An exclusive hold resets the name's kind.
             assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);
         }
     }
 }
 
 #[test]
-fn all_readers_are_asked_back_and_each_command_is_told() {
+fn revoke_signals_every_reader() {
     let (_server, benches) = benches();
     for bench in benches {
         let mut readers: Vec<Process> =
-            (0..3).map(|_| start(&bench, &["--shared"], POLITE)).collect();
+            (0..3).map(|_| start(&bench, &["--shared"], EXITS_ON_TERM)).collect();
         let revoked = bench.run(["revoke", "job", "--wait", "30s"]);
         assert_eq!((revoked.code, revoked.stderr.as_str()), (0, ""), "{revoked:?}");
         assert!(revoked.stdout.contains("lock `job` was released"), "{revoked:?}");
@@ -175,10 +176,10 @@ fn all_readers_are_asked_back_and_each_command_is_told() {
 }
 
 #[test]
-fn a_revoke_says_who_could_not_be_asked() {
+fn revoke_reports_unattended_readers() {
     let (_server, benches) = benches();
     for bench in benches {
-        let mut reader = start(&bench, &["--shared"], POLITE);
+        let mut reader = start(&bench, &["--shared"], EXITS_ON_TERM);
         let token = bench.acquire(&["job", "--shared", "--ttl", "10m"]);
         let revoked = bench.run(["revoke", "job", "--wait", "30s"]);
         revoked.assert_refused(75, &["`job`", "can't be revoked", "still held by process"]);
@@ -189,7 +190,7 @@ fn a_revoke_says_who_could_not_be_asked() {
 }
 
 #[test]
-fn who_is_freed_by_force_of_a_share_is_stopped_with_79() {
+fn force_released_holders_exit_79() {
     let (_server, benches) = benches();
     for bench in benches {
         let script = "trap '' TERM; echo inside; while :; do sleep 0.01; done";
@@ -209,7 +210,7 @@ fn who_is_freed_by_force_of_a_share_is_stopped_with_79() {
 }
 
 #[test]
-fn a_share_is_held_at_least_and_at_most_as_a_lock_is() {
+fn hold_limits_apply_to_shares() {
     let (_server, benches) = benches();
     for bench in benches {
         let words = ["run", "job", "--shared", "--min-hold", "60s", "--", "true"];
@@ -228,7 +229,7 @@ fn a_share_is_held_at_least_and_at_most_as_a_lock_is() {
 }
 
 #[test]
-fn a_wrapper_that_is_killed_gives_its_permit_back() {
+fn killed_wrapper_frees_its_permit() {
     let (_server, benches) = benches();
     for bench in benches {
         let flags = ["job", "--limit", "2", "--ttl", "5s"];
@@ -247,7 +248,7 @@ fn a_wrapper_that_is_killed_gives_its_permit_back() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_anything_is_asked() {
+fn invalid_options_are_refused() {
     let bench = Bench::new();
     for (flags, parts) in [
         (&["a", "b", "--shared"][..], &["--shared supports only one lock", "nest"][..]),
@@ -274,7 +275,7 @@ fn what_makes_no_sense_is_refused_before_anything_is_asked() {
 }
 
 #[test]
-fn a_store_without_shared_locks_says_so() {
+fn unsupported_store_is_refused() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     let quorum = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
@@ -293,7 +294,7 @@ fn a_store_without_shared_locks_says_so() {
 }
 
 #[test]
-fn they_are_settings_like_all_others() {
+fn mode_follows_settings_precedence() {
     let bench = Bench::new();
     let holds = |seen: &str| {
         let line = bench.run(["show", "job", "--json"]);
@@ -303,7 +304,7 @@ fn they_are_settings_like_all_others() {
     let token = bench.acquire(&["job", "--permits", "2"]);
     holds("3");
     assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
-    // What is typed goes before what the file says.
+    // Flags override the file.
     let token = bench.acquire(&["job", "--shared"]);
     holds("null");
     assert_eq!(bench.run(["run", "job", "--shared", "-n", "--", "true"]).code, 0);
@@ -316,8 +317,8 @@ fn they_are_settings_like_all_others() {
     bench.write("fencelock.toml", "limit = 3\nshared = true\n");
     let both = bench.run(["acquire", "job"]);
     both.assert_refused(78, &["`shared` can't be used together with", "`limit`"]);
-    // A leader is alone, whatever is set for locks.
+    // An election is always exclusive, whatever mode is configured.
     bench.write("fencelock.toml", "shared = true\n");
-    let elected = bench.run(["elect", "lead", "--", "sh", "-c", TELL]);
+    let elected = bench.run(["elect", "lead", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
     assert!(elected.stdout.trim_end().parse::<u64>().is_ok(), "{elected:?}");
 }

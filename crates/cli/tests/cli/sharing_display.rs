@@ -57,7 +57,11 @@ fn each_holder_is_shown() {
             ];
             assert_eq!(fields, expected);
             let pids: Vec<&Value> = holders.iter().map(|holder| &holder["pid"]).collect();
-            assert_eq!(pids, [&second["holder"]["pid"], &first["holder"]["pid"]], "the last first");
+            assert_eq!(
+                pids,
+                [&second["holder"]["pid"], &first["holder"]["pid"]],
+                "the latest holder comes first"
+            );
             assert_eq!(shown["holder"]["pid"], holders[0]["pid"], "{shown}");
             assert_eq!(shown["token_hash"], holders[0]["token_hash"], "{shown}");
             assert_eq!(holders[1]["meta"], serde_json::json!({"who": "first"}));
@@ -103,7 +107,7 @@ fn a_semaphore_is_shown_with_its_permits() {
 }
 
 #[test]
-fn a_lock_that_one_holds_has_the_fields_too() {
+fn exclusive_lock_has_the_same_fields() {
     let (_server, benches) = benches();
     for bench in benches {
         let token = bench.acquire(&["job"]);
@@ -152,7 +156,7 @@ fn each_token_renews_and_releases_its_own_share() {
 }
 
 #[test]
-fn of_very_many_some_are_shown_and_all_are_counted() {
+fn long_holder_list_is_truncated_but_counted() {
     let (_server, benches) = benches();
     for bench in benches {
         let tokens: Vec<String> = (0..18).map(|_| bench.acquire(&["job", "--shared"])).collect();
@@ -160,7 +164,7 @@ fn of_very_many_some_are_shown_and_all_are_counted() {
         assert_eq!(shown["holder_count"], 18, "{shown}");
         assert_eq!(shown["holders"].as_array().unwrap().len(), 16, "{shown}");
         assert!(bench.run(["show", "job"]).stdout.contains("and 2 more\n"));
-        // The first is not among those that are told of, and can still be given back.
+        // The first holder is not listed, but can still release its share.
         assert_eq!(bench.run(["release", "job", "--token", &tokens[0]]).code, 0);
         assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
         assert_eq!(bench.run(["show", "job"]).code, 1);

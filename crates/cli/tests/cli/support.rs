@@ -153,7 +153,7 @@ pub(crate) fn finish(process: &mut Process) -> Finished {
     use std::os::unix::process::ExitStatusExt;
 
     let finished = process.wait_within(LIMIT);
-    // A shell shows a death by signal like this, too.
+    // Report death by a signal as a shell does.
     let code = finished.status.code().or(finished.status.signal().map(|signal| 128 + signal));
     Finished { code: code.unwrap(), stdout: finished.stdout, stderr: finished.stderr }
 }
@@ -228,7 +228,7 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
 /// Waits for a process group to die, and returns how long after `start` it was last seen alive.
 /// Unlike the time at which it is found dead, this does not grow if the test itself is delayed.
 #[track_caller]
-pub(crate) fn lived_on(group: u32, start: Instant) -> Duration {
+pub(crate) fn last_seen_alive(group: u32, start: Instant) -> Duration {
     let mut seen = Duration::ZERO;
     eventually(LIMIT, "the group is dead", || {
         let now = start.elapsed();

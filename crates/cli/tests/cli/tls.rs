@@ -5,7 +5,7 @@ use fencelock_testkit::{Authority, RedisServer};
 use crate::support::Bench;
 
 #[test]
-fn every_command_works_over_tls_with_a_certificate_on_both_sides() {
+fn commands_work_with_mutual_tls() {
     let authority = Authority::new();
     let server = RedisServer::builder().tls(&authority.issue(), Some(&authority)).start();
     let ours = authority.issue();
@@ -17,7 +17,7 @@ fn every_command_works_over_tls_with_a_certificate_on_both_sides() {
     );
     let url = format!("{}{files}", server.tls_url());
     let bench = Bench::new();
-    // A nested call has all it needs: paths are no secrets.
+    // A nested call inherits the certificate paths, which are not secret.
     let shows = "echo $FENCELOCK_STORE; exec \"$0\" show job";
     let nested = [env!("CARGO_BIN_EXE_fencelock")];
     let words = [&["run", "job", "--store", &url, "--", "sh", "-c", shows][..], &nested].concat();
@@ -31,14 +31,14 @@ fn every_command_works_over_tls_with_a_certificate_on_both_sides() {
     assert!(bench.run(["ls"]).stdout.contains("job"));
     assert_eq!(bench.run(["renew", "job", "--token", &token]).code, 0);
     assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
-    // Without our certificate nothing works, and it is said which is missing.
+    // Without a client certificate, the error names the missing settings.
     let url = format!("{}?ca={}", server.tls_url(), authority.file().display());
     let ended = bench.run(["run", "job", "-n", "--store", &url, "--", "true"]);
     ended.assert_refused(77, &["?cert=/path&key=/path"]);
 }
 
 #[test]
-fn a_certificate_that_is_not_trusted_is_a_setting_that_is_wrong() {
+fn untrusted_certificate_is_a_configuration_error() {
     let authority = Authority::new();
     let server = RedisServer::builder().tls(&authority.issue(), None).start();
     let bench = Bench::new();
@@ -46,14 +46,14 @@ fn a_certificate_that_is_not_trusted_is_a_setting_that_is_wrong() {
     bench.run(words).assert_refused(64, &["does not trust", "?ca=/path"]);
     let url = format!("{}?danger_accept_invalid_certificates=true", server.tls_url());
     assert_eq!(bench.run(["run", "job", "-n", "--store", &url, "--", "true"]).code, 0);
-    // Also when it stands in the environment, which is a file's fault.
+    // A URL from the environment exits with 78 instead of 64.
     let bench = bench.set("FENCELOCK_STORE", &server.tls_url());
     let ended = bench.run(["run", "job", "-n", "--", "true"]);
     ended.assert_refused(78, &["does not trust"]);
 }
 
 #[test]
-fn what_is_to_be_known_of_a_store_is_a_line_for_those_who_asked() {
+fn store_notices_appear_only_with_verbose() {
     let server = RedisServer::builder().acl_user("app", "on >p resetchannels ~* +@all").start();
     let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
     let _held = bench.acquire(&["job", "--ttl", "60s"]);

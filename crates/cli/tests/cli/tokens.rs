@@ -9,7 +9,7 @@ use crate::support::{Bench, finish};
 const WRONG: &str = "00000000000000000000000000000000";
 
 #[test]
-fn a_token_renews_and_releases_from_other_processes_in_each_way_of_giving_it() {
+fn token_is_accepted_from_flag_variable_and_stdin() {
     let bench = Bench::new();
     let token = bench.acquire(&["k", "--ttl", "30s"]);
     assert_eq!(token.len(), 32);
@@ -52,9 +52,9 @@ fn a_second_release_and_an_absent_lock_exit_79() {
     bench.run(["renew", "never", "--token", WRONG, "--json"]).assert_refused(79, &["never"]);
 }
 
-/// A loop that keeps a long lock alive lost it: without a ttl a renewal is for the default one.
+/// Without `--ttl`, a renewal uses the default TTL, which may be shorter than the caller expects.
 #[test]
-fn a_renewal_without_a_ttl_says_how_long_it_is_for() {
+fn renew_without_ttl_reports_the_default() {
     let bench = Bench::new();
     let token = bench.acquire(&["k", "--ttl", "10s"]);
     let renewed = bench.run(["renew", "k", "--token", &token]);
@@ -67,7 +67,7 @@ fn a_renewal_without_a_ttl_says_how_long_it_is_for() {
 }
 
 #[test]
-fn a_renewal_says_how_the_lease_ended() {
+fn failed_renew_reports_the_cause() {
     let server = RedisServer::start();
     for bench in [Bench::new(), Bench::on(&server)] {
         let token = bench.acquire(&["k"]);
@@ -78,7 +78,7 @@ fn a_renewal_says_how_the_lease_ended() {
         assert_eq!(bench.run(["release", "k", "--force", "--yes"]).code, 0);
         let renewed = bench.run(["renew", "k", "--token", &token]);
         renewed.assert_refused(79, &["`k`", "(expired, released by force, or deleted)"]);
-        // Taken and free again: nobody holds it now.
+        // Another holder acquires and releases the lock.
         assert_eq!(bench.run(["run", "k", "--", "true"]).code, 0);
         let renewed = bench.run(["renew", "k", "--token", &token]);
         renewed.assert_refused(79, &["`k`", "another holder acquired the lock"]);
@@ -86,7 +86,7 @@ fn a_renewal_says_how_the_lease_ended() {
 }
 
 #[test]
-fn a_lease_that_ran_out_is_not_renewed() {
+fn expired_lease_is_not_renewed() {
     let bench = Bench::new();
     let token = bench.acquire(&["k", "--ttl", "500ms"]);
     // This waits until the lease has expired.
@@ -104,7 +104,7 @@ fn an_acquired_lock_outlives_its_process() {
 }
 
 #[test]
-fn a_token_that_can_not_be_written_is_given_back() {
+fn unwritable_token_releases_the_lock() {
     let bench = Bench::new();
     let program = env!("CARGO_BIN_EXE_fencelock");
     for output in ["> /dev/full", ">&-", "--json > /dev/full", "--json >&-"] {
@@ -118,14 +118,14 @@ fn a_token_that_can_not_be_written_is_given_back() {
     }
     let mut command = Command::new("sh");
     bench.prepare(&mut command);
-    // Thrown away on purpose is not the same as nowhere to write to.
+    // Discarding the output deliberately is not a write failure.
     command.args(["-c", &format!("{program} acquire k > /dev/null")]);
     assert_eq!(finish(&mut Process::spawn(command)).code, 0);
     assert_eq!(bench.run(["show", "k"]).code, 0);
 }
 
 #[test]
-fn a_reader_that_went_away_gives_the_token_back() {
+fn closed_pipe_releases_the_lock() {
     let bench = Bench::new();
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -136,10 +136,10 @@ fn a_reader_that_went_away_gives_the_token_back() {
 }
 
 #[test]
-fn force_needs_a_yes_where_there_is_no_terminal_and_says_whom_it_removed() {
+fn force_without_a_terminal_needs_yes() {
     let bench = Bench::new();
     let holder = bench.hold(&["k"]);
-    // setsid: no terminal even where the tests run in one.
+    // `setsid` removes the terminal, even if the tests run in one.
     let mut command = Command::new("setsid");
     bench.prepare(&mut command);
     command.args(["--wait", env!("CARGO_BIN_EXE_fencelock"), "release", "k", "--force"]);
@@ -155,7 +155,7 @@ fn force_needs_a_yes_where_there_is_no_terminal_and_says_whom_it_removed() {
 }
 
 #[test]
-fn forced_out_with_json_is_the_holder() {
+fn force_with_json_prints_the_lock() {
     let bench = Bench::new();
     let token = bench.acquire(&["k"]);
     let forced = bench.run(["release", "k", "--force", "--yes", "--json"]);
@@ -163,7 +163,7 @@ fn forced_out_with_json_is_the_holder() {
     bench.run(["release", "k", "--token", &token]).assert_refused(79, &["lock"]);
 }
 
-/// Answers the question for the name at a terminal of its own.
+/// Runs `release --force` on a new terminal, and types `answer` at the prompt.
 fn force_at_a_terminal(bench: &Bench, answer: &str) -> crate::support::Finished {
     let mut command = Command::new("script");
     bench.prepare(&mut command);
@@ -175,7 +175,7 @@ fn force_at_a_terminal(bench: &Bench, answer: &str) -> crate::support::Finished 
 }
 
 #[test]
-fn force_at_a_terminal_wants_the_name_typed_again() {
+fn force_on_a_terminal_asks_for_the_name() {
     let bench = Bench::new();
     let _token = bench.acquire(&["the job"]);
     let wrong = force_at_a_terminal(&bench, "the jop\n");

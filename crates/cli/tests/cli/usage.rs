@@ -6,7 +6,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::support::{Bench, files};
 
-/// Runs a call that must be refused, and looks that the default store was not touched.
+/// Asserts that a call is refused without touching the default store.
 #[track_caller]
 fn refuse(arguments: &[&str], code: i32, parts: &[&str]) {
     let bench = Bench::new();
@@ -15,7 +15,7 @@ fn refuse(arguments: &[&str], code: i32, parts: &[&str]) {
 }
 
 #[test]
-fn spans_are_refused_wherever_they_are_read() {
+fn invalid_durations_are_refused() {
     for span in [
         "0s",
         "0",
@@ -46,14 +46,14 @@ fn spans_are_refused_wherever_they_are_read() {
 }
 
 #[test]
-fn limits_of_the_ttl_are_refused_just_outside() {
+fn out_of_range_ttl_is_refused() {
     refuse(&["acquire", "x", "--ttl", "9ms"], 64, &["--ttl", "10ms", "24h"]);
     refuse(&["acquire", "x", "--ttl", "24h1ms"], 64, &["--ttl", "24h"]);
     refuse(&["run", "x", "--ttl", "99ms", "--", "true"], 64, &["--ttl", "100ms"]);
 }
 
 #[test]
-fn a_grace_without_room_is_refused_at_the_start() {
+fn excessive_grace_is_refused() {
     let parts = ["--grace", "at most 4.8s", "--ttl"];
     refuse(&["run", "x", "--ttl", "10s", "--grace", "4801ms", "--", "true"], 64, &parts);
     refuse(
@@ -64,7 +64,7 @@ fn a_grace_without_room_is_refused_at_the_start() {
 }
 
 #[test]
-fn names_are_refused_with_the_way_out() {
+fn invalid_names_are_refused_with_a_hint() {
     refuse(&["run", "", "--", "true"], 64, &["must not be empty"]);
     refuse(&["run", &"x".repeat(513), "--", "true"], 64, &["512", "513"]);
     refuse(&["run", "a\nb", "--", "true"], 64, &["control character", "--name-hex"]);
@@ -89,7 +89,7 @@ fn a_name_that_is_not_text_is_refused() {
 }
 
 #[test]
-fn stores_are_refused_with_the_way_out() {
+fn invalid_stores_are_refused_with_a_hint() {
     for (store, part) in [
         ("etcd://h", "etcd"),
         ("localhost", "redis://"),
@@ -106,7 +106,7 @@ fn stores_are_refused_with_the_way_out() {
 }
 
 #[test]
-fn combinations_that_can_not_work_are_refused() {
+fn conflicting_options_are_refused() {
     refuse(&["run", "x", "-n", "--wait", "1s", "--", "true"], 64, &["--no-wait", "--wait"]);
     refuse(&["run", "x", "-q", "-v", "--", "true"], 64, &["--quiet", "--verbose"]);
     refuse(&["acquire", "x", "--dialect", "plain"], 64, &["--dialect", "Redis"]);
@@ -127,7 +127,7 @@ fn combinations_that_can_not_work_are_refused() {
 }
 
 #[test]
-fn metadata_is_refused_when_it_is_none_or_too_large() {
+fn invalid_metadata_is_refused() {
     refuse(&["acquire", "x", "--meta", "novalue"], 64, &["--meta", "KEY=VALUE"]);
     refuse(&["acquire", "x", "--meta", "=v"], 64, &["--meta"]);
     refuse(&["acquire", "x", "--meta", "!pid=1"], 64, &["--meta", "!"]);
@@ -137,7 +137,7 @@ fn metadata_is_refused_when_it_is_none_or_too_large() {
 }
 
 #[test]
-fn tokens_are_refused_without_being_repeated() {
+fn invalid_tokens_are_refused_and_not_printed() {
     for token in ["", "secret", "0123456789ABCDEF0123456789ABCDEF", "0123456789abcdef"] {
         let ended = Bench::new().run(["release", "x", "--token", token]);
         ended.assert_refused(64, &["--token", "32"]);
@@ -149,7 +149,7 @@ fn tokens_are_refused_without_being_repeated() {
 }
 
 #[test]
-fn options_of_other_commands_are_unknown_and_the_nearest_is_named() {
+fn unknown_options_get_a_suggestion() {
     for (command, option) in [("show", "--shared"), ("renew", "--permits"), ("elect", "--limit")] {
         let end: &[&str] = if command == "elect" { &["--", "true"] } else { &[] };
         refuse(&[&[command, "x", option], end].concat(), 64, &[option]);
@@ -176,7 +176,7 @@ fn options_of_other_commands_are_unknown_and_the_nearest_is_named() {
 }
 
 #[test]
-fn what_is_missing_or_too_much_is_said() {
+fn missing_and_extra_arguments_are_named() {
     refuse(&["run", "x"], 64, &["COMMAND", "after `--`"]);
     refuse(&["run", "x", "true"], 64, &["COMMAND", "after `--`"]);
     for command in ["run", "acquire"] {
@@ -195,7 +195,7 @@ fn what_is_missing_or_too_much_is_said() {
 }
 
 #[test]
-fn nothing_wrong_ever_reaches_a_server() {
+fn invalid_calls_send_no_requests() {
     let server = RedisServer::start();
     let monitor = server.monitor();
     let bench = Bench::on(&server);

@@ -10,7 +10,7 @@ use fencelock_testkit::{Persistence, RedisServer, eventually, process};
 
 use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
 
-/// Opens a terminal and reads all that is shown on it.
+/// Opens a terminal and captures its output.
 fn terminal() -> (OwnedFd, Arc<Mutex<String>>) {
     use rustix::pty;
 
@@ -25,7 +25,7 @@ fn terminal() -> (OwnedFd, Arc<Mutex<String>>) {
     std::thread::spawn(move || {
         let mut master = std::fs::File::from(master);
         let mut chunk = [0; 4096];
-        // Ends with EIO when nobody has the terminal any more.
+        // The read fails with EIO once the terminal is closed.
         while let Ok(count @ 1..) = master.read(&mut chunk) {
             sink.lock().unwrap().push_str(&String::from_utf8_lossy(&chunk[..count]));
         }
@@ -37,7 +37,7 @@ fn terminal() -> (OwnedFd, Arc<Mutex<String>>) {
 }
 
 #[test]
-fn on_a_terminal_one_line_follows_the_holder_and_goes_away() {
+fn status_line_is_redrawn_and_cleared() {
     let bench = Bench::new();
     let holder = bench.hold(&["job"]);
     let (slave, shown) = terminal();
@@ -52,18 +52,18 @@ fn on_a_terminal_one_line_follows_the_holder_and_goes_away() {
     });
     bench.release_holders();
     assert!(waiter.wait().unwrap().success());
-    eventually(LIMIT, "the line is taken away", || text().ends_with("\r\u{1b}[K"));
+    eventually(LIMIT, "the line is cleared", || text().ends_with("\r\u{1b}[K"));
     assert!(!text().contains('\n'), "{:?}", text());
 }
 
 #[test]
-fn the_place_in_the_line_is_shown() {
+fn queue_position_is_shown() {
     let bench = Bench::new();
     let _holder = bench.hold(&["job"]);
     let mut first = bench.command(["run", "job", "--", "true"]);
     first.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut first = process::spawn_tied(first).unwrap();
-    eventually(LIMIT, "one waits", || {
+    eventually(LIMIT, "one waiter is queued", || {
         bench.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
     });
     let (slave, shown) = terminal();
@@ -71,14 +71,14 @@ fn the_place_in_the_line_is_shown() {
     second.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(slave));
     let mut second = process::spawn_tied(second).unwrap();
     let text = || shown.lock().unwrap().clone();
-    eventually(LIMIT, "its place is shown", || text().contains(", position 2 of 2"));
+    eventually(LIMIT, "the position is shown", || text().contains(", position 2 of 2"));
     bench.release_holders();
     assert!(first.wait().unwrap().success() && second.wait().unwrap().success());
 }
 
-/// Waiting for a command that waits for oneself has no end.
+/// Waiting for the enclosing run's lock would deadlock.
 #[test]
-fn a_lock_of_the_run_around_a_command_is_not_waited_for() {
+fn enclosing_lock_fails_without_waiting() {
     let server = RedisServer::start();
     let program = env!("CARGO_BIN_EXE_fencelock");
     for bench in [Bench::new(), Bench::on(&server)] {
@@ -95,7 +95,7 @@ fn a_lock_of_the_run_around_a_command_is_not_waited_for() {
             assert_eq!(ended.code, 75, "{inner}: {ended:?}");
             ended.assert_one_line(&["lock `job` is busy", "the enclosing `fencelock run`"]);
         }
-        // What can be had inside of it is had.
+        // Locks that do not conflict with the enclosing one are granted.
         for (outer, inner) in [
             (&["job"][..], "run other -- true"),
             (&["job"], "run job --store sqlite:other.db -- true"),
@@ -108,9 +108,9 @@ fn a_lock_of_the_run_around_a_command_is_not_waited_for() {
     }
 }
 
-/// Inside a `run` a lock of somebody else is waited for as everywhere.
+/// Inside `run`, a call still waits for an unrelated holder.
 #[test]
-fn a_command_under_a_lock_waits_for_others() {
+fn unrelated_lock_is_awaited() {
     let bench = Bench::new();
     let mut holder = bench.hold(&["job"]);
     let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
@@ -123,7 +123,7 @@ fn a_command_under_a_lock_waits_for_others() {
 }
 
 #[test]
-fn a_server_that_is_gone_is_told_once_and_so_is_its_return() {
+fn outage_and_recovery_are_reported_once() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let bench = Bench::on(&server);
     let mut holder = bench.hold(&["job", "--ttl", "1m"]);
@@ -145,10 +145,10 @@ fn a_server_that_is_gone_is_told_once_and_so_is_its_return() {
     );
 }
 
-/// Goal: the end of a wait is not put off by a store that does not answer any more. Method: it is frozen,
-/// or gone, while somebody waits for one second. The limit is less than what giving back may take besides.
+/// The store is frozen or killed during a one-second wait. The time limit is too short to also
+/// include a release timeout.
 #[test]
-fn a_wait_ends_in_time_whatever_the_store_does() {
+fn wait_ends_on_time_during_an_outage() {
     for is_killed in [false, true] {
         for words in
             [&["run", "job", "--wait", "1s", "--", "true"][..], &["acquire", "job", "--wait", "1s"]]
@@ -167,7 +167,8 @@ fn a_wait_ends_in_time_whatever_the_store_does() {
             let ended = finish(&mut waiter);
             let took = start.elapsed();
             assert!(took < Duration::from_secs(3), "{took:?}: {ended:?}");
-            // Busy, or not to be asked: whichever was seen last.
+            // The exit code depends on whether the last attempt found the lock busy or the store
+            // down.
             assert!([69, 75].contains(&ended.code), "{ended:?}");
         }
     }

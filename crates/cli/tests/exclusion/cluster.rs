@@ -13,10 +13,10 @@ use crate::support::{Finished, Fixture, LIMIT, check_tokens, finish, is_soak, se
 
 const NAME: &str = "counter";
 
-/// Adds one to a number, and writes its fencing token down.
+/// Increments the counter and records its fencing token.
 const ADD: &str = "read n <number; echo $((n+1)) >number; echo $FENCELOCK_FENCING_TOKEN >>tokens";
 
-/// Runs that compete until they are told to stop.
+/// Runs that contend for one lock until they are stopped.
 struct Contest<'a> {
     fixture: &'a Fixture,
     witness: &'a Witness,
@@ -30,9 +30,9 @@ impl<'a> Contest<'a> {
         Self { fixture, witness, stop: AtomicBool::new(false), ended: Mutex::default() }
     }
 
-    /// Lets so many processes at a time compete while something happens.
+    /// Runs `processes` contenders while `happens` executes.
     fn during(&self, processes: usize, happens: impl FnOnce() + Send) {
-        /// Stops the others also when a step fails.
+        /// Stops the contenders even if a step panics.
         struct Stop<'a>(&'a AtomicBool);
         impl Drop for Stop<'_> {
             fn drop(&mut self) {
@@ -61,10 +61,10 @@ impl<'a> Contest<'a> {
             ended.iter().filter(|ended| ended.code == 0).count()
         };
         let enough = well() + more;
-        eventually(LIMIT, &format!("{more} more runs go well"), || well() >= enough);
+        eventually(LIMIT, &format!("{more} more runs succeed"), || well() >= enough);
     }
 
-    /// What every contest ends with. Says how many runs did not go well.
+    /// Checks exclusion, fencing tokens and the counter, and returns the failed runs.
     fn check(&self) -> Vec<Finished> {
         let mut ended = std::mem::take(&mut *self.ended.lock().unwrap());
         let verdict = self.witness.check();
@@ -77,9 +77,9 @@ impl<'a> Contest<'a> {
     }
 }
 
-/// The short form has three moves, the long one twenty, with eight processes.
+/// Moves the slot three times, or twenty times with eight processes in a soak run.
 #[test]
-fn a_slot_that_moves_under_contending_runs_loses_nothing() {
+fn slot_migration_loses_no_updates() {
     let _serial = serial();
     let (moves, processes) = if is_soak() { (20, 8) } else { (3, 4) };
     let cluster = RedisCluster::start();
@@ -106,7 +106,7 @@ fn a_slot_that_moves_under_contending_runs_loses_nothing() {
 /// A primary is killed and its replica takes over. Waiters survive the failover, including those
 /// that start during it.
 #[test]
-fn the_failover_of_a_primary_ends_and_fencing_tokens_still_grow() {
+fn tokens_increase_across_a_failover() {
     let _serial = serial();
     let cluster = RedisCluster::builder().replicas(1).node_timeout(Duration::from_secs(2)).start();
     let fixture = Fixture::at(&cluster.url());
@@ -123,9 +123,9 @@ fn the_failover_of_a_primary_ends_and_fencing_tokens_still_grow() {
         contest.wait_for_runs(10);
     });
     let failed = contest.check();
-    // Whoever held the lock may have lost it; whoever waited goes on waiting.
+    // A holder may lose the lock, but waiters keep waiting.
     for ended in &failed {
         assert_eq!(ended.code, 79, "{ended:?}");
     }
-    println!("{} runs did not go well during the failover: {failed:#?}", failed.len());
+    println!("{} runs failed during the failover: {failed:#?}", failed.len());
 }

@@ -7,7 +7,7 @@ use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::{Fixture, finish_within, serial};
 
-/// Two cores that have nothing else to do take 15 s for a thousand runs.
+/// A thousand runs take about 15 s on two idle cores.
 const COUNTED_WITHIN: Duration = Duration::from_secs(300);
 
 fn count(fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
@@ -38,18 +38,18 @@ fn count_with(programs: &[&str], fixture: &Fixture, processes: usize, runs: usiz
 }
 
 #[test]
-fn twenty_processes_lose_no_addition_on_the_embedded_store() {
+fn sqlite_loses_no_updates() {
     count(&Fixture::embedded(), 20, 50, "");
 }
 
 #[test]
-fn twenty_processes_lose_no_addition_on_redis() {
+fn redis_loses_no_updates() {
     let server = RedisServer::start();
     count(&Fixture::on(&server), 20, 50, "");
 }
 
 #[test]
-fn ten_processes_lose_no_addition_on_redis_in_the_plain_dialect() {
+fn plain_dialect_loses_no_updates() {
     let server = RedisServer::start();
     count(&Fixture::on(&server), 10, 20, "--dialect plain");
 }

@@ -10,7 +10,7 @@ use crate::support::{Fixture, LIMIT, check_tokens, finish, serial, wait_for_stde
 const LEAD: &str =
     "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside; while :; do sleep 0.2; done";
 const TTL: Duration = Duration::from_secs(2);
-/// What a busy machine may need to let a candidate wake, ask and start its command.
+/// The time that a candidate may need to wake, acquire and start its command on a busy machine.
 const SLACK: Duration = Duration::from_secs(8);
 
 /// The electors, and how often each has led.
@@ -29,7 +29,7 @@ impl<'a> Electors<'a> {
         electors
     }
 
-    /// Starts one more, and waits until it leads or waits.
+    /// Starts another candidate, and waits until it leads or is queued.
     fn add(&mut self) {
         let mut command = self.fixture.command(&["elect", "job", "--ttl", "2s", "--"]);
         command.args(self.witness.argv("elect")).args(["sh", "-c", LEAD]);
@@ -42,7 +42,7 @@ impl<'a> Electors<'a> {
         self.electors.push((elector, 0));
     }
 
-    /// Waits until a term begins that was not seen before: whose it is, and when it was seen.
+    /// Waits for a new term, and returns its leader's index and the time it was observed.
     fn next_term(&mut self) -> (usize, Instant) {
         let mut found = None;
         eventually(LIMIT, "another term", || {
@@ -57,7 +57,7 @@ impl<'a> Electors<'a> {
         (index, Instant::now())
     }
 
-    /// Ends all, the candidates first.
+    /// Terminates the candidates, then the leader.
     fn end(mut self, leader: usize) {
         let (last, _) = self.electors.remove(leader);
         for mut elector in self.electors.into_iter().map(|(elector, _)| elector).chain([last]) {
@@ -75,9 +75,9 @@ fn assert_in_order(fixture: &Fixture, witness: &Witness, terms: usize) {
     assert_eq!(check_tokens(&fixture.read("tokens")), Ok(terms));
 }
 
-/// Goal: killed, frozen and stopped leaders are followed by exactly one, in the order of the terms.
-/// Method: the witness is inside for as long as anything of a command lives.
-fn leaders_are_followed(fixture: &Fixture) {
+/// Asserts that a killed, frozen or terminated leader has exactly one successor, with a higher
+/// term. The witness stays occupied while any process of a command is alive.
+fn assert_leaders_are_replaced(fixture: &Fixture) {
     let _turn = serial();
     let witness = fixture.witness("job");
     let mut electors = Electors::three(fixture, &witness);
@@ -124,12 +124,12 @@ fn leaders_are_followed(fixture: &Fixture) {
 }
 
 #[test]
-fn a_leader_that_ends_in_any_way_is_followed_by_one_other_on_the_embedded_store() {
-    leaders_are_followed(&Fixture::embedded());
+fn leader_is_replaced_on_sqlite() {
+    assert_leaders_are_replaced(&Fixture::embedded());
 }
 
 #[test]
-fn a_leader_that_ends_in_any_way_is_followed_by_one_other_on_redis() {
+fn leader_is_replaced_on_redis() {
     let server = RedisServer::start();
-    leaders_are_followed(&Fixture::on(&server));
+    assert_leaders_are_replaced(&Fixture::on(&server));
 }

@@ -4,11 +4,11 @@ use fencelock_testkit::{Process, Replicated, eventually};
 
 use crate::support::{Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
-/// Tells its token, and is inside for a moment.
+/// Records its fencing token and holds the lock briefly.
 const VISIT: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; sleep 0.02";
 
 #[test]
-fn a_holder_and_its_waiters_get_through_a_fail_over() {
+fn holder_and_waiters_survive() {
     let service = Replicated::start(1);
     let fixture = Fixture::at(&service.url());
     let witness = fixture.witness("job");

@@ -5,20 +5,20 @@ use fencelock_testkit::process::{Signal, group_members, send};
 
 use crate::support::{Fixture, LIMIT, finish, group};
 
-/// Deaf to TERM, with a child that is, too.
-const STUBBORN: &str = "trap '' TERM; (while :; do sleep 0.05; done) & echo inside $PPID; \
+/// A command and a child that both ignore TERM.
+const IGNORES_TERM: &str = "trap '' TERM; (while :; do sleep 0.05; done) & echo inside $PPID; \
                         while :; do sleep 0.05; done";
 
 #[test]
-fn what_a_killed_leader_left_behind_is_killed_and_counts_as_no_loss() {
+fn killing_leftovers_is_not_a_loss() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
-    // A renewal falls into the grace of the left behind, each time: it must not turn their end into
-    // that of the lease.
+    // A renewal occurs during each grace period. It must not make the kill look like a lease
+    // expiry.
     let flags = ["job", "--ttl", "1s", "--grace", "450ms"];
     for _ in 0..6 {
-        let mut run = fixture.run_inside(&witness, &flags, STUBBORN);
+        let mut run = fixture.run_inside(&witness, &flags, IGNORES_TERM);
         run.wait_for_stdout(LIMIT, "inside ");
         let group = group(&run).unwrap();
         send(group, Signal::KILL);

@@ -4,7 +4,7 @@
 //! log and a non-blocking flock(2) held by the command's process group. `FENCELOCK_SOAK=1` runs the
 //! long variants. `testing/chaos` covers random faults.
 #![cfg(target_os = "linux")]
-#![allow(clippy::unwrap_used)] // A test has nothing better to do.
+#![allow(clippy::unwrap_used)] // Tests report failures by panicking.
 
 mod cluster;
 mod counting;

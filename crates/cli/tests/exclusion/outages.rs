@@ -8,16 +8,16 @@ use fencelock_testkit::{Persistence, Process, RedisServer, eventually};
 
 use crate::support::{Finished, Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
-/// What a busy machine may need on top of every bound in time.
+/// The margin added to every time limit for a busy machine.
 const SLACK: Duration = Duration::from_secs(1);
 
 const WAITERS: usize = 4;
 
-/// Tells its token and its group, and ends when the file `go` is there.
+/// Records its fencing token, prints its process group, and runs until the file `go` appears.
 const UNTIL_GO: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID; \
                         while [ ! -e go ]; do sleep 0.01; done";
-/// The same, deaf to TERM and without an end.
-const STUBBORN: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; \
+/// Like [`UNTIL_GO`], but ignores TERM and never exits.
+const IGNORES_TERM: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; \
                         echo inside $PPID; while :; do sleep 0.05; done";
 const PASS: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID";
 
@@ -28,7 +28,7 @@ fn assert_succeeds(process: &mut Process) -> Finished {
 }
 
 #[test]
-fn with_aof_a_restart_costs_neither_the_holder_nor_the_waiters_anything() {
+fn restart_with_aof_keeps_holder_and_waiters() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
@@ -42,7 +42,7 @@ fn with_aof_a_restart_costs_neither_the_holder_nor_the_waiters_anything() {
     }
     server.kill();
     server.restart();
-    // The holder has it still: a renewal that the new process answered says so.
+    // A renewal by the restarted server proves that the holder still has the lock.
     let renewals = holder.stderr().matches("renewed").count();
     eventually(LIMIT, "a renewal after the restart", || {
         assert_eq!(holder.exited(), None, "{}", holder.stderr());
@@ -63,14 +63,14 @@ fn with_aof_a_restart_costs_neither_the_holder_nor_the_waiters_anything() {
 }
 
 #[test]
-fn without_persistence_the_holder_is_lost_at_its_first_answered_renewal() {
+fn empty_restart_is_detected_at_the_next_renewal() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
-    // One for each: they are expected to overlap, and a refused waiter could not be measured.
+    // Use separate witnesses, because the overlap is expected and must be measured.
     let (first, second) = (fixture.witness("first"), fixture.witness("second"));
     let (interval, grace) = (Duration::from_secs(1), Duration::from_millis(400));
     let flags = ["job", "--ttl", "3s", "--grace", "400ms"];
-    let mut holder = fixture.run_inside(&first, &flags, STUBBORN);
+    let mut holder = fixture.run_inside(&first, &flags, IGNORES_TERM);
     holder.wait_for_stdout(LIMIT, "inside ");
     let holders = group(&holder).unwrap();
     let mut waiter = fixture.run_inside(&second, &flags, PASS);
@@ -103,12 +103,12 @@ fn without_persistence_the_holder_is_lost_at_its_first_answered_renewal() {
         "{ended:?}"
     );
     assert_succeeds(&mut waiter);
-    // Whoever checks the token keeps the old holder out, overlap or not.
+    // A resource that checks fencing tokens rejects the old holder despite the overlap.
     assert_eq!(check_tokens(&fixture.read("tokens")), Ok(2));
 }
 
 #[test]
-fn a_redis_that_is_not_there_is_named_within_three_seconds() {
+fn absent_server_is_named_within_three_seconds() {
     let port = ReservedPort::draw();
     let fixture = Fixture::embedded();
     let address = format!("127.0.0.1:{}", port.port());
@@ -117,7 +117,7 @@ fn a_redis_that_is_not_there_is_named_within_three_seconds() {
 }
 
 #[test]
-fn a_redis_that_does_not_answer_is_named_within_three_seconds() {
+fn frozen_server_is_named_within_three_seconds() {
     let server = RedisServer::start();
     server.stop_signal();
     assert_unavailable(&Fixture::on(&server), &server.url(), &server.addr());

@@ -13,8 +13,8 @@ use crate::support::{
     Fixture, LIMIT, finish, finish_within, group, is_soak, serial, wait_for_stderr,
 };
 
-/// `sh hold.sh LIMIT PERMITS COMMAND...`: runs the command with so many slots of so many, and exits
-/// with 99 where there are not enough. All that it starts inherits the slots.
+/// `sh slots.sh LIMIT PERMITS COMMAND...` runs the command with `PERMITS` of `LIMIT` slots, or
+/// exits with 99 if too few are free. The command's children inherit the slots.
 const SLOTS: &str = r#"
 limit=$1 permits=$2 taken=0 slot=0
 shift 2
@@ -85,7 +85,7 @@ fn stay(fixture: &Fixture, flags: &str, witness: &str) -> Process {
 }
 
 #[test]
-fn readers_and_writers_never_meet() {
+fn readers_and_writers_never_overlap() {
     let _serial = serial();
     let runs = if is_soak() { 200 } else { 12 };
     let (_server, fixtures) = fixtures();
@@ -99,10 +99,10 @@ fn readers_and_writers_never_meet() {
 }
 
 #[test]
-fn readers_are_inside_together() {
+fn readers_run_concurrently() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
-        // Each waits for the others: one after the other, none of them would ever end.
+        // Each reader waits for all the others, so they finish only if they run concurrently.
         let script = "sh rw.sh s sh -c 'touch here.$$; \
                       while [ $(ls here.* | wc -l) -lt 5 ]; do sleep 0.01; done'";
         assert_all_succeed(
@@ -113,13 +113,13 @@ fn readers_are_inside_together() {
 }
 
 #[test]
-fn of_twenty_never_more_than_the_limit_are_inside() {
+fn holders_never_exceed_the_limit() {
     let _serial = serial();
     let runs = if is_soak() { 100 } else { 6 };
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
         let shells = (0..20).map(|number| {
-            // Some want several, and get them: who wants few does not pass them for ever.
+            // Requests for several permits must not be starved by smaller ones.
             let permits = if number % 5 == 0 { 3 } else { 1 };
             let flags = format!("--limit 4 --permits {permits}");
             run_repeatedly(&fixture, runs, &flags, &format!("sh slots.sh 4 {permits} sleep 0.01"))
@@ -130,7 +130,7 @@ fn of_twenty_never_more_than_the_limit_are_inside() {
 }
 
 #[test]
-fn as_many_as_the_limit_are_inside_together() {
+fn holders_can_reach_the_limit() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
         let script = "sh slots.sh 4 1 sh -c 'touch here.$$; \
@@ -143,7 +143,7 @@ fn as_many_as_the_limit_are_inside_together() {
 }
 
 #[test]
-fn the_permit_of_one_that_is_killed_passes_when_its_command_is_dead() {
+fn killed_holder_frees_its_permit_after_its_command_dies() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
         let flags = "--limit 2 --ttl 5s";
@@ -155,19 +155,19 @@ fn the_permit_of_one_that_is_killed_passes_when_its_command_is_dead() {
         );
         wait_for_stderr(&mut next, "waiting for lock `job`");
         killed.signal(Signal::KILL);
-        // The slot of the killed one is free only when its whole group has ended.
+        // The killed holder's slot is free only once its whole group has exited.
         let ended = finish(&mut next);
         assert_eq!((ended.code, ended.stdout.as_str()), (0, "entered\n"), "{ended:?}");
         assert_eq!(group_members(gone), Vec::<u32>::new());
         assert_eq!(fixture.read("OVER"), "");
-        assert_ne!(group_members(left), Vec::<u32>::new(), "the other one was left alone");
+        assert_ne!(group_members(left), Vec::<u32>::new(), "the other holder is unaffected");
         stays.signal(Signal::TERM);
         assert_eq!(finish(&mut stays).code, 143);
     }
 }
 
 #[test]
-fn a_reader_that_is_killed_lets_the_writer_in_when_its_command_is_dead() {
+fn writer_follows_a_killed_reader_after_its_command_dies() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
         let mut killed = stay(&fixture, "--shared --ttl 5s", "sh rw.sh s");
@@ -184,7 +184,7 @@ fn a_reader_that_is_killed_lets_the_writer_in_when_its_command_is_dead() {
 }
 
 #[test]
-fn the_witnesses_see_who_should_not_be_inside() {
+fn witnesses_detect_violations() {
     let (_server, fixtures) = fixtures();
     for fixture in fixtures {
         for (first, second) in [
@@ -194,7 +194,7 @@ fn the_witnesses_see_who_should_not_be_inside() {
         ] {
             let script = format!("exec {first} sh -c '{second} true; echo $?'");
             let ended = finish(&mut fixture.shell(&script));
-            // What is started inside has the first one's descriptors, and its own beside them.
+            // The inner script inherits the outer one's descriptors and opens its own.
             assert_eq!(ended.stdout, "99\n", "{first}, {second}: {ended:?}");
         }
     }

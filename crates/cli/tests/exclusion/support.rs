@@ -155,7 +155,7 @@ pub(crate) fn is_soak() -> bool {
 /// Serialises CPU-heavy tests so that they do not distort each other's timing.
 pub(crate) fn serial() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
-    // A test that failed has left nothing behind in it.
+    // The mutex protects no data, so poisoning is harmless.
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn check_tokens(text: &str) -> Result<usize, String> {
     let mut last = 0;
     let mut count = 0;
     for line in text.lines() {
-        let token: u64 = line.parse().map_err(|_| format!("{line:?} is no fencing token"))?;
+        let token: u64 = line.parse().map_err(|_| format!("{line:?} is not a fencing token"))?;
         if token <= last {
             return Err(format!("fencing token {token} came after {last}"));
         }

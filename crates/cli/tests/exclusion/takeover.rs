@@ -8,14 +8,14 @@ use fencelock_testkit::{Process, RedisServer, Witness, eventually, witness};
 
 use crate::support::{Fixture, LIMIT, check_tokens, finish, group, wait_for_stderr};
 
-/// What a busy machine may need to let a waiter wake, ask and start its command.
+/// The time that a waiter may need to wake, acquire and start its command on a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
 
 const HOLD: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID; \
                     (while :; do sleep 0.5; done) & while :; do sleep 0.5; done";
 const PASS: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID";
 
-/// A holder that goes on until it is killed, and one who waits for it.
+/// Starts a holder that runs until it is killed, and a waiter.
 fn holder_and_waiter(fixture: &Fixture, witness: &Witness, ttl: &str) -> (Process, u32, Process) {
     let mut holder = fixture.run_inside(witness, &["job", "--ttl", ttl], HOLD);
     holder.wait_for_stdout(LIMIT, "inside ");
@@ -25,7 +25,7 @@ fn holder_and_waiter(fixture: &Fixture, witness: &Witness, ttl: &str) -> (Proces
     (holder, group, waiter)
 }
 
-/// Waits until the waiter was inside, and returns how long that took.
+/// Waits for the waiter to finish, and returns the time elapsed.
 fn time_to_enter(waiter: &mut Process, since: Instant) -> Duration {
     let ended = finish(waiter);
     let took = since.elapsed();
@@ -41,14 +41,14 @@ fn assert_in_order(fixture: &Fixture, witness: &Witness, entries: usize) {
 }
 
 #[test]
-fn a_killed_holders_lock_is_free_at_once_on_the_embedded_store() {
+fn killed_holder_is_replaced_immediately_on_sqlite() {
     let fixture = Fixture::embedded();
     let witness = fixture.witness("job");
     for _ in 0..3 {
         let (mut holder, group, mut waiter) = holder_and_waiter(&fixture, &witness, "10m");
         let killed = Instant::now();
         holder.signal(Signal::KILL);
-        // Nothing of the ten minutes is waited for, nor the heart-beat of ten seconds.
+        // The waiter needs neither the ten-minute TTL nor the ten-second heartbeat.
         let took = time_to_enter(&mut waiter, killed);
         println!("free after {took:?}");
         assert!(took < Duration::from_secs(5), "{took:?}");
@@ -59,7 +59,7 @@ fn a_killed_holders_lock_is_free_at_once_on_the_embedded_store() {
 }
 
 #[test]
-fn a_killed_holders_lock_is_free_within_its_ttl_on_redis() {
+fn killed_holder_is_replaced_within_the_ttl_on_redis() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
@@ -77,7 +77,7 @@ fn a_killed_holders_lock_is_free_within_its_ttl_on_redis() {
     assert_in_order(&fixture, &witness, 6);
 }
 
-fn a_frozen_holder_is_followed(fixture: &Fixture) {
+fn assert_frozen_holder_is_replaced(fixture: &Fixture) {
     let witness = fixture.witness("job");
     let ttl = Duration::from_secs(3);
     let (mut holder, group, mut waiter) = holder_and_waiter(fixture, &witness, "3s");
@@ -94,18 +94,18 @@ fn a_frozen_holder_is_followed(fixture: &Fixture) {
 }
 
 #[test]
-fn a_frozen_holders_command_is_dead_before_the_next_one_enters_on_the_embedded_store() {
-    a_frozen_holder_is_followed(&Fixture::embedded());
+fn frozen_holder_is_replaced_without_overlap_on_sqlite() {
+    assert_frozen_holder_is_replaced(&Fixture::embedded());
 }
 
 #[test]
-fn a_frozen_holders_command_is_dead_before_the_next_one_enters_on_redis() {
+fn frozen_holder_is_replaced_without_overlap_on_redis() {
     let server = RedisServer::start();
-    a_frozen_holder_is_followed(&Fixture::on(&server));
+    assert_frozen_holder_is_replaced(&Fixture::on(&server));
 }
 
 #[test]
-fn the_witness_objects_when_two_hold_one_name_in_two_stores() {
+fn witness_detects_holders_in_separate_stores() {
     let fixture = Fixture::embedded();
     let witness = fixture.witness("job");
     let mut holder = fixture.run_inside(&witness, &["job"], HOLD);
@@ -121,7 +121,7 @@ fn the_witness_objects_when_two_hold_one_name_in_two_stores() {
 }
 
 #[test]
-fn tokens_that_do_not_grow_are_noticed() {
+fn non_increasing_tokens_are_detected() {
     assert_eq!(check_tokens("1\n2\n10\n"), Ok(3));
     for wrong in ["1\n1\n", "2\n1\n", "1\n\n2\n"] {
         assert!(check_tokens(wrong).is_err(), "{wrong:?}");

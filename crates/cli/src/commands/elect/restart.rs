@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_kept() {
+    fn next_step_depends_on_policy_and_outcome() {
         use Next::{Campaign, CampaignAfterPause, End};
 
         for well in [Status::Code(0), Status::Signal(15), Status::Signal(1), Status::Signal(13)] {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_limit_and_a_long_term_makes_them_short_again() {
+    fn backoff_is_capped_and_resets_after_a_long_term() {
         let mut pauses = Backoff::default();
         for most in [100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 30_000, 30_000] {
             let pause = pauses.after(Duration::from_secs(1));

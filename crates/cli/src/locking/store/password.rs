@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blank_lines_do_not_count_unless_they_stand_for_a_store() {
+    fn blank_lines_count_only_as_placeholders() {
         for (text, stores, lines) in [
             ("pw\n", 1, &["pw"][..]),
             ("pw\n\n\n", 1, &["pw"]),

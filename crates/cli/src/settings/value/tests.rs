@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_wrong_store_is_shown_without_its_password() {
+fn invalid_store_error_omits_the_password() {
     let message = store("rediss-x://me:s3cret@host").expect_err("an unknown scheme");
     assert!(message.contains("rediss:") && !message.contains("s3cret"), "{message}");
     for (text, near) in [
@@ -36,7 +36,7 @@ fn a_wrong_store_is_shown_without_its_password() {
 }
 
 #[test]
-fn a_tilde_is_no_folder() {
+fn tilde_path_is_refused() {
     for text in ["sqlite:~/x.db", "sqlite://~/x.db", "sqlite:~me/x.db", "SQLITE:~"] {
         assert!(stores(text).is_err_and(|message| message.contains('~')), "{text}");
     }
@@ -44,7 +44,7 @@ fn a_tilde_is_no_folder() {
 }
 
 #[test]
-fn commas_between_urls_are_refused_with_the_way_out() {
+fn comma_separated_urls_are_refused_with_a_hint() {
     for text in [
         "redis://:s3cret@a,redis://b",
         "redis://a, redis://b",
@@ -89,7 +89,7 @@ fn an_exit_code_is_a_byte() {
 }
 
 #[test]
-fn metadata_has_a_key_of_its_own() {
+fn metadata_needs_an_unreserved_key() {
     assert_eq!(meta("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
     assert_eq!(meta("a="), Ok(("a".to_owned(), String::new())));
     for text in ["", "a", "=b", "!pid=1", "a=\n"] {
@@ -98,7 +98,7 @@ fn metadata_has_a_key_of_its_own() {
 }
 
 #[test]
-fn the_least_hold_has_a_limit() {
+fn min_hold_has_a_limit() {
     assert_eq!(min_hold("24h"), Ok(Duration::from_secs(86_400)));
     assert_eq!(min_hold("0s"), Ok(Duration::ZERO));
     assert!(min_hold("86400001ms").is_err());

@@ -45,7 +45,7 @@ fn a_denied_select_gets_a_permission_instead_of_a_password() {
 }
 
 #[test]
-fn a_tls_cluster_is_checked_by_its_host_name_and_fixed_with_its_certificates() {
+fn tls_cluster_fix_uses_host_name_and_certificates() {
     let authority = Authority::new();
     let server = durable().tls(&authority.issue_for("localhost"), Some(&authority));
     let server = server.config("cluster-enabled", "yes").config("tls-cluster", "yes");

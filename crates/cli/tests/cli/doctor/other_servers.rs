@@ -30,7 +30,7 @@ fn status(url: &str, name: &str) -> String {
 }
 
 #[test]
-fn scripts_and_permissions_are_checked_with_a_key_if_the_server_requires_one() {
+fn probes_use_a_key_if_required() {
     let server = stand_in("", &[]);
     for name in ["scripts", "permissions"] {
         assert_eq!(status(&server.url(), name), "ok", "{name}");
@@ -106,7 +106,7 @@ fn versions_that_confirm_before_syncing_need_appendfsync_always() {
 }
 
 #[test]
-fn a_server_without_a_configuration_file_is_not_told_to_rewrite_it() {
+fn fix_omits_rewrite_without_a_configuration_file() {
     let server = stand_in("config_file: aof_enabled:0", &[]);
     let fix = assert_finds(&at(&server.url()), "warn", "persistence", "AOF is off");
     assert!(fix.contains("start-up options") && !fix.contains("REWRITE"), "{fix}");
@@ -128,7 +128,7 @@ fn a_denied_database_gets_advice_about_databases() {
 
 /// The stand-in for the seed is on another address than the node, which announces `?`.
 #[test]
-fn a_node_without_a_preferred_endpoint_is_checked_at_its_other_address() {
+fn unknown_endpoint_falls_back_to_the_ip_address() {
     let node = durable().config("bind", "127.0.0.1 127.0.0.2").start();
     redis(&node, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
     let others = Reply::Map(vec![(Reply::bulk("ip"), Reply::bulk("127.0.0.2"))]);

@@ -47,7 +47,7 @@ fn a_primary_without_masterauth_is_found_and_fixed() {
 }
 
 #[test]
-fn a_user_that_a_replica_lacks_is_to_be_created_there() {
+fn user_missing_on_a_replica_is_reported() {
     let service = service(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     redis(primary, "ACL SETUSER app on >s3cret ~* &* +@all");
@@ -57,7 +57,7 @@ fn a_user_that_a_replica_lacks_is_to_be_created_there() {
 }
 
 #[test]
-fn a_barred_replica_matters_only_if_its_acknowledgement_can_stand_alone() {
+fn unpromotable_replica_warns_unless_all_must_acknowledge() {
     let service = service(2);
     redis(service.replicas()[0], "CONFIG SET replica-priority 0");
     let bench = |replicas| at(&format!("{}?replicas={replicas}", service.url()));
