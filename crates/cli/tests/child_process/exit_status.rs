@@ -1,6 +1,6 @@
 //! Tests that `run` propagates its command's exit status.
 
-use crate::support::{Driver, children_of, is_alive, stat, until};
+use crate::support::driver::{Driver, children_of, is_alive, stat, until};
 
 #[test]
 fn exit_code_is_propagated() {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Driver, is_alive, is_stopped, members_of, until};
+use crate::support::driver::{Driver, is_alive, is_stopped, members_of, until};
 
 /// A command and a grandchild that both ignore TERM.
 const IGNORES_TERM: &str = r#"

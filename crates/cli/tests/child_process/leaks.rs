@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::process::{Command, Stdio};
 
-use crate::support::{Driver, all_processes, driver_path, name_of, until};
+use crate::support::driver::{Driver, all_processes, driver_path, name_of, until};
 
 #[test]
 fn command_inherits_no_extra_descriptors() {

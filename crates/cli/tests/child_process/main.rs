@@ -6,11 +6,11 @@
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
-mod default_signals;
 mod exit_status;
 mod failures;
 mod leaks;
 mod signals;
 mod stops;
+#[path = "../support/mod.rs"]
 mod support;
 mod terminal;

@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::support::{Driver, is_stopped, until};
+use crate::support::driver::{Driver, is_stopped, until};
 
 /// Logs every forwarded signal, and exits on TERM.
 const LOGGER: &str = r#"
@@ -110,7 +110,7 @@ fn tstp_and_cont_apply_to_group_and_wrapper() {
 
 #[test]
 fn ignored_hup_stays_ignored() {
-    let path = crate::support::driver_path();
+    let path = crate::support::driver::driver_path();
     let path = path.to_str().unwrap();
     // Both the wrapper (blocked or ignored) and the command must survive the HUP.
     let script = format!(

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Driver, members_of};
+use crate::support::driver::{Driver, members_of};
 
 #[test]
 fn command_exits_on_term_before_the_deadline() {

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use tempfile::TempDir;
 
-use crate::support::{
+use crate::support::driver::{
     children_of, driver_path, eventually, is_alive, is_stopped, name_of, read_pid, stat, until,
 };
 
@@ -32,7 +32,7 @@ impl Terminal {
         unlockpt(&master).unwrap();
         let line = ioctl_tiocgptpeer(&master, flags).unwrap();
         let directory = TempDir::new().unwrap();
-        let shell = crate::default_signals::command("setsid")
+        let shell = crate::support::default_signals::command("setsid")
             .args(["--ctty", "--wait", "bash", "--norc", "--noprofile", "-i"])
             .env("PS1", "")
             .env("DIR", directory.path())

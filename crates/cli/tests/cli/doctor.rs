@@ -14,7 +14,7 @@ use fencelock_testkit::{
     eventually,
 };
 
-use crate::faults::{break_disk, redis, reloadable, start_loading};
+use crate::support::faults::{break_disk, redis, reloadable, start_loading};
 use crate::support::{Bench, LIMIT, finish};
 
 fn durable() -> RedisServerBuilder {

@@ -1,5 +1,7 @@
 //! Tests losing a lock while its command runs.
 
+mod kill_deadline;
+
 use std::time::{Duration, Instant};
 
 use fencelock_testkit::process::{Signal, group_members, send};

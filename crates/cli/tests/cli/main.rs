@@ -4,26 +4,21 @@
 
 mod acl;
 mod advice;
-mod chosen_tokens;
 mod cluster;
 mod connections;
 mod conventions;
 mod cron;
-#[path = "../child_process/default_signals.rs"]
-mod default_signals;
 mod descendants;
 mod doctor;
 mod elect;
 mod embedded;
 mod environment;
 mod exit_codes;
-mod faults;
 mod forward_to;
 mod help;
-mod holding;
+mod hold_limits;
 mod init;
 mod json;
-mod kill_deadline;
 mod label;
 mod lock_selection;
 mod loss;
@@ -37,7 +32,7 @@ mod released;
 mod revoke;
 mod settings;
 mod sharing;
-mod sharing_display;
+#[path = "../support/mod.rs"]
 mod support;
 mod systemd;
 mod tls;

@@ -2,7 +2,7 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::Bench;
+use crate::support::{Bench, finish, wait_for_stderr};
 
 const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 
@@ -51,4 +51,50 @@ fn a_deadlock_is_reported_without_waiting() {
         let ended = bench.run(["run", "k", "--", FENCELOCK, "run", "k", "-w1h", "--", "true"]);
         ended.assert_refused(75, &["is busy: held by", "would deadlock"]);
     }
+}
+
+/// Waiting for the enclosing run's lock would deadlock.
+#[test]
+fn enclosing_lock_fails_without_waiting() {
+    let server = RedisServer::start();
+    let program = env!("CARGO_BIN_EXE_fencelock");
+    for bench in [Bench::new(), Bench::on(&server)] {
+        for (outer, inner) in [
+            (&["job"][..], "run job -- true"),
+            (&["job"], "run job --wait 1h -- true"),
+            (&["job"], "acquire job --shared"),
+            (&["job"], "elect job -q -- true"),
+            (&["6a6f62", "--name-hex"], "run job -- true"),
+            (&["job", "--limit", "2", "--permits", "2"], "run job --limit 2 -- true"),
+        ] {
+            let script = format!("{program} {inner}; exit $?");
+            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
+            assert_eq!(ended.code, 75, "{inner}: {ended:?}");
+            ended.assert_one_line(&["lock `job` is busy", "the enclosing `fencelock run`"]);
+        }
+        // Locks that do not conflict with the enclosing one are granted.
+        for (outer, inner) in [
+            (&["job"][..], "run other -- true"),
+            (&["job"], "run job --store sqlite:other.db -- true"),
+            (&["job", "--shared"], "run job --shared -- true"),
+        ] {
+            let script = format!("{program} {inner}; exit $?");
+            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
+            assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{inner}");
+        }
+    }
+}
+
+/// Inside `run`, a call still waits for an unrelated holder.
+#[test]
+fn unrelated_lock_is_awaited() {
+    let bench = Bench::new();
+    let mut holder = bench.hold(&["job"]);
+    let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
+    let mut waiter = bench.start(["run", "around", "--", "sh", "-c", &script]);
+    wait_for_stderr(&mut waiter, "waiting for lock `job`");
+    bench.release_holders();
+    let ended = finish(&mut waiter);
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "had\n"), "{ended:?}");
+    finish(&mut holder);
 }

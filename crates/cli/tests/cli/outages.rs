@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
-use crate::faults::{break_disk, redis, reloadable, start_loading};
+use crate::support::faults::{break_disk, redis, reloadable, start_loading};
 use crate::support::{Bench, Finished, LIMIT, finish, wait_for_stderr};
 
 #[test]

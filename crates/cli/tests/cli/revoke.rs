@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Bench, LIMIT, each_store, finish, wait_for_stderr};
 
 /// A command that logs each TERM and exits shortly after the first.
 const EXITS_ON_TERM: &str = "trap 'echo term >> log; sleep 0.3; exit 7' TERM; echo inside; \
@@ -12,13 +12,6 @@ const EXITS_ON_TERM: &str = "trap 'echo term >> log; sleep 0.3; exit 7' TERM; ec
 /// A command that logs each TERM and runs until the file `go` appears.
 const IGNORES_TERM: &str = "trap 'echo term >> log' TERM; echo inside; \
                         while [ ! -e go ]; do sleep 0.01; done; exit 5";
-
-/// Homes with each store that can do it and that two processes share.
-fn benches() -> (RedisServer, Vec<Bench>) {
-    let server = RedisServer::start();
-    let benches = vec![Bench::new(), Bench::on(&server)];
-    (server, benches)
-}
 
 fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
     let words = [&["run", "job", "--ttl", "2s"], flags, &["--", "sh", "-c", script]].concat();
@@ -29,7 +22,7 @@ fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
 
 #[test]
 fn command_gets_one_term_and_keeps_its_exit_code() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &[], EXITS_ON_TERM);
         let revoked = bench.run(["revoke", "job"]);
@@ -45,7 +38,7 @@ fn command_gets_one_term_and_keeps_its_exit_code() {
 
 #[test]
 fn command_killed_by_term_exits_143() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &[], "echo inside; exec sleep 60");
         let revoked = bench.run(["revoke", "job", "--wait", "20s"]);
@@ -57,7 +50,7 @@ fn command_killed_by_term_exits_143() {
 
 #[test]
 fn without_kill_the_command_gets_only_one_term() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &["--grace", "50ms"], IGNORES_TERM);
         let started = Instant::now();
@@ -82,7 +75,7 @@ fn without_kill_the_command_gets_only_one_term() {
 
 #[test]
 fn kill_applies_after_the_grace_period() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &["--grace", "200ms", "--kill"], IGNORES_TERM);
         let revoked = bench.run(["revoke", "job", "--wait", "20s"]);
@@ -96,7 +89,7 @@ fn kill_applies_after_the_grace_period() {
 
 #[test]
 fn later_loss_exits_79() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &["--grace", "100ms"], IGNORES_TERM);
         assert_eq!(bench.run(["revoke", "job"]).code, 0);
@@ -109,7 +102,7 @@ fn later_loss_exits_79() {
 
 #[test]
 fn free_lock_succeeds() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         for flags in [&[][..], &["--wait", "10s"]] {
             let ended = bench.run([&["revoke", "job"], flags].concat());
@@ -123,7 +116,7 @@ fn free_lock_succeeds() {
 
 #[test]
 fn unattended_lock_is_refused() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let token = bench.acquire(&["job", "--ttl", "60s"]);
         assert_eq!(bench.run(["show", "job", "--json"]).objects()[0]["unattended"], true);
@@ -156,7 +149,7 @@ fn foreign_values_and_other_dialects_are_refused() {
 
 #[test]
 fn waiters_are_counted() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut run = start(&bench, &[], EXITS_ON_TERM);
         assert_eq!(bench.run(["show", "job", "--json"]).objects()[0]["queue"], 0);

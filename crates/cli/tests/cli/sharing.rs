@@ -1,23 +1,18 @@
 //! Tests `--shared`, `--permits` and `--limit` for `run` and `acquire`: which holders can coexist,
 //! the command's environment, how a hold ends, and invalid use.
 
+mod display;
+
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Process, RedisServer, eventually};
 
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Bench, LIMIT, each_store, finish, wait_for_stderr};
 
 /// Prints whether there is a fencing token.
 const PRINT_FENCING_TOKEN: &str = "echo ${FENCELOCK_FENCING_TOKEN-unset}";
 /// A command that logs TERM and exits.
 const EXITS_ON_TERM: &str =
     "trap 'echo term >> log; exit 7' TERM; echo inside; while :; do sleep 0.01; done";
-
-/// Homes with each store in which several may hold a name, and what they need to live.
-fn benches() -> (RedisServer, Vec<Bench>) {
-    let server = RedisServer::start();
-    let benches = vec![Bench::new(), Bench::on(&server)];
-    (server, benches)
-}
 
 fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
     let mut run = bench.start([&["run", "job"], flags, &["--", "sh", "-c", script]].concat());
@@ -37,7 +32,7 @@ fn release_holders(bench: &Bench, holders: Vec<Process>) {
 
 #[test]
 fn readers_share_and_writers_exclude() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let readers = vec![bench.hold(&["job", "--shared"]), bench.hold(&["job", "--shared"])];
         let busy = bench.run(["run", "job", "-n", "--", "true"]);
@@ -55,7 +50,7 @@ fn readers_share_and_writers_exclude() {
 
 #[test]
 fn reader_queues_behind_a_waiting_writer() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let reader = bench.hold(&["job", "--shared"]);
         let mut writer = bench.start(["run", "job", "--", "sh", "-c", "echo written >> log"]);
@@ -73,7 +68,7 @@ fn reader_queues_behind_a_waiting_writer() {
 
 #[test]
 fn large_request_is_not_overtaken() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let small = bench.hold(&["job", "--limit", "4"]);
         let mut large =
@@ -90,7 +85,7 @@ fn large_request_is_not_overtaken() {
 
 #[test]
 fn permits_are_counted() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let three = bench.hold(&["job", "--permits", "3", "--limit", "4"]);
         let busy = bench.run(["run", "job", "--permits", "2", "--limit", "4", "-n", "--", "true"]);
@@ -108,7 +103,7 @@ fn permits_are_counted() {
 
 #[test]
 fn changing_the_limit_needs_an_exclusive_hold() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         assert_eq!(bench.run(["run", "job", "--limit", "4", "--", "true"]).code, 0);
         let parts = ["`job`", "has 4 permits", " is 3", "use --limit 4", "run"];
@@ -132,7 +127,7 @@ fn changing_the_limit_needs_an_exclusive_hold() {
 
 #[test]
 fn only_exclusive_holders_have_a_fencing_token() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let alone = bench.run(["run", "job", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
         assert!(alone.stdout.trim_end().parse::<u64>().is_ok(), "{alone:?}");
@@ -158,7 +153,7 @@ fn only_exclusive_holders_have_a_fencing_token() {
 
 #[test]
 fn revoke_signals_every_reader() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut readers: Vec<Process> =
             (0..3).map(|_| start(&bench, &["--shared"], EXITS_ON_TERM)).collect();
@@ -177,7 +172,7 @@ fn revoke_signals_every_reader() {
 
 #[test]
 fn revoke_reports_unattended_readers() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut reader = start(&bench, &["--shared"], EXITS_ON_TERM);
         let token = bench.acquire(&["job", "--shared", "--ttl", "10m"]);
@@ -191,7 +186,7 @@ fn revoke_reports_unattended_readers() {
 
 #[test]
 fn force_released_holders_exit_79() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let script = "trap '' TERM; echo inside; while :; do sleep 0.01; done";
         for flags in [["--limit", "5", "--ttl", "3s"], ["--shared", "--kill", "--ttl", "3s"]] {
@@ -211,7 +206,7 @@ fn force_released_holders_exit_79() {
 
 #[test]
 fn hold_limits_apply_to_shares() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let words = ["run", "job", "--shared", "--min-hold", "60s", "--", "true"];
         assert_eq!(bench.run(words).code, 0);
@@ -230,7 +225,7 @@ fn hold_limits_apply_to_shares() {
 
 #[test]
 fn killed_wrapper_frees_its_permit() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let flags = ["job", "--limit", "2", "--ttl", "5s"];
         let mut killed = bench.hold(&flags);

@@ -1,5 +1,7 @@
 //! `acquire`, `renew` and `release` from different processes.
 
+mod chosen;
+
 use std::process::{Command, Stdio};
 
 use fencelock_testkit::{Process, RedisServer};

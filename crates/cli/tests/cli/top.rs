@@ -26,7 +26,7 @@ impl<'a> Terminal<'a> {
     }
 
     fn command(bench: &Bench, words: &[&str]) -> Command {
-        let mut command = crate::default_signals::command("tmux");
+        let mut command = crate::support::default_signals::command("tmux");
         bench.prepare(&mut command);
         command.env("F", env!("CARGO_BIN_EXE_fencelock")).env_remove("TMUX");
         command.args(["-u", "-f", "/dev/null", "-S"]).arg(bench.path("tmux")).args(words);

@@ -76,52 +76,6 @@ fn queue_position_is_shown() {
     assert!(first.wait().unwrap().success() && second.wait().unwrap().success());
 }
 
-/// Waiting for the enclosing run's lock would deadlock.
-#[test]
-fn enclosing_lock_fails_without_waiting() {
-    let server = RedisServer::start();
-    let program = env!("CARGO_BIN_EXE_fencelock");
-    for bench in [Bench::new(), Bench::on(&server)] {
-        for (outer, inner) in [
-            (&["job"][..], "run job -- true"),
-            (&["job"], "run job --wait 1h -- true"),
-            (&["job"], "acquire job --shared"),
-            (&["job"], "elect job -q -- true"),
-            (&["6a6f62", "--name-hex"], "run job -- true"),
-            (&["job", "--limit", "2", "--permits", "2"], "run job --limit 2 -- true"),
-        ] {
-            let script = format!("{program} {inner}; exit $?");
-            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
-            assert_eq!(ended.code, 75, "{inner}: {ended:?}");
-            ended.assert_one_line(&["lock `job` is busy", "the enclosing `fencelock run`"]);
-        }
-        // Locks that do not conflict with the enclosing one are granted.
-        for (outer, inner) in [
-            (&["job"][..], "run other -- true"),
-            (&["job"], "run job --store sqlite:other.db -- true"),
-            (&["job", "--shared"], "run job --shared -- true"),
-        ] {
-            let script = format!("{program} {inner}; exit $?");
-            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
-            assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{inner}");
-        }
-    }
-}
-
-/// Inside `run`, a call still waits for an unrelated holder.
-#[test]
-fn unrelated_lock_is_awaited() {
-    let bench = Bench::new();
-    let mut holder = bench.hold(&["job"]);
-    let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
-    let mut waiter = bench.start(["run", "around", "--", "sh", "-c", &script]);
-    wait_for_stderr(&mut waiter, "waiting for lock `job`");
-    bench.release_holders();
-    let ended = finish(&mut waiter);
-    assert_eq!((ended.code, ended.stdout.as_str()), (0, "had\n"), "{ended:?}");
-    finish(&mut holder);
-}
-
 #[test]
 fn outage_and_recovery_are_reported_once() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();

@@ -13,5 +13,6 @@ mod failover;
 mod leftovers;
 mod outages;
 mod sharing;
+#[path = "../support/mod.rs"]
 mod support;
 mod takeover;

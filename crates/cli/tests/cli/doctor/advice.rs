@@ -3,8 +3,8 @@
 use fencelock_testkit::{Authority, RedisServer, eventually};
 
 use super::{apply, assert_finds, assert_sound, at, durable};
-use crate::faults::redis;
 use crate::support::LIMIT;
+use crate::support::faults::redis;
 
 #[test]
 fn fixes_survive_a_restart() {

@@ -3,7 +3,7 @@
 use fencelock_testkit::{FakeServer, Reply};
 
 use super::{assert_finds, at, durable};
-use crate::faults::redis;
+use crate::support::faults::redis;
 
 /// Starts a stand-in with these `INFO` fields and settings, whose scripts all return 1.
 fn stand_in(info: &'static str, settings: &'static [(&str, &str)]) -> FakeServer {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock_testkit::{RedisCluster, RedisServer, Replicated};
 
 use super::{apply, assert_finds, assert_sound, at};
-use crate::faults::redis;
+use crate::support::faults::redis;
 
 fn service(replicas: usize) -> Replicated {
     Replicated::start_with(replicas, 3, true, |it| it.config("appendonly", "yes"))

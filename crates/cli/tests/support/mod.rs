@@ -1,4 +1,10 @@
-//! Runs `fencelock` in an isolated home directory.
+//! Runs `fencelock` in an isolated home directory. All test binaries share this module.
+#![allow(dead_code)] // Each binary uses only some of the helpers.
+
+pub(crate) mod default_signals;
+pub(crate) mod driver;
+pub(crate) mod exclusion;
+pub(crate) mod faults;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -12,7 +18,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The timeout for any wait, sized for a loaded machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The directories and the environment of one test.
 pub(crate) struct Bench {
@@ -40,7 +46,12 @@ impl Bench {
 
     /// Creates a fixture that uses `server`.
     pub(crate) fn on(server: &RedisServer) -> Self {
-        Self::new().set("FENCELOCK_STORE", &server.url())
+        Self::at(&server.url())
+    }
+
+    /// Creates a fixture that uses the store at `url`.
+    pub(crate) fn at(url: &str) -> Self {
+        Self::new().set("FENCELOCK_STORE", url)
     }
 
     /// Sets an environment variable for every command.
@@ -81,7 +92,7 @@ impl Bench {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> Command {
-        let mut command = crate::default_signals::command(env!("CARGO_BIN_EXE_fencelock"));
+        let mut command = crate::support::default_signals::command(env!("CARGO_BIN_EXE_fencelock"));
         self.prepare(&mut command);
         command.args(arguments);
         command
@@ -147,12 +158,25 @@ impl Bench {
     }
 }
 
+/// Returns a Redis server, and a fixture for each of the embedded store and that server.
+pub(crate) fn each_store() -> (RedisServer, Vec<Bench>) {
+    let server = RedisServer::start();
+    let benches = vec![Bench::new(), Bench::on(&server)];
+    (server, benches)
+}
+
 /// Waits for `process` to exit.
 #[track_caller]
 pub(crate) fn finish(process: &mut Process) -> Finished {
+    finish_within(LIMIT, process)
+}
+
+/// Waits up to `limit` for `process` to exit.
+#[track_caller]
+pub(crate) fn finish_within(limit: Duration, process: &mut Process) -> Finished {
     use std::os::unix::process::ExitStatusExt;
 
-    let finished = process.wait_within(LIMIT);
+    let finished = process.wait_within(limit);
     // Report death by a signal as a shell does.
     let code = finished.status.code().or(finished.status.signal().map(|signal| 128 + signal));
     Finished { code: code.unwrap(), stdout: finished.stdout, stderr: finished.stderr }
@@ -205,12 +229,9 @@ pub(crate) fn objects(text: &str) -> Vec<Value> {
 #[track_caller]
 pub(crate) fn wait_for_stderr(process: &mut Process, text: &str) {
     eventually(LIMIT, &format!("{text:?} on standard error"), || {
+        let ended = process.exited();
         let found = process.stderr().contains(text);
-        assert!(
-            found || process.exited().is_none(),
-            "ended without {text:?}: {}",
-            process.stderr()
-        );
+        assert!(found || ended.is_none(), "ended without {text:?}: {}", process.stderr());
         found
     });
 }

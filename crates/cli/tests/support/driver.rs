@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
-/// The timeout for any wait, sized for a loaded machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+use super::LIMIT;
 
 /// A running driver. Its command gets a private directory as `$DIR`.
 pub(crate) struct Driver {
@@ -19,7 +18,7 @@ pub(crate) struct Driver {
 }
 
 /// The exit code and output of a driver.
-pub(crate) struct Finished {
+pub(crate) struct DriverExit {
     pub(crate) code: Option<i32>,
     pub(crate) stderr: String,
     pub(crate) directory: TempDir,
@@ -59,7 +58,7 @@ impl Driver {
     /// Starts the driver with `options` on `command`.
     pub(crate) fn start(options: &[&str], command: &[&str]) -> Self {
         let directory = TempDir::new().unwrap();
-        let process = crate::default_signals::command(driver_path())
+        let process = crate::support::default_signals::command(driver_path())
             .args(options)
             .arg("--")
             .args(command)
@@ -104,11 +103,11 @@ impl Driver {
     }
 
     /// Waits for the driver to exit.
-    pub(crate) fn ended(mut self) -> Finished {
+    pub(crate) fn ended(mut self) -> DriverExit {
         let status = eventually("the driver's end", || self.process.try_wait().unwrap());
         let stderr = self.stderr();
         let directory = std::mem::replace(&mut self.directory, TempDir::new().unwrap());
-        Finished { code: exit_code(status), stderr, directory }
+        DriverExit { code: exit_code(status), stderr, directory }
     }
 }
 
@@ -122,7 +121,7 @@ impl Drop for Driver {
     }
 }
 
-impl Finished {
+impl DriverExit {
     /// Returns the contents of `$DIR/name`.
     pub(crate) fn text(&self, name: &str) -> String {
         fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()

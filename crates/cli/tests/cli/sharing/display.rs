@@ -1,16 +1,8 @@
 //! Tests how shared holders are displayed, and what each can do with its token.
 
-use fencelock_testkit::RedisServer;
 use serde_json::Value;
 
-use crate::support::{Bench, finish};
-
-/// Homes with each store in which several may hold a name, and what they need to live.
-fn benches() -> (RedisServer, Vec<Bench>) {
-    let server = RedisServer::start();
-    let benches = vec![Bench::new(), Bench::on(&server)];
-    (server, benches)
-}
+use crate::support::{Bench, each_store, finish};
 
 fn acquire(bench: &Bench, flags: &[&str]) -> Value {
     let ended = bench.run([&["acquire", "job", "--json"], flags].concat());
@@ -20,7 +12,7 @@ fn acquire(bench: &Bench, flags: &[&str]) -> Value {
 
 #[test]
 fn each_holder_is_shown() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let first = acquire(&bench, &["--shared", "--ttl", "10m", "--meta", "who=first"]);
         let second = acquire(&bench, &["--shared", "--ttl", "20m"]);
@@ -83,7 +75,7 @@ fn each_holder_is_shown() {
 
 #[test]
 fn a_semaphore_is_shown_with_its_permits() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let mut holder = bench.hold(&["job", "--permits", "3", "--limit", "5"]);
         let grant = acquire(&bench, &["--limit", "5"]);
@@ -108,7 +100,7 @@ fn a_semaphore_is_shown_with_its_permits() {
 
 #[test]
 fn exclusive_lock_has_the_same_fields() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let token = bench.acquire(&["job"]);
         let shown = &bench.run(["show", "job", "--json"]).objects()[0];
@@ -126,7 +118,7 @@ fn exclusive_lock_has_the_same_fields() {
 
 #[test]
 fn each_token_renews_and_releases_its_own_share() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         for flags in [&["--shared"][..], &["--limit", "3"]] {
             let first = acquire(&bench, &[flags, &["--meta", "who=first"]].concat());
@@ -157,7 +149,7 @@ fn each_token_renews_and_releases_its_own_share() {
 
 #[test]
 fn long_holder_list_is_truncated_but_counted() {
-    let (_server, benches) = benches();
+    let (_server, benches) = each_store();
     for bench in benches {
         let tokens: Vec<String> = (0..18).map(|_| bench.acquire(&["job", "--shared"])).collect();
         let shown = &bench.run(["show", "job", "--json"]).objects()[0];
