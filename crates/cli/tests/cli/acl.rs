@@ -3,7 +3,7 @@
 
 use fencelock_testkit::{Process, RedisServer, eventually};
 
-use crate::support::{Bench, Finished, LIMIT, finish};
+use crate::support::{Finished, Fixture, LIMIT, finish};
 
 /// Returns the documented ACL rules for the user with this key pattern.
 fn documented(keys: &str) -> Vec<&'static str> {
@@ -16,8 +16,8 @@ fn server_with(rights: &[&str]) -> RedisServer {
     RedisServer::builder().acl_user("app", &format!("on >p {}", rights.join(" "))).start()
 }
 
-fn bench_on(server: &RedisServer, dialect: &str) -> Bench {
-    Bench::new()
+fn fixture_on(server: &RedisServer, dialect: &str) -> Fixture {
+    Fixture::new()
         .set("FENCELOCK_STORE", &server.url_as("app", "p"))
         .set("FENCELOCK_DIALECT", dialect)
 }
@@ -25,11 +25,11 @@ fn bench_on(server: &RedisServer, dialect: &str) -> Bench {
 /// Runs every command once, ending with a hand-off to waiters, and returns the results. One lock is
 /// held for `holds` seconds, and is renewed every third of a second.
 fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finished> {
-    let bench = bench_on(server, dialect);
+    let fixture = fixture_on(server, dialect);
     let is_native = dialect == "native";
     let mut ended = Vec::new();
     let mut call = |words: &[&str]| {
-        let end = bench.run(words);
+        let end = fixture.run(words);
         let said = end.stdout.trim_end().to_owned();
         ended.push(end);
         said
@@ -46,7 +46,7 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
     call(&["release", "app:e", "--force", "--yes"]);
     if is_native {
         let script = "echo inside; exec sleep 30";
-        let mut holder = bench.start(["run", "app:r", "--", "sh", "-c", script]);
+        let mut holder = fixture.start(["run", "app:r", "--", "sh", "-c", script]);
         eventually(LIMIT, "the holder acquires the lock or is denied", || {
             holder.exited().is_some() || holder.stdout().contains("inside")
         });
@@ -54,7 +54,7 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
     }
     let token = call(&["acquire", "app:w", "--ttl", "60s"]);
     let mut waiters: Vec<Process> =
-        (0..2).map(|_| bench.start(["run", "app:w", "--wait", "20s", "--", "true"])).collect();
+        (0..2).map(|_| fixture.start(["run", "app:w", "--wait", "20s", "--", "true"])).collect();
     for waiter in &mut waiters {
         eventually(LIMIT, "the waiter waits, fails or acquires the lock", || {
             waiter.exited().is_some() || waiter.stderr().contains("fencelock: ")
@@ -111,20 +111,20 @@ fn viewer_needs_no_write_permission() {
     let line = page.lines().find(|line| line.starts_with("user viewer "));
     let rights: Vec<_> = line.expect("the page has the line").split(' ').skip(4).collect();
     let server = server_with(&rights);
-    let all = Bench::on(&server);
+    let all = Fixture::on(&server);
     let token = all.acquire(&["app:a", "--ttl", "60s"]);
     let mut waiter = all.start(["run", "app:a", "--", "true"]);
     eventually(LIMIT, "it waits", || waiter.stderr().contains("waiting"));
-    let bench = bench_on(&server, "native");
-    assert!(bench.run(["show", "app:a"]).stdout.contains("lease left"));
-    assert!(bench.run(["ls"]).stdout.contains("app:a"));
+    let fixture = fixture_on(&server, "native");
+    assert!(fixture.run(["show", "app:a"]).stdout.contains("lease left"));
+    assert!(fixture.run(["ls"]).stdout.contains("app:a"));
     for words in [
         &["run", "app:b", "--", "true"][..],
         &["release", "app:a", "--force", "--yes"],
         &["renew", "app:a", "--token", &token],
         &["release", "app:a", "--token", &token],
     ] {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert!(ended.code == 77 && ended.stderr.contains("grant +"), "{words:?} {ended:?}");
     }
     assert_eq!(all.run(["release", "app:a", "--token", &token]).code, 0);
@@ -135,19 +135,19 @@ fn viewer_needs_no_write_permission() {
 #[test]
 fn show_and_revoke_skip_a_denied_implicit_dialect() {
     let server = server_with(&documented("~fencelock:*"));
-    let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
-    let free = bench.run(["show", "app:a"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
+    let free = fixture.run(["show", "app:a"]);
     assert!(free.code == 1 && free.stdout.starts_with("lock `app:a` is free ["), "{free:?}");
     assert_eq!(free.stderr, "");
-    let said = bench.run(["show", "app:a", "-v"]).stderr;
+    let said = fixture.run(["show", "app:a", "-v"]).stderr;
     assert!(said.contains("skipped the plain dialect"), "{said}");
-    bench.acquire(&["app:a", "--ttl", "60s"]);
-    let held = bench.run(["show", "app:a"]);
+    fixture.acquire(&["app:a", "--ttl", "60s"]);
+    let held = fixture.run(["show", "app:a"]);
     assert!(held.code == 0 && held.stderr.is_empty(), "{held:?}");
-    let free = bench.run(["revoke", "app:b"]);
+    let free = fixture.run(["revoke", "app:b"]);
     assert!(free.code != 77, "{free:?}");
     // An explicitly requested dialect is still denied.
-    bench.run(["show", "app:a", "--dialect", "plain"]).assert_refused(77, &["key pattern"]);
+    fixture.run(["show", "app:a", "--dialect", "plain"]).assert_refused(77, &["key pattern"]);
 }
 
 #[test]
@@ -155,15 +155,15 @@ fn denied_select_is_named() {
     let server = server_with(&documented("~fencelock:*"));
     let url = server.url_as("app", "p");
     let url = format!("{}/3", url.trim_end_matches("/0").trim_end_matches('/'));
-    let bench = Bench::new().set("FENCELOCK_STORE", &url).set("FENCELOCK_DIALECT", "native");
-    bench.run(["show", "app:a"]).assert_refused(77, &["select", "+select"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url).set("FENCELOCK_DIALECT", "native");
+    fixture.run(["show", "app:a"]).assert_refused(77, &["select", "+select"]);
 }
 
 #[test]
 fn name_outside_the_key_pattern_exits_77() {
     let server = server_with(&documented("~app:*"));
-    let bench = bench_on(&server, "plain");
-    let ended = bench.run(["run", "other:a", "--", "true"]);
+    let fixture = fixture_on(&server, "plain");
+    let ended = fixture.run(["run", "other:a", "--", "true"]);
     ended.assert_refused(77, &["key pattern"]);
 }
 
@@ -171,12 +171,12 @@ fn name_outside_the_key_pattern_exits_77() {
 fn release_succeeds_if_only_the_inspection_is_denied() {
     for denied in ["-hlen", "-hexists"] {
         let server = server_with(&["~*", "&*", "+@all", denied]);
-        let bench = bench_on(&server, "redisson");
-        let token = bench.acquire(&["job", "--ttl=1h"]);
+        let fixture = fixture_on(&server, "redisson");
+        let token = fixture.acquire(&["job", "--ttl=1h"]);
         for code in [0, 79] {
-            let ended = bench.run(["release", "job", "--token", &token]);
+            let ended = fixture.run(["release", "job", "--token", &token]);
             assert_eq!(ended.code, code, "{denied}: {ended:?}");
         }
-        bench.acquire(&["job", "--no-wait"]);
+        fixture.acquire(&["job", "--no-wait"]);
     }
 }

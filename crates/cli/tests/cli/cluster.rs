@@ -2,12 +2,12 @@
 
 use fencelock_testkit::RedisCluster;
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 #[test]
 fn commands_reach_every_node() {
     let cluster = RedisCluster::start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
     let names = ["alpha", "beta", "gamma", "job:{1", "delta"];
     let servers: std::collections::BTreeSet<usize> = names
         .iter()
@@ -15,51 +15,51 @@ fn commands_reach_every_node() {
         .collect();
     assert_eq!(servers.len(), 3, "the names are on all servers");
     for name in names {
-        let ended = bench.run(["run", name, "--", "printenv", "FENCELOCK_FENCING_TOKEN"]);
+        let ended = fixture.run(["run", name, "--", "printenv", "FENCELOCK_FENCING_TOKEN"]);
         assert_eq!(ended.code, 0, "{ended:?}");
         assert!(ended.stdout.trim().parse::<u64>().is_ok(), "{ended:?}");
-        assert_eq!(bench.run(["show", name]).code, 1, "{name} is free");
-        let token = bench.acquire(&[name]);
-        let shown = bench.run(["show", name, "--json"]).objects();
+        assert_eq!(fixture.run(["show", name]).code, 1, "{name} is free");
+        let token = fixture.acquire(&[name]);
+        let shown = fixture.run(["show", name, "--json"]).objects();
         assert_eq!((shown.len(), &shown[0]["dialect"]), (1, &"native".into()));
-        let busy = bench.run(["run", name, "-n", "--", "true"]);
+        let busy = fixture.run(["run", name, "-n", "--", "true"]);
         assert_eq!(busy.code, 75, "{busy:?}");
         assert!(!token.is_empty());
     }
-    let listed = bench.run(["ls", "--json"]).objects();
+    let listed = fixture.run(["ls", "--json"]).objects();
     let mut listed: Vec<&str> = listed.iter().map(|lock| lock["name"].as_str().unwrap()).collect();
     listed.sort_unstable();
     let mut all = names;
     all.sort_unstable();
     assert_eq!(listed, all);
     for name in names {
-        assert_eq!(bench.run(["release", name, "--force", "--yes"]).code, 0, "{name}");
+        assert_eq!(fixture.run(["release", name, "--force", "--yes"]).code, 0, "{name}");
     }
-    assert_eq!(bench.run(["ls"]).stdout, "");
+    assert_eq!(fixture.run(["ls"]).stdout, "");
 }
 
 #[test]
 fn init_is_refused() {
     let cluster = RedisCluster::start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
-    bench.run(["init"]).assert_refused(64, &["cluster", "nothing to initialise"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
+    fixture.run(["init"]).assert_refused(64, &["cluster", "nothing to initialise"]);
 }
 
 #[test]
 fn cross_slot_names_are_refused_with_a_hint() {
     let cluster = RedisCluster::start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &cluster.url());
-    let ended = bench.run(["run", "alpha", "beta", "--", "touch", "ran"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
+    let ended = fixture.run(["run", "alpha", "beta", "--", "touch", "ran"]);
     ended.assert_refused(64, &["`alpha`", "`beta`", "slots", "{order}"]);
-    assert!(!bench.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
     for words in [&["run", "alpha", "beta", "--", "true"][..], &["acquire", "alpha", "beta"]] {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         ended.assert_refused(64, &["-- fencelock run", "{order}:a"]);
         assert!(
             !ended.stderr.contains("across_slots"),
             "the hint names a library method: {ended:?}"
         );
     }
-    let ended = bench.run(["run", "{order:1}a", "{order:1}b", "--", "true"]);
+    let ended = fixture.run(["run", "{order:1}a", "{order:1}b", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock_testkit::{Authority, Proxy, RedisServer, eventually};
 
-use crate::support::{Bench, finish};
+use crate::support::{Fixture, finish};
 
 #[test]
 fn a_holder_reconnects_with_the_rotated_password() {
@@ -13,19 +13,19 @@ fn a_holder_reconnects_with_the_rotated_password() {
         let start = |_| RedisServer::builder().acl_user("app", "on >old ~* &* +@all").start();
         let servers: Vec<_> = (0..count).map(start).collect();
         let urls: Vec<_> = servers.iter().map(|it| format!("valkey://app@{}", it.addr())).collect();
-        let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
-        bench.write("pw", "old");
-        let mut holder = bench.hold(&["job", "--dialect", "plain", source[0], source[1]]);
-        bench.write("pw", &["a", "b", "c"][..count].join("\n"));
+        let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+        fixture.write("pw", "old");
+        let mut holder = fixture.hold(&["job", "--dialect", "plain", source[0], source[1]]);
+        fixture.write("pw", &["a", "b", "c"][..count].join("\n"));
         for (server, password) in servers.iter().zip([">a", ">b", ">c"]) {
             server.cli(&["ACL", "SETUSER", "app", "resetpass", password]);
             server.cli(&["CLIENT", "KILL", "USER", "app"]);
         }
-        bench.release_holders();
+        fixture.release_holders();
         let ended = finish(&mut holder);
         assert_eq!(ended.code, 0, "{ended:?}");
         eventually(Duration::from_secs(10), "the lock is released", || {
-            bench
+            fixture
                 .run(["run", "job", "-n", "--dialect", "plain", source[0], source[1], "--", "true"])
                 .code
                 == 0
@@ -36,11 +36,11 @@ fn a_holder_reconnects_with_the_rotated_password() {
 #[test]
 fn a_password_command_is_never_taken_from_the_working_directory() {
     let server = RedisServer::builder().password("s3cret").start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &format!("redis://{}", server.addr()));
-    bench.write("fencelock.toml", "store-password-command = 'touch ran; echo s3cret'");
-    bench.run(["ls"]).assert_refused(78, &["store-password-command", "--config"]);
-    assert!(!bench.path("ran").exists());
-    let ended = bench.run(["ls", "-v", "--config", "fencelock.toml"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &format!("redis://{}", server.addr()));
+    fixture.write("fencelock.toml", "store-password-command = 'touch ran; echo s3cret'");
+    fixture.run(["ls"]).assert_refused(78, &["store-password-command", "--config"]);
+    assert!(!fixture.path("ran").exists());
+    let ended = fixture.run(["ls", "-v", "--config", "fencelock.toml"]);
     assert!(ended.code == 0 && !ended.stderr.contains("s3cret"), "{ended:?}");
 }
 
@@ -50,7 +50,7 @@ fn a_failing_password_command_is_reported() {
     for (command, cause) in
         [("echo x; exit 3", "code 3"), ("true", "no password"), ("yes", "more than")]
     {
-        let ended = Bench::on(&server).run(["ls", "--store-password-command", command]);
+        let ended = Fixture::on(&server).run(["ls", "--store-password-command", command]);
         ended.assert_refused(78, &["--store-password-command", cause]);
     }
 }
@@ -62,16 +62,16 @@ fn provider_urls_work_or_name_their_equivalent() {
     let server = server.tls(&authority.issue(), None).start();
     let url = server.tls_url().replace("rediss://", "valkey://app@");
     let url = format!("{url}?ssl=True&password=s3cret&ssl_cert_reqs=none&family=4");
-    let ended = Bench::new().run(["run", "job", "--store", &url, "--", "env"]);
+    let ended = Fixture::new().run(["run", "job", "--store", &url, "--", "env"]);
     assert!(ended.code == 0 && !ended.stdout.contains("s3cret"), "{ended:?}");
     ended.assert_one_line(&["verification is disabled"]);
-    let ended = Bench::new().run(["ls", "--store", "h:6380,password=s3cret,ssl=True"]);
+    let ended = Fixture::new().run(["ls", "--store", "h:6380,password=s3cret,ssl=True"]);
     ended.assert_refused(64, &["rediss://", "h:6380"]);
     for (url, equivalent) in [
         ("h:26379,serviceName=main", "redis+sentinel://"),
         ("unix://:s3cret@/none/r.sock", "&password="),
     ] {
-        Bench::new().run(["ls", "--store", url]).assert_refused(64, &[equivalent]);
+        Fixture::new().run(["ls", "--store", url]).assert_refused(64, &[equivalent]);
     }
 }
 
@@ -79,8 +79,8 @@ fn provider_urls_work_or_name_their_equivalent() {
 fn replacing_the_urls_password_warns() {
     let server = RedisServer::builder().password("s3cret").start();
     let url = format!("redis://:stale@{}", server.addr());
-    let bench = Bench::new().set("FENCELOCK_STORE", &url);
-    let ended = bench.run(["acquire", "job", "--store-password-command", "echo s3cret"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url);
+    let ended = fixture.run(["acquire", "job", "--store-password-command", "echo s3cret"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.assert_one_line(&["--store-password-command replaces the password"]);
 }
@@ -90,7 +90,7 @@ fn commands_that_do_not_wait_survive_a_slow_first_connection_to_a_quorum() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let proxies = servers.each_ref().map(Proxy::before);
     let urls = proxies.each_ref().map(Proxy::url).join(" ");
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls).set("FENCELOCK_DIALECT", "plain");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls).set("FENCELOCK_DIALECT", "plain");
     let commands: [&[&str]; 4] = [
         &["acquire", "job", "-n"],
         &["show", "job"],
@@ -106,7 +106,7 @@ fn commands_that_do_not_wait_survive_a_slow_first_connection_to_a_quorum() {
                 std::thread::sleep(Duration::from_millis(400));
                 proxies.iter().for_each(Proxy::release_requests);
             });
-            let ended = bench.run(command);
+            let ended = fixture.run(command);
             assert_eq!(ended.code, 0, "{command:?}: {ended:?}");
         });
     }
@@ -118,19 +118,19 @@ fn the_url_sets_the_request_timeout() {
     let proxy = Proxy::before(&server);
     proxy.delay_replies(Duration::from_millis(1_100));
     let url = format!("{}?request_timeout=30s&dial_timeout=30s", proxy.url());
-    let ended = Bench::new().run(["acquire", "job", "-n", "--store", &url]);
+    let ended = Fixture::new().run(["acquire", "job", "-n", "--store", &url]);
     assert_eq!(ended.code, 0, "{ended:?}");
 }
 
 #[test]
 fn a_nested_password_command_overrides_the_inherited_file() {
     let server = RedisServer::builder().password("s3cret").start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &format!("redis://{}", server.addr()));
-    bench.write("pw", "s3cret");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &format!("redis://{}", server.addr()));
+    fixture.write("pw", "s3cret");
     let outer = ["run", "job", "--store-password-file", "pw", "--"];
     let inner = [env!("CARGO_BIN_EXE_fencelock"), "ls", "--store-password-command", "tee ran <pw"];
-    let ended = bench.run(outer.into_iter().chain(inner));
-    assert!(ended.code == 0 && bench.path("ran").exists(), "{ended:?}");
+    let ended = fixture.run(outer.into_iter().chain(inner));
+    assert!(ended.code == 0 && fixture.path("ran").exists(), "{ended:?}");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn sentinel_discovery_works_over_a_slow_network() {
         primary.delay_replies(Duration::from_millis(round_trip));
         proxy.delay_replies(Duration::from_millis(round_trip));
         let url = format!("redis+sentinel://{}/far{query}", proxy.addr());
-        let ended = Bench::new().run(["acquire", name, "-n", "--store", &url]);
+        let ended = Fixture::new().run(["acquire", name, "-n", "--store", &url]);
         assert_eq!(ended.code, 0, "{ended:?}");
     }
 }

@@ -4,12 +4,12 @@ use std::process::Command;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, finish};
 
 /// Starts the program on a pseudo-terminal with 80 columns.
-fn on_terminal(bench: &Bench, arguments: &str) -> Process {
+fn on_terminal(fixture: &Fixture, arguments: &str) -> Process {
     let mut command = Command::new("script");
-    bench.prepare(&mut command);
+    fixture.prepare(&mut command);
     command.env("F", env!("CARGO_BIN_EXE_fencelock")).env("SHELL", "/bin/sh");
     command.args(["-qefc", &format!("stty cols 80; exec \"$F\" {arguments}"), "/dev/null"]);
     Process::spawn(command)
@@ -17,9 +17,9 @@ fn on_terminal(bench: &Bench, arguments: &str) -> Process {
 
 #[test]
 fn flock_options_select_the_wait_and_the_mode() {
-    let bench = Bench::new();
-    bench.acquire(&["job", "-s", "--ttl", "1h"]);
-    let run = |flags: &str| bench.run(format!("run {flags} job -- true").split(' '));
+    let fixture = Fixture::new();
+    fixture.acquire(&["job", "-s", "--ttl", "1h"]);
+    let run = |flags: &str| fixture.run(format!("run {flags} job -- true").split(' '));
     for flags in ["--nonblock", "--nb", "-xn", "-w 0", "--wait 0"] {
         run(flags).assert_refused(75, &["is busy:"]);
     }
@@ -31,25 +31,25 @@ fn flock_options_select_the_wait_and_the_mode() {
         assert_eq!(run(flags).code, 0, "{flags}");
     }
     run("-s -x").assert_refused(64, &["--exclusive"]);
-    bench.write("fencelock.toml", "shared = true");
+    fixture.write("fencelock.toml", "shared = true");
     assert_eq!((run("-n").code, run("-xn").code), (0, 75));
 }
 
 #[test]
 fn a_script_runs_in_the_shell() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (shell, expected) in [("", "/bin/sh job\n"), ("bash", "bash job\n")] {
         let words = ["run", "job", "-c", "echo $0 $FENCELOCK_NAME; exit 3"];
-        let ended = bench.run_with(&[("SHELL", shell)], &words);
+        let ended = fixture.run_with(&[("SHELL", shell)], &words);
         assert_eq!((ended.code, ended.stdout.as_str()), (3, expected));
     }
-    bench.run(["run", "job", "python", "-c", "1"]).assert_refused(64, &["after `--`"]);
-    bench.run(["run", "job", "-c", "true", "--", "true"]).assert_refused(64, &["--command"]);
+    fixture.run(["run", "job", "python", "-c", "1"]).assert_refused(64, &["after `--`"]);
+    fixture.run(["run", "job", "-c", "true", "--", "true"]).assert_refused(64, &["--command"]);
 }
 
 #[test]
 fn the_bare_program_lists_its_commands() {
-    let ended = Bench::new().run([""; 0]);
+    let ended = Fixture::new().run([""; 0]);
     assert_eq!(ended.code, 64);
     for command in ["run", "elect", "acquire", "show", "init"] {
         assert!(ended.stderr.contains(&format!("\n  {command} ")), "{ended:?}");
@@ -58,37 +58,37 @@ fn the_bare_program_lists_its_commands() {
 
 #[test]
 fn short_help_fits_50_lines_of_80_columns() {
-    let help = Bench::new().run_with(&[("COLUMNS", "80")], &["run", "-h"]).stdout;
+    let help = Fixture::new().run_with(&[("COLUMNS", "80")], &["run", "-h"]).stdout;
     assert!(help.lines().count() <= 50 && help.lines().all(|line| line.len() <= 80), "{help}");
 }
 
 #[test]
 fn ls_has_a_header_only_on_a_terminal() {
-    let bench = Bench::new();
-    bench.acquire(&["job", "--ttl", "1h"]);
-    assert!(bench.run(["ls"]).stdout.starts_with("job "));
-    let ended = finish(&mut on_terminal(&bench, "ls"));
+    let fixture = Fixture::new();
+    fixture.acquire(&["job", "--ttl", "1h"]);
+    assert!(fixture.run(["ls"]).stdout.starts_with("job "));
+    let ended = finish(&mut on_terminal(&fixture, "ls"));
     assert!(ended.stdout.contains("NAME  TTL"), "{ended:?}");
 }
 
 #[test]
 fn the_waiting_line_shows_the_holder_even_for_a_long_name() {
-    let (bench, name) = (Bench::new(), "n".repeat(100));
-    let token = bench.acquire(&[&name, "--ttl", "1h"]);
-    let shown = bench.run(["show", &name, "--json"]).objects();
-    let mut waiter = on_terminal(&bench, &format!("run {name} -- true"));
+    let (fixture, name) = (Fixture::new(), "n".repeat(100));
+    let token = fixture.acquire(&[&name, "--ttl", "1h"]);
+    let shown = fixture.run(["show", &name, "--json"]).objects();
+    let mut waiter = on_terminal(&fixture, &format!("run {name} -- true"));
     waiter.wait_for_stdout(LIMIT, &format!("process {} on", shown[0]["holder"]["pid"]));
-    assert_eq!(bench.run(["release", &name, "--token", &token]).code, 0);
+    assert_eq!(fixture.run(["release", &name, "--token", &token]).code, 0);
     assert_eq!(finish(&mut waiter).code, 0);
 }
 
 #[test]
 fn other_dialects_do_not_list_native_records() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);
+    let fixture = Fixture::on(&server);
+    assert_eq!(fixture.run(["run", "job", "--", "true"]).code, 0);
     for dialect in ["plain", "redis-py", "redsync", "redislock"] {
-        let ended = bench.run(["ls", "--dialect", dialect]);
+        let ended = fixture.run(["ls", "--dialect", dialect]);
         assert_eq!((ended.code, ended.stdout.as_str()), (0, ""), "{dialect}");
     }
 }
@@ -96,9 +96,9 @@ fn other_dialects_do_not_list_native_records() {
 #[test]
 fn oversized_input_is_reported_accurately() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let names = (0..10_000).map(|number| number.to_string());
-    bench.run(["acquire".to_owned()].into_iter().chain(names)).assert_refused(64, &["got 10000"]);
-    bench.write("big", &"x".repeat(65_537));
-    bench.run(["ls", "--store-password-file", "big"]).assert_refused(78, &["larger than"]);
+    fixture.run(["acquire".to_owned()].into_iter().chain(names)).assert_refused(64, &["got 10000"]);
+    fixture.write("big", &"x".repeat(65_537));
+    fixture.run(["ls", "--store-password-file", "big"]).assert_refused(78, &["larger than"]);
 }

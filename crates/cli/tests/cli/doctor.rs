@@ -15,21 +15,21 @@ use fencelock_testkit::{
 };
 
 use crate::support::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Bench, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, finish};
 
 fn durable() -> RedisServerBuilder {
     RedisServer::builder().persistence(Persistence::Aof).config("appendfsync", "everysec")
 }
 
-fn at(store: &str) -> Bench {
-    Bench::new().set("FENCELOCK_STORE", store)
+fn at(store: &str) -> Fixture {
+    Fixture::new().set("FENCELOCK_STORE", store)
 }
 
 /// Waits for a report whose checks are all `ok`. A loaded machine can cause a transient warning.
 #[track_caller]
-fn assert_sound(bench: &Bench) {
+fn assert_sound(fixture: &Fixture) {
     eventually(LIMIT, "a clean report", || {
-        let ended = bench.run(["doctor", "--strict", "--json"]);
+        let ended = fixture.run(["doctor", "--strict", "--json"]);
         println!("{}{}", ended.stdout, ended.stderr);
         ended.code == 0 && ended.objects().iter().all(|check| check["status"] == "ok")
     });
@@ -37,10 +37,10 @@ fn assert_sound(bench: &Bench) {
 
 /// Waits for a finding, checks the exit code and returns the suggested fix.
 #[track_caller]
-fn assert_finds(bench: &Bench, status: &str, name: &str, detail: &str) -> String {
+fn assert_finds(fixture: &Fixture, status: &str, name: &str, detail: &str) -> String {
     let mut found = None;
     eventually(LIMIT, &format!("{status} {name}: {detail}"), || {
-        let ended = bench.run(["doctor", "--json"]);
+        let ended = fixture.run(["doctor", "--json"]);
         let checks = ended.objects();
         assert_eq!(
             ended.code,
@@ -71,39 +71,39 @@ fn apply(fix: &str) {
 
 #[test]
 fn the_report_has_settings_checks_and_a_guarantee() {
-    let bench = Bench::new().set("FENCELOCK_TTL", "20s");
-    let report = bench.run(["doctor"]).stdout;
+    let fixture = Fixture::new().set("FENCELOCK_TTL", "20s");
+    let report = fixture.run(["doctor"]).stdout;
     for part in ["locks.db (default)", "ttl = 20s (from FENCELOCK_TTL)", "renewed and released"] {
         assert!(report.contains(part), "{report}");
     }
     assert!(report.lines().last().unwrap().starts_with("Locks are exclusive among"), "{report}");
-    assert_eq!(bench.run(["ls"]).stdout, "");
+    assert_eq!(fixture.run(["ls"]).stdout, "");
 }
 
 #[test]
 fn faults_of_the_embedded_file_are_found() {
-    let bench = at("sqlite:locks.db");
-    assert_sound(&bench);
-    fs::set_permissions(bench.path("locks.db"), fs::Permissions::from_mode(0o666)).unwrap();
-    assert_finds(&bench, "warn", "permissions", "any user");
-    assert_eq!((bench.run(["doctor"]).code, bench.run(["doctor", "--strict"]).code), (0, 1));
-    fs::hard_link(bench.path("locks.db"), bench.path("alias.db")).unwrap();
-    assert_finds(&bench, "warn", "links", "2 hard links");
-    assert_finds(&bench.set("FENCELOCK_STORE", "sqlite:alias.db"), "fail", "connection", "link");
-    let bench = at("sqlite:folder");
-    fs::create_dir(bench.path("folder")).unwrap();
-    assert_finds(&bench, "fail", "location", "not a file");
+    let fixture = at("sqlite:locks.db");
+    assert_sound(&fixture);
+    fs::set_permissions(fixture.path("locks.db"), fs::Permissions::from_mode(0o666)).unwrap();
+    assert_finds(&fixture, "warn", "permissions", "any user");
+    assert_eq!((fixture.run(["doctor"]).code, fixture.run(["doctor", "--strict"]).code), (0, 1));
+    fs::hard_link(fixture.path("locks.db"), fixture.path("alias.db")).unwrap();
+    assert_finds(&fixture, "warn", "links", "2 hard links");
+    assert_finds(&fixture.set("FENCELOCK_STORE", "sqlite:alias.db"), "fail", "connection", "link");
+    let fixture = at("sqlite:folder");
+    fs::create_dir(fixture.path("folder")).unwrap();
+    assert_finds(&fixture, "fail", "location", "not a file");
 }
 
 #[test]
 fn a_sound_server_passes_in_every_dialect() {
     let server = durable().start();
     for dialect in fencelock::dialects() {
-        let bench = Bench::on(&server).set("FENCELOCK_DIALECT", dialect);
+        let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", dialect);
         match dialect {
-            "redisson-latch" => drop(assert_finds(&bench, "unknown", "lock", "no locks")),
-            "spring" | "laravel" => assert_sound(&bench.set("FENCELOCK_KEY_PREFIX", "app")),
-            _ => assert_sound(&bench),
+            "redisson-latch" => drop(assert_finds(&fixture, "unknown", "lock", "no locks")),
+            "spring" | "laravel" => assert_sound(&fixture.set("FENCELOCK_KEY_PREFIX", "app")),
+            _ => assert_sound(&fixture),
         }
         server.cli(&["FLUSHALL"]);
     }
@@ -112,7 +112,7 @@ fn a_sound_server_passes_in_every_dialect() {
 #[test]
 fn the_suggested_commands_repair_a_server() {
     let server = durable().acl_user("app", "on >s3cret ~* &* +@all").start();
-    let bench = at(&server.url_as("app", "s3cret"));
+    let fixture = at(&server.url_as("app", "s3cret"));
     for (fault, status, name, detail) in [
         ("CONFIG SET maxmemory 1gb maxmemory-policy volatile-lru", "fail", "eviction", "lru"),
         ("ACL SETUSER app -hdel", "fail", "permissions", "hdel"),
@@ -125,8 +125,8 @@ fn the_suggested_commands_repair_a_server() {
         ("CONFIG SET appendonly no", "warn", "persistence", "AOF is off"),
     ] {
         server.cli(&fault.split(' ').collect::<Vec<_>>());
-        apply(&assert_finds(&bench, status, name, detail));
-        assert_sound(&bench);
+        apply(&assert_finds(&fixture, status, name, detail));
+        assert_sound(&fixture);
     }
 }
 
@@ -144,8 +144,8 @@ fn the_documented_minimal_users_get_no_warning() {
     let users: Vec<_> = page.lines().filter_map(|it| it.strip_prefix("user fencelock ")).collect();
     let server = durable().acl_user("native", users[0]).acl_user("plain", users[1]).start();
     for dialect in ["native", "plain"] {
-        let bench = at(&server.url_as(dialect, "secret"));
-        let ended = bench.run(["doctor", "app:", "--strict", "--dialect", dialect]);
+        let fixture = at(&server.url_as(dialect, "secret"));
+        let ended = fixture.run(["doctor", "app:", "--strict", "--dialect", dialect]);
         assert!(ended.code == 0 && ended.stdout.contains("unknown persistence"), "{ended:?}");
     }
 }
@@ -153,9 +153,9 @@ fn the_documented_minimal_users_get_no_warning() {
 #[test]
 fn faults_of_a_single_server_are_found() {
     let server = durable().clock().config("rename-command", "HDEL \"\"").start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     assert!(
-        assert_finds(&bench, "fail", "permissions", "renamed: hdel").contains("rename-command")
+        assert_finds(&fixture, "fail", "permissions", "renamed: hdel").contains("rename-command")
     );
     assert_finds(&at(&server.url_as("app", "s3cret")), "fail", "connection", "");
     assert_finds(&at(&format!("{}?replicas=1", server.url())), "fail", "acknowledgement", "1 of 0");
@@ -163,88 +163,88 @@ fn faults_of_a_single_server_are_found() {
     proxy.delay_replies(Duration::from_millis(40));
     assert_finds(&at(&proxy.url()).set("FENCELOCK_TTL", "100ms"), "fail", "round-trip", "100ms");
     server.clock().advance(Duration::from_secs(60));
-    assert_finds(&bench, "warn", "clock", "ahead");
+    assert_finds(&fixture, "warn", "clock", "ahead");
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    assert_finds(&bench, "fail", "replication", "min-replicas-to-write");
+    assert_finds(&fixture, "fail", "replication", "min-replicas-to-write");
     server.kill();
-    assert_finds(&bench, "fail", "connection", &server.addr());
+    assert_finds(&fixture, "fail", "connection", &server.addr());
 }
 
 #[test]
 fn a_replica_and_its_lag_are_found() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    assert_finds(&Bench::on(replica), "fail", "role", "a replica");
-    assert_finds(&Bench::on(primary), "warn", "acknowledgement", "failover");
+    assert_finds(&Fixture::on(replica), "fail", "role", "a replica");
+    assert_finds(&Fixture::on(primary), "warn", "acknowledgement", "failover");
     replica.stop_signal();
-    assert_finds(&Bench::on(primary), "warn", "replication", "lag");
+    assert_finds(&Fixture::on(primary), "warn", "replication", "lag");
 }
 
 #[test]
 fn faults_of_sentinels_are_found() {
     let service = Replicated::start_with(1, 3, true, |it| it.config("appendonly", "yes"));
-    let bench = at(&format!("{}?replicas=1", service.url()));
-    assert_sound(&bench);
+    let fixture = at(&format!("{}?replicas=1", service.url()));
+    assert_sound(&fixture);
     let (sentinel, other) = (&service.sentinels()[2], durable().start());
-    assert_finds(&Bench::on(sentinel), "fail", "role", "a Sentinel");
+    assert_finds(&Fixture::on(sentinel), "fail", "role", "a Sentinel");
     let url = service.url();
     let name = url.split('/').nth(3).unwrap();
     let only = |server: &RedisServer| at(&format!("redis+sentinel://{}/{name}", server.addr()));
     assert_finds(&only(sentinel), "warn", "sentinel", "lists one Sentinel");
     assert!(assert_finds(&only(&other), "fail", "sentinel", "not a Sentinel").contains("redis://"));
-    assert!(!Bench::on(sentinel).run(["doctor"]).stdout.contains("rename-command"));
+    assert!(!Fixture::on(sentinel).run(["doctor"]).stdout.contains("rename-command"));
     sentinel.cli(&["SENTINEL", "SET", name, "quorum", "5"]);
-    assert_finds(&bench, "warn", "failover", "NOQUORUM");
+    assert_finds(&fixture, "warn", "failover", "NOQUORUM");
     sentinel.cli(&["SENTINEL", "REMOVE", name]);
-    assert_finds(&bench, "warn", "sentinel", "does not monitor");
+    assert_finds(&fixture, "warn", "sentinel", "does not monitor");
     sentinel.cli(&["SENTINEL", "MONITOR", name, "127.0.0.1", &other.port().to_string(), "2"]);
-    assert_finds(&bench, "fail", "sentinel", "disagree");
+    assert_finds(&fixture, "fail", "sentinel", "disagree");
 }
 
 #[test]
 fn faults_of_a_cluster_are_found() {
     let cluster = RedisCluster::builder().replicas(1).config("appendonly", "yes").start();
-    let bench = at(&cluster.url());
-    assert_sound(&bench);
+    let fixture = at(&cluster.url());
+    assert_sound(&fixture);
     for dialect in ["redislock-fenced", "python-redis-lock"] {
         assert_sound(&at(&cluster.url()).set("FENCELOCK_DIALECT", dialect));
     }
     let owner = &cluster.servers()[cluster.primary(0)];
-    assert_finds(&Bench::on(owner), "fail", "role", "cluster");
+    assert_finds(&Fixture::on(owner), "fail", "role", "cluster");
     owner.cli(&["CLUSTER", "DELSLOTS", "0"]);
-    assert_finds(&bench, "fail", "cluster", "down");
+    assert_finds(&fixture, "fail", "cluster", "down");
 }
 
 #[test]
 fn faults_of_a_quorum_are_found() {
     let [a, b, c] = [(); 3].map(|()| RedisServer::start());
-    let bench = at(&[a.url(), b.url(), c.url()].join(" "));
-    assert!(assert_finds(&bench, "fail", "quorum-votes", "0 of 3").contains("fencelock init"));
-    assert_eq!(bench.run(["init"]).code, 0);
-    assert_sound(&bench);
+    let fixture = at(&[a.url(), b.url(), c.url()].join(" "));
+    assert!(assert_finds(&fixture, "fail", "quorum-votes", "0 of 3").contains("fencelock init"));
+    assert_eq!(fixture.run(["init"]).code, 0);
+    assert_sound(&fixture);
     let twins = at(&[a.url(), b.url(), b.url_with_db(1)].join(" "));
     assert_finds(&twins, "fail", "quorum-nodes", "one server");
     redis(&c, "CONFIG SET min-replicas-to-write 1");
-    assert_finds(&bench, "warn", "replication", "min-replicas-to-write");
+    assert_finds(&fixture, "warn", "replication", "min-replicas-to-write");
     redis(&c, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
-    assert_finds(&bench, "fail", "eviction", "allkeys-lru");
+    assert_finds(&fixture, "fail", "eviction", "allkeys-lru");
     c.restart();
-    assert!(!assert_finds(&bench, "warn", "quorum-votes", "2 of 3").contains("init"));
+    assert!(!assert_finds(&fixture, "warn", "quorum-votes", "2 of 3").contains("init"));
     b.kill();
-    assert_finds(&bench, "fail", "quorum-votes", "1 of 3");
+    assert_finds(&fixture, "fail", "quorum-votes", "1 of 3");
 }
 
 #[test]
 fn a_shard_that_refuses_writes_fails_even_without_info() {
     let cluster = RedisCluster::builder().replicas(0).start();
-    let (bench, shards) = (at(&cluster.url()), cluster.servers());
+    let (fixture, shards) = (at(&cluster.url()), cluster.servers());
     break_disk(&shards[0]);
     redis(&shards[1], "CONFIG SET min-replicas-to-write 1");
     redis(&shards[2], "CONFIG SET maxmemory 1");
     for rule in ["+info", "-info"] {
         for (shard, check) in shards.iter().zip(["persistence", "replication", "memory"]) {
             shard.cli(&["ACL", "SETUSER", "default", rule]);
-            assert_finds(&bench, "fail", check, &shard.addr());
+            assert_finds(&fixture, "fail", check, &shard.addr());
         }
     }
 }
@@ -254,8 +254,8 @@ fn a_cluster_without_slots_is_named() {
     let cluster = RedisCluster::builder().replicas(0).start();
     let node = &cluster.servers()[0];
     redis(node, "CLUSTER RESET HARD");
-    let bench = at(&format!("redis+cluster://{}", node.addr()));
-    assert_finds(&bench, "fail", "lock", "has no assigned slots");
+    let fixture = at(&format!("redis+cluster://{}", node.addr()));
+    assert_finds(&fixture, "fail", "lock", "has no assigned slots");
 }
 
 #[test]
@@ -264,5 +264,5 @@ fn fixes_fit_the_version_and_state_of_the_server() {
     let report = at(&format!("{}?fsync=yes", server.url())).run(["doctor"]).stdout;
     assert!(report.contains("fsync=yes needs") && !report.contains("+waitaof"), "{report}");
     start_loading(&server);
-    assert!(assert_finds(&Bench::on(&server), "fail", "scripts", "LOADING").starts_with("wait"));
+    assert!(assert_finds(&Fixture::on(&server), "fail", "scripts", "LOADING").starts_with("wait"));
 }

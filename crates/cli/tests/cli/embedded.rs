@@ -4,55 +4,55 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Process, eventually};
 
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 #[test]
 fn second_run_waits_and_names_the_holder() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "echo start >> log; [ -e second ] || while [ ! -e go ]; do sleep 0.01; done; echo end >> log";
-    let mut first = bench.start(["run", "job", "--", "sh", "-c", script]);
-    eventually(LIMIT, "the first is inside", || bench.read("log") == "start\n");
+    let mut first = fixture.start(["run", "job", "--", "sh", "-c", script]);
+    eventually(LIMIT, "the first is inside", || fixture.read("log") == "start\n");
     let mut second =
-        bench.start(["run", "job", "--", "sh", "-c", "echo start >> log; echo end >> log"]);
+        fixture.start(["run", "job", "--", "sh", "-c", "echo start >> log; echo end >> log"]);
     wait_for_stderr(&mut second, "waiting for lock `job`, position 1 of 1: held by process");
     let line = second.stderr();
     assert!(line.contains(&format!("process {} on ", first.pid())), "{line}");
     assert!(line.contains(" since 20") && line.contains("sqlite:"), "{line}");
-    bench.release_holders();
+    fixture.release_holders();
     assert_eq!(finish(&mut first).code, 0);
     let ended = finish(&mut second);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.assert_one_line(&["waiting for lock `job`"]);
-    assert_eq!(bench.read("log"), "start\nend\nstart\nend\n");
+    assert_eq!(fixture.read("log"), "start\nend\nstart\nend\n");
 }
 
 #[test]
 fn busy_lock_exits_75() {
-    let bench = Bench::new();
-    let _holder = bench.hold(&["job"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.hold(&["job"]);
     for never in [&["-n"][..], &["--no-wait"], &["--wait", "0s"]] {
         let words = [&["run", "job"], never, &["--", "touch", "ran"]].concat();
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         ended.assert_refused(
             75,
             &["`job`", "busy", "held by process", "sqlite:", "fencelock show job"],
         );
     }
     let start = Instant::now();
-    let ended = bench.run(["run", "job", "--wait", "500ms", "--", "touch", "ran"]);
+    let ended = fixture.run(["run", "job", "--wait", "500ms", "--", "touch", "ran"]);
     let took = start.elapsed();
     assert_eq!(ended.code, 75, "{ended:?}");
     assert!(ended.stderr.contains("after waiting 500ms"), "{ended:?}");
     assert!(took >= Duration::from_millis(500) && took < Duration::from_secs(3), "{took:?}");
-    assert_eq!(bench.run(["run", "job", "-n", "-E", "0", "--", "touch", "ran"]).code, 0);
-    assert_eq!(bench.run(["acquire", "job", "-n", "-E", "9"]).code, 9);
-    assert!(!bench.path("ran").exists());
+    assert_eq!(fixture.run(["run", "job", "-n", "-E", "0", "--", "touch", "ran"]).code, 0);
+    assert_eq!(fixture.run(["acquire", "job", "-n", "-E", "9"]).code, 9);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn counter_loses_no_updates() {
-    let bench = Bench::new();
-    bench.write("count", "0");
+    let fixture = Fixture::new();
+    fixture.write("count", "0");
     let script = "n=$(cat count); echo $((n + 1)) > count.new; mv count.new count";
     let worker = format!(
         "for i in 1 2 3 4 5 6 7 8 9 10; do {} run counter -- sh -c '{script}' || exit 1; done",
@@ -61,7 +61,7 @@ fn counter_loses_no_updates() {
     let mut workers: Vec<Process> = (0..8)
         .map(|_| {
             let mut command = std::process::Command::new("sh");
-            bench.prepare(&mut command);
+            fixture.prepare(&mut command);
             command.args(["-c", &worker]);
             Process::spawn(command)
         })
@@ -70,14 +70,14 @@ fn counter_loses_no_updates() {
         let finished = worker.wait_within(Duration::from_secs(120));
         assert!(finished.status.success(), "{finished:?}");
     }
-    assert_eq!(bench.read("count").trim(), "80");
+    assert_eq!(fixture.read("count").trim(), "80");
 }
 
 #[test]
 fn standard_streams_pass_through() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let mut command = std::process::Command::new("sh");
-    bench.prepare(&mut command);
+    fixture.prepare(&mut command);
     let program = env!("CARGO_BIN_EXE_fencelock");
     command.args(["-c", &format!("printf 'a\\0b' | {program} run x -v -- cat")]);
     let ended = finish(&mut Process::spawn(command));
@@ -86,68 +86,69 @@ fn standard_streams_pass_through() {
 
 #[test]
 fn multiple_names_are_acquired_atomically() {
-    let bench = Bench::new();
-    let _holder = bench.hold(&["b"]);
-    assert_eq!(bench.run(["run", "a", "b", "-n", "--", "true"]).code, 75);
-    assert_eq!(bench.run(["run", "a", "c", "a", "-n", "--", "true"]).code, 0);
+    let fixture = Fixture::new();
+    let _holder = fixture.hold(&["b"]);
+    assert_eq!(fixture.run(["run", "a", "b", "-n", "--", "true"]).code, 75);
+    assert_eq!(fixture.run(["run", "a", "c", "a", "-n", "--", "true"]).code, 0);
     let script = "printf '%s' \"$FENCELOCK_NAME\"";
-    let ended = bench.run(["run", "d", "c", "--", "sh", "-c", script]);
+    let ended = fixture.run(["run", "d", "c", "--", "sh", "-c", script]);
     assert_eq!(ended.stdout, "c\nd", "{ended:?}");
 }
 
 #[test]
 fn killed_holder_frees_the_lock_within_its_ttl() {
-    let bench = Bench::new();
-    let holder = bench.hold(&["job", "--ttl", "1s"]);
+    let fixture = Fixture::new();
+    let holder = fixture.hold(&["job", "--ttl", "1s"]);
     let start = Instant::now();
     drop(holder); // SIGKILL.
-    let ended = bench.run(["run", "job", "--", "true"]);
+    let ended = fixture.run(["run", "job", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
 }
 
 #[test]
 fn hex_names_accept_any_bytes() {
-    let bench = Bench::new();
-    let _token = bench.acquire(&["ff000a", "--name-hex"]);
-    assert_eq!(bench.run(["run", "ff000a", "--name-hex", "-n", "--", "true"]).code, 75);
-    let shown = bench.run(["show", "ff000a", "--name-hex", "--json"]);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["ff000a", "--name-hex"]);
+    assert_eq!(fixture.run(["run", "ff000a", "--name-hex", "-n", "--", "true"]).code, 75);
+    let shown = fixture.run(["show", "ff000a", "--name-hex", "--json"]);
     assert_eq!(shown.objects()[0]["name_hex"], "ff000a", "{shown:?}");
     assert!(shown.objects()[0].get("name").is_none());
-    let shown = bench.run(["show", "ff000a", "--name-hex"]);
+    let shown = fixture.run(["show", "ff000a", "--name-hex"]);
     assert!(shown.stdout.is_ascii() && !shown.stdout.contains('\0'), "{shown:?}");
-    let listed = bench.run(["ls", "ff", "--name-hex", "--json"]);
+    let listed = fixture.run(["ls", "ff", "--name-hex", "--json"]);
     assert_eq!(listed.objects().len(), 1, "{listed:?}");
     let script = "printf '%s' \"$FENCELOCK_NAME\"";
-    let ended = bench.run(["run", "00", "--name-hex", "--", "sh", "-c", script]);
+    let ended = fixture.run(["run", "00", "--name-hex", "--", "sh", "-c", script]);
     assert_eq!(ended.stdout, "00", "{ended:?}");
 }
 
 #[test]
 fn different_files_are_independent() {
-    let bench = Bench::new();
-    let _token = bench.acquire(&["job", "--store", "sqlite:a b.db"]);
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
-    let there = bench.run(["run", "job", "-n", "--store", "sqlite:a b.db", "--", "true"]);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["job", "--store", "sqlite:a b.db"]);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
+    let there = fixture.run(["run", "job", "-n", "--store", "sqlite:a b.db", "--", "true"]);
     assert_eq!(there.code, 75, "{there:?}");
     let program = env!("CARGO_BIN_EXE_fencelock");
     let nested = format!("mkdir sub && cd sub && {program} run job -n -- true");
-    let ended = bench.run(["run", "other", "--store", "sqlite:a b.db", "--", "sh", "-c", &nested]);
+    let ended =
+        fixture.run(["run", "other", "--store", "sqlite:a b.db", "--", "sh", "-c", &nested]);
     assert_eq!(ended.code, 75, "a nested call has the same store: {ended:?}");
 }
 
 #[test]
 fn verbose_logs_grant_and_release_and_quiet_is_silent() {
-    let bench = Bench::new();
-    let loud = bench.run(["run", "job", "-v", "--", "true"]);
+    let fixture = Fixture::new();
+    let loud = fixture.run(["run", "job", "-v", "--", "true"]);
     assert!(loud.stderr.contains("acquired lock `job` with fencing token"), "{loud:?}");
     assert!(loud.stderr.contains("released lock `job` ["), "{loud:?}");
     for word in ["Held", "Some(", "Ok("] {
         assert!(!loud.stderr.contains(word), "Debug output in a message: {loud:?}");
     }
-    let holder = bench.hold(&["job"]);
-    let mut quiet = bench.start(["run", "job", "-q", "--", "true"]);
-    bench.release_holders();
+    let holder = fixture.hold(&["job"]);
+    let mut quiet = fixture.start(["run", "job", "-q", "--", "true"]);
+    fixture.release_holders();
     let ended = finish(&mut quiet);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
     drop(holder);
@@ -155,8 +156,8 @@ fn verbose_logs_grant_and_release_and_quiet_is_silent() {
 
 #[test]
 fn renewals_keep_the_lock_beyond_its_ttl() {
-    let bench = Bench::new();
-    let mut holder = bench.start([
+    let fixture = Fixture::new();
+    let mut holder = fixture.start([
         "run",
         "job",
         "-v",
@@ -171,8 +172,8 @@ fn renewals_keep_the_lock_beyond_its_ttl() {
     eventually(LIMIT, "four renewals", || {
         holder.stderr().matches("renewed lock `job`").count() >= 4
     });
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    bench.release_holders();
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+    fixture.release_holders();
     let ended = finish(&mut holder);
     assert_eq!(ended.code, 0, "{ended:?}");
 }

@@ -1,11 +1,11 @@
 //! Tests the environment variables passed to the command.
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 /// Returns the `FENCELOCK_` variables that the command receives.
-fn seen(bench: &Bench, variables: &[(&str, &str)], flags: &[&str]) -> Vec<String> {
+fn seen(fixture: &Fixture, variables: &[(&str, &str)], flags: &[&str]) -> Vec<String> {
     let words = [&["run", "job"], flags, &["--", "env"]].concat();
-    let ended = bench.run_with(variables, &words);
+    let ended = fixture.run_with(variables, &words);
     assert_eq!(ended.code, 0, "{ended:?}");
     let mut lines: Vec<String> = ended
         .stdout
@@ -23,32 +23,32 @@ fn value<'a>(lines: &'a [String], variable: &str) -> Option<&'a str> {
 
 #[test]
 fn variables_describe_the_lock() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let now =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
-    let lines = seen(&bench, &[], &["--ttl", "10s"]);
+    let lines = seen(&fixture, &[], &["--ttl", "10s"]);
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(value(&lines, "FENCELOCK_NAME"), Some("job"));
-    let store = format!("sqlite:{}/fencelock/locks.db", bench.state().display());
+    let store = format!("sqlite:{}/fencelock/locks.db", fixture.state().display());
     assert_eq!(value(&lines, "FENCELOCK_STORE"), Some(store.as_str()));
     let deadline: u128 = value(&lines, "FENCELOCK_DEADLINE_MS").unwrap().parse().unwrap();
     assert!(deadline > now + 5_000 && deadline < now + 40_000, "{deadline} {now}");
     let first: u64 = value(&lines, "FENCELOCK_FENCING_TOKEN").unwrap().parse().unwrap();
-    let lines = seen(&bench, &[], &[]);
+    let lines = seen(&fixture, &[], &[]);
     let second: u64 = value(&lines, "FENCELOCK_FENCING_TOKEN").unwrap().parse().unwrap();
     assert!(second > first, "{second} {first}");
 }
 
 #[test]
 fn outer_lock_variables_are_replaced() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let variables = [
         ("FENCELOCK_NAME", "outer"),
         ("FENCELOCK_FENCING_TOKEN", "1"),
         ("FENCELOCK_DEADLINE_MS", "1"),
         ("FENCELOCK_TOKEN", "secret"),
     ];
-    let lines = seen(&bench, &variables, &[]);
+    let lines = seen(&fixture, &variables, &[]);
     assert_eq!(value(&lines, "FENCELOCK_TOKEN"), None);
     assert_eq!(value(&lines, "FENCELOCK_NAME"), Some("job"));
     assert!(value(&lines, "FENCELOCK_FENCING_TOKEN").unwrap().len() > 10);
@@ -57,10 +57,10 @@ fn outer_lock_variables_are_replaced() {
 
 #[test]
 fn token_is_exported_only_on_request() {
-    let bench = Bench::new();
-    assert_eq!(value(&seen(&bench, &[], &[]), "FENCELOCK_TOKEN"), None);
+    let fixture = Fixture::new();
+    assert_eq!(value(&seen(&fixture, &[], &[]), "FENCELOCK_TOKEN"), None);
     let program = env!("CARGO_BIN_EXE_fencelock");
     let script = format!("{program} renew job && echo renewed");
-    let ended = bench.run(["run", "job", "--export-token", "--", "sh", "-c", &script]);
+    let ended = fixture.run(["run", "job", "--export-token", "--", "sh", "-c", &script]);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "renewed\n"), "{ended:?}");
 }

@@ -5,30 +5,30 @@ use std::os::unix::fs::PermissionsExt;
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 #[test]
 fn command_exit_code_is_propagated() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for code in [0, 1, 2, 7, 42, 64, 75, 79, 125, 126, 127, 255] {
-        let ended = bench.run(["run", "x", "--", "sh", "-c", &format!("exit {code}")]);
+        let ended = fixture.run(["run", "x", "--", "sh", "-c", &format!("exit {code}")]);
         assert_eq!((ended.code, ended.stderr.as_str()), (code, ""));
     }
 }
 
 #[test]
 fn killed_command_exits_128_plus_n() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (signal, code) in [("TERM", 143), ("KILL", 137), ("SEGV", 139), ("HUP", 129)] {
-        let ended = bench.run(["run", "x", "--", "sh", "-c", &format!("kill -{signal} $$")]);
+        let ended = fixture.run(["run", "x", "--", "sh", "-c", &format!("kill -{signal} $$")]);
         assert_eq!(ended.code, code, "{ended:?}");
     }
 }
 
 #[test]
 fn interrupted_waiter_exits_128_plus_n() {
-    let bench = Bench::new();
-    let holder = bench.hold(&["job"]);
+    let fixture = Fixture::new();
+    let holder = fixture.hold(&["job"]);
     let signals = [
         (Signal::HUP, 129),
         (Signal::INT, 130),
@@ -40,7 +40,7 @@ fn interrupted_waiter_exits_128_plus_n() {
     ];
     for (signal, code) in signals {
         for words in [&["run", "job", "--", "touch", "ran"][..], &["acquire", "job"]] {
-            let mut waiter = bench.start(words);
+            let mut waiter = fixture.start(words);
             wait_for_stderr(&mut waiter, "waiting for lock");
             waiter.signal(signal);
             let ended = finish(&mut waiter);
@@ -48,20 +48,20 @@ fn interrupted_waiter_exits_128_plus_n() {
             assert_eq!(ended.stdout, "");
         }
     }
-    bench.release_holders();
+    fixture.release_holders();
     drop(holder);
-    assert!(!bench.path("ran").exists());
-    assert_eq!(bench.run(["run", "job", "--wait", "5s", "--", "true"]).code, 0);
+    assert!(!fixture.path("ran").exists());
+    assert_eq!(fixture.run(["run", "job", "--wait", "5s", "--", "true"]).code, 0);
 }
 
 #[test]
 fn signals_reach_the_command() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for signal in ["HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "ALRM"] {
         let script = format!(
             "trap 'echo got > {signal}; exit 5' {signal}; echo inside; while :; do sleep 0.01; done"
         );
-        let mut run = bench.start(["run", "x", "--", "sh", "-c", &script]);
+        let mut run = fixture.start(["run", "x", "--", "sh", "-c", &script]);
         run.wait_for_stdout(LIMIT, "inside");
         let number = match signal {
             "HUP" => Signal::HUP,
@@ -75,53 +75,53 @@ fn signals_reach_the_command() {
         run.signal(number);
         let ended = finish(&mut run);
         assert_eq!(ended.code, 5, "{signal}: {ended:?}");
-        assert_eq!(bench.read(signal), "got\n");
+        assert_eq!(fixture.read(signal), "got\n");
     }
-    assert_eq!(bench.run(["show", "x"]).code, 1);
+    assert_eq!(fixture.run(["show", "x"]).code, 1);
 }
 
 #[test]
 fn missing_command_fails_before_waiting() {
-    let bench = Bench::new();
-    let _token = bench.acquire(&["job"]);
-    bench.run(["run", "job", "--", "no-such-command-here"]).assert_refused(127, &["not found"]);
-    bench.run(["run", "job", "--", "./nothing"]).assert_refused(127, &["not found"]);
-    let script = bench.write("script", "#!/bin/sh\n");
-    bench.run(["run", "job", "--", "./script"]).assert_refused(126, &["not executable"]);
-    bench.run(["run", "job", "--", "/"]).assert_refused(126, &["not executable"]);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["job"]);
+    fixture.run(["run", "job", "--", "no-such-command-here"]).assert_refused(127, &["not found"]);
+    fixture.run(["run", "job", "--", "./nothing"]).assert_refused(127, &["not found"]);
+    let script = fixture.write("script", "#!/bin/sh\n");
+    fixture.run(["run", "job", "--", "./script"]).assert_refused(126, &["not executable"]);
+    fixture.run(["run", "job", "--", "/"]).assert_refused(126, &["not executable"]);
     let mut mode = std::fs::metadata(&script).unwrap().permissions();
     mode.set_mode(0o755);
     std::fs::set_permissions(&script, mode).unwrap();
-    assert_eq!(bench.run(["run", "free", "--", "./script"]).code, 0);
+    assert_eq!(fixture.run(["run", "free", "--", "./script"]).code, 0);
 }
 
 #[test]
 fn missing_interpreter_exits_127_and_releases() {
-    let bench = Bench::new();
-    let script = bench.write("script", "#!/no/such/interpreter\n");
+    let fixture = Fixture::new();
+    let script = fixture.write("script", "#!/no/such/interpreter\n");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
-    bench.run(["run", "job", "--", "./script"]).assert_refused(127, &["interpreter"]);
-    assert_eq!(bench.run(["show", "job"]).code, 1);
+    fixture.run(["run", "job", "--", "./script"]).assert_refused(127, &["interpreter"]);
+    assert_eq!(fixture.run(["show", "job"]).code, 1);
 }
 
 #[test]
 fn show_exits_1_if_free_and_0_if_held() {
-    let bench = Bench::new();
-    let free = bench.run(["show", "job"]);
+    let fixture = Fixture::new();
+    let free = fixture.run(["show", "job"]);
     let says =
-        format!("lock `job` is free [sqlite:{}/fencelock/locks.db]\n", bench.state().display());
+        format!("lock `job` is free [sqlite:{}/fencelock/locks.db]\n", fixture.state().display());
     assert_eq!((free.code, free.stdout, free.stderr.as_str()), (1, says, ""));
-    let _token = bench.acquire(&["job"]);
-    assert_eq!(bench.run(["show", "job"]).code, 0);
-    assert_eq!(bench.run(["show", "job", "other"]).code, 1);
+    let _token = fixture.acquire(&["job"]);
+    assert_eq!(fixture.run(["show", "job"]).code, 0);
+    assert_eq!(fixture.run(["show", "job", "other"]).code, 1);
 }
 
 #[test]
 fn unwritable_output_exits_70() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for command in ["acquire job", "show job", "ls", "--help", "completions bash", "man"] {
         let mut shell = std::process::Command::new("sh");
-        bench.prepare(&mut shell);
+        fixture.prepare(&mut shell);
         let program = env!("CARGO_BIN_EXE_fencelock");
         shell.args(["-c", &format!("{program} {command} > /dev/full")]);
         let ended = finish(&mut fencelock_testkit::Process::spawn(shell));
@@ -138,7 +138,7 @@ fn unwritable_output_exits_70() {
 fn unreachable_store_exits_69_within_3_seconds() {
     let port = fencelock_testkit::port::ReservedPort::draw();
     let url = format!("redis://:s3cret@127.0.0.1:{}/0", port.port());
-    let bench = Bench::new().set("FENCELOCK_STORE", &url);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url);
     let mut late = 0;
     for words in [
         &["run", "job", "--", "touch", "ran"][..],
@@ -150,12 +150,12 @@ fn unreachable_store_exits_69_within_3_seconds() {
         &["release", "job", "--force", "--yes"],
     ] {
         let start = std::time::Instant::now();
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         late += usize::from(start.elapsed() > std::time::Duration::from_secs(3));
         ended.assert_refused(69, &[&format!("127.0.0.1:{}", port.port())]);
         assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
     }
-    assert!(!bench.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
     // A busy machine may delay one call.
     assert!(late <= 1, "{late} calls took more than 3 seconds");
 }
@@ -166,46 +166,46 @@ fn non_redis_server_exits_69() {
     let other = fencelock_testkit::FakeServer::start_unassisted(|_| {
         fencelock_testkit::Reply::Raw(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec())
     });
-    let bench = Bench::new().set("FENCELOCK_STORE", &other.url());
-    bench.run(["run", "job", "-n", "--", "true"]).assert_refused(69, &[&other.addr()]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &other.url());
+    fixture.run(["run", "job", "-n", "--", "true"]).assert_refused(69, &[&other.addr()]);
 }
 
 #[test]
 fn wrong_password_exits_77() {
     let server = RedisServer::builder().password("right").start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("default", "wr0ng"));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("default", "wr0ng"));
     for words in [&["run", "job", "--", "touch", "ran"][..], &["acquire", "job"], &["show", "job"]]
     {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert_eq!(ended.code, 77, "{ended:?}");
         ended.assert_one_line(&[&server.addr()]);
         assert!(!ended.stderr.contains("wr0ng"), "{ended:?}");
     }
-    assert!(!bench.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn uncreatable_directory_exits_69() {
-    let bench = Bench::new();
-    std::fs::write(bench.state().join("fencelock"), "a file").unwrap();
-    let ended = bench.run(["run", "job", "--", "true"]);
+    let fixture = Fixture::new();
+    std::fs::write(fixture.state().join("fencelock"), "a file").unwrap();
+    let ended = fixture.run(["run", "job", "--", "true"]);
     assert_eq!(ended.code, 69, "{ended:?}");
     ended.assert_one_line(&["fencelock"]);
 }
 
 #[test]
 fn background_work_ends_with_its_command() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "sleep 1000 & echo $! > pid; exit 0";
-    let ended = bench.run(["run", "job", "--grace", "50ms", "--", "sh", "-c", script]);
+    let ended = fixture.run(["run", "job", "--grace", "50ms", "--", "sh", "-c", script]);
     assert_eq!(ended.code, 0, "{ended:?}");
-    let pid: u32 = bench.read("pid").trim().parse().unwrap();
+    let pid: u32 = fixture.read("pid").trim().parse().unwrap();
     eventually(LIMIT, "the background work is gone", || !fencelock_testkit::process_exists(pid));
 }
 
 /// Returns the first column of the help's exit code table.
-fn table(bench: &Bench) -> Vec<String> {
-    let help = bench.run(["--help"]).stdout;
+fn table(fixture: &Fixture) -> Vec<String> {
+    let help = fixture.run(["--help"]).stdout;
     let lines = help.lines().skip_while(|line| *line != "Exit codes:").skip(1);
     // Continuation lines are indented further.
     let codes = lines.filter(|line| !line.starts_with("   "));
@@ -215,9 +215,9 @@ fn table(bench: &Bench) -> Vec<String> {
 #[test]
 fn help_table_matches_observed_codes() {
     let server = RedisServer::builder().password("right").start();
-    let bench = Bench::new();
-    bench.write("script", "#!/bin/sh\n");
-    let _token = bench.acquire(&["busy"]);
+    let fixture = Fixture::new();
+    fixture.write("script", "#!/bin/sh\n");
+    let _token = fixture.acquire(&["busy"]);
     let denied = format!("redis://{}", server.addr());
     let port = fencelock_testkit::port::ReservedPort::draw();
     let absent = format!("redis://127.0.0.1:{}", port.port());
@@ -241,18 +241,18 @@ fn help_table_matches_observed_codes() {
         ("127", 127, &["run", "x", "--", "./nothing"]),
     ];
     let listed: Vec<&str> = calls.iter().map(|(line, ..)| *line).collect();
-    assert_eq!(table(&bench), listed);
+    assert_eq!(table(&fixture), listed);
     for (_, code, words) in calls {
-        let ended = bench.run(*words);
+        let ended = fixture.run(*words);
         assert_eq!(ended.code, *code, "{words:?} {ended:?}");
     }
 }
 
 #[test]
 fn invalid_database_is_reported_once() {
-    let bench = Bench::new();
-    bench.write("junk.db", "unrelated content that is longer than the header of a database");
-    let ended = bench.run(["run", "x", "--store", "sqlite:junk.db", "--", "true"]);
+    let fixture = Fixture::new();
+    fixture.write("junk.db", "unrelated content that is longer than the header of a database");
+    let ended = fixture.run(["run", "x", "--store", "sqlite:junk.db", "--", "true"]);
     ended.assert_refused(64, &["not a lock file"]);
     assert_eq!(ended.stderr.matches("file is not a database").count(), 1, "{ended:?}");
 }

@@ -1,10 +1,10 @@
 //! Tests that help, manual pages and completions are complete and match the program.
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 #[test]
 fn help_and_version_exit_0_on_standard_output() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for words in [
         &["--help"][..],
         &["-h"],
@@ -15,43 +15,43 @@ fn help_and_version_exit_0_on_standard_output() {
         &["run", "--help"],
         &["run", "-h"],
     ] {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{words:?}");
         assert!(!ended.stdout.is_empty());
     }
-    let version = bench.run(["--version"]).stdout;
+    let version = fixture.run(["--version"]).stdout;
     assert_eq!(version, format!("fencelock {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
 fn each_command_has_examples_and_the_table_of_exit_codes() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for command in [
         "run", "elect", "acquire", "renew", "release", "show", "ls", "revoke", "doctor", "top",
         "watch",
     ] {
-        let help = bench.run([command, "--help"]).stdout;
+        let help = fixture.run([command, "--help"]).stdout;
         assert!(help.contains("Examples:\n"), "{command}: {help}");
         assert!(help.contains(&format!("fencelock {command} ")), "{command}: {help}");
         for code in ["128+n", "1 ", "64", "69", "70", "75", "77", "78", "79", "126", "127"] {
             let line = help.lines().any(|line| line.trim_start().starts_with(code));
             assert!(line, "{command}: {code} is not in {help}");
         }
-        let short = bench.run([command, "-h"]).stdout;
+        let short = fixture.run([command, "-h"]).stdout;
         assert!(short.lines().count() < help.lines().count(), "{short}");
     }
 }
 
 #[test]
 fn exit_code_tables_agree() {
-    let bench = Bench::new();
-    let help = bench.run(["run", "--help"]).stdout;
+    let fixture = Fixture::new();
+    let help = fixture.run(["run", "--help"]).stdout;
     let table = &help[help.find("Exit codes:\n").expect("a table")..];
     assert!(table.lines().all(|line| line.len() < 80), "{table}");
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
     let reference = std::fs::read_to_string(path).unwrap();
     assert!(reference.contains(table.trim_end()), "commands.md must contain:\n{table}");
-    let manual = bench.run(["man"]).stdout;
+    let manual = fixture.run(["man"]).stdout;
     for line in table.lines().skip(1) {
         let words = line.split_whitespace().next_back().expect("a line has words");
         assert!(manual.contains(words), "{line}");
@@ -60,9 +60,9 @@ fn exit_code_tables_agree() {
 
 #[test]
 fn each_variable_and_option_is_in_the_help() {
-    let bench = Bench::new();
-    let overview = bench.run(["--help"]).stdout;
-    let run = bench.run(["run", "--help"]).stdout;
+    let fixture = Fixture::new();
+    let overview = fixture.run(["--help"]).stdout;
+    let run = fixture.run(["run", "--help"]).stdout;
     for name in [
         "store",
         "store-password-file",
@@ -96,7 +96,7 @@ fn each_variable_and_option_is_in_the_help() {
 /// Users need to know that the process group is stopped, and that a new session escapes it.
 #[test]
 fn run_help_explains_which_processes_are_stopped() {
-    let run = Bench::new().run(["run", "--help"]).stdout;
+    let run = Fixture::new().run(["run", "--help"]).stdout;
     assert!(run.contains("processes left in its process group") && run.contains("setsid"), "{run}");
     assert!(
         run.lines().skip_while(|line| *line != "Examples:").all(|line| line.len() < 81),
@@ -106,21 +106,21 @@ fn run_help_explains_which_processes_are_stopped() {
 
 #[test]
 fn completions_are_made_for_each_shell() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let ended = bench.run(["completions", shell]);
+        let ended = fixture.run(["completions", shell]);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{shell}");
         assert!(ended.stdout.contains("conflict-exit-code"), "{shell}");
     }
-    bench.run(["completions", "tcsh"]).assert_refused(64, &["tcsh"]);
+    fixture.run(["completions", "tcsh"]).assert_refused(64, &["tcsh"]);
 }
 
 #[test]
 fn man_writes_a_page_per_command() {
-    let bench = Bench::new();
-    let all = bench.run(["man"]);
+    let fixture = Fixture::new();
+    let all = fixture.run(["man"]);
     assert_eq!((all.code, all.stderr.as_str()), (0, ""));
-    let ended = bench.run(["man", "--dir", "pages/man1"]);
+    let ended = fixture.run(["man", "--dir", "pages/man1"]);
     assert_eq!((ended.code, ended.stdout.as_str(), ended.stderr.as_str()), (0, "", ""));
     for page in [
         "",
@@ -135,19 +135,19 @@ fn man_writes_a_page_per_command() {
         "-completions",
         "-man",
     ] {
-        let text = bench.read(&format!("pages/man1/fencelock{page}.1"));
+        let text = fixture.read(&format!("pages/man1/fencelock{page}.1"));
         assert!(text.contains(".TH FENCELOCK"), "{page}: {text}");
         assert!(all.stdout.contains(text.lines().last().unwrap()), "{page}");
     }
-    let run = bench.read("pages/man1/fencelock-run.1");
+    let run = fixture.read("pages/man1/fencelock-run.1");
     assert!(run.contains("the lock was lost"), "{run}");
 }
 
 #[test]
 fn help_needs_no_settings() {
-    let bench = Bench::new().set("FENCELOCK_TTL", "wrong");
-    bench.write("fencelock.toml", "nonsense");
+    let fixture = Fixture::new().set("FENCELOCK_TTL", "wrong");
+    fixture.write("fencelock.toml", "nonsense");
     for words in [&["--help"][..], &["run", "--help"], &["completions", "bash"], &["man"]] {
-        assert_eq!(bench.run(words).code, 0, "{words:?}");
+        assert_eq!(fixture.run(words).code, 0, "{words:?}");
     }
 }

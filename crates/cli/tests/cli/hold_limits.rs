@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{group_members, stop_between_transactions};
 use fencelock_testkit::{RedisServer, eventually};
 
-use crate::support::{Bench, Finished, LIMIT, finish};
+use crate::support::{Finished, Fixture, LIMIT, finish};
 
 /// Returns a Redis server, and fixtures for SQLite and the native and plain dialects.
-fn benches() -> (RedisServer, Vec<Bench>) {
+fn fixtures() -> (RedisServer, Vec<Fixture>) {
     let server = RedisServer::start();
-    let plain = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
-    let benches = vec![Bench::new(), Bench::on(&server), plain];
-    (server, benches)
+    let plain = Fixture::on(&server).set("FENCELOCK_DIALECT", "plain");
+    let fixtures = vec![Fixture::new(), Fixture::on(&server), plain];
+    (server, fixtures)
 }
 
 fn left(shown: &Finished) -> u64 {
@@ -21,20 +21,20 @@ fn left(shown: &Finished) -> u64 {
 
 #[test]
 fn min_hold_leaves_the_lock_held() {
-    let (_server, benches) = benches();
-    for bench in benches {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         for ttl in ["500ms", "60s"] {
             let started = Instant::now();
             let words = ["run", "job", "--ttl", ttl, "--min-hold", "20s", "-v", "--", "sh", "-c"];
-            let ended = bench.run([&words[..], &["exit 3"]].concat());
+            let ended = fixture.run([&words[..], &["exit 3"]].concat());
             assert_eq!(ended.code, 3, "{ended:?}");
             assert!(started.elapsed() < Duration::from_secs(15), "it does not wait");
             assert!(ended.stderr.contains("held for") && ended.stderr.contains("--min-hold"));
             // A later run, such as one on a host whose clock is behind, finds the lock busy.
-            assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-            let shown = bench.run(["show", "job", "--json"]);
+            assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+            let shown = fixture.run(["show", "job", "--json"]);
             assert!(left(&shown) <= 20_000 && left(&shown) > 1_000, "{ttl}: {shown:?}");
-            assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
+            assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
         }
     }
 }
@@ -42,28 +42,28 @@ fn min_hold_leaves_the_lock_held() {
 #[test]
 fn min_hold_is_shown_as_not_renewed() {
     let server = RedisServer::start();
-    for bench in [Bench::new(), Bench::on(&server)] {
-        assert_eq!(bench.run(["run", "job", "--min-hold", "20s", "--", "true"]).code, 0);
-        assert_eq!(bench.run(["show", "job", "--json"]).objects()[0]["unattended"], true);
-        let text = bench.run(["show", "job"]).stdout;
+    for fixture in [Fixture::new(), Fixture::on(&server)] {
+        assert_eq!(fixture.run(["run", "job", "--min-hold", "20s", "--", "true"]).code, 0);
+        assert_eq!(fixture.run(["show", "job", "--json"]).objects()[0]["unattended"], true);
+        let text = fixture.run(["show", "job"]).stdout;
         assert!(text.contains(", not renewed\n"), "{text}");
-        let list = bench.run(["ls"]).stdout;
+        let list = fixture.run(["ls"]).stdout;
         assert!(list.contains("[not renewed]"), "{list}");
-        let mut holder = bench.hold(&["other"]);
-        assert_eq!(bench.run(["show", "other", "--json"]).objects()[0]["unattended"], false);
-        bench.release_holders();
+        let mut holder = fixture.hold(&["other"]);
+        assert_eq!(fixture.run(["show", "other", "--json"]).objects()[0]["unattended"], false);
+        fixture.release_holders();
         finish(&mut holder);
     }
 }
 
 #[test]
 fn lock_is_free_after_min_hold() {
-    let (_server, benches) = benches();
-    for bench in benches {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let words = ["run", "job", "--ttl", "60s", "--min-hold", "700ms", "--", "true"];
         let started = Instant::now();
-        assert_eq!(bench.run(words).code, 0);
-        let next = bench.run(["run", "job", "--wait", "20s", "--", "true"]);
+        assert_eq!(fixture.run(words).code, 0);
+        let next = fixture.run(["run", "job", "--wait", "20s", "--", "true"]);
         assert_eq!(next.code, 0, "{next:?}");
         assert!(started.elapsed() >= Duration::from_millis(690), "{:?}", started.elapsed());
     }
@@ -71,68 +71,72 @@ fn lock_is_free_after_min_hold() {
 
 #[test]
 fn command_outlasting_min_hold_releases_immediately() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let words = ["run", "job", "--min-hold", "50ms", "--", "sh", "-c", "sleep 0.2"];
-    assert_eq!(bench.run(words).code, 0);
-    assert_eq!(bench.run(["show", "job"]).code, 1);
+    assert_eq!(fixture.run(words).code, 0);
+    assert_eq!(fixture.run(["show", "job"]).code, 1);
 }
 
 #[test]
 fn failed_start_ignores_min_hold() {
-    let bench = Bench::new();
-    bench.write("broken", "#!/no/such/interpreter\n");
-    let path = bench.path("broken");
+    let fixture = Fixture::new();
+    fixture.write("broken", "#!/no/such/interpreter\n");
+    let path = fixture.path("broken");
     let mut mode = std::fs::metadata(&path).unwrap().permissions();
     std::os::unix::fs::PermissionsExt::set_mode(&mut mode, 0o755);
     std::fs::set_permissions(&path, mode).unwrap();
-    let ended = bench.run(["run", "job", "--min-hold", "60s", "--", "./broken"]);
+    let ended = fixture.run(["run", "job", "--min-hold", "60s", "--", "./broken"]);
     assert!(ended.code == 126 || ended.code == 127, "{ended:?}");
-    assert_eq!(bench.run(["show", "job"]).code, 1);
+    assert_eq!(fixture.run(["show", "job"]).code, 1);
 }
 
 #[test]
 fn killed_wrapper_holds_only_for_the_ttl() {
-    let (_server, benches) = benches();
-    for bench in benches {
-        let mut run = bench.hold(&["job", "--ttl", "1s", "--min-hold", "1h"]);
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
+        let mut run = fixture.hold(&["job", "--ttl", "1s", "--min-hold", "1h"]);
         run.signal(fencelock_testkit::process::Signal::KILL);
-        let next = bench.run(["run", "job", "--wait", "20s", "--", "true"]);
+        let next = fixture.run(["run", "job", "--wait", "20s", "--", "true"]);
         assert_eq!(next.code, 0, "{next:?}");
     }
 }
 
 #[test]
 fn max_hold_sends_term_and_exits_79() {
-    let (_server, benches) = benches();
-    for bench in benches {
+    let (_server, fixtures) = fixtures();
+    for fixture in fixtures {
         let script =
             "trap 'echo term >> log; exit 0' TERM; echo inside; while :; do sleep 0.01; done";
         let started = Instant::now();
         let words = ["run", "job", "--ttl", "30s", "--max-hold", "2s", "--", "sh", "-c", script];
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert_eq!(ended.code, 79, "{ended:?}");
-        assert_eq!(bench.read("log"), "term\n");
+        assert_eq!(fixture.read("log"), "term\n");
         ended.assert_one_own_line(&["lock `job`", "2s", "--max-hold", "stopping the command"]);
         assert!(started.elapsed() >= Duration::from_secs(1), "{:?}", started.elapsed());
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0, "the lock was released");
+        assert_eq!(
+            fixture.run(["run", "job", "-n", "--", "true"]).code,
+            0,
+            "the lock was released"
+        );
     }
 }
 
 #[test]
 fn early_exit_is_unaffected_by_max_hold() {
-    let bench = Bench::new();
-    let ended = bench.run(["run", "job", "--max-hold", "1h", "--", "sh", "-c", "exit 4"]);
+    let fixture = Fixture::new();
+    let ended = fixture.run(["run", "job", "--max-hold", "1h", "--", "sh", "-c", "exit 4"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (4, ""), "{ended:?}");
 }
 
 #[test]
 fn a_frozen_wrapper_does_not_stretch_the_hold_limit() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "echo $$ > pid; echo inside; while :; do sleep 0.01; done";
     let words = ["run", "job", "--ttl", "60s", "--max-hold", "1s", "--", "sh", "-c", script];
-    let mut run = bench.start(words);
+    let mut run = fixture.start(words);
     run.wait_for_stdout(LIMIT, "inside");
-    let group = bench.read("pid").trim().parse().unwrap();
+    let group = fixture.read("pid").trim().parse().unwrap();
     stop_between_transactions(run.pid());
     eventually(LIMIT, "the watchdog has killed the group", || group_members(group).is_empty());
     fencelock_testkit::process::cont(run.pid());
@@ -142,7 +146,7 @@ fn a_frozen_wrapper_does_not_stretch_the_hold_limit() {
 
 #[test]
 fn invalid_limits_are_refused() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (flags, parts) in [
         (&["--min-hold", "25h"][..], &["--min-hold", "24h"][..]),
         (&["--min-hold", "5"], &["--min-hold", "5s"]),
@@ -151,25 +155,25 @@ fn invalid_limits_are_refused() {
         (&["--max-hold", "2s", "--grace", "2s"], &["--grace", "--max-hold"]),
     ] {
         let words = [&["run", "job"], flags, &["--", "touch", "ran"]].concat();
-        bench.run(words).assert_refused(64, parts);
+        fixture.run(words).assert_refused(64, parts);
     }
     let from = [("FENCELOCK_MAX_HOLD", "soon")];
-    bench
+    fixture
         .run_with(&from, &["run", "job", "--", "true"])
         .assert_refused(78, &["FENCELOCK_MAX_HOLD"]);
-    bench.write("fencelock.toml", "min-hold = \"3d\"\n");
-    bench.run(["run", "job", "--", "true"]).assert_refused(78, &["fencelock.toml:1", "min-hold"]);
-    assert!(!bench.path("ran").exists());
+    fixture.write("fencelock.toml", "min-hold = \"3d\"\n");
+    fixture.run(["run", "job", "--", "true"]).assert_refused(78, &["fencelock.toml:1", "min-hold"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn limits_are_read_from_variables_and_files() {
-    let bench = Bench::new();
-    bench.write("fencelock.toml", "min-hold = \"20s\"\nkill = true\n");
-    assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
+    let fixture = Fixture::new();
+    fixture.write("fencelock.toml", "min-hold = \"20s\"\nkill = true\n");
+    assert_eq!(fixture.run(["run", "job", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
     let from = [("FENCELOCK_MAX_HOLD", "1s"), ("FENCELOCK_MIN_HOLD", "0s")];
     let words = ["run", "other", "--", "sh", "-c", "while :; do sleep 0.01; done"];
-    let ended = bench.run_with(&from, &words);
+    let ended = fixture.run_with(&from, &words);
     assert_eq!(ended.code, 79, "{ended:?}");
 }

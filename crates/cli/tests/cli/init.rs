@@ -2,15 +2,15 @@
 
 use fencelock_testkit::{Persistence, RedisServer};
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 #[test]
 fn each_server_is_initialised_and_reported() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     servers[1].kill();
-    let ended = bench.run(["init", "--json"]);
+    let ended = fixture.run(["init", "--json"]);
     assert_eq!(ended.code, 69, "one server is down: {ended:?}");
     ended.assert_one_line(&[&servers[1].addr()]);
     let lines = ended.objects();
@@ -21,7 +21,7 @@ fn each_server_is_initialised_and_reported() {
     assert!(lines[0]["error"].is_null() && lines[1]["error"].is_string(), "{lines:?}");
 
     servers[1].restart();
-    let ended = bench.run(["init"]);
+    let ended = fixture.run(["init"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
     let lines: Vec<&str> = ended.stdout.lines().collect();
     assert!(
@@ -42,44 +42,44 @@ fn redis_text(server: &RedisServer) -> String {
 #[test]
 fn restarted_server_needs_confirmation() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let bench = Bench::on(&server);
-    assert_eq!(bench.run(["init"]).code, 0);
+    let fixture = Fixture::on(&server);
+    assert_eq!(fixture.run(["init"]).code, 0);
     server.restart();
-    let ended = bench.run(["init"]);
+    let ended = fixture.run(["init"]);
     ended.assert_refused(75, &[&server.addr(), "in use before", "--yes"]);
-    let lines = bench.run(["init", "--json"]).objects();
+    let lines = fixture.run(["init", "--json"]).objects();
     assert_eq!(lines[0]["state"], "refused");
     assert!(lines[0]["counts_in_ms"].as_u64().unwrap() > 10_000, "{lines:?}");
-    assert_eq!(bench.run(["init", "--yes"]).code, 0);
-    let again = bench.run(["init", "--json"]).objects();
+    assert_eq!(fixture.run(["init", "--yes"]).code, 0);
+    let again = fixture.run(["init", "--json"]).objects();
     assert_eq!(again[0]["state"], "unchanged");
 }
 
 #[test]
 fn unsupported_stores_and_arguments_are_refused() {
-    let bench = Bench::new();
-    bench.run(["init"]).assert_refused(64, &["--store"]);
+    let fixture = Fixture::new();
+    fixture.run(["init"]).assert_refused(64, &["--store"]);
     for store in ["sqlite:/tmp/x.db", "memory:"] {
-        bench.run(["init", "--store", store]).assert_refused(64, &[store, "only for Redis"]);
+        fixture.run(["init", "--store", store]).assert_refused(64, &[store, "only for Redis"]);
         let words = ["init", "--store", "redis://127.0.0.1:1", "--store", store];
-        bench.run(words).assert_refused(64, &[store]);
+        fixture.run(words).assert_refused(64, &[store]);
     }
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    bench.run(["init", "--dialect", "plain"]).assert_refused(64, &["plain"]);
+    let fixture = Fixture::on(&server);
+    fixture.run(["init", "--dialect", "plain"]).assert_refused(64, &["plain"]);
     for span in ["", "1", "0s", "25h"] {
-        bench.run(["init", "--max-ttl", span]).assert_refused(64, &["max"]);
+        fixture.run(["init", "--max-ttl", span]).assert_refused(64, &["max"]);
     }
-    bench.run(["init", "job"]).assert_refused(64, &["job"]);
+    fixture.run(["init", "job"]).assert_refused(64, &["job"]);
     assert!(redis_text(&server).contains("nil"), "{}", redis_text(&server));
 }
 
 #[test]
 fn max_ttl_only_increases() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     for (asked, kept) in [("2m", 120_000), ("30s", 120_000), ("10m", 600_000)] {
-        let lines = bench.run(["init", "--json", "--max-ttl", asked]).objects();
+        let lines = fixture.run(["init", "--json", "--max-ttl", asked]).objects();
         assert_eq!(lines[0]["max_ttl_ms"], kept, "{lines:?}");
     }
 }
@@ -90,25 +90,25 @@ fn max_ttl_only_increases() {
 fn empty_server_needs_confirmation_if_peers_hold_locks() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
-    assert_eq!(bench.run(["init"]).code, 0);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+    assert_eq!(fixture.run(["init"]).code, 0);
     // Lock each server separately, so that its number of locks is known.
-    let _one = bench.acquire(&["job", "--store", &urls[0], "--ttl", "1h"]);
-    let _other = bench.acquire(&["job", "--store", &urls[1], "--ttl", "1h"]);
-    let _third = bench.acquire(&["task", "--store", &urls[1], "--ttl", "1h"]);
-    let ended = bench.run(["init"]);
+    let _one = fixture.acquire(&["job", "--store", &urls[0], "--ttl", "1h"]);
+    let _other = fixture.acquire(&["job", "--store", &urls[1], "--ttl", "1h"]);
+    let _third = fixture.acquire(&["task", "--store", &urls[1], "--ttl", "1h"]);
+    let ended = fixture.run(["init"]);
     assert_eq!(ended.code, 0, "an initialised server needs no locks: {ended:?}");
     servers[2].kill();
     servers[2].restart();
-    let ended = bench.run(["init"]);
+    let ended = fixture.run(["init"]);
     assert_eq!(ended.code, 75, "{ended:?}");
     ended.assert_one_line(&[&urls[2], "empty", &servers[1].addr(), "holds 2 locks", "--yes"]);
     assert_eq!(ended.stdout.matches("already initialised").count(), 2, "{ended:?}");
-    let states: Vec<_> = bench.run(["init", "--json"]).objects();
+    let states: Vec<_> = fixture.run(["init", "--json"]).objects();
     let states: Vec<_> = states.iter().map(|line| line["state"].as_str().unwrap()).collect();
     assert_eq!(states, ["unchanged", "unchanged", "refused"]);
     assert!(redis_text(&servers[2]).contains("nil"), "{}", redis_text(&servers[2]));
-    let ended = bench.run(["init", "--yes"]);
+    let ended = fixture.run(["init", "--yes"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
     assert!(redis_text(&servers[2]).ends_with("|00060000|i"), "{}", redis_text(&servers[2]));
 }
@@ -117,9 +117,9 @@ fn empty_server_needs_confirmation_if_peers_hold_locks() {
 fn unreachable_server_does_not_block_the_others() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     servers[0].kill();
-    let ended = bench.run(["init"]);
+    let ended = fixture.run(["init"]);
     assert_eq!(ended.code, 69, "{ended:?}");
     ended.assert_one_line(&[&servers[0].addr()]);
     assert_eq!(ended.stdout.matches("can vote now").count(), 2, "{ended:?}");
@@ -129,13 +129,13 @@ fn unreachable_server_does_not_block_the_others() {
 fn raising_the_maximum_under_a_lock_and_lowering_it_warn() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url);
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
-    assert_eq!(bench.run(["init"]).code, 0);
-    bench.acquire(&["job", "--store", &urls[0], "--ttl=1h"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+    assert_eq!(fixture.run(["init"]).code, 0);
+    fixture.acquire(&["job", "--store", &urls[0], "--ttl=1h"]);
     for (max_ttl, expected) in
         [("1h", [true, false]), ("1h", [false, false]), ("10m", [false, true])]
     {
-        let ended = bench.run(["init", "--max-ttl", max_ttl]);
+        let ended = fixture.run(["init", "--max-ttl", max_ttl]);
         let warnings = ["while locks are held", "stays 3600s"].map(|it| ended.stderr.contains(it));
         assert_eq!((ended.code, warnings), (0, expected), "{ended:?}");
     }

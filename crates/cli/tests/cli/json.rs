@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Bench, LIMIT, finish, objects};
+use crate::support::{Fixture, LIMIT, finish, objects};
 
 /// Asserts that `object` has exactly the documented fields. `token` names its token field.
 #[track_caller]
@@ -47,8 +47,8 @@ fn assert_holder(object: &Value) {
 
 #[test]
 fn acquire_prints_the_token_and_show_and_ls_its_hash() {
-    let bench = Bench::new();
-    let acquired = bench.run(["acquire", "job", "--json", "--ttl", "20s", "--meta", "team=ops"]);
+    let fixture = Fixture::new();
+    let acquired = fixture.run(["acquire", "job", "--json", "--ttl", "20s", "--meta", "team=ops"]);
     assert_eq!((acquired.code, acquired.stderr.as_str()), (0, ""));
     let grant = &acquired.objects()[0];
     assert_fields(grant, "token");
@@ -57,7 +57,7 @@ fn acquire_prints_the_token_and_show_and_ls_its_hash() {
     assert!(grant["validity_ms"].as_u64().unwrap() < 20_000);
     let token = grant["token"].as_str().unwrap();
     for words in [&["show", "job", "--json"][..], &["ls", "--json"], &["ls", "jo", "--json"]] {
-        let shown = bench.run(words);
+        let shown = fixture.run(words);
         assert_eq!(shown.code, 0, "{shown:?}");
         assert!(!shown.stdout.contains(token), "{shown:?}");
         let object = &shown.objects()[0];
@@ -71,56 +71,56 @@ fn acquire_prints_the_token_and_show_and_ls_its_hash() {
         assert!(object["ttl_ms"].as_u64().unwrap() <= 20_000);
         assert_eq!(object["token_hash"].as_str().unwrap().len(), 16);
     }
-    let text = bench.run(["show", "job"]);
+    let text = fixture.run(["show", "job"]);
     assert!(text.stdout.contains("team=ops") && !text.stdout.contains(token), "{text:?}");
 }
 
 #[test]
 fn renew_and_release_print_the_lease() {
-    let bench = Bench::new();
-    let token = bench.acquire(&["job"]);
-    let hash = bench.run(["show", "job", "--json"]).objects()[0]["token_hash"].clone();
-    let renewed = bench.run(["renew", "job", "--ttl", "50s", "--token", &token, "--json"]);
+    let fixture = Fixture::new();
+    let token = fixture.acquire(&["job"]);
+    let hash = fixture.run(["show", "job", "--json"]).objects()[0]["token_hash"].clone();
+    let renewed = fixture.run(["renew", "job", "--ttl", "50s", "--token", &token, "--json"]);
     let object = &renewed.objects()[0];
     assert_fields(object, "token_hash");
     assert_eq!(object["token_hash"], hash);
     assert!(object["ttl_ms"].as_u64().unwrap() > 45_000, "{object}");
     assert!(object["fencing_token"].is_u64() && object["holder"]["pid"].is_u64(), "{object}");
     assert_eq!(object["unattended"], true);
-    let released = bench.run(["release", "job", "--token", &token, "--json"]);
+    let released = fixture.run(["release", "job", "--token", &token, "--json"]);
     assert_fields(&released.objects()[0], "token_hash");
     assert_eq!(released.objects()[0]["token_hash"], hash);
-    let forced = bench.run(["release", "job", "--force", "--yes", "--json"]);
+    let forced = fixture.run(["release", "job", "--force", "--yes", "--json"]);
     assert_eq!((forced.code, forced.objects().len()), (0, 1), "free already: {forced:?}");
     assert_eq!(forced.objects()[0]["holder"], Value::Null);
 }
 
 #[test]
 fn free_lock_and_empty_list_are_valid() {
-    let bench = Bench::new();
-    let free = bench.run(["show", "job", "--json"]);
+    let fixture = Fixture::new();
+    let free = fixture.run(["show", "job", "--json"]);
     assert_eq!(free.code, 1);
     assert_fields(&free.objects()[0], "token_hash");
     assert_eq!(free.objects()[0]["holder"], Value::Null);
-    assert_eq!(bench.run(["ls", "--json"]).stdout, "");
+    assert_eq!(fixture.run(["ls", "--json"]).stdout, "");
 }
 
 #[test]
 fn each_name_has_its_own_line() {
-    let bench = Bench::new();
-    let acquired = bench.run(["acquire", "b", "a", "--json"]);
+    let fixture = Fixture::new();
+    let acquired = fixture.run(["acquire", "b", "a", "--json"]);
     let lines = acquired.objects();
     assert_eq!(lines.len(), 2);
     assert_eq!((&lines[0]["name"], &lines[1]["name"]), (&"a".into(), &"b".into()));
     assert_eq!(lines[0]["token"], lines[1]["token"]);
     assert_eq!(lines[0]["fencing_token"], lines[1]["fencing_token"]);
-    assert_eq!(bench.run(["show", "a", "b", "--json"]).objects().len(), 2);
+    assert_eq!(fixture.run(["show", "a", "b", "--json"]).objects().len(), 2);
 }
 
 #[test]
 fn run_prints_its_grant_on_stderr() {
-    let bench = Bench::new();
-    let ended = bench.run(["run", "job", "--json", "--", "echo", "mine"]);
+    let fixture = Fixture::new();
+    let ended = fixture.run(["run", "job", "--json", "--", "echo", "mine"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "mine\n"));
     let grant = &objects(&ended.stderr)[0];
     assert_fields(grant, "token_hash");
@@ -129,11 +129,11 @@ fn run_prints_its_grant_on_stderr() {
 
 #[test]
 fn holder_pid_is_the_run_process() {
-    let bench = Bench::new();
-    let mut holder = bench.hold(&["job"]);
-    let shown = bench.run(["show", "job", "--json"]);
+    let fixture = Fixture::new();
+    let mut holder = fixture.hold(&["job"]);
+    let shown = fixture.run(["show", "job", "--json"]);
     assert_eq!(shown.objects()[0]["holder"]["pid"], holder.pid());
-    bench.release_holders();
+    fixture.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
     let _ = LIMIT;
 }

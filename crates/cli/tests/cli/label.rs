@@ -2,7 +2,7 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 const LABEL: &str = "nightly export, 100% ü=é";
@@ -10,27 +10,30 @@ const LABEL: &str = "nightly export, 100% ü=é";
 #[test]
 fn label_is_shown_for_every_kind_of_holder() {
     let server = RedisServer::start();
-    for bench in [Bench::new(), Bench::on(&server)] {
+    for fixture in [Fixture::new(), Fixture::on(&server)] {
         let script = format!("{FENCELOCK} show $FENCELOCK_NAME; {FENCELOCK} ls $FENCELOCK_NAME");
         for holder in
             [&["run", "a"][..], &["run", "b", "-s"], &["run", "c", "--limit=2"], &["elect", "d"]]
         {
             let ended =
-                bench.run([holder, &["--label", LABEL, "--", "sh", "-c", &script]].concat());
+                fixture.run([holder, &["--label", LABEL, "--", "sh", "-c", &script]].concat());
             assert_eq!(ended.stdout.matches(LABEL).count(), 2, "{ended:?}");
         }
-        bench.write("fencelock.toml", &format!("label = '{LABEL}'"));
+        fixture.write("fencelock.toml", &format!("label = '{LABEL}'"));
         for command in ["acquire", "show"] {
-            assert_eq!(bench.run([command, "e", "--json"]).objects()[0]["holder"]["label"], LABEL);
+            assert_eq!(
+                fixture.run([command, "e", "--json"]).objects()[0]["holder"]["label"],
+                LABEL
+            );
         }
     }
 }
 
 #[test]
 fn invalid_label_is_refused() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for label in ["", "a\r", &"x".repeat(257)] {
-        bench.run(["acquire", "job", "--label", label]).assert_refused(64, &["--label"]);
+        fixture.run(["acquire", "job", "--label", label]).assert_refused(64, &["--label"]);
     }
-    bench.acquire(&["job", "--label", &"é".repeat(128)]);
+    fixture.acquire(&["job", "--label", &"é".repeat(128)]);
 }

@@ -6,23 +6,23 @@ use std::process::Command;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, Finished, finish};
+use crate::support::{Finished, Fixture, finish};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_fencelock");
 
-fn write_user_file(bench: &Bench, text: &str) {
-    fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
-    fs::write(bench.user_file(), text).unwrap();
+fn write_user_file(fixture: &Fixture, text: &str) {
+    fs::create_dir_all(fixture.user_file().parent().unwrap()).unwrap();
+    fs::write(fixture.user_file(), text).unwrap();
 }
 
 /// Runs `script` under the lock `outer`, with the program in `$F`.
-fn nested(bench: &Bench, flags: &[&str], script: &str) -> Finished {
+fn nested(fixture: &Fixture, flags: &[&str], script: &str) -> Finished {
     let words = [&["run", "outer"], flags, &["--", "sh", "-ec", script]].concat();
-    bench.run_with(&[("F", PROGRAM)], &words)
+    fixture.run_with(&[("F", PROGRAM)], &words)
 }
 
-fn try_job(bench: &Bench, flags: &[&str]) -> Finished {
-    bench.run([&["run", "job", "-n"], flags, &["--", "true"]].concat())
+fn try_job(fixture: &Fixture, flags: &[&str]) -> Finished {
+    fixture.run([&["run", "job", "-n"], flags, &["--", "true"]].concat())
 }
 
 #[track_caller]
@@ -38,62 +38,70 @@ fn assert_warns(ended: &Finished, parts: &[&str]) {
 
 #[test]
 fn an_inner_file_outranks_only_a_defaulted_outer_store() {
-    let bench = Bench::new();
-    bench.write("fencelock.toml", "store = 'sqlite:app.db'");
-    bench.acquire(&["job", "--ttl", "1h"]);
+    let fixture = Fixture::new();
+    fixture.write("fencelock.toml", "store = 'sqlite:app.db'");
+    fixture.acquire(&["job", "--ttl", "1h"]);
     let inner = "$F run job -n -- true";
-    assert_eq!(nested(&bench, &["--no-config"], inner).code, 75);
+    assert_eq!(nested(&fixture, &["--no-config"], inner).code, 75);
     let two_deep = format!("$F run middle --no-config -- {inner}");
-    assert_eq!(nested(&bench, &["--no-config", "--export-token"], &two_deep).code, 75);
-    assert_silent(&nested(&bench, &["--no-config"], &format!("FENCELOCK_STORE=sqlite:b {inner}")));
+    assert_eq!(nested(&fixture, &["--no-config", "--export-token"], &two_deep).code, 75);
+    assert_silent(&nested(
+        &fixture,
+        &["--no-config"],
+        &format!("FENCELOCK_STORE=sqlite:b {inner}"),
+    ));
     let moved = "XDG_STATE_HOME=$PWD $F show outer --no-config";
-    assert_silent(&nested(&bench, &["--no-config"], moved));
-    let explicit = nested(&bench, &["--store", "sqlite:b"], inner);
+    assert_silent(&nested(&fixture, &["--no-config"], moved));
+    let explicit = nested(&fixture, &["--store", "sqlite:b"], inner);
     assert_warns(&explicit, &["fencelock.toml:1", "is ignored"]);
 }
 
 #[test]
 fn only_the_exported_token_selects_the_outer_lock() {
     let server = RedisServer::start();
-    let (bench, url) = (Bench::new(), server.url());
-    bench.write("fencelock.toml", &format!("store='{url}'\nkey-prefix='a:'\ndistributed=true"));
+    let (fixture, url) = (Fixture::new(), server.url());
+    fixture.write("fencelock.toml", &format!("store='{url}'\nkey-prefix='a:'\ndistributed=true"));
     let renew =
         "$F renew outer --ttl 1m; echo $FENCELOCK_TOKEN | $F renew outer --ttl 1m --token -";
     let script = format!("{renew}; FENCELOCK_TOKEN=$($F acquire job) $F release job");
-    assert_silent(&nested(&bench, &["--no-config", "--export-token"], &script));
+    assert_silent(&nested(&fixture, &["--no-config", "--export-token"], &script));
     let flags = ["--no-config", "--export-token", "--store", &url, "--dialect", "plain"];
-    assert_silent(&nested(&bench, &flags, renew));
+    assert_silent(&nested(&fixture, &flags, renew));
 }
 
 #[test]
 fn an_inherited_url_takes_its_password_from_the_file() {
     let server = RedisServer::builder().password("s3cret").start();
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let url = format!("redis://:s3cret@{}", server.addr());
-    bench.write("fencelock.toml", &format!("store = '{url}'\nkey-prefix = 'app:'"));
-    let ended = nested(&bench, &["--export-token"], "$F renew outer --ttl 1m; $F run job -- env");
+    fixture.write("fencelock.toml", &format!("store = '{url}'\nkey-prefix = 'app:'"));
+    let ended = nested(&fixture, &["--export-token"], "$F renew outer --ttl 1m; $F run job -- env");
     assert_silent(&ended);
     assert!(!ended.stdout.contains("s3cret"), "{ended:?}");
     let flags = ["--store", &format!("{url}/0"), "--key-prefix", "app:"];
-    assert_silent(&nested(&bench, &flags, "$F show outer"));
+    assert_silent(&nested(&fixture, &flags, "$F show outer"));
 }
 
 #[test]
 fn a_nested_call_warns_if_it_drops_the_prefix_or_dialect() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     for flags @ [flag, value] in [["--key-prefix", "app:"], ["--dialect", "redis-py"]] {
-        assert_warns(&nested(&bench, &flags, "$F run outer -n -- true"), &flags);
-        assert_silent(&nested(&bench, &flags, &format!("$F run job {flag} {value} -- true")));
+        assert_warns(&nested(&fixture, &flags, "$F run outer -n -- true"), &flags);
+        assert_silent(&nested(&fixture, &flags, &format!("$F run job {flag} {value} -- true")));
     }
-    assert_silent(&nested(&bench, &["--dialect", "plain"], "$F run job --dialect native -- true"));
+    assert_silent(&nested(
+        &fixture,
+        &["--dialect", "plain"],
+        "$F run job --dialect native -- true",
+    ));
 }
 
 #[test]
 fn a_local_file_that_changes_the_lock_is_named() {
     let server = RedisServer::start();
-    let bench = Bench::new();
-    write_user_file(&bench, &format!("store = '{}'", server.url()));
+    let fixture = Fixture::new();
+    write_user_file(&fixture, &format!("store = '{}'", server.url()));
     for (text, what) in [
         ("store = 'sqlite:dev.db'\nquiet = true", "the store"),
         ("key-prefix = 'dev:'", "the key prefix"),
@@ -101,62 +109,63 @@ fn a_local_file_that_changes_the_lock_is_named() {
         ("shared = true", "the lock mode"),
         ("limit = 3", "the lock mode"),
     ] {
-        bench.write("fencelock.toml", text);
-        assert_warns(&try_job(&bench, &[]), &["fencelock.toml:1", what]);
-        assert_silent(&try_job(&bench, &["-q"]));
+        fixture.write("fencelock.toml", text);
+        assert_warns(&try_job(&fixture, &[]), &["fencelock.toml:1", what]);
+        assert_silent(&try_job(&fixture, &["-q"]));
     }
     let same =
         format!("store='redis://{}'\ndialect='native'\nkey-prefix='fencelock:'", server.addr());
-    bench.write("fencelock.toml", &same);
-    assert_silent(&try_job(&bench, &[]));
+    fixture.write("fencelock.toml", &same);
+    assert_silent(&try_job(&fixture, &[]));
 }
 
 #[test]
 fn an_unstable_path_in_the_user_file_warns_but_does_not_move() {
-    let bench = Bench::new();
-    fs::create_dir(bench.path("$HOME")).unwrap();
+    let fixture = Fixture::new();
+    fs::create_dir(fixture.path("$HOME")).unwrap();
     for (path, cause) in [("locks.db", "relative path"), ("$HOME/locks.db", "not expanded")] {
-        write_user_file(&bench, &format!("store = 'sqlite:{path}'"));
-        assert_warns(&try_job(&bench, &[]), &["fencelock.toml:1", cause]);
-        assert!(bench.path(path).exists());
+        write_user_file(&fixture, &format!("store = 'sqlite:{path}'"));
+        assert_warns(&try_job(&fixture, &[]), &["fencelock.toml:1", cause]);
+        assert!(fixture.path(path).exists());
     }
 }
 
 #[test]
 fn settings_under_meta_warn_and_passwords_are_masked() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let text =
         "[meta]\nstore='h,password=s3cret'\nurl='redis://:s3cret@h'\npassword='s3cret'\nttl='1s'";
-    bench.write("fencelock.toml", text);
-    let ended = bench.run(["acquire", "job", "--ttl", "1h", "-v"]);
+    fixture.write("fencelock.toml", text);
+    let ended = fixture.run(["acquire", "job", "--ttl", "1h", "-v"]);
     assert!(ended.stderr.contains("`ttl` is only metadata"), "{ended:?}");
     assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
     let expected =
         serde_json::json!({"store": "***", "url": "***", "password": "***", "ttl": "1s"});
-    assert_eq!(bench.run(["show", "job", "--json"]).objects()[0]["meta"], expected);
+    assert_eq!(fixture.run(["show", "job", "--json"]).objects()[0]["meta"], expected);
 }
 
 #[test]
 fn config_flags_replace_both_default_files() {
-    let bench = Bench::new();
-    write_user_file(&bench, "invalid");
-    bench.write("fencelock.toml", "invalid");
+    let fixture = Fixture::new();
+    write_user_file(&fixture, "invalid");
+    fixture.write("fencelock.toml", "invalid");
     // Saved as Windows editors do: with a byte order mark and CRLF.
-    let text = format!("\u{feff}store = 'sqlite:{}'\r\n", bench.path("app.db").display());
-    let file = bench.write("app.toml", &text);
-    bench.acquire(&["job", "--config", "app.toml", "--ttl", "1h"]);
+    let text = format!("\u{feff}store = 'sqlite:{}'\r\n", fixture.path("app.db").display());
+    let file = fixture.write("app.toml", &text);
+    fixture.acquire(&["job", "--config", "app.toml", "--ttl", "1h"]);
     let advice = format!("fencelock show --config {} job", file.display());
-    try_job(&bench, &["--config", "app.toml"]).assert_refused(75, &[&advice]);
-    assert_silent(&try_job(&bench, &["--no-config"]));
-    try_job(&bench, &["--config", "missing.toml"]).assert_refused(78, &["missing.toml"]);
-    try_job(&bench, &["--config", "app.toml", "--no-config"]).assert_refused(64, &["--no-config"]);
+    try_job(&fixture, &["--config", "app.toml"]).assert_refused(75, &[&advice]);
+    assert_silent(&try_job(&fixture, &["--no-config"]));
+    try_job(&fixture, &["--config", "missing.toml"]).assert_refused(78, &["missing.toml"]);
+    try_job(&fixture, &["--config", "app.toml", "--no-config"])
+        .assert_refused(64, &["--no-config"]);
 }
 
 #[test]
 fn verbose_shows_the_source_of_each_effective_setting() {
-    let bench = Bench::new().set("FENCELOCK_TTL", "1m");
-    bench.write("fencelock.toml", "ttl = '7m'\nwait = '7m'\ngrace = '1s'");
-    let stderr = try_job(&bench, &["-v"]).stderr;
+    let fixture = Fixture::new().set("FENCELOCK_TTL", "1m");
+    fixture.write("fencelock.toml", "ttl = '7m'\nwait = '7m'\ngrace = '1s'");
+    let stderr = try_job(&fixture, &["-v"]).stderr;
     for part in [
         "locks.db (default)",
         "ttl = 1m (from FENCELOCK_TTL)",
@@ -171,10 +180,10 @@ fn verbose_shows_the_source_of_each_effective_setting() {
 #[test]
 fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
     let server = RedisServer::start();
-    let (bench, store) = (Bench::new(), format!("--store={}", server.url()));
+    let (fixture, store) = (Fixture::new(), format!("--store={}", server.url()));
     let settings = "ttl='1m'\nwait='1m'\nmax-hold='1h'\nlimit=2\nrestart='never'\nmax-ttl='1m'\n\
                     forward-to='command'\nlabel='a'\n[meta]\nteam='b'";
-    bench.write("fencelock.toml", settings);
+    fixture.write("fencelock.toml", settings);
     for (words, in_effect) in [
         (&["run", "a", "--", "true"][..], "ttl wait max-hold forward-to limit label meta.team"),
         (&["elect", "b", "--", "true"], "ttl forward-to label restart meta.team"),
@@ -185,7 +194,7 @@ fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
         (&["ls"], ""),
         (&["init", &store], "max-ttl"),
     ] {
-        let stderr = bench.run([&words[..1], &["-v"], &words[1..]].concat()).stderr;
+        let stderr = fixture.run([&words[..1], &["-v"], &words[1..]].concat()).stderr;
         let listed = stderr.lines().filter_map(|line| line.strip_prefix("fencelock: setting "));
         let keys = listed.filter_map(|setting| setting.split(' ').next());
         let keys: Vec<_> = keys.filter(|key| !["store", "verbose"].contains(key)).collect();
@@ -196,21 +205,21 @@ fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
 
 #[test]
 fn elect_warns_about_the_default_store_and_reads_its_file_keys() {
-    let bench = Bench::new();
-    assert_warns(&bench.run(["elect", "e", "--", "true"]), &["locks.db", "--store"]);
-    bench.write("fencelock.toml", "store='sqlite:e.db'\nrestart='never'\nallow-unfenced=true");
-    let ended = bench.run(["elect", "e", "--", "false"]);
+    let fixture = Fixture::new();
+    assert_warns(&fixture.run(["elect", "e", "--", "true"]), &["locks.db", "--store"]);
+    fixture.write("fencelock.toml", "store='sqlite:e.db'\nrestart='never'\nallow-unfenced=true");
+    let ended = fixture.run(["elect", "e", "--", "false"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (1, ""));
 }
 
 #[test]
 fn an_inaccessible_directory_requires_an_explicit_choice() {
-    let bench = Bench::new();
-    let store = format!("sqlite:{}/locks.db", bench.state().display());
-    for directory in [bench.path(""), bench.state().with_file_name("config")] {
+    let fixture = Fixture::new();
+    let store = format!("sqlite:{}/locks.db", fixture.state().display());
+    for directory in [fixture.path(""), fixture.state().with_file_name("config")] {
         let run = |flags: &[&str]| {
             let mut command = Command::new("sh");
-            bench.prepare(&mut command);
+            fixture.prepare(&mut command);
             command.args(["-ec", r#"chmod 0 "$0"; exec "$@""#]).arg(&directory);
             if rustix::process::geteuid().is_root() {
                 // Without its capabilities, root is subject to file permissions.
@@ -230,19 +239,19 @@ fn an_inaccessible_directory_requires_an_explicit_choice() {
 #[test]
 fn broken_link_to_a_configuration_file_requires_an_explicit_choice() {
     for depth in [None, Some(0), Some(1), Some(2)] {
-        let bench = Bench::new();
-        let user_file = bench.user_file();
+        let fixture = Fixture::new();
+        let user_file = fixture.user_file();
         let link = match depth {
-            None => bench.path("fencelock.toml"),
+            None => fixture.path("fencelock.toml"),
             Some(depth) => user_file.ancestors().nth(depth).unwrap().to_owned(),
         };
         fs::create_dir_all(link.parent().unwrap()).unwrap();
         let _ = fs::remove_dir(&link);
-        std::os::unix::fs::symlink(bench.path("unmounted"), &link).unwrap();
+        std::os::unix::fs::symlink(fixture.path("unmounted"), &link).unwrap();
         let cause = format!("{} is a broken symbolic link", link.file_name().unwrap().display());
-        try_job(&bench, &["-q"]).assert_refused(78, &[&cause, "--no-config"]);
-        assert_warns(&try_job(&bench, &["--store=sqlite:a.db"]), &[&cause]);
-        assert_silent(&try_job(&bench, &["--no-config"]));
+        try_job(&fixture, &["-q"]).assert_refused(78, &[&cause, "--no-config"]);
+        assert_warns(&try_job(&fixture, &["--store=sqlite:a.db"]), &[&cause]);
+        assert_silent(&try_job(&fixture, &["--no-config"]));
     }
 }
 
@@ -258,42 +267,42 @@ fn with_strays(value: &str) -> [(String, &'static str); 4] {
 
 #[test]
 fn stray_characters_do_not_hide_the_user_file_or_move_the_default_store() {
-    let bench = Bench::new();
-    write_user_file(&bench, "ttl = '1m'");
-    let home = bench.state().parent().unwrap().to_owned();
+    let fixture = Fixture::new();
+    write_user_file(&fixture, "ttl = '1m'");
+    let home = fixture.state().parent().unwrap().to_owned();
     for (variable, directory) in [("XDG_CONFIG_HOME", "config"), ("XDG_STATE_HOME", "state")] {
         for (value, cause) in with_strays(home.join(directory).to_str().unwrap()) {
-            let ended = bench.run_with(&[(variable, &value)], &["acquire", "job", "-q"]);
+            let ended = fixture.run_with(&[(variable, &value)], &["acquire", "job", "-q"]);
             ended.assert_refused(78, &[variable, cause]);
         }
     }
-    let variables = [("XDG_STATE_HOME", ""), ("HOME", &format!("{}\r", bench.state().display()))];
-    bench.run_with(&variables, &["acquire", "job"]).assert_refused(78, &["HOME ends with"]);
+    let variables = [("XDG_STATE_HOME", ""), ("HOME", &format!("{}\r", fixture.state().display()))];
+    fixture.run_with(&variables, &["acquire", "job"]).assert_refused(78, &["HOME ends with"]);
 }
 
 #[test]
 fn existing_default_store_with_a_stray_character_is_kept() {
-    let bench = Bench::new();
-    bench.acquire(&["job", "--ttl=1h"]);
-    let odd = format!("{}\r", bench.state().display());
-    fs::rename(bench.state(), &odd).unwrap();
-    let ended = bench.run_with(&[("XDG_STATE_HOME", &odd)], &["acquire", "job", "-n"]);
+    let fixture = Fixture::new();
+    fixture.acquire(&["job", "--ttl=1h"]);
+    let odd = format!("{}\r", fixture.state().display());
+    fs::rename(fixture.state(), &odd).unwrap();
+    let ended = fixture.run_with(&[("XDG_STATE_HOME", &odd)], &["acquire", "job", "-n"]);
     assert_eq!(ended.code, 75, "{ended:?}");
     assert!(ended.stderr.contains("warning: XDG_STATE_HOME ends with"), "{ended:?}");
 }
 
 #[test]
 fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (name, cause) in with_strays("job") {
-        let ended = bench.run(["acquire", &name]);
+        let ended = fixture.run(["acquire", &name]);
         match cause {
             "carriage return" => ended.assert_refused(64, &["job\\r"]),
             _ => assert_warns(&ended, &[cause, "does not exclude `job`"]),
         }
     }
     for variable in ["\u{feff}FENCELOCK_STORE", " FENCELOCK_STORE", "FENCELOCK_STORE "] {
-        let ended = bench.run_with(&[(variable, "memory:")], &["run", "job", "--", "true"]);
+        let ended = fixture.run_with(&[(variable, "memory:")], &["run", "job", "--", "true"]);
         assert_warns(&ended, &[&format!("{variable:?} (did you mean FENCELOCK_STORE?)")]);
     }
 }
@@ -301,25 +310,26 @@ fn stray_characters_around_a_lock_name_or_variable_name_are_reported() {
 #[test]
 fn stray_characters_in_a_store_or_prefix_reach_the_user() {
     let server = RedisServer::start();
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for store in ["sqlite:a.db\r", "sqlite:a.db ", "sqlite:'a.db'"] {
-        try_job(&bench, &["--store", store]).assert_refused(64, &["stray"]);
+        try_job(&fixture, &["--store", store]).assert_refused(64, &["stray"]);
     }
-    try_job(&bench, &["--store", "'sqlite:a.db'"]).assert_refused(64, &["quotes"]);
-    bench.write("b.db ", "");
-    assert_warns(&try_job(&bench, &["--store", "sqlite:b.db "]), &["stray"]);
+    try_job(&fixture, &["--store", "'sqlite:a.db'"]).assert_refused(64, &["quotes"]);
+    fixture.write("b.db ", "");
+    assert_warns(&try_job(&fixture, &["--store", "sqlite:b.db "]), &["stray"]);
     for prefix in ["app: ", "\"app:\""] {
-        let ended = try_job(&Bench::on(&server), &["--key-prefix", prefix]);
+        let ended = try_job(&Fixture::on(&server), &["--key-prefix", prefix]);
         assert_warns(&ended, &["key prefix", "stray"]);
     }
 }
 
 #[test]
 fn unexpanded_config_home_does_not_select_the_default_store() {
-    let bench = Bench::new();
-    fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
-    fs::write(bench.user_file(), "store = 'redis+unix:///no/such/socket'").unwrap();
-    let run = |value| bench.run_with(&[("XDG_CONFIG_HOME", value)], &["run", "job", "--", "true"]);
+    let fixture = Fixture::new();
+    fs::create_dir_all(fixture.user_file().parent().unwrap()).unwrap();
+    fs::write(fixture.user_file(), "store = 'redis+unix:///no/such/socket'").unwrap();
+    let run =
+        |value| fixture.run_with(&[("XDG_CONFIG_HOME", value)], &["run", "job", "--", "true"]);
     for value in ["~/config", "$HOME/config", "${HOME}/config/", "'~/config'", "../config"] {
         run(value).assert_refused(78, &["XDG_CONFIG_HOME is not an absolute path"]);
     }
@@ -331,8 +341,8 @@ fn unexpanded_config_home_does_not_select_the_default_store() {
 
 #[test]
 fn unexpanded_state_home_warns() {
-    let bench = Bench::new();
-    let run = |value| bench.run_with(&[("XDG_STATE_HOME", value)], &["run", "job", "--", "true"]);
+    let fixture = Fixture::new();
+    let run = |value| fixture.run_with(&[("XDG_STATE_HOME", value)], &["run", "job", "--", "true"]);
     for value in ["~/state", "$HOME/state", "state"] {
         run(value).assert_refused(0, &["warning: XDG_STATE_HOME is not an absolute path"]);
     }

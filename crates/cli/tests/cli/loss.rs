@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{Signal, group_members, send};
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually, process_exists};
 
-use crate::support::{Bench, LIMIT, finish, last_seen_alive, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, last_seen_alive, wait_for_stderr};
 
 /// A command that logs TERM and exits.
 const EXITS_ON_TERM: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid; echo inside; \
@@ -16,25 +16,25 @@ const EXITS_ON_TERM: &str = "trap 'echo term >> log; exit 3' TERM; echo $$ > pid
 const IGNORES_TERM: &str = "trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & \
                         echo $$ > pid; echo inside; while :; do sleep 1; done";
 
-fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
+fn start(fixture: &Fixture, flags: &[&str], script: &str) -> Process {
     let words = [&["run", "job"], flags, &["--", "sh", "-c", script]].concat();
-    let mut run = bench.start(words);
+    let mut run = fixture.start(words);
     run.wait_for_stdout(LIMIT, "inside");
     run
 }
 
-fn pid(bench: &Bench) -> u32 {
-    bench.read("pid").trim().parse().unwrap()
+fn pid(fixture: &Fixture) -> u32 {
+    fixture.read("pid").trim().parse().unwrap()
 }
 
 #[test]
 fn force_release_stops_the_command_with_79() {
-    let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "1s"], EXITS_ON_TERM);
-    assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
+    let fixture = Fixture::new();
+    let mut run = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
+    assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
-    assert_eq!(bench.read("log"), "term\n");
+    assert_eq!(fixture.read("log"), "term\n");
     assert!(ended.stderr.contains("lock `job` was lost in sqlite:"), "{ended:?}");
     assert!(ended.stderr.contains("released by force"), "{ended:?}");
     assert!(ended.stderr.contains("stopping the command"), "{ended:?}");
@@ -51,21 +51,21 @@ fn self_releasing_script(code: u8) -> String {
 #[test]
 fn command_continues_after_releasing_its_own_lock() {
     let server = RedisServer::start();
-    for (bench, flag) in
-        [(Bench::new(), "term"), (Bench::on(&server), "term"), (Bench::on(&server), "ignore")]
+    for (fixture, flag) in
+        [(Fixture::new(), "term"), (Fixture::on(&server), "term"), (Fixture::on(&server), "ignore")]
     {
         for code in [0, 7] {
             let flags = ["--export-token", "--ttl", "1s", "--on-lost", flag];
-            let mut run = start(&bench, &flags, &self_releasing_script(code));
+            let mut run = start(&fixture, &flags, &self_releasing_script(code));
             wait_for_stderr(&mut run, "and continues without it");
             // The next run outlasts the first lease, so a pending kill would have happened by then.
             let next = ["run", "job", "--ttl", "1s", "--", "sleep", "1.2"];
-            assert_eq!(bench.run(next).code, 0);
-            bench.release_holders();
+            assert_eq!(fixture.run(next).code, 0);
+            fixture.release_holders();
             let ended = finish(&mut run);
             assert_eq!(ended.code, i32::from(code), "{ended:?}");
             ended.assert_one_line(&["lock `job`"]);
-            std::fs::remove_file(bench.path("go")).unwrap();
+            std::fs::remove_file(fixture.path("go")).unwrap();
         }
     }
 }
@@ -75,25 +75,25 @@ fn command_continues_after_releasing_its_own_lock() {
 #[test]
 fn other_losses_stop_a_command_with_an_exported_token() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let flags = ["--export-token", "--ttl", "1s"];
     for loss in ["force", "taken", "deleted"] {
-        let mut run = start(&bench, &flags, EXITS_ON_TERM);
+        let mut run = start(&fixture, &flags, EXITS_ON_TERM);
         match loss {
             "deleted" => {
                 server.cli(&["DEL", "fencelock:job"]);
             }
-            _ => assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0),
+            _ => assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0),
         }
         if loss == "taken" {
-            let _token = bench.acquire(&["job"]);
+            let _token = fixture.acquire(&["job"]);
         }
         let ended = finish(&mut run);
         assert_eq!(ended.code, 79, "{loss}: {ended:?}");
-        bench.run(["release", "job", "--force", "--yes"]);
+        fixture.run(["release", "job", "--force", "--yes"]);
     }
-    let bench = bench.set("FENCELOCK_DIALECT", "plain");
-    let mut run = start(&bench, &flags, &self_releasing_script(0));
+    let fixture = fixture.set("FENCELOCK_DIALECT", "plain");
+    let mut run = start(&fixture, &flags, &self_releasing_script(0));
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
     assert!(ended.stderr.contains("(released, expired, deleted, evicted"), "{ended:?}");
@@ -101,11 +101,11 @@ fn other_losses_stop_a_command_with_an_exported_token() {
 
 #[test]
 fn group_ignoring_term_is_killed() {
-    let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "1s", "--grace", "50ms"], IGNORES_TERM);
-    let group = pid(&bench);
+    let fixture = Fixture::new();
+    let mut run = start(&fixture, &["--ttl", "1s", "--grace", "50ms"], IGNORES_TERM);
+    let group = pid(&fixture);
     eventually(LIMIT, "two in the group", || group_members(group).len() >= 2);
-    assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
+    assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
     assert_eq!(group_members(group), Vec::<u32>::new());
@@ -114,25 +114,25 @@ fn group_ignoring_term_is_killed() {
 #[test]
 fn deleted_key_is_reported() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let mut run = start(&bench, &["--ttl", "1s"], EXITS_ON_TERM);
+    let fixture = Fixture::on(&server);
+    let mut run = start(&fixture, &["--ttl", "1s"], EXITS_ON_TERM);
     server.cli(&["DEL", "fencelock:job"]);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
     assert!(ended.stderr.contains("disappeared from the store"), "{ended:?}");
     assert!(ended.stderr.contains("`job`") && ended.stderr.contains(&server.addr()), "{ended:?}");
-    assert_eq!(bench.read("log"), "term\n");
+    assert_eq!(fixture.read("log"), "term\n");
 }
 
 #[test]
 fn ignored_loss_replaces_only_exit_code_0() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4), ("kill -KILL $$", 137)] {
-        let bench = Bench::new();
+        let fixture = Fixture::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
-        let mut run = start(&bench, &["--ttl", "1s", "--on-lost", "ignore", "-q"], &wait);
-        assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
+        let mut run = start(&fixture, &["--ttl", "1s", "--on-lost", "ignore", "-q"], &wait);
+        assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
         wait_for_stderr(&mut run, "the command continues without it");
-        bench.release_holders();
+        fixture.release_holders();
         let ended = finish(&mut run);
         assert_eq!(ended.code, code, "{script}: {ended:?}");
     }
@@ -141,12 +141,12 @@ fn ignored_loss_replaces_only_exit_code_0() {
 #[test]
 fn loss_found_at_release_replaces_only_exit_code_0() {
     for (script, code) in [("exit 0", 79), ("exit 4", 4)] {
-        let bench = Bench::new();
+        let fixture = Fixture::new();
         let wait = format!("echo inside; while [ ! -e go ]; do sleep 0.01; done; {script}");
         // The next renewal is ten seconds away.
-        let mut run = start(&bench, &["--ttl", "30s"], &wait);
-        assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
-        bench.release_holders();
+        let mut run = start(&fixture, &["--ttl", "30s"], &wait);
+        assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
+        fixture.release_holders();
         let ended = finish(&mut run);
         assert_eq!(ended.code, code, "{script}: {ended:?}");
         ended.assert_one_line(&["lock `job`", "was lost"]);
@@ -155,22 +155,22 @@ fn loss_found_at_release_replaces_only_exit_code_0() {
 
 #[test]
 fn on_linux_killed_wrapper_kills_its_command() {
-    let bench = Bench::new();
-    let mut run = start(&bench, &["--ttl", "30s"], IGNORES_TERM);
-    let group = pid(&bench);
+    let fixture = Fixture::new();
+    let mut run = start(&fixture, &["--ttl", "30s"], IGNORES_TERM);
+    let group = pid(&fixture);
     let killed = Instant::now();
     run.signal(Signal::KILL);
     let took = last_seen_alive(group, killed);
     assert!(took < Duration::from_secs(5), "{took:?}");
     // The lease is bound to the dead processes, so it ends long before its TTL.
-    assert_eq!(bench.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
 }
 
 #[test]
 fn killed_watchdog_exits_70() {
-    let bench = Bench::new();
-    let mut run = start(&bench, &[], IGNORES_TERM);
-    let command = pid(&bench);
+    let fixture = Fixture::new();
+    let mut run = start(&fixture, &[], IGNORES_TERM);
+    let command = pid(&fixture);
     let children =
         std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", run.pid())).unwrap();
     for child in children.split_whitespace().filter_map(|word| word.parse().ok()) {
@@ -187,14 +187,14 @@ fn killed_watchdog_exits_70() {
 #[test]
 fn restart_with_aof_keeps_the_lock() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let bench = Bench::on(&server);
-    let mut run = bench.hold(&["job", "--ttl", "20s", "-v"]);
-    let mut waiter = bench.start(["run", "job", "--", "true"]);
+    let fixture = Fixture::on(&server);
+    let mut run = fixture.hold(&["job", "--ttl", "20s", "-v"]);
+    let mut waiter = fixture.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
     server.kill();
     server.restart();
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    bench.release_holders();
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+    fixture.release_holders();
     let ended = finish(&mut run);
     assert_eq!(ended.code, 0, "{ended:?}");
     let ended = finish(&mut waiter);
@@ -204,16 +204,16 @@ fn restart_with_aof_keeps_the_lock() {
 #[test]
 fn empty_restart_loses_the_lock_and_tokens_increase() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let script = format!("echo $FENCELOCK_FENCING_TOKEN > first; {EXITS_ON_TERM}");
-    let mut run = start(&bench, &["--ttl", "2s"], &script);
+    let mut run = start(&fixture, &["--ttl", "2s"], &script);
     server.kill();
     server.restart();
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");
     let script = "echo $FENCELOCK_FENCING_TOKEN";
-    let next = bench.run(["run", "job", "--", "sh", "-c", script]);
-    let first: u64 = bench.read("first").trim().parse().unwrap();
+    let next = fixture.run(["run", "job", "--", "sh", "-c", script]);
+    let first: u64 = fixture.read("first").trim().parse().unwrap();
     let second: u64 = next.stdout.trim().parse().unwrap();
     assert!(second > first, "{second} {first}");
 }
@@ -222,10 +222,10 @@ fn empty_restart_loses_the_lock_and_tokens_increase() {
 /// write would stall the thread that extends the watchdog's deadline.
 #[test]
 fn blocked_stderr_does_not_stop_the_command() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let script = "head -c 1000000 /dev/zero >&2 & sleep 3; kill $!; exit 5";
     let words = ["run", "job", "-v", "--ttl", "1s", "--", "sh", "-c", script];
-    let mut command = bench.command(words);
+    let mut command = fixture.command(words);
     command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::piped());
     let mut run = command.spawn().unwrap();
     // The pipe is never read.

@@ -2,29 +2,29 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 #[test]
 fn url_as_lock_name_warns_without_its_password() {
-    let (bench, url) = (Bench::new(), "redis://:sekret@b.invalid");
+    let (fixture, url) = (Fixture::new(), "redis://:sekret@b.invalid");
     for words in [
         &["acquire", "job", url, "--ttl=1h"][..],
         &["show", url],
         &["ls", url],
         &["run", "sqlite:/b", "--", "true"],
     ] {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         ended.assert_one_line(&["warning", "repeat --store"]);
         assert!(ended.code == 0 && !format!("{ended:?}").contains("sekret"), "{ended:?}");
     }
-    assert_eq!(bench.run(["run", "redis:backup", "https://a/b", "--", "true"]).stderr, "");
+    assert_eq!(fixture.run(["run", "redis:backup", "https://a/b", "--", "true"]).stderr, "");
 }
 
 #[test]
 fn an_unexpanded_variable_in_a_store_path_warns() {
-    let (bench, url) = (Bench::new(), "sqlite:$HOME/l.db");
-    bench.run(["show", "k", "--store", url]).assert_one_line(&["--store", "not expanded"]);
-    let ended = bench.run_with(&[("FENCELOCK_STORE", url)], &["run", "k", "--", "true"]);
+    let (fixture, url) = (Fixture::new(), "sqlite:$HOME/l.db");
+    fixture.run(["show", "k", "--store", url]).assert_one_line(&["--store", "not expanded"]);
+    let ended = fixture.run_with(&[("FENCELOCK_STORE", url)], &["run", "k", "--", "true"]);
     ended.assert_one_line(&["FENCELOCK_STORE", "not expanded"]);
 }
 
@@ -34,11 +34,11 @@ fn a_lock_of_another_library_is_mentioned_without_a_dialect() {
     let urls = servers.each_ref().map(RedisServer::url);
     for dialect in ["redisson", "symfony"] {
         for server in &servers {
-            Bench::on(server).acquire(&[dialect, "--dialect", dialect, "--ttl=1h"]);
+            Fixture::on(server).acquire(&[dialect, "--dialect", dialect, "--ttl=1h"]);
         }
         for store in [&urls[0], &urls.join(" ")] {
             for command in [&["show"][..], &["revoke"], &["release", "--force", "--yes"]] {
-                let ended = Bench::new().run([command, &[dialect, "--store", store]].concat());
+                let ended = Fixture::new().run([command, &[dialect, "--store", store]].concat());
                 assert!(ended.stderr.contains("pass --dialect"), "{ended:?}");
             }
         }
@@ -47,12 +47,12 @@ fn a_lock_of_another_library_is_mentioned_without_a_dialect() {
 
 #[test]
 fn revoking_or_forcing_creates_no_store() {
-    let bench = Bench::new().set("FENCELOCK_STORE", "sqlite:no/x.db");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", "sqlite:no/x.db");
     for words in
         [&["revoke", "x"][..], &["revoke", "x", "-w1"], &["release", "x", "--force", "--yes"]]
     {
-        assert_eq!(bench.run(words).code, 0);
-        assert!(!bench.path("no").exists(), "{words:?}");
+        assert_eq!(fixture.run(words).code, 0);
+        assert!(!fixture.path("no").exists(), "{words:?}");
     }
 }
 
@@ -63,19 +63,19 @@ fn removing_the_wal_file_keeps_leases_without_a_process() {
         &["acquire", "k", "-s", "--ttl=1h"],
         &["run", "k", "--min-hold=1h", "--", "true"],
     ] {
-        let bench = Bench::new().set("FENCELOCK_STORE", "sqlite:a.db");
-        assert_eq!(bench.run(words).code, 0);
-        std::fs::remove_file(bench.path("a.db-wal")).unwrap();
-        assert_eq!(bench.run(["run", "k", "-e", "-n", "--", "true"]).code, 75, "{words:?}");
+        let fixture = Fixture::new().set("FENCELOCK_STORE", "sqlite:a.db");
+        assert_eq!(fixture.run(words).code, 0);
+        std::fs::remove_file(fixture.path("a.db-wal")).unwrap();
+        assert_eq!(fixture.run(["run", "k", "-e", "-n", "--", "true"]).code, 75, "{words:?}");
     }
 }
 
 #[test]
 fn errors_give_relevant_advice() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let url = format!("{}?unheard_of=1", server.url());
-    bench.run(["show", "x", "--store", &url]).assert_refused(64, &["valid settings"]);
-    let ended = bench.run(["acquire", "a", "b", "--dialect=redislock-fenced"]);
+    fixture.run(["show", "x", "--store", &url]).assert_refused(64, &["valid settings"]);
+    let ended = fixture.run(["acquire", "a", "b", "--dialect=redislock-fenced"]);
     ended.assert_refused(64, &["only one name"]);
 }

@@ -2,7 +2,7 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Bench, finish, wait_for_stderr};
+use crate::support::{Fixture, finish, wait_for_stderr};
 
 const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 
@@ -10,14 +10,14 @@ const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 fn the_password_file_is_inherited_only_with_the_store() {
     let server = RedisServer::builder().password("sekret").start();
     let url = format!("redis://{}", server.addr());
-    let bench = Bench::new().set("FENCELOCK_STORE", &url);
-    bench.write("pw", "sekret");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url);
+    fixture.write("pw", "sekret");
     let outer = ["run", "x", "--store-password-file=pw", "--export-token", "--", "sh", "-c"];
     for (script, code) in [
         ("cd .. && $0 renew x && $0 run y -- $0 run z -- env", 0),
         ("$0 show x --store $FENCELOCK_STORE", 77),
     ] {
-        let ended = bench.run([&outer[..], &[script, FENCELOCK]].concat());
+        let ended = fixture.run([&outer[..], &[script, FENCELOCK]].concat());
         assert!(ended.code == code && !ended.stdout.contains("sekret"), "{ended:?}");
     }
 }
@@ -25,8 +25,8 @@ fn the_password_file_is_inherited_only_with_the_store() {
 #[test]
 fn a_denied_call_says_that_the_password_was_removed() {
     let server = RedisServer::builder().password("sekret").start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("default", "sekret"));
-    let ended = bench.run(["run", "x", "--", FENCELOCK, "run", "y", "--", "true"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("default", "sekret"));
+    let ended = fixture.run(["run", "x", "--", FENCELOCK, "run", "y", "--", "true"]);
     ended.assert_refused(77, &["removed the password", "--store-password-file"]);
 }
 
@@ -34,11 +34,11 @@ fn a_denied_call_says_that_the_password_was_removed() {
 fn the_maximum_ttl_is_inherited() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url);
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
-    assert_eq!(bench.run(["init", "--max-ttl=1h"]).code, 0);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+    assert_eq!(fixture.run(["init", "--max-ttl=1h"]).code, 0);
     for inner in [["renew", "x"], ["acquire", "y"]] {
         let outer = ["run", "x", "--max-ttl=1h", "--export-token", "--", FENCELOCK];
-        let ended = bench.run([&outer[..], &inner, &["--ttl=10m"]].concat());
+        let ended = fixture.run([&outer[..], &inner, &["--ttl=10m"]].concat());
         assert_eq!(ended.code, 0, "{ended:?}");
     }
 }
@@ -47,8 +47,8 @@ fn the_maximum_ttl_is_inherited() {
 fn a_deadlock_is_reported_without_waiting() {
     let server = RedisServer::start();
     for dialect in ["native", "redislock"] {
-        let bench = Bench::on(&server).set("FENCELOCK_DIALECT", dialect);
-        let ended = bench.run(["run", "k", "--", FENCELOCK, "run", "k", "-w1h", "--", "true"]);
+        let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", dialect);
+        let ended = fixture.run(["run", "k", "--", FENCELOCK, "run", "k", "-w1h", "--", "true"]);
         ended.assert_refused(75, &["is busy: held by", "would deadlock"]);
     }
 }
@@ -58,7 +58,7 @@ fn a_deadlock_is_reported_without_waiting() {
 fn enclosing_lock_fails_without_waiting() {
     let server = RedisServer::start();
     let program = env!("CARGO_BIN_EXE_fencelock");
-    for bench in [Bench::new(), Bench::on(&server)] {
+    for fixture in [Fixture::new(), Fixture::on(&server)] {
         for (outer, inner) in [
             (&["job"][..], "run job -- true"),
             (&["job"], "run job --wait 1h -- true"),
@@ -68,7 +68,7 @@ fn enclosing_lock_fails_without_waiting() {
             (&["job", "--limit", "2", "--permits", "2"], "run job --limit 2 -- true"),
         ] {
             let script = format!("{program} {inner}; exit $?");
-            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
+            let ended = fixture.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
             assert_eq!(ended.code, 75, "{inner}: {ended:?}");
             ended.assert_one_line(&["lock `job` is busy", "the enclosing `fencelock run`"]);
         }
@@ -79,7 +79,7 @@ fn enclosing_lock_fails_without_waiting() {
             (&["job", "--shared"], "run job --shared -- true"),
         ] {
             let script = format!("{program} {inner}; exit $?");
-            let ended = bench.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
+            let ended = fixture.run([&["run"], outer, &["--", "sh", "-c", &script]].concat());
             assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{inner}");
         }
     }
@@ -88,12 +88,12 @@ fn enclosing_lock_fails_without_waiting() {
 /// Inside `run`, a call still waits for an unrelated holder.
 #[test]
 fn unrelated_lock_is_awaited() {
-    let bench = Bench::new();
-    let mut holder = bench.hold(&["job"]);
+    let fixture = Fixture::new();
+    let mut holder = fixture.hold(&["job"]);
     let script = format!("{} run job -- echo had", env!("CARGO_BIN_EXE_fencelock"));
-    let mut waiter = bench.start(["run", "around", "--", "sh", "-c", &script]);
+    let mut waiter = fixture.start(["run", "around", "--", "sh", "-c", &script]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
-    bench.release_holders();
+    fixture.release_holders();
     let ended = finish(&mut waiter);
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "had\n"), "{ended:?}");
     finish(&mut holder);

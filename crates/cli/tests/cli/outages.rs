@@ -5,17 +5,17 @@ use std::time::Duration;
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::support::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Bench, Finished, LIMIT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
 
 #[test]
 fn only_an_explicit_wait_outlasts_a_replica() {
     let service = Replicated::without_sentinels(1);
     let replica = &service.servers()[1];
-    let bench = Bench::on(replica);
+    let fixture = Fixture::on(replica);
     let mut waiters = ["native", "plain", "redisson"].map(|dialect| {
-        bench.start(["run", dialect, "--dialect", dialect, "--wait", "60s", "--", "true"])
+        fixture.start(["run", dialect, "--dialect", dialect, "--wait", "60s", "--", "true"])
     });
-    bench.run(["run", "job", "-q", "--", "true"]).assert_refused(69, &["replica"]);
+    fixture.run(["run", "job", "-q", "--", "true"]).assert_refused(69, &["replica"]);
     waiters.iter_mut().for_each(|waiter| wait_for_stderr(waiter, "still waiting"));
     replica.cli(&["REPLICAOF", "NO", "ONE"]);
     assert_eq!(waiters.map(|mut waiter| finish(&mut waiter).code), [0; 3]);
@@ -27,13 +27,13 @@ fn only_an_explicit_wait_outlasts_sentinels_without_a_primary() {
     let (primary, replica) = (service.primary(), service.replicas()[0]);
     replica.kill();
     primary.kill();
-    let bench = Bench::new().set("FENCELOCK_STORE", &service.url());
-    let mut waiter = bench.start(["run", "job", "--wait", "60s", "--", "true"]);
-    bench.run(["run", "job", "-q", "--", "true"]).assert_refused(69, &[]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &service.url());
+    let mut waiter = fixture.start(["run", "job", "--wait", "60s", "--", "true"]);
+    fixture.run(["run", "job", "-q", "--", "true"]).assert_refused(69, &[]);
     wait_for_stderr(&mut waiter, "still waiting");
     primary.restart();
     assert_eq!(finish(&mut waiter).code, 0);
-    Bench::on(&service.sentinels()[0])
+    Fixture::on(&service.sentinels()[0])
         .run(["run", "job", "--", "true"])
         .assert_refused(78, &["is a Sentinel"]);
 }
@@ -42,29 +42,29 @@ fn only_an_explicit_wait_outlasts_sentinels_without_a_primary() {
 fn connect_timeout_waits_for_a_store_that_has_never_replied() {
     let server = RedisServer::start();
     server.kill();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let once = ["acquire", "a", "-n", "--connect-timeout", "60s"];
     let mut waiters =
-        [bench.start(once), bench.start(["acquire", "b", "--connect-timeout", "60s"])];
-    bench.run(["acquire", "c", "-q", "--wait", "1h"]).assert_refused(69, &["refused"]);
+        [fixture.start(once), fixture.start(["acquire", "b", "--connect-timeout", "60s"])];
+    fixture.run(["acquire", "c", "-q", "--wait", "1h"]).assert_refused(69, &["refused"]);
     wait_for_stderr(&mut waiters[1], "still waiting");
     server.restart();
     assert_eq!(waiters.map(|mut waiter| finish(&mut waiter).code), [0; 2]);
-    bench.run(once).assert_refused(75, &["busy"]);
+    fixture.run(once).assert_refused(75, &["busy"]);
     for flag in ["--connect-timeout", "--claim"] {
-        bench.run(["acquire", "c", flag, "0s"]).assert_refused(64, &[flag, "100ms"]);
+        fixture.run(["acquire", "c", flag, "0s"]).assert_refused(64, &[flag, "100ms"]);
     }
 }
 
 #[test]
 fn a_refusal_is_named_when_waiting_renewing_and_releasing() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let token = bench.acquire(&["kept", "--ttl", "5m"]);
-    let mut holder = bench.hold(&["job", "--ttl", "4s"]);
+    let fixture = Fixture::on(&server);
+    let token = fixture.acquire(&["kept", "--ttl", "5m"]);
+    let mut holder = fixture.hold(&["job", "--ttl", "4s"]);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    bench.run(["acquire", "new", "-q", "--wait", "1s"]).assert_refused(69, &["NOREPLICAS"]);
-    bench.run(["release", "kept", "--token", &token]).assert_refused(69, &["NOREPLICAS"]);
+    fixture.run(["acquire", "new", "-q", "--wait", "1s"]).assert_refused(69, &["NOREPLICAS"]);
+    fixture.run(["release", "kept", "--token", &token]).assert_refused(69, &["NOREPLICAS"]);
     let ended = finish(&mut holder);
     assert!(ended.code == 79 && ended.stderr.contains("NOREPLICAS"), "{ended:?}");
 }
@@ -72,10 +72,10 @@ fn a_refusal_is_named_when_waiting_renewing_and_releasing() {
 #[test]
 fn a_denied_release_names_the_permission() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let mut holder = bench.hold(&["job", "--dialect", "plain"]);
+    let fixture = Fixture::on(&server);
+    let mut holder = fixture.hold(&["job", "--dialect", "plain"]);
     server.cli(&["ACL", "SETUSER", "default", "-@write"]);
-    bench.release_holders();
+    fixture.release_holders();
     finish(&mut holder).assert_one_line(&["cannot release", "does not allow"]);
 }
 
@@ -96,7 +96,7 @@ fn invalid_data_in_a_secondary_key_is_named() {
             server.cli(&["DEL", key]);
             server.cli(&[plant, key, "junk"]);
             server.cli(&["ACL", "SETUSER", "default", rules]);
-            Bench::on(&server)
+            Fixture::on(&server)
                 .run(format!("acquire job -E 0 --dialect {dialect}").split(' '))
                 .assert_refused(69, &["invalid data", key]);
         }
@@ -106,10 +106,10 @@ fn invalid_data_in_a_secondary_key_is_named() {
 #[test]
 fn a_foreign_value_can_have_its_own_exit_code() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    bench.acquire(&["busy", "--ttl", "5m"]);
+    let fixture = Fixture::on(&server);
+    fixture.acquire(&["busy", "--ttl", "5m"]);
     redis(&server, "SET fencelock:junk x");
-    let code = |words: &str| bench.run(format!("run {words} -n -E 0 -- false").split(' ')).code;
+    let code = |words: &str| fixture.run(format!("run {words} -n -E 0 -- false").split(' ')).code;
     assert_eq!(code("junk"), 0);
     assert_eq!(code("junk --foreign-exit-code 65"), 65);
     assert_eq!(code("busy --foreign-exit-code 65"), 0);
@@ -117,11 +117,11 @@ fn a_foreign_value_can_have_its_own_exit_code() {
 
 /// Runs a command during which the lock is deleted and `fault` is applied.
 fn release_after(server: &RedisServer, dialect: &str, fault: &str) -> Finished {
-    let bench = Bench::on(server);
-    let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
+    let fixture = Fixture::on(server);
+    let mut holder = fixture.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
     redis(server, "FLUSHALL");
     redis(server, fault);
-    bench.release_holders();
+    fixture.release_holders();
     finish(&mut holder)
 }
 
@@ -147,14 +147,14 @@ fn a_release_on_a_demoted_server_warns_and_keeps_the_exit_code() {
     redis(&primary, "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 600");
     for dialect in ["native", "plain"] {
         let server = RedisServer::start();
-        let bench = Bench::on(&server);
-        let mut holder = bench.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
+        let fixture = Fixture::on(&server);
+        let mut holder = fixture.hold(&["job", "--ttl", "5m", "--dialect", dialect]);
         // The key is absent on the replica, which proves nothing about the new primary.
         redis(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
         redis(&server, "CONFIG SET replica-read-only no");
         redis(&server, "FLUSHALL");
         redis(&server, "CONFIG SET replica-read-only yes");
-        bench.release_holders();
+        fixture.release_holders();
         let ended = finish(&mut holder);
         assert_eq!(ended.code, 0, "{ended:?}");
         ended.assert_one_line(&["cannot release", "replica", "expires within"]);
@@ -166,7 +166,7 @@ fn a_server_message_ends_with_a_whole_sentence() {
     let server = RedisServer::start();
     break_disk(&server);
     let stderr =
-        || Bench::on(&server).run(["acquire", "job", "-n", "--dialect", "redisson"]).stderr;
+        || Fixture::on(&server).run(["acquire", "job", "-n", "--dialect", "redisson"]).stderr;
     assert!(stderr().ends_with(" disk\n"), "{}", stderr());
     redis(&server, "CONFIG SET stop-writes-on-bgsave-error no min-replicas-to-write 1");
     assert!(stderr().ends_with("replicas to write\n"), "{}", stderr());
@@ -175,12 +175,12 @@ fn a_server_message_ends_with_a_whole_sentence() {
 #[test]
 fn a_release_is_retried_while_the_server_loads() {
     let server = reloadable();
-    let bench = Bench::on(&server);
-    let token = bench.acquire(&["job", "--ttl", "5m"]);
+    let fixture = Fixture::on(&server);
+    let token = fixture.acquire(&["job", "--ttl", "5m"]);
     start_loading(&server);
     eventually(LIMIT, "one release sends many requests", || {
         redis(&server, "CONFIG RESETSTAT");
-        bench.run(["release", "job", "--token", &token]).assert_refused(69, &[]);
+        fixture.run(["release", "job", "--token", &token]).assert_refused(69, &[]);
         let stats = format!("{:?}", server.cli(&["INFO", "errorstats"]));
         let count = stats.split_once("LOADING:count=").map_or("", |(_, rest)| rest);
         count.split('\\').next().unwrap().parse().unwrap_or(0) >= 5
@@ -190,13 +190,13 @@ fn a_release_is_retried_while_the_server_loads() {
 #[test]
 fn a_young_quorum_does_not_blame_other_faults_on_a_restart() {
     let servers = [(); 3].map(|()| reloadable());
-    let bench = Bench::new()
+    let fixture = Fixture::new()
         .set("FENCELOCK_STORE", &servers.each_ref().map(RedisServer::url).join(" "))
         .set("FENCELOCK_MAX_TTL", "10m");
-    eventually(LIMIT, "init", || bench.run(["init"]).code == 0);
+    eventually(LIMIT, "init", || fixture.run(["init"]).code == 0);
     let assert_names = |cause: &str| {
         eventually(LIMIT, cause, || {
-            let stderr = bench.run(["acquire", "job", "-n"]).stderr;
+            let stderr = fixture.run(["acquire", "job", "-n"]).stderr;
             println!("{stderr}");
             assert!(!stderr.contains("restarted") && !stderr.contains("init`"), "{stderr}");
             stderr.contains(cause) && stderr.contains("1 of 3")
@@ -214,15 +214,15 @@ fn a_young_quorum_does_not_blame_other_faults_on_a_restart() {
 fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url).join(" ");
-    let (single, quorum) = (Bench::on(&servers[0]), Bench::new().set("FENCELOCK_STORE", &urls));
+    let (single, quorum) = (Fixture::on(&servers[0]), Fixture::new().set("FENCELOCK_STORE", &urls));
     eventually(LIMIT, "init", || quorum.run(["init"]).code == 0);
     let require_replicas = |count| {
         for server in &servers {
             server.cli(&["CONFIG", "SET", "min-replicas-to-write", count]);
         }
     };
-    for (bench, lock) in [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")] {
-        let acquire = |wait| bench.start(format!("acquire {lock} --ttl 1m -w {wait}").split(' '));
+    for (fixture, lock) in [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")] {
+        let acquire = |wait| fixture.start(format!("acquire {lock} --ttl 1m -w {wait}").split(' '));
         assert_eq!(finish(&mut acquire("20s")).code, 0);
         // A loaded machine can miss the last check.
         eventually(LIMIT, lock, || {
@@ -240,14 +240,14 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
 
 /// Starts a waiter and hands it the lock while its requests are held, so that its claim expires.
 /// Returns once the waiter has reported the loss. The requests are still held.
-fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, Process) {
+fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture, Process) {
     for _ in 0..5 {
         proxy.heal();
         redis(server, "FLUSHALL");
-        let (direct, bench) =
-            (Bench::on(server), Bench::new().set("FENCELOCK_STORE", &proxy.url()));
+        let (direct, fixture) =
+            (Fixture::on(server), Fixture::new().set("FENCELOCK_STORE", &proxy.url()));
         let token = direct.acquire(&["job", "--ttl", "5m"]);
-        let mut waiter = bench.start(format!("{command} -- echo ran").split(' '));
+        let mut waiter = fixture.start(format!("{command} -- echo ran").split(' '));
         wait_for_stderr(&mut waiter, "waiting for");
         // Let the waiter subscribe. If it is slower, the check below repeats the attempt.
         std::thread::sleep(Duration::from_millis(500));
@@ -260,7 +260,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Bench, P
             exited || stderr.lines().count() > 1
         });
         if stderr.contains("cannot confirm the grant") {
-            return (bench, waiter);
+            return (fixture, waiter);
         }
     }
     panic!("`{command}` never received a claim");
@@ -296,7 +296,7 @@ fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
 fn acquire_waits_again_after_an_unconfirmed_grant() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
     for (mode, dialect, key) in [
         ("", "native", "fencelock:job"),
         ("--shared", "native", "fencelock:job"),
@@ -311,7 +311,7 @@ fn acquire_waits_again_after_an_unconfirmed_grant() {
         eventually(LIMIT, "a second wait", || {
             redis(&server, "FLUSHALL");
             proxy.delay_replies(Duration::from_millis(300));
-            let mut acquire = bench.start(words.split_whitespace());
+            let mut acquire = fixture.start(words.split_whitespace());
             eventually(LIMIT, "the grant", || server.cli(&["EXISTS", key]) != absent);
             redis(&server, "FLUSHALL");
             proxy.heal();
@@ -320,7 +320,8 @@ fn acquire_waits_again_after_an_unconfirmed_grant() {
             token = ended.stdout;
             ended.stderr.contains("waiting again")
         });
-        let released = bench.run(["release", "job", "--dialect", dialect, "--token", token.trim()]);
+        let released =
+            fixture.run(["release", "job", "--dialect", dialect, "--token", token.trim()]);
         assert_eq!(released.code, 0, "{words}: {released:?}");
     }
 }
@@ -330,10 +331,10 @@ fn the_third_unconfirmed_grant_ends_the_wait() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     proxy.delay_replies(Duration::from_millis(200));
-    let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
     // On a loaded machine, one of the grants can survive until it is confirmed.
     eventually(LIMIT, "three lost grants", || {
-        let mut acquire = bench.start(["acquire", "job", "--ttl", "5m"]);
+        let mut acquire = fixture.start(["acquire", "job", "--ttl", "5m"]);
         eventually(LIMIT, "the wait ends", || {
             redis(&server, "FLUSHALL");
             acquire.exited().is_some()

@@ -2,7 +2,7 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 const SECRET: &str = "s3cret-pass";
 
@@ -18,9 +18,9 @@ fn exported_store_omits_the_password() {
         (format!("redis://:{SECRET}@{}/0", server.addr()), format!("redis://{}/0", server.addr())),
         (server.url_as("default", SECRET), format!("redis://default@{}", server.addr())),
     ] {
-        let bench = Bench::new();
+        let fixture = Fixture::new();
         let words = ["run", "job", "-v", "--store", &url, "--", "sh", "-c", script];
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert_eq!(ended.code, 0, "{ended:?}");
         let store = ended.stdout.lines().find_map(|line| line.strip_prefix("FENCELOCK_STORE="));
         assert!(store.unwrap().starts_with(&shown), "{store:?}");
@@ -32,8 +32,8 @@ fn exported_store_omits_the_password() {
 #[test]
 fn a_variable_with_a_password_is_not_inherited() {
     let server = server();
-    let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("default", SECRET));
-    let ended = bench.run(["run", "job", "--", "env"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("default", SECRET));
+    let ended = fixture.run(["run", "job", "--", "env"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(!ended.stdout.contains(SECRET), "{ended:?}");
 }
@@ -41,15 +41,15 @@ fn a_variable_with_a_password_is_not_inherited() {
 #[test]
 fn nested_call_uses_the_password_file() {
     let server = server();
-    let bench = Bench::new().set("FENCELOCK_STORE", &format!("redis://{}/0", server.addr()));
-    let file = bench.write("password", &format!("{SECRET}\n"));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &format!("redis://{}/0", server.addr()));
+    let file = fixture.write("password", &format!("{SECRET}\n"));
     let file = file.to_str().unwrap();
-    assert_eq!(bench.run(["run", "job", "--", "true"]).code, 77);
-    let ended = bench.run(["run", "job", "--store-password-file", file, "--", "true"]);
+    assert_eq!(fixture.run(["run", "job", "--", "true"]).code, 77);
+    let ended = fixture.run(["run", "job", "--store-password-file", file, "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
-    let bench = bench.set("FENCELOCK_STORE_PASSWORD_FILE", file);
+    let fixture = fixture.set("FENCELOCK_STORE_PASSWORD_FILE", file);
     let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
-    let ended = bench.run(["run", "job", "--", "sh", "-c", &nested]);
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", &nested]);
     assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 }
 
@@ -57,30 +57,30 @@ fn nested_call_uses_the_password_file() {
 fn blank_lines_in_the_file_are_ignored() {
     let server = server();
     let url = format!("redis://{}/0", server.addr());
-    let bench = Bench::new().set("FENCELOCK_STORE", &url);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url);
     for text in ["PASS", "PASS\n\n\n", "PASS\r\n", "\n\nPASS\n"] {
-        bench.write("password", &text.replace("PASS", SECRET));
+        fixture.write("password", &text.replace("PASS", SECRET));
         let words = ["run", "job", "--store-password-file", "password", "--", "true"];
-        assert_eq!(bench.run(words).code, 0, "{text:?}");
+        assert_eq!(fixture.run(words).code, 0, "{text:?}");
     }
 }
 
 #[test]
 fn unusable_file_exits_78() {
-    let bench = Bench::new();
-    bench.write("empty", "\n \n\n");
+    let fixture = Fixture::new();
+    fixture.write("empty", "\n \n\n");
     for file in ["nothing", "empty", "."] {
         let words =
             ["run", "x", "--store", "redis://h", "--store-password-file", file, "--", "true"];
-        bench.run(words).assert_refused(78, &["--store-password-file", file]);
+        fixture.run(words).assert_refused(78, &["--store-password-file", file]);
     }
     let words = ["run", "x", "--store-password-file", "empty", "--", "true"];
-    bench.run(words).assert_refused(64, &["--store-password-file"]);
+    fixture.run(words).assert_refused(64, &["--store-password-file"]);
 }
 
 #[test]
 fn invalid_url_errors_omit_the_password() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for url in [
         format!("redis://:{SECRET}@h:port/0"),
         format!("redis://me:{SECRET}@h/no-number"),
@@ -100,11 +100,11 @@ fn invalid_url_errors_omit_the_password() {
         format!("redis-cli -h h -a {SECRET}"),
     ] {
         for ended in [
-            bench.run(["run", "x", "--store", &url, "--", "true"]),
-            bench.run(["run", "x", "--stroe", &url, "--", "true"]),
-            bench.run(["ls", "x", &url]),
-            bench.run(["acquire", "x", "--store", &url, "--distributed", "--dialect", "plane"]),
-            bench.run_with(&[("FENCELOCK_STORE", &url)], &["run", "x", "--", "true"]),
+            fixture.run(["run", "x", "--store", &url, "--", "true"]),
+            fixture.run(["run", "x", "--stroe", &url, "--", "true"]),
+            fixture.run(["ls", "x", &url]),
+            fixture.run(["acquire", "x", "--store", &url, "--distributed", "--dialect", "plane"]),
+            fixture.run_with(&[("FENCELOCK_STORE", &url)], &["run", "x", "--", "true"]),
         ] {
             assert!(ended.code == 64 || ended.code == 78, "{ended:?}");
             assert!(!ended.stderr.contains(SECRET), "{ended:?}");
@@ -118,7 +118,7 @@ fn verbose_and_json_output_omit_an_invalid_url() {
     let (first, second) = (format!("redis://a?auth={SECRET}"), format!("redis://:x/{SECRET}@b"));
     for command in ["init", "ls"] {
         let ended =
-            Bench::new().run([command, "-v", "--json", "--store", &first, "--store", &second]);
+            Fixture::new().run([command, "-v", "--json", "--store", &first, "--store", &second]);
         assert!(ended.code == 64 && !format!("{ended:?}").contains(SECRET), "{ended:?}");
     }
 }
@@ -129,7 +129,7 @@ fn wrong_password_is_not_printed() {
     for url in
         [server.url_as("default", "wr0ng-pass"), format!("redis://:wr0ng-pass@{}", server.addr())]
     {
-        let ended = Bench::new().run(["acquire", "x", "--store", &url]);
+        let ended = Fixture::new().run(["acquire", "x", "--store", &url]);
         assert_eq!(ended.code, 77, "{ended:?}");
         assert!(!ended.stderr.contains("wr0ng-pass"), "{ended:?}");
     }
@@ -141,21 +141,21 @@ fn password_without_a_colon_is_not_printed() {
     let (closed, open) = (server(), RedisServer::start());
     let url = |server: &RedisServer| format!("redis://{SECRET}@{}/0", server.addr());
     for words in [&["run", "x", "--", "true"][..], &["acquire", "x"], &["show", "x"], &["init"]] {
-        let ended = Bench::new().set("FENCELOCK_STORE", &url(&closed)).run(words);
+        let ended = Fixture::new().set("FENCELOCK_STORE", &url(&closed)).run(words);
         assert_eq!(ended.code, 77, "{ended:?}");
         for part in [&closed.addr(), "warning: ignoring", "a user name but no password"] {
             assert!(ended.stderr.contains(part), "{ended:?}");
         }
         assert!(!format!("{ended:?}").contains(SECRET), "{ended:?}");
     }
-    let bench = Bench::new().set("FENCELOCK_STORE", &url(&open));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &url(&open));
     for words in
         [&["run", "x", "-v", "--", "env"][..], &["show", "x"], &["ls"], &["init", "--json"]]
     {
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         assert!(ended.code <= 1 && !format!("{ended:?}").contains(SECRET), "{ended:?}");
     }
-    let slip = Bench::new().run(["ls", "--store", &format!("redsi://{SECRET}@h")]);
+    let slip = Fixture::new().run(["ls", "--store", &format!("redsi://{SECRET}@h")]);
     slip.assert_refused(64, &["did you mean `redis:`"]);
     assert!(!slip.stderr.contains(SECRET), "{slip:?}");
 }
@@ -163,7 +163,7 @@ fn password_without_a_colon_is_not_printed() {
 #[test]
 fn passwords_in_metadata_and_paths_are_hidden() {
     let url = format!("redis://:{SECRET}@h.invalid");
-    let bench = Bench::new().set("FENCELOCK_META", &format!("url={url}"));
+    let fixture = Fixture::new().set("FENCELOCK_META", &format!("url={url}"));
     let pair = format!("db_password={SECRET}");
     for (words, expected) in [
         (&["acquire", "k", "-v", "--json", "--ttl=1h", "--meta", &pair][..], "publishing `***`"),
@@ -171,7 +171,7 @@ fn passwords_in_metadata_and_paths_are_hidden() {
         (&["ls", "--config", &url], "path hidden"),
         (&["ls", "--store", &url, "--store-password-file", &url], "path hidden"),
     ] {
-        let output = format!("{:?}", bench.run(words));
+        let output = format!("{:?}", fixture.run(words));
         assert!(output.contains(expected) && !output.contains(SECRET), "{output}");
     }
 }

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Bench, Finished, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, finish, wait_for_stderr};
 
 /// Starts initialised servers, which can vote immediately.
 fn servers(count: usize) -> Vec<RedisServer> {
     let servers: Vec<RedisServer> = (0..count).map(|_| RedisServer::start()).collect();
-    let ended = bench(&servers).run(["init", "-q"]);
+    let ended = fixture(&servers).run(["init", "-q"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     servers
 }
@@ -19,8 +19,8 @@ fn urls(servers: &[RedisServer]) -> Vec<String> {
 }
 
 /// Returns a fixture whose store is a quorum of `servers`.
-fn bench(servers: &[RedisServer]) -> Bench {
-    Bench::new().set("FENCELOCK_STORE", &urls(servers).join(" "))
+fn fixture(servers: &[RedisServer]) -> Fixture {
+    Fixture::new().set("FENCELOCK_STORE", &urls(servers).join(" "))
 }
 
 /// The time limit for a call that finds no quorum: the two-second connect timeout, plus a margin
@@ -28,9 +28,9 @@ fn bench(servers: &[RedisServer]) -> Bench {
 const BOUND: Duration = Duration::from_secs(10);
 
 #[track_caller]
-fn bounded(bench: &Bench, words: &[&str]) -> Finished {
+fn bounded(fixture: &Fixture, words: &[&str]) -> Finished {
     let start = Instant::now();
-    let ended = bench.run(words);
+    let ended = fixture.run(words);
     assert!(start.elapsed() < BOUND, "{words:?} took {:?}: {ended:?}", start.elapsed());
     ended
 }
@@ -38,46 +38,46 @@ fn bounded(bench: &Bench, words: &[&str]) -> Finished {
 #[test]
 fn commands_work_with_one_of_three_down() {
     let servers = servers(3);
-    let bench = bench(&servers);
+    let fixture = fixture(&servers);
     servers[1].kill();
-    let token = bench.acquire(&["job", "--ttl", "20s", "--meta", "why=test"]);
+    let token = fixture.acquire(&["job", "--ttl", "20s", "--meta", "why=test"]);
     let token = ["--token", &token];
-    let busy = bench.run(["run", "job", "-n", "--", "true"]);
+    let busy = fixture.run(["run", "job", "-n", "--", "true"]);
     assert_eq!(busy.code, 75, "{busy:?}");
     busy.assert_one_line(&["`job`", "quorum(3: ", &servers[0].addr(), &servers[1].addr()]);
 
-    let shown = bench.run(["show", "job", "--json"]).objects();
+    let shown = fixture.run(["show", "job", "--json"]).objects();
     assert_eq!(shown.len(), 1, "{shown:?}");
     assert!(shown[0]["fencing_token"].is_u64(), "{shown:?}");
     assert_eq!(shown[0]["meta"]["why"], "test");
     let ttl = |shown: &serde_json::Value| shown["ttl_ms"].as_u64().unwrap();
     assert!((1..=20_000).contains(&ttl(&shown[0])), "{shown:?}");
-    let listed = bench.run(["ls", "--json"]).objects();
+    let listed = fixture.run(["ls", "--json"]).objects();
     assert_eq!((listed.len(), &listed[0]["name"]), (1, &"job".into()), "{listed:?}");
 
-    let renewed = bench.run([&["renew", "job", "--ttl", "60s"], &token[..]].concat());
+    let renewed = fixture.run([&["renew", "job", "--ttl", "60s"], &token[..]].concat());
     assert_eq!(renewed.code, 0, "{renewed:?}");
-    let shown = bench.run(["show", "job", "--json"]).objects();
+    let shown = fixture.run(["show", "job", "--json"]).objects();
     assert!(ttl(&shown[0]) > 30_000, "{shown:?}");
-    assert_eq!(bench.run([&["release", "job"], &token[..]].concat()).code, 0);
-    assert_eq!(bench.run([&["renew", "job"], &token[..]].concat()).code, 79);
-    assert_eq!(bench.run(["show", "job"]).code, 1);
+    assert_eq!(fixture.run([&["release", "job"], &token[..]].concat()).code, 0);
+    assert_eq!(fixture.run([&["renew", "job"], &token[..]].concat()).code, 79);
+    assert_eq!(fixture.run(["show", "job"]).code, 1);
 
-    let ended = bench.run(["run", "job", "--", "sh", "-c", "exit 7"]);
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", "exit 7"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (7, ""));
-    let _token = bench.acquire(&["job"]);
-    assert_eq!(bench.run(["release", "job", "--force", "--yes"]).code, 0);
-    assert_eq!(bench.run(["ls", "--json"]).stdout, "");
+    let _token = fixture.acquire(&["job"]);
+    assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
+    assert_eq!(fixture.run(["ls", "--json"]).stdout, "");
 }
 
 #[test]
 fn command_receives_all_stores_and_increasing_tokens() {
     let servers = servers(3);
-    let bench = bench(&servers);
+    let fixture = fixture(&servers);
     let script = "echo $FENCELOCK_FENCING_TOKEN; echo $FENCELOCK_STORE";
     let mut last = 0;
     for _ in 0..3 {
-        let ended = bench.run(["run", "job", "--", "sh", "-c", script]);
+        let ended = fixture.run(["run", "job", "--", "sh", "-c", script]);
         assert_eq!(ended.code, 0, "{ended:?}");
         let (token, store) = ended.stdout.trim_end().split_once('\n').unwrap();
         let token: u64 = token.parse().unwrap();
@@ -86,7 +86,7 @@ fn command_receives_all_stores_and_increasing_tokens() {
         last = token;
     }
     let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
-    let ended = Bench::new().run_with(
+    let ended = Fixture::new().run_with(
         &[("FENCELOCK_STORE", &urls(&servers).join(" "))],
         &["run", "job", "--", "sh", "-c", &nested],
     );
@@ -96,8 +96,8 @@ fn command_receives_all_stores_and_increasing_tokens() {
 #[test]
 fn majority_down_exits_69_and_names_each_node() {
     let servers = servers(5);
-    let bench = bench(&servers);
-    let token = bench.acquire(&["held", "--ttl", "1m"]);
+    let fixture = fixture(&servers);
+    let token = fixture.acquire(&["held", "--ttl", "1m"]);
     for server in &servers[..3] {
         server.kill();
     }
@@ -112,7 +112,7 @@ fn majority_down_exits_69_and_names_each_node() {
         &["show", "held"],
         &["ls"],
     ] {
-        let ended = bounded(&bench, words);
+        let ended = bounded(&fixture, words);
         ended.assert_refused(69, &[]);
         if ["renew", "release"].contains(&words[0]) {
             assert!(!ended.stderr.contains("granted"), "nothing was granted: {ended:?}");
@@ -128,19 +128,19 @@ fn majority_down_exits_69_and_names_each_node() {
 #[test]
 fn waiter_reports_a_restarted_majority_once() {
     let servers = servers(3);
-    let bench = bench(&servers);
+    let fixture = fixture(&servers);
     for server in &servers[..2] {
         server.kill();
         server.restart();
     }
-    let mut waiter = bench.start(["run", "job", "--", "true"]);
+    let mut waiter = fixture.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "still waiting: lock `job`: ");
     // Wait long enough for the remaining time and the healthy node's reply to change.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(3) {
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 69);
+        assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 69);
     }
-    let ended = bench.run(["init", "-q", "--yes"]);
+    let ended = fixture.run(["init", "-q", "--yes"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     let ended = finish(&mut waiter);
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -155,22 +155,22 @@ fn waiter_reports_a_restarted_majority_once() {
 #[test]
 fn minority_failure_does_not_stop_the_command() {
     let servers = servers(5);
-    let bench = bench(&servers);
-    let mut holder = bench.hold(&["job", "--ttl", "2s"]);
+    let fixture = fixture(&servers);
+    let mut holder = fixture.hold(&["job", "--ttl", "2s"]);
     servers[0].kill();
     servers[3].kill();
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    bench.write("go", "");
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+    fixture.write("go", "");
     let ended = finish(&mut holder);
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
 }
 
 #[test]
 fn majority_failure_stops_the_command() {
     let servers = servers(3);
-    let bench = bench(&servers);
-    let mut holder = bench.hold(&["job", "--ttl", "1s"]);
+    let fixture = fixture(&servers);
+    let mut holder = fixture.hold(&["job", "--ttl", "1s"]);
     servers[0].kill();
     servers[1].kill();
     let ended = finish(&mut holder);
@@ -180,11 +180,11 @@ fn majority_failure_stops_the_command() {
 #[test]
 fn waiter_acquires_after_release() {
     let servers = servers(3);
-    let bench = bench(&servers);
-    let mut holder = bench.hold(&["job"]);
-    let mut waiter = bench.start(["run", "job", "--wait", "20s", "--", "true"]);
+    let fixture = fixture(&servers);
+    let mut holder = fixture.hold(&["job"]);
+    let mut waiter = fixture.start(["run", "job", "--wait", "20s", "--", "true"]);
     wait_for_stderr(&mut waiter, "waiting for lock");
-    bench.write("go", "");
+    fixture.write("go", "");
     assert_eq!(finish(&mut holder).code, 0);
     assert_eq!(finish(&mut waiter).code, 0);
 }
@@ -193,33 +193,33 @@ fn waiter_acquires_after_release() {
 fn flags_variables_and_files_name_several_stores() {
     let servers = servers(3);
     let urls = urls(&servers);
-    let token = bench(&servers).acquire(&["job"]);
-    let busy = |bench: &Bench, words: &[&str]| {
-        let ended = bench.run([&["run", "job", "-n"], words, &["--", "true"]].concat());
+    let token = fixture(&servers).acquire(&["job"]);
+    let busy = |fixture: &Fixture, words: &[&str]| {
+        let ended = fixture.run([&["run", "job", "-n"], words, &["--", "true"]].concat());
         assert_eq!(ended.code, 75, "{ended:?}");
         assert!(ended.stderr.contains("quorum(3: "), "{ended:?}");
     };
-    let bench = Bench::new();
-    busy(&bench, &["--store", &urls[0], "--store", &urls[1], "--store", &urls[2]]);
-    busy(&bench, &["--store", &urls.join(" ")]);
-    bench.write("fencelock.toml", &format!("store = {urls:?}\n"));
-    busy(&bench, &[]);
-    bench.write("fencelock.toml", &format!("store = {:?}\n", urls.join(" ")));
-    busy(&bench, &[]);
+    let fixture = Fixture::new();
+    busy(&fixture, &["--store", &urls[0], "--store", &urls[1], "--store", &urls[2]]);
+    busy(&fixture, &["--store", &urls.join(" ")]);
+    fixture.write("fencelock.toml", &format!("store = {urls:?}\n"));
+    busy(&fixture, &[]);
+    fixture.write("fencelock.toml", &format!("store = {:?}\n", urls.join(" ")));
+    busy(&fixture, &[]);
     // Stores from different sources are never combined.
-    let one = bench.run(["show", "job", "--store", &urls[0], "--json"]).objects();
+    let one = fixture.run(["show", "job", "--store", &urls[0], "--json"]).objects();
     assert_eq!(one.len(), 1, "{one:?}");
-    let ended = bench.run(["release", "job", "--token", &token]);
+    let ended = fixture.run(["release", "job", "--token", &token]);
     assert_eq!(ended.code, 0, "{ended:?}");
     for list in ["[]", "[1.5]", "[[\"redis://a\"]]", "{}"] {
-        bench.write("fencelock.toml", &format!("store = {list}\n"));
-        bench.run(["ls"]).assert_refused(78, &["fencelock.toml:1", "`store`", "list"]);
+        fixture.write("fencelock.toml", &format!("store = {list}\n"));
+        fixture.run(["ls"]).assert_refused(78, &["fencelock.toml:1", "`store`", "list"]);
     }
 }
 
 #[test]
 fn invalid_quorum_is_refused_before_connecting() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (stores, parts) in [
         (&["redis://a", "redis://a"][..], &["twice"][..]),
         (&["redis://a", "redis://me:s3cret@b", "http://c"], &["--store", "`http`"]),
@@ -228,13 +228,13 @@ fn invalid_quorum_is_refused_before_connecting() {
     ] {
         let flags = stores.iter().flat_map(|store| ["--store", store]);
         let words: Vec<&str> = ["acquire", "x"].into_iter().chain(flags).collect();
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         ended.assert_refused(64, parts);
         assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
     }
     for local in ["sqlite:/tmp/x.db", "memory:"] {
         let words = ["acquire", "x", "--distributed", "--store", "redis://a", "--store", local];
-        bench.run(words).assert_refused(64, &["--store", local, "--distributed"]);
+        fixture.run(words).assert_refused(64, &["--store", local, "--distributed"]);
     }
 }
 
@@ -246,41 +246,41 @@ fn password_file_has_one_line_or_one_per_store() {
     let servers: Vec<RedisServer> = passwords.iter().map(|password| start(password)).collect();
     let urls: Vec<String> =
         servers.iter().map(|server| format!("redis://{}/0", server.addr())).collect();
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
-    let file = bench.write("each", &format!("{}\n", passwords.join("\n")));
-    let bench = bench.set("FENCELOCK_STORE_PASSWORD_FILE", file.to_str().unwrap());
-    assert_eq!(bench.run(["init", "-q"]).code, 0);
-    let ended = bench.run(["run", "job", "-v", "--", "env"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let file = fixture.write("each", &format!("{}\n", passwords.join("\n")));
+    let fixture = fixture.set("FENCELOCK_STORE_PASSWORD_FILE", file.to_str().unwrap());
+    assert_eq!(fixture.run(["init", "-q"]).code, 0);
+    let ended = fixture.run(["run", "job", "-v", "--", "env"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     for password in passwords {
         assert!(!ended.stdout.contains(password) && !ended.stderr.contains(password), "{ended:?}");
     }
     let nested = format!("{} run job -n -- true", env!("CARGO_BIN_EXE_fencelock"));
-    let ended = bench.run(["run", "job", "--", "sh", "-c", &nested]);
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", &nested]);
     assert_eq!(ended.code, 75, "the nested call authenticates and finds the lock busy: {ended:?}");
 
     for text in ["a\nb\n", "a\nb\nc\nd\n"] {
-        bench.write("each", text);
-        bench.run(["ls"]).assert_refused(78, &["FENCELOCK_STORE_PASSWORD_FILE", "3 stores"]);
+        fixture.write("each", text);
+        fixture.run(["ls"]).assert_refused(78, &["FENCELOCK_STORE_PASSWORD_FILE", "3 stores"]);
     }
-    bench.write("each", "wrong\n");
-    assert_eq!(bench.run(["ls"]).code, 77, "every node denies access");
+    fixture.write("each", "wrong\n");
+    assert_eq!(fixture.run(["ls"]).code, 77, "every node denies access");
     // A single password applies to every URL that has none.
     let same: Vec<RedisServer> = (0..3).map(|_| start("shared")).collect();
     let mut urls: Vec<String> =
         same.iter().map(|server| format!("redis://{}/0", server.addr())).collect();
     urls[1] = format!("redis://:shared@{}/0", same[1].addr());
-    bench.write("each", "shared\n");
+    fixture.write("each", "shared\n");
     let variables = [("FENCELOCK_STORE", urls.join(" "))];
     let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
-    assert_eq!(bench.run_with(&variables, &["init", "-q"]).code, 0);
-    assert_eq!(bench.run_with(&variables, &["run", "job", "--", "true"]).code, 0);
+    assert_eq!(fixture.run_with(&variables, &["init", "-q"]).code, 0);
+    assert_eq!(fixture.run_with(&variables, &["run", "job", "--", "true"]).code, 0);
 }
 
 /// A quorum cannot honour a TTL or `--min-hold` above its maximum TTL.
 #[test]
 fn duration_above_max_ttl_is_refused_before_connecting() {
-    let bench = Bench::new().set("FENCELOCK_STORE", "redis://a redis://b redis://c");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", "redis://a redis://b redis://c");
     let token = "00000000000000000000000000000000";
     for words in [
         &["run", "job", "--ttl", "61s", "--", "true"][..],
@@ -288,13 +288,13 @@ fn duration_above_max_ttl_is_refused_before_connecting() {
         &["acquire", "job", "--ttl", "5m"],
         &["renew", "job", "--token", token, "--ttl", "2m"],
     ] {
-        bench.run(words).assert_refused(64, &["at most 60s on a quorum"]);
+        fixture.run(words).assert_refused(64, &["at most 60s on a quorum"]);
     }
     let variable = [("FENCELOCK_TTL", "5m")];
-    let ended = bench.run_with(&variable, &["run", "job", "--", "true"]);
+    let ended = fixture.run_with(&variable, &["run", "job", "--", "true"]);
     ended.assert_refused(78, &["FENCELOCK_TTL", "not 300s"]);
     let servers = servers(3);
-    let ended = self::bench(&servers).run(["run", "job", "--ttl", "60s", "--", "true"]);
+    let ended = self::fixture(&servers).run(["run", "job", "--ttl", "60s", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
 }
 
@@ -309,10 +309,10 @@ fn error_names_each_node_once_without_passwords() {
         format!("redis://:s3cret-two@{}/0", closed.addr()),
         format!("redis://me:s3cret-three@{}/0", gone.addr()),
     ];
-    let bench = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     for words in [&["acquire", "job"][..], &["run", "job", "--", "true"], &["show", "job"], &["ls"]]
     {
-        let ended = bounded(&bench, words);
+        let ended = bounded(&fixture, words);
         ended.assert_refused(69, &["2 needed"]);
         assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
         for server in [&closed, &gone] {
@@ -324,25 +324,25 @@ fn error_names_each_node_once_without_passwords() {
 #[test]
 fn longer_max_ttl_must_match_init() {
     let servers = servers(3);
-    let bench = bench(&servers);
+    let fixture = fixture(&servers);
     let long = ["acquire", "job", "--ttl", "30m", "--wait", "20s", "--max-ttl", "1h"];
-    bench.run(long).assert_refused(78, &["60s recorded", "init --max-ttl"]);
+    fixture.run(long).assert_refused(78, &["60s recorded", "init --max-ttl"]);
 
-    let init = bench.run(["init", "--max-ttl", "1h"]);
+    let init = fixture.run(["init", "--max-ttl", "1h"]);
     assert_eq!(init.code, 0, "{init:?}");
     init.assert_one_line(&["warning", "0.1.0", "must not share"]);
-    bench.run(&long[..6]).assert_refused(64, &["at most 60s", "--max-ttl"]);
-    let token = bench.acquire(&long[1..]);
+    fixture.run(&long[..6]).assert_refused(64, &["at most 60s", "--max-ttl"]);
+    let token = fixture.acquire(&long[1..]);
     let renew = ["renew", "job", "--token", &token, "--ttl", "2h", "--max-ttl", "2h"];
-    bench.run(renew).assert_refused(78, &["3600s recorded"]);
+    fixture.run(renew).assert_refused(78, &["3600s recorded"]);
 
-    let default = bench.run(["run", "other", "--", "true"]);
+    let default = fixture.run(["run", "other", "--", "true"]);
     assert_eq!(default.code, 0, "{default:?}");
     assert!(default.stderr.contains("3600s recorded"), "{default:?}");
 
     let file = servers[0].directory().join("fencelock.toml");
     std::fs::write(&file, "max-ttl = '1h'").unwrap();
-    let ended = bench.run([
+    let ended = fixture.run([
         "run",
         "other",
         "--config",
@@ -358,12 +358,12 @@ fn longer_max_ttl_must_match_init() {
 #[test]
 fn uninitialised_quorum_suggests_init() {
     let young: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let bench = bench(&young);
+    let fixture = fixture(&young);
     // Avoid `-n`: on a busy machine, one attempt can end before all three nodes are connected.
     for words in
         [&["acquire", "job", "--wait", "2s"][..], &["run", "job", "--wait", "2s", "--", "true"]]
     {
-        let ended = bounded(&bench, words);
+        let ended = bounded(&fixture, words);
         ended.assert_refused(69, &["restarted", "`fencelock init"]);
         // The advice appears once and covers all nodes, because only its peers know what a node
         // lost.
@@ -371,12 +371,12 @@ fn uninitialised_quorum_suggests_init() {
         let stores = ended.stderr.matches(" --store ").count();
         assert!([0, young.len()].contains(&stores), "{ended:?}");
     }
-    let ended = bounded(&bench, &["acquire", "job", "--wait", "2s", "--key-prefix", "app:"]);
+    let ended = bounded(&fixture, &["acquire", "job", "--wait", "2s", "--key-prefix", "app:"]);
     ended.assert_refused(69, &["`fencelock init", " --key-prefix app:`"]);
-    assert_eq!(bench.run(["show", "job"]).code, 1, "inspection needs no initialisation");
-    let ended = bench.run(["init"]);
+    assert_eq!(fixture.run(["show", "job"]).code, 1, "inspection needs no initialisation");
+    let ended = fixture.run(["init"]);
     assert_eq!((ended.code, ended.stdout.lines().count()), (0, 3), "{ended:?}");
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
 }
 
 /// The lock is granted while one of three nodes is down. That node and one of the others then
@@ -384,16 +384,16 @@ fn uninitialised_quorum_suggests_init() {
 #[test]
 fn node_restarted_empty_does_not_vote() {
     let servers = servers(3);
-    let bench = bench(&servers);
+    let fixture = fixture(&servers);
     servers[2].kill();
-    let token = bench.acquire(&["job", "--ttl", "1m"]);
+    let token = fixture.acquire(&["job", "--ttl", "1m"]);
     servers[0].kill();
     servers[0].restart();
     servers[2].restart();
     // A majority has no record of the lock, so only the restart guard preserves exclusion.
-    let ended = bench.run(["run", "job", "-n", "--", "true"]);
+    let ended = fixture.run(["run", "job", "-n", "--", "true"]);
     assert!(ended.code == 75 || ended.code == 69, "{ended:?}");
-    let renewed = bench.run(["renew", "job", "--token", &token]);
+    let renewed = fixture.run(["renew", "job", "--token", &token]);
     assert!(renewed.code == 79 || renewed.code == 69, "one of three has it: {renewed:?}");
 }
 
@@ -401,8 +401,8 @@ fn node_restarted_empty_does_not_vote() {
 fn a_failed_attempt_releases_its_minority_vote_before_exiting() {
     let servers = servers(3);
     servers[1..].iter().for_each(RedisServer::stop_signal);
-    let ended = bench(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
+    let ended = fixture(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
     assert_eq!(ended.code, 69, "{ended:?}");
-    let shown = Bench::on(&servers[0]).run(["show", "job"]);
+    let shown = Fixture::on(&servers[0]).run(["show", "job"]);
     assert_eq!(shown.code, 1, "{shown:?}");
 }

@@ -4,51 +4,53 @@ use std::time::Duration;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, finish};
+use crate::support::{Fixture, finish};
 
 #[test]
 fn show_lists_a_name_in_both_dialects() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let _native = bench.acquire(&["job"]);
-    let _plain = bench.acquire(&["job", "--dialect", "plain"]);
-    let shown = bench.run(["show", "job", "--json"]).objects();
+    let fixture = Fixture::on(&server);
+    let _native = fixture.acquire(&["job"]);
+    let _plain = fixture.acquire(&["job", "--dialect", "plain"]);
+    let shown = fixture.run(["show", "job", "--json"]).objects();
     assert_eq!(shown.len(), 2, "{shown:?}");
     assert_eq!((&shown[0]["dialect"], &shown[1]["dialect"]), (&"native".into(), &"plain".into()));
     assert!(shown[0]["fencing_token"].is_u64() && shown[1]["fencing_token"].is_null());
     assert!(shown[1]["token_hash"].is_string());
-    let one = bench.run(["show", "job", "--dialect", "plain", "--json"]).objects();
+    let one = fixture.run(["show", "job", "--dialect", "plain", "--json"]).objects();
     assert_eq!((one.len(), &one[0]["dialect"]), (1, &"plain".into()));
-    let listed = bench.run(["ls", "--json"]).objects();
+    let listed = fixture.run(["ls", "--json"]).objects();
     assert_eq!((listed.len(), &listed[0]["dialect"]), (1, &"native".into()));
 }
 
 #[test]
 fn key_prefix_selects_a_different_lock() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    bench.acquire(&["job"]);
-    bench.acquire(&["job", "--key-prefix", "app:"]);
+    let fixture = Fixture::on(&server);
+    fixture.acquire(&["job"]);
+    fixture.acquire(&["job", "--key-prefix", "app:"]);
     server.cli(&["DEL", "fencelock:job"]);
-    let listed = bench.run(["ls", "--key-prefix", "app:", "--json"]).objects();
+    let listed = fixture.run(["ls", "--key-prefix", "app:", "--json"]).objects();
     assert_eq!((listed.len(), &listed[0]["name"]), (1, &"job".into()), "{listed:?}");
     let long = "x".repeat(129);
-    let refused = bench.run(["acquire", "other", "--key-prefix", &long]);
+    let refused = fixture.run(["acquire", "other", "--key-prefix", &long]);
     refused.assert_refused(64, &["--key-prefix", "128 bytes"]);
     let plain = ["--dialect", "plain", "--key-prefix", "mutex:"];
     server.cli(&["SET", "mutex:job", "theirs", "NX", "PX", "60000"]);
     assert_eq!(
-        bench.run(["run", "job", "-n", plain[0], plain[1], plain[2], plain[3], "--", "true"]).code,
+        fixture
+            .run(["run", "job", "-n", plain[0], plain[1], plain[2], plain[3], "--", "true"])
+            .code,
         75
     );
-    let listed = bench.run(["ls", "--json", plain[0], plain[1], plain[2], plain[3]]).objects();
+    let listed = fixture.run(["ls", "--json", plain[0], plain[1], plain[2], plain[3]]).objects();
     assert_eq!((listed.len(), &listed[0]["name"]), (1, &"job".into()), "{listed:?}");
     server.cli(&["DEL", "mutex:job"]);
-    bench.acquire(&["job", plain[0], plain[1], plain[2], plain[3]]);
+    fixture.acquire(&["job", plain[0], plain[1], plain[2], plain[3]]);
     assert!(
-        bench.run(["release", "mutex:job", "--force", "--yes", "--dialect", "plain"]).code == 0
+        fixture.run(["release", "mutex:job", "--force", "--yes", "--dialect", "plain"]).code == 0
     );
-    let variable = Bench::on(&server).set("FENCELOCK_KEY_PREFIX", "app:");
+    let variable = Fixture::on(&server).set("FENCELOCK_KEY_PREFIX", "app:");
     assert_eq!(variable.run(["run", "job", "-n", "--", "true"]).code, 75);
 }
 
@@ -56,33 +58,33 @@ fn key_prefix_selects_a_different_lock() {
 #[test]
 fn spring_prefix_with_a_colon_is_refused() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "spring");
+    let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", "spring");
     server.cli(&["SET", "orders:42", "9d6c1ee2-3ba1-4c4a-93c1-25e6ba9c1a3e", "PX", "600000"]);
-    let refused = bench.run(["run", "42", "-n", "--key-prefix", "orders:", "--", "true"]);
+    let refused = fixture.run(["run", "42", "-n", "--key-prefix", "orders:", "--", "true"]);
     refused.assert_refused(64, &["--key-prefix", "`orders`, not `orders:`"]);
-    assert_eq!(bench.run(["run", "42", "-n", "--key-prefix", "orders", "--", "true"]).code, 75);
+    assert_eq!(fixture.run(["run", "42", "-n", "--key-prefix", "orders", "--", "true"]).code, 75);
 }
 
 /// Naming the store lets users notice that they queried the wrong one.
 #[test]
 fn free_lock_message_names_the_store() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let flags = ["--dialect", "plain", "--key-prefix", "app:"];
     let at = format!("[redis://{}/0 (native)]", server.addr());
     let there = format!("[redis://{}/0 (plain, \"app:\")]", server.addr());
-    assert_eq!(bench.run(["show", "job"]).stdout, format!("lock `job` is free {at}\n"));
-    let free = bench.run([&["show", "job"], &flags[..]].concat());
+    assert_eq!(fixture.run(["show", "job"]).stdout, format!("lock `job` is free {at}\n"));
+    let free = fixture.run([&["show", "job"], &flags[..]].concat());
     assert_eq!(free.stdout, format!("lock `job` is free {there}\n"));
     for (words, says) in [
         (&["ls"][..], format!("no lock is held {at}")),
         (&["ls", "backup/"], format!("no lock starting with `backup/` is held {at}")),
         (&[&["ls"], &flags[..]].concat(), format!("no lock is held {there}")),
     ] {
-        let none = bench.run(words);
+        let none = fixture.run(words);
         assert_eq!((none.code, none.stdout.as_str()), (0, ""), "{none:?}");
         none.assert_one_line(&[&says]);
-        let silent = bench.run([words, &["--json"]].concat());
+        let silent = fixture.run([words, &["--json"]].concat());
         assert_eq!((silent.code, silent.stdout.as_str(), silent.stderr.as_str()), (0, "", ""));
     }
 }
@@ -90,36 +92,36 @@ fn free_lock_message_names_the_store() {
 #[test]
 fn plain_listing_omits_native_keys() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    assert_eq!(bench.run(["init"]).code, 0);
-    bench.acquire(&["native"]);
-    bench.acquire(&["plain", "--dialect", "plain"]);
-    let listed = bench.run(["ls", "--dialect", "plain", "--json"]).objects();
+    let fixture = Fixture::on(&server);
+    assert_eq!(fixture.run(["init"]).code, 0);
+    fixture.acquire(&["native"]);
+    fixture.acquire(&["plain", "--dialect", "plain"]);
+    let listed = fixture.run(["ls", "--dialect", "plain", "--json"]).objects();
     assert_eq!((listed.len(), &listed[0]["name"]), (1, &"plain".into()), "{listed:?}");
-    let listed = bench.run(["ls", "fencelock:n", "--dialect", "plain", "--json"]).objects();
+    let listed = fixture.run(["ls", "fencelock:n", "--dialect", "plain", "--json"]).objects();
     assert_eq!((listed.len(), &listed[0]["name"]), (1, &"fencelock:native".into()), "{listed:?}");
 }
 
 #[test]
 fn the_plain_dialect_has_no_fencing_token_and_no_metadata() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let ended = bench.run(["run", "job", "--dialect", "plain", "--", "env"]);
+    let fixture = Fixture::on(&server);
+    let ended = fixture.run(["run", "job", "--dialect", "plain", "--", "env"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(!ended.stdout.contains("FENCELOCK_FENCING_TOKEN"), "{ended:?}");
-    let ended = bench.run(["acquire", "job", "--dialect", "plain", "--meta", "a=b"]);
+    let ended = fixture.run(["acquire", "job", "--dialect", "plain", "--meta", "a=b"]);
     ended.assert_refused(64, &["metadata", "plain"]);
 }
 
 #[test]
 fn foreign_holder_is_respected() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
+    let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", "plain");
     server.cli(&["SET", "job", "theirs", "NX", "PX", "60000"]);
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    assert_eq!(bench.run(["show", "job"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+    assert_eq!(fixture.run(["show", "job"]).code, 0);
     server.cli(&["DEL", "job"]);
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn a_foreign_value_is_reported_and_never_changed() {
         &["SET", "KEY", "no record of ours"],
     ] {
         let server = RedisServer::start();
-        let bench = Bench::on(&server);
+        let fixture = Fixture::on(&server);
         let words: Vec<&str> =
             make.iter().map(|word| if *word == "KEY" { "fencelock:job" } else { word }).collect();
         server.cli(&words);
@@ -141,13 +143,13 @@ fn a_foreign_value_is_reported_and_never_changed() {
             &["acquire", "job"],
             &["release", "job", "--force", "--yes"],
         ] {
-            let ended = bench.run(arguments);
+            let ended = fixture.run(arguments);
             ended.assert_refused(75, &["job", &server.addr()]);
         }
-        let shown = bench.run(["show", "job"]);
+        let shown = fixture.run(["show", "job"]);
         assert_eq!((shown.code, shown.stdout.as_str()), (75, ""), "{shown:?}");
         shown.assert_one_line(&["`job`", "its key contains"]);
-        assert_eq!(bench.run(["run", "job", "-E", "3", "--", "true"]).code, 3);
+        assert_eq!(fixture.run(["run", "job", "-E", "3", "--", "true"]).code, 3);
         assert_eq!(format!("{:?}", server.cli(&["DUMP", "fencelock:job"])), before);
     }
 }
@@ -156,46 +158,46 @@ fn a_foreign_value_is_reported_and_never_changed() {
 #[test]
 fn other_libraries_locks_are_described_accurately() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     // A Redisson lock is a hash, and a ShedLock lock is a string.
     server.cli(&["HSET", "reports", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"]);
     server.cli(&["SET", "shed", "ADDED:2026-12-01T00:00:00.000Z@host", "PX", "600000"]);
-    let shown = bench.run(["show", "shed"]);
+    let shown = fixture.run(["show", "shed"]);
     assert_eq!(shown.code, 0, "{shown:?}");
     assert!(shown.stdout.contains("unknown holder") && shown.stdout.contains("plain"), "{shown:?}");
     // A name that is free in one dialect may be held in the other.
     let forced = ["release", "shed", "--force", "--yes"];
-    bench.run(forced).assert_refused(64, &["held in the plain dialect", "--dialect plain"]);
-    bench.run(["revoke", "shed"]).assert_refused(64, &["plain dialect"]);
-    let ended = bench.run([&forced[..], &["--dialect", "plain"]].concat());
+    fixture.run(forced).assert_refused(64, &["held in the plain dialect", "--dialect plain"]);
+    fixture.run(["revoke", "shed"]).assert_refused(64, &["plain dialect"]);
+    let ended = fixture.run([&forced[..], &["--dialect", "plain"]].concat());
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
     assert!(ended.stdout.contains("held by an unknown holder"), "{ended:?}");
-    let ended = bench.run(forced);
+    let ended = fixture.run(forced);
     assert_eq!(ended.code, 0, "now it is free in both: {ended:?}");
     ended.assert_one_line(&["already free"]);
 
     let says = "a Redisson lock held by 8743c9c0-0795-4907-87fd-6c719a6b4586:1";
     let before = format!("{:?}", server.cli(&["DUMP", "reports"]));
     for words in [&["show", "reports"][..], &["release", "reports", "--force", "--yes"]] {
-        let ended = bench.run([words, &["--dialect", "plain"]].concat());
+        let ended = fixture.run([words, &["--dialect", "plain"]].concat());
         ended.assert_refused(75, &["`reports`", says]);
     }
     server.cli(&["HSET", "fencelock:taken", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"]);
-    bench.run(["revoke", "taken"]).assert_refused(75, &["`taken`", says]);
+    fixture.run(["revoke", "taken"]).assert_refused(75, &["`taken`", says]);
     assert_eq!(format!("{:?}", server.cli(&["DUMP", "reports"])), before);
 }
 
 #[test]
 fn plain_key_without_ttl_never_expires() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server).set("FENCELOCK_DIALECT", "plain");
+    let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", "plain");
     server.cli(&["SET", "job", "for ever"]);
-    let ended = bench.run(["run", "job", "-n", "--", "true"]);
+    let ended = fixture.run(["run", "job", "-n", "--", "true"]);
     assert_eq!(ended.code, 75, "{ended:?}");
-    let shown = bench.run(["show", "job"]);
+    let shown = fixture.run(["show", "job"]);
     assert!(shown.stdout.contains("never expires"), "{shown:?}");
     assert_eq!(
-        bench.run(["show", "job", "--json"]).objects()[0]["ttl_ms"],
+        fixture.run(["show", "job", "--json"]).objects()[0]["ttl_ms"],
         serde_json::Value::Null
     );
 }
@@ -203,8 +205,8 @@ fn plain_key_without_ttl_never_expires() {
 #[test]
 fn counter_loses_no_updates() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    bench.write("count", "0");
+    let fixture = Fixture::on(&server);
+    fixture.write("count", "0");
     let script = "n=$(cat count); echo $((n + 1)) > count.new; mv count.new count";
     let worker = format!(
         "for i in 1 2 3 4 5 6 7 8; do {} run counter -- sh -c '{script}' || exit 1; done",
@@ -213,7 +215,7 @@ fn counter_loses_no_updates() {
     let mut workers: Vec<Process> = (0..6)
         .map(|_| {
             let mut command = std::process::Command::new("sh");
-            bench.prepare(&mut command);
+            fixture.prepare(&mut command);
             command.args(["-c", &worker]);
             Process::spawn(command)
         })
@@ -222,31 +224,31 @@ fn counter_loses_no_updates() {
         let finished = worker.wait_within(Duration::from_secs(120));
         assert!(finished.status.success(), "{finished:?}");
     }
-    assert_eq!(bench.read("count").trim(), "48");
+    assert_eq!(fixture.read("count").trim(), "48");
 }
 
 #[test]
 fn url_selects_socket_and_database() {
     let server = RedisServer::start();
-    let bench = Bench::new();
-    let _token = bench.acquire(&["job", "--store", &server.unix_url()]);
-    assert_eq!(bench.run(["run", "job", "-n", "--store", &server.url(), "--", "true"]).code, 75);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["job", "--store", &server.unix_url()]);
+    assert_eq!(fixture.run(["run", "job", "-n", "--store", &server.url(), "--", "true"]).code, 75);
     let other = server.url_with_db(3);
-    assert_eq!(bench.run(["run", "job", "-n", "--store", &other, "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--store", &other, "--", "true"]).code, 0);
 }
 
 #[test]
 fn distributed_accepts_a_server() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    assert_eq!(bench.run(["run", "job", "--distributed", "--", "true"]).code, 0);
+    let fixture = Fixture::on(&server);
+    assert_eq!(fixture.run(["run", "job", "--distributed", "--", "true"]).code, 0);
 }
 
 #[test]
 fn the_command_inherits_no_connection() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let ended = bench.run(["run", "job", "--", "sh", "-c", "ls -l /proc/$$/fd"]);
+    let fixture = Fixture::on(&server);
+    let ended = fixture.run(["run", "job", "--", "sh", "-c", "ls -l /proc/$$/fd"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(!ended.stdout.contains("socket:"), "{ended:?}");
 }
@@ -254,9 +256,9 @@ fn the_command_inherits_no_connection() {
 #[test]
 fn waiter_survives_a_restart() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let _token = bench.acquire(&["job", "--ttl", "1m"]);
-    let mut waiter = bench.start(["run", "job", "--", "true"]);
+    let fixture = Fixture::on(&server);
+    let _token = fixture.acquire(&["job", "--ttl", "1m"]);
+    let mut waiter = fixture.start(["run", "job", "--", "true"]);
     crate::support::wait_for_stderr(&mut waiter, "waiting for lock");
     server.kill();
     server.restart();
@@ -269,14 +271,14 @@ fn waiter_survives_a_restart() {
 #[test]
 fn frozen_server_delays_exit_by_one_release_timeout() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let script = format!("kill -STOP {}; date +%s%3N > ended; exit 3", server.pid());
-    let ended = bench.run(["run", "job", "--ttl", "1m", "--", "sh", "-c", &script]);
+    let ended = fixture.run(["run", "job", "--ttl", "1m", "--", "sh", "-c", &script]);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     server.cont();
     assert_eq!(ended.code, 3, "{ended:?}");
     ended.assert_one_line(&["`job`", "did not reply", &server.addr()]);
-    let since: u64 = bench.read("ended").trim().parse().unwrap();
+    let since: u64 = fixture.read("ended").trim().parse().unwrap();
     let took = now.saturating_sub(Duration::from_millis(since));
     // A second timeout while closing the client would make this four seconds.
     assert!(took < Duration::from_millis(3_500), "{took:?}");
@@ -286,9 +288,9 @@ fn frozen_server_delays_exit_by_one_release_timeout() {
 fn eviction_policy_warns_once_unless_quiet() {
     let server = RedisServer::start();
     server.cli(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "volatile-lru"]);
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     for (args, count) in [("run job -- true", 1), ("show job", 1), ("run job -q -- true", 0)] {
-        let stderr = bench.run(args.split(' ')).stderr;
+        let stderr = fixture.run(args.split(' ')).stderr;
         assert_eq!(stderr.matches("noeviction").count(), count, "{args}: {stderr}");
     }
 }

@@ -18,7 +18,7 @@ use fencelock::{Client, Released, Ticket};
 use fencelock_testkit::RedisServer;
 use serde_json::Value;
 
-use crate::support::{Bench, LIMIT, objects};
+use crate::support::{Fixture, LIMIT, objects};
 
 const ACQUIRED: [&[&str]; 4] = [
     &["mutex"],
@@ -50,10 +50,10 @@ impl Release {
     }
 
     /// Prepares a command line with the release's configuration file.
-    fn bench(self, url: &str) -> Bench {
-        let bench = Bench::new().set("FENCELOCK_STORE", url);
-        bench.write("fencelock.toml", &self.read("fencelock.toml"));
-        bench
+    fn fixture(self, url: &str) -> Fixture {
+        let fixture = Fixture::new().set("FENCELOCK_STORE", url);
+        fixture.write("fencelock.toml", &self.read("fencelock.toml"));
+        fixture
     }
 
     /// Starts a server on the release's snapshot, with its clock at the time of the snapshot.
@@ -117,28 +117,32 @@ fn assert_covers(new: &Value, old: &Value, varying: &[&str]) {
 
 /// Asserts that the restored locks are shown as before, exclude others, and can be released.
 async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
-    let bench = release.bench(url);
+    let fixture = release.fixture(url);
     let recorded = |command| objects(&release.read(&format!("{store}/{command}.jsonl")));
     // The start of a hold is derived from the times that the tests shift.
     let varying = ["ttl_ms", "since"];
-    assert_covers(&bench.run(["ls", "--json"]).objects().into(), &recorded("ls").into(), &varying);
+    assert_covers(
+        &fixture.run(["ls", "--json"]).objects().into(),
+        &recorded("ls").into(),
+        &varying,
+    );
     for old in recorded("show") {
-        let shown = bench.run(["show", old["name"].as_str().unwrap(), "--json"]);
+        let shown = fixture.run(["show", old["name"].as_str().unwrap(), "--json"]);
         assert_covers(&shown.objects()[0], &old, &varying);
     }
 
     for busy in [ACQUIRED[0], &["readers"], ACQUIRED[3]] {
-        assert_eq!(bench.run([&["acquire", "-n"], busy].concat()).code, 42, "{busy:?}");
+        assert_eq!(fixture.run([&["acquire", "-n"], busy].concat()).code, 42, "{busy:?}");
     }
     for old in recorded("acquire") {
         let [name, token] = ["name", "token"].map(|key| old[key].as_str().unwrap());
         for command in ["renew", "release"] {
-            let ended = bench.run([command, name, "--token", token]);
+            let ended = fixture.run([command, name, "--token", token]);
             assert_eq!(ended.code, 0, "{ended:?}");
         }
     }
     for (arguments, old) in ACQUIRED.into_iter().zip(recorded("acquire")) {
-        let new = &bench.run([&["acquire", "--json"], arguments].concat()).objects()[0];
+        let new = &fixture.run([&["acquire", "--json"], arguments].concat()).objects()[0];
         assert_covers(
             new,
             &old,
@@ -196,7 +200,7 @@ async fn version_2_tickets_of_0_1_1_are_adopted() {
 #[test]
 fn json_keeps_the_fields_of_0_1_1() {
     let server = RedisServer::start();
-    let bench = V0_1_1.bench(&server.url());
+    let fixture = V0_1_1.fixture(&server.url());
     let recorded = |command: &str| objects(&V0_1_1.read(&format!("json/{command}.jsonl")));
     let check = |command: &str, output: &str| {
         let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
@@ -204,19 +208,19 @@ fn json_keeps_the_fields_of_0_1_1() {
         assert_covers(&objects(output).into(), &recorded(command).into(), &varying);
     };
 
-    let token = bench.acquire(&["job"]);
-    check("renew", &bench.run(["renew", "job", "--json", "--token", &token]).stdout);
-    let mut watch = bench.start(["watch", "job", "--json"]);
+    let token = fixture.acquire(&["job"]);
+    check("renew", &fixture.run(["renew", "job", "--json", "--token", &token]).stdout);
+    let mut watch = fixture.start(["watch", "job", "--json"]);
     watch.wait_for_stdout(LIMIT, "}\n");
     check("watch", &watch.stdout());
     drop(watch);
-    check("release", &bench.run(["release", "job", "--json", "--token", &token]).stdout);
-    check("run", &bench.run(["run", "job", "--json", "--", "true"]).stderr);
-    check("revoke", &bench.run(["revoke", "job", "--json"]).stdout);
-    check("init", &bench.run(["init", "--yes", "--json"]).stdout);
+    check("release", &fixture.run(["release", "job", "--json", "--token", &token]).stdout);
+    check("run", &fixture.run(["run", "job", "--json", "--", "true"]).stderr);
+    check("revoke", &fixture.run(["revoke", "job", "--json"]).stdout);
+    check("init", &fixture.run(["init", "--yes", "--json"]).stdout);
 
     // New checks may appear between the old ones.
-    let report = bench.run(["doctor", "--json"]).objects();
+    let report = fixture.run(["doctor", "--json"]).objects();
     for old in recorded("doctor") {
         let new = report.iter().find(|new| new["check"] == old["check"]);
         let new = new.unwrap_or_else(|| panic!("{} is missing", old["check"]));

@@ -3,57 +3,57 @@
 
 use std::fs;
 
-use crate::support::{Bench, Finished};
+use crate::support::{Finished, Fixture};
 
 /// Returns the exit code for a busy lock, which shows the conflict code in effect.
 #[track_caller]
-fn conflict_code(bench: &Bench, variables: &[(&str, &str)], flags: &[&str]) -> i32 {
+fn conflict_code(fixture: &Fixture, variables: &[(&str, &str)], flags: &[&str]) -> i32 {
     let words = [&["run", "x", "-n"], flags, &["--", "true"]].concat();
-    bench.run_with(variables, &words).code
+    fixture.run_with(variables, &words).code
 }
 
 #[test]
 fn comma_separated_stores_are_refused_with_a_hint() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for urls in ["redis://a,redis://:s3cret@b,redis://c", "redis://a, redis://b"] {
-        let ended = bench.run_with(&[("FENCELOCK_STORE", urls)], &["run", "x", "--", "true"]);
+        let ended = fixture.run_with(&[("FENCELOCK_STORE", urls)], &["run", "x", "--", "true"]);
         ended.assert_refused(78, &["FENCELOCK_STORE", "comma", "separated by spaces"]);
         assert!(!ended.stderr.contains("s3cret"), "{ended:?}");
-        bench.run(["ls", "--store", urls]).assert_refused(64, &["--store", "spaces"]);
+        fixture.run(["ls", "--store", urls]).assert_refused(64, &["--store", "spaces"]);
     }
 }
 
 #[test]
 fn memory_store_warns() {
-    let bench = Bench::new();
-    let ended = bench.run(["run", "x", "--store", "memory:", "--", "true"]);
+    let fixture = Fixture::new();
+    let ended = fixture.run(["run", "x", "--store", "memory:", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.assert_one_line(&["memory", "lock `x` does not exclude other processes"]);
-    let quiet = bench.run(["run", "x", "-q", "--store", "memory:", "--", "true"]);
+    let quiet = fixture.run(["run", "x", "-q", "--store", "memory:", "--", "true"]);
     assert_eq!((quiet.code, quiet.stderr.as_str()), (0, ""));
 }
 
 #[test]
 fn highest_precedence_source_wins() {
-    let bench = Bench::new();
-    let _token = bench.acquire(&["x"]);
-    assert_eq!(conflict_code(&bench, &[], &[]), 75);
-    fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
-    fs::write(bench.user_file(), "conflict-exit-code = 11\n").unwrap();
-    assert_eq!(conflict_code(&bench, &[], &[]), 11);
-    bench.write("fencelock.toml", "conflict-exit-code = 12\n");
-    assert_eq!(conflict_code(&bench, &[], &[]), 12);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["x"]);
+    assert_eq!(conflict_code(&fixture, &[], &[]), 75);
+    fs::create_dir_all(fixture.user_file().parent().unwrap()).unwrap();
+    fs::write(fixture.user_file(), "conflict-exit-code = 11\n").unwrap();
+    assert_eq!(conflict_code(&fixture, &[], &[]), 11);
+    fixture.write("fencelock.toml", "conflict-exit-code = 12\n");
+    assert_eq!(conflict_code(&fixture, &[], &[]), 12);
     let variable = [("FENCELOCK_CONFLICT_EXIT_CODE", "13")];
-    assert_eq!(conflict_code(&bench, &variable, &[]), 13);
-    assert_eq!(conflict_code(&bench, &variable, &["-E", "14"]), 14);
+    assert_eq!(conflict_code(&fixture, &variable, &[]), 13);
+    assert_eq!(conflict_code(&fixture, &variable, &["-E", "14"]), 14);
 }
 
 #[test]
 fn wait_and_no_wait_are_one_setting() {
-    let bench = Bench::new();
-    let _token = bench.acquire(&["x"]);
+    let fixture = Fixture::new();
+    let _token = fixture.acquire(&["x"]);
     let code = |variables: &[(&str, &str)], flags: &[&str]| -> Finished {
-        bench.run_with(variables, &[&["run", "x"], flags, &["--", "true"]].concat())
+        fixture.run_with(variables, &[&["run", "x"], flags, &["--", "true"]].concat())
     };
     assert_eq!(code(&[("FENCELOCK_NO_WAIT", "true")], &[]).code, 75);
     let waited = code(&[("FENCELOCK_NO_WAIT", "1")], &["--wait", "900ms"]);
@@ -86,40 +86,42 @@ fn invalid_variable_exits_78() {
         ("FENCELOCK_META", "novalue"),
         ("FENCELOCK_JSON", "yep"),
     ] {
-        let ended = Bench::new().run_with(&[(variable, value)], &["run", "x", "--", "true"]);
+        let ended = Fixture::new().run_with(&[(variable, value)], &["run", "x", "--", "true"]);
         ended.assert_refused(78, &[variable]);
     }
 }
 
 #[test]
 fn ttl_variable_too_short_for_run_exits_78() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let variables = [("FENCELOCK_TTL", "50ms")];
-    bench.run_with(&variables, &["run", "x", "--", "true"]).assert_refused(78, &["FENCELOCK_TTL"]);
-    assert_eq!(bench.run_with(&variables, &["acquire", "x"]).code, 0);
+    fixture
+        .run_with(&variables, &["run", "x", "--", "true"])
+        .assert_refused(78, &["FENCELOCK_TTL"]);
+    assert_eq!(fixture.run_with(&variables, &["acquire", "x"]).code, 0);
 }
 
 #[test]
 fn unknown_variable_warns_unless_quiet() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let variables = [("FENCELOCK_TLL", "1s"), ("FENCELOCK_STORES", "x")];
-    let ended = bench.run_with(&variables, &["run", "x", "--", "true"]);
+    let ended = fixture.run_with(&variables, &["run", "x", "--", "true"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.assert_one_line(&["FENCELOCK_TLL", "FENCELOCK_TTL?", "FENCELOCK_STORES"]);
-    let quiet = bench.run_with(&variables, &["run", "x", "-q", "--", "true"]);
+    let quiet = fixture.run_with(&variables, &["run", "x", "-q", "--", "true"]);
     assert_eq!((quiet.code, quiet.stderr.as_str()), (0, ""));
 }
 
 #[test]
 fn variables_that_run_sets_are_not_options() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let variables = [
         ("FENCELOCK_NAME", "y"),
         ("FENCELOCK_FENCING_TOKEN", "none"),
         ("FENCELOCK_DEADLINE_MS", "never"),
         ("FENCELOCK_TOKEN", "none"),
     ];
-    let ended = bench.run_with(&variables, &["run", "x", "--", "true"]);
+    let ended = fixture.run_with(&variables, &["run", "x", "--", "true"]);
     assert_eq!((ended.code, ended.stderr.as_str()), (0, ""));
 }
 
@@ -142,25 +144,25 @@ fn invalid_file_exits_78_and_names_the_line() {
         ("[meta]\na = 1\n\"!b\" = \"2\"\n", &["fencelock.toml:3", "!"]),
         ("\n\nwait = \"5S\"\n", &["fencelock.toml:3", "wait"]),
     ] {
-        let bench = Bench::new();
-        bench.write("fencelock.toml", text);
-        bench.run(["run", "x", "--", "true"]).assert_refused(78, parts);
-        bench.run(["ls"]).assert_refused(78, parts);
+        let fixture = Fixture::new();
+        fixture.write("fencelock.toml", text);
+        fixture.run(["run", "x", "--", "true"]).assert_refused(78, parts);
+        fixture.run(["ls"]).assert_refused(78, parts);
     }
 }
 
 /// Reading would block on the pipe, and exhaust memory on the device.
 #[test]
 fn device_or_pipe_as_file_exits_78() {
-    let bench = Bench::new();
-    let file = bench.write("fencelock.toml", "");
+    let fixture = Fixture::new();
+    let file = fixture.write("fencelock.toml", "");
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink("/dev/zero", &file).unwrap();
-    bench.run(["ls"]).assert_refused(78, &["fencelock.toml", "larger than"]);
+    fixture.run(["ls"]).assert_refused(78, &["fencelock.toml", "larger than"]);
     fs::remove_file(&file).unwrap();
     let made = std::process::Command::new("mkfifo").arg(&file).status().unwrap();
     assert!(made.success());
-    bench.run(["ls"]).assert_refused(78, &["fencelock.toml", "pipe"]);
+    fixture.run(["ls"]).assert_refused(78, &["fencelock.toml", "pipe"]);
 }
 
 /// In a world-writable directory, another user's file could select the store.
@@ -168,38 +170,38 @@ fn device_or_pipe_as_file_exits_78() {
 #[ignore = "needs root"]
 fn a_file_of_another_user_exits_78_needs_root() {
     assert!(rustix::process::geteuid().is_root(), "only root can change the owner of a file");
-    let bench = Bench::new();
-    let file = bench.write("fencelock.toml", "store = \"memory:\"\n");
-    assert_eq!(bench.run(["ls"]).code, 0);
+    let fixture = Fixture::new();
+    let file = fixture.write("fencelock.toml", "store = \"memory:\"\n");
+    assert_eq!(fixture.run(["ls"]).code, 0);
     std::os::unix::fs::chown(&file, Some(65_534), None).unwrap();
-    bench.run(["ls"]).assert_refused(78, &["fencelock.toml", "65534"]);
+    fixture.run(["ls"]).assert_refused(78, &["fencelock.toml", "65534"]);
 }
 
 #[test]
 fn invalid_user_file_is_named_by_path() {
-    let bench = Bench::new();
-    fs::create_dir_all(bench.user_file().parent().unwrap()).unwrap();
-    fs::write(bench.user_file(), "tll = \"1s\"\n").unwrap();
-    let path = format!("{}:1", bench.user_file().display());
-    bench.run(["ls"]).assert_refused(78, &[&path, "`ttl`"]);
+    let fixture = Fixture::new();
+    fs::create_dir_all(fixture.user_file().parent().unwrap()).unwrap();
+    fs::write(fixture.user_file(), "tll = \"1s\"\n").unwrap();
+    let path = format!("{}:1", fixture.user_file().display());
+    fixture.run(["ls"]).assert_refused(78, &[&path, "`ttl`"]);
 }
 
 #[test]
 fn overridden_value_is_still_validated() {
-    let bench = Bench::new();
-    let ended = bench.run_with(&[("FENCELOCK_TTL", "5")], &["acquire", "x", "--ttl", "5s"]);
+    let fixture = Fixture::new();
+    let ended = fixture.run_with(&[("FENCELOCK_TTL", "5")], &["acquire", "x", "--ttl", "5s"]);
     ended.assert_refused(78, &["FENCELOCK_TTL"]);
 }
 
 #[test]
 fn file_settings_are_applied() {
-    let bench = Bench::new();
-    bench.write(
+    let fixture = Fixture::new();
+    fixture.write(
         "fencelock.toml",
         "ttl = \"20s\"\nwait = \"1s\"\ngrace = \"100ms\"\non-lost = \"term\"\njson = true\n\
          export-token = true\n[meta]\nteam = \"ops\"\n",
     );
-    let ended = bench.run(["acquire", "x", "--meta", "rack=7"]);
+    let ended = fixture.run(["acquire", "x", "--meta", "rack=7"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     let object = &ended.objects()[0];
     assert_eq!(object["ttl_ms"], 20_000);
@@ -208,8 +210,8 @@ fn file_settings_are_applied() {
 
 #[test]
 fn without_a_home_there_is_no_default_store() {
-    let bench = Bench::new();
-    let mut command = bench.command(["run", "x", "--", "true"]);
+    let fixture = Fixture::new();
+    let mut command = fixture.command(["run", "x", "--", "true"]);
     command.env_remove("HOME").env_remove("XDG_STATE_HOME");
     let ended = crate::support::finish(&mut fencelock_testkit::Process::spawn(command));
     ended.assert_refused(78, &["HOME", "--store"]);
@@ -219,55 +221,55 @@ fn without_a_home_there_is_no_default_store() {
 fn default_store_is_private_and_under_home() {
     use std::os::unix::fs::PermissionsExt;
 
-    let bench = Bench::new();
-    let mut command = bench.command(["run", "x", "--", "true"]);
+    let fixture = Fixture::new();
+    let mut command = fixture.command(["run", "x", "--", "true"]);
     command.env_remove("XDG_STATE_HOME");
     let ended = crate::support::finish(&mut fencelock_testkit::Process::spawn(command));
     assert_eq!(ended.code, 0, "{ended:?}");
-    let folder = bench.state().parent().unwrap().join(".local/state/fencelock");
+    let folder = fixture.state().parent().unwrap().join(".local/state/fencelock");
     assert!(folder.join("locks.db").exists());
     assert_eq!(fs::metadata(folder).unwrap().permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
 fn store_error_exit_code_depends_on_the_source() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let path = "sqlite:/proc/locks.db";
-    let ended = bench.run(["run", "x", "--store", path, "--", "true"]);
+    let ended = fixture.run(["run", "x", "--store", path, "--", "true"]);
     ended.assert_refused(64, &["/proc/locks.db"]);
-    let ended = bench.run_with(&[("FENCELOCK_STORE", path)], &["run", "x", "--", "true"]);
+    let ended = fixture.run_with(&[("FENCELOCK_STORE", path)], &["run", "x", "--", "true"]);
     ended.assert_refused(78, &["/proc/locks.db"]);
     let large = format!("k={}", "v".repeat(1024));
-    let ended = bench.run_with(&[("FENCELOCK_META", &large)], &["acquire", "x"]);
+    let ended = fixture.run_with(&[("FENCELOCK_META", &large)], &["acquire", "x"]);
     ended.assert_refused(78, &["metadata"]);
 }
 
 #[test]
 fn distributed_refuses_a_local_store() {
-    let bench = Bench::new();
-    let ended = bench.run(["run", "x", "--distributed", "--", "true"]);
+    let fixture = Fixture::new();
+    let ended = fixture.run(["run", "x", "--distributed", "--", "true"]);
     ended.assert_refused(64, &["--distributed", "FENCELOCK_STORE"]);
     let variables = [("FENCELOCK_DISTRIBUTED", "1")];
-    let ended = bench.run_with(&variables, &["run", "x", "--", "true"]);
+    let ended = fixture.run_with(&variables, &["run", "x", "--", "true"]);
     ended.assert_refused(78, &["FENCELOCK_DISTRIBUTED", "FENCELOCK_STORE"]);
-    bench.write("fencelock.toml", "distributed = true\n");
-    let ended = bench.run(["run", "x", "--", "true"]);
+    fixture.write("fencelock.toml", "distributed = true\n");
+    let ended = fixture.run(["run", "x", "--", "true"]);
     ended.assert_refused(78, &["fencelock.toml:1", "FENCELOCK_STORE"]);
-    let ended = bench.run(["run", "x", "--store", "sqlite:x.db", "--", "true"]);
+    let ended = fixture.run(["run", "x", "--store", "sqlite:x.db", "--", "true"]);
     ended.assert_refused(64, &["--store", "fencelock.toml:1"]);
-    let off = bench.run_with(&[("FENCELOCK_DISTRIBUTED", "0")], &["run", "x", "--", "true"]);
+    let off = fixture.run_with(&[("FENCELOCK_DISTRIBUTED", "0")], &["run", "x", "--", "true"]);
     assert_eq!(off.code, 0, "{off:?}");
 }
 
 #[test]
 fn verbose_names_the_exclusive_flag_and_an_unused_claim() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (flag, line) in [
         ("-x", "setting shared = false (from --exclusive)"),
         ("-n", "ignoring claim = 2s (from --claim): this call does not wait"),
         ("-w1", "setting claim = 2s (from --claim)"),
     ] {
-        let ended = bench.run(["run", "job", "-v", "--claim=2s", flag, "--", "true"]);
+        let ended = fixture.run(["run", "job", "-v", "--claim=2s", flag, "--", "true"]);
         assert!(ended.stderr.contains(line), "{ended:?}");
     }
 }
@@ -275,13 +277,13 @@ fn verbose_names_the_exclusive_flag_and_an_unused_claim() {
 #[test]
 fn verbose_lists_connect_timeout_only_where_it_applies() {
     let server = fencelock_testkit::RedisServer::start();
-    let bench = Bench::new().set("FENCELOCK_CONNECT_TIMEOUT", "5s");
+    let fixture = Fixture::new().set("FENCELOCK_CONNECT_TIMEOUT", "5s");
     for (host, verb) in [("127.0.0.1", "ignoring"), ("localhost", "setting")] {
         let store = format!("--store=redis://{host}:{}", server.port());
         for (command, verb) in
             [("show", verb), ("ls", verb), ("revoke", verb), ("acquire", "setting")]
         {
-            let ended = bench.run([command, host, "-v", &store]);
+            let ended = fixture.run([command, host, "-v", &store]);
             assert!(ended.stderr.contains(&format!("{verb} connect-timeout")), "{ended:?}");
         }
     }

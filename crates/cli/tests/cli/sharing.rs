@@ -6,7 +6,7 @@ mod display;
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Process, RedisServer, eventually};
 
-use crate::support::{Bench, LIMIT, each_store, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, each_store, finish, wait_for_stderr};
 
 /// Prints whether there is a fencing token.
 const PRINT_FENCING_TOKEN: &str = "echo ${FENCELOCK_FENCING_TOKEN-unset}";
@@ -14,52 +14,52 @@ const PRINT_FENCING_TOKEN: &str = "echo ${FENCELOCK_FENCING_TOKEN-unset}";
 const EXITS_ON_TERM: &str =
     "trap 'echo term >> log; exit 7' TERM; echo inside; while :; do sleep 0.01; done";
 
-fn start(bench: &Bench, flags: &[&str], script: &str) -> Process {
-    let mut run = bench.start([&["run", "job"], flags, &["--", "sh", "-c", script]].concat());
+fn start(fixture: &Fixture, flags: &[&str], script: &str) -> Process {
+    let mut run = fixture.start([&["run", "job"], flags, &["--", "sh", "-c", script]].concat());
     run.wait_for_stdout(LIMIT, "inside");
     run
 }
 
-/// Lets the holders started by `Bench::hold` exit, and resets the fixture for new ones.
-fn release_holders(bench: &Bench, holders: Vec<Process>) {
-    bench.release_holders();
+/// Lets the holders started by `Fixture::hold` exit, and resets the fixture for new ones.
+fn release_holders(fixture: &Fixture, holders: Vec<Process>) {
+    fixture.release_holders();
     for mut holder in holders {
         let ended = finish(&mut holder);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{ended:?}");
     }
-    std::fs::remove_file(bench.path("go")).unwrap();
+    std::fs::remove_file(fixture.path("go")).unwrap();
 }
 
 #[test]
 fn readers_share_and_writers_exclude() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let readers = vec![bench.hold(&["job", "--shared"]), bench.hold(&["job", "--shared"])];
-        let busy = bench.run(["run", "job", "-n", "--", "true"]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let readers = vec![fixture.hold(&["job", "--shared"]), fixture.hold(&["job", "--shared"])];
+        let busy = fixture.run(["run", "job", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "held by 2 holders, latest process"]);
-        assert_eq!(bench.run(["run", "job", "-n", "-E", "3", "--", "true"]).code, 3);
-        release_holders(&bench, readers);
+        assert_eq!(fixture.run(["run", "job", "-n", "-E", "3", "--", "true"]).code, 3);
+        release_holders(&fixture, readers);
 
-        let writer = bench.hold(&["job"]);
-        let busy = bench.run(["run", "job", "--shared", "-n", "--", "true"]);
+        let writer = fixture.hold(&["job"]);
+        let busy = fixture.run(["run", "job", "--shared", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "held by process"]);
-        release_holders(&bench, vec![writer]);
-        assert_eq!(bench.run(["show", "job"]).code, 1);
+        release_holders(&fixture, vec![writer]);
+        assert_eq!(fixture.run(["show", "job"]).code, 1);
     }
 }
 
 #[test]
 fn reader_queues_behind_a_waiting_writer() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let reader = bench.hold(&["job", "--shared"]);
-        let mut writer = bench.start(["run", "job", "--", "sh", "-c", "echo written >> log"]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let reader = fixture.hold(&["job", "--shared"]);
+        let mut writer = fixture.start(["run", "job", "--", "sh", "-c", "echo written >> log"]);
         wait_for_stderr(&mut writer, "waiting for lock `job`, position 1 of 1: held by process");
-        let late = bench.run(["run", "job", "--shared", "-n", "--", "true"]);
+        let late = fixture.run(["run", "job", "--shared", "-n", "--", "true"]);
         assert_eq!(late.code, 75, "{late:?}");
-        let mut next = bench.start(["run", "job", "--shared", "--", "cat", "log"]);
+        let mut next = fixture.start(["run", "job", "--shared", "--", "cat", "log"]);
         wait_for_stderr(&mut next, "waiting for lock `job`");
-        release_holders(&bench, vec![reader]);
+        release_holders(&fixture, vec![reader]);
         assert_eq!(finish(&mut writer).code, 0);
         let next = finish(&mut next);
         assert_eq!((next.code, next.stdout.as_str()), (0, "written\n"), "{next:?}");
@@ -68,16 +68,16 @@ fn reader_queues_behind_a_waiting_writer() {
 
 #[test]
 fn large_request_is_not_overtaken() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let small = bench.hold(&["job", "--limit", "4"]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let small = fixture.hold(&["job", "--limit", "4"]);
         let mut large =
-            bench.start(["run", "job", "--limit", "4", "--permits", "4", "--", "echo", "all"]);
+            fixture.start(["run", "job", "--limit", "4", "--permits", "4", "--", "echo", "all"]);
         wait_for_stderr(&mut large, "waiting for lock `job`, position 1 of 1: held by process");
         // Three permits are free, but the earlier waiter has priority.
-        let late = bench.run(["run", "job", "--limit", "4", "-n", "--", "true"]);
+        let late = fixture.run(["run", "job", "--limit", "4", "-n", "--", "true"]);
         late.assert_refused(75, &["`job` is busy", "(1 of 4 permits)"]);
-        release_holders(&bench, vec![small]);
+        release_holders(&fixture, vec![small]);
         let large = finish(&mut large);
         assert_eq!((large.code, large.stdout.as_str()), (0, "all\n"), "{large:?}");
     }
@@ -85,51 +85,52 @@ fn large_request_is_not_overtaken() {
 
 #[test]
 fn permits_are_counted() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let three = bench.hold(&["job", "--permits", "3", "--limit", "4"]);
-        let busy = bench.run(["run", "job", "--permits", "2", "--limit", "4", "-n", "--", "true"]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let three = fixture.hold(&["job", "--permits", "3", "--limit", "4"]);
+        let busy =
+            fixture.run(["run", "job", "--permits", "2", "--limit", "4", "-n", "--", "true"]);
         busy.assert_refused(75, &["`job` is busy", "(3 of 4 permits)"]);
-        assert_eq!(bench.run(["run", "job", "--limit", "4", "-n", "--", "true"]).code, 0);
+        assert_eq!(fixture.run(["run", "job", "--limit", "4", "-n", "--", "true"]).code, 0);
         // A name in use as a semaphore cannot be locked in another mode.
         for flags in [&[][..], &["--shared"]] {
-            let ended = bench.run([&["run", "job"], flags, &["--", "true"]].concat());
+            let ended = fixture.run([&["run", "job"], flags, &["--", "true"]].concat());
             ended.assert_refused(75, &["`job` is in use as a semaphore"]);
         }
-        release_holders(&bench, vec![three]);
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
+        release_holders(&fixture, vec![three]);
+        assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
     }
 }
 
 #[test]
 fn changing_the_limit_needs_an_exclusive_hold() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        assert_eq!(bench.run(["run", "job", "--limit", "4", "--", "true"]).code, 0);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        assert_eq!(fixture.run(["run", "job", "--limit", "4", "--", "true"]).code, 0);
         let parts = ["`job`", "has 4 permits", " is 3", "use --limit 4", "run"];
         for verb in ["run", "acquire"] {
             let tail: &[&str] = if verb == "run" { &["--", "true"] } else { &[] };
-            let ended = bench.run([&[verb, "job", "--limit", "3"], tail].concat());
+            let ended = fixture.run([&[verb, "job", "--limit", "3"], tail].concat());
             ended.assert_refused(64, &[&parts[..], &["--limit is 3"]].concat());
         }
-        let elsewhere = bench.run_with(&[("FENCELOCK_LIMIT", "3")], &["acquire", "job"]);
+        let elsewhere = fixture.run_with(&[("FENCELOCK_LIMIT", "3")], &["acquire", "job"]);
         elsewhere.assert_refused(78, &[&parts[..], &["FENCELOCK_LIMIT is 3"]].concat());
         // The suggested command must override the file, or it would be refused too.
-        bench.write("fencelock.toml", "limit = 3\n");
+        fixture.write("fencelock.toml", "limit = 3\n");
         let call = ["run", "job", "-q", "--", "true"];
-        let by_file = bench.run(call);
+        let by_file = fixture.run(call);
         by_file.assert_refused(78, &[&parts[..], &["fencelock.toml:1: `limit` is 3"]].concat());
         assert!(by_file.stderr.contains("--shared=false job -- true`"), "{by_file:?}");
-        assert_eq!(bench.run(["run", "--shared=false", "job", "--", "true"]).code, 0);
-        assert_eq!(bench.run(call).code, 0);
+        assert_eq!(fixture.run(["run", "--shared=false", "job", "--", "true"]).code, 0);
+        assert_eq!(fixture.run(call).code, 0);
     }
 }
 
 #[test]
 fn only_exclusive_holders_have_a_fencing_token() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let alone = bench.run(["run", "job", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let alone = fixture.run(["run", "job", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
         assert!(alone.stdout.trim_end().parse::<u64>().is_ok(), "{alone:?}");
         for (flags, said) in [
             (&["--shared"][..], "acquired lock `job` in shared mode"),
@@ -138,26 +139,26 @@ fn only_exclusive_holders_have_a_fencing_token() {
             // The fencing token of an outer run is not inherited either.
             let words =
                 [&["run", "job", "-v"], flags, &["--", "sh", "-c", PRINT_FENCING_TOKEN]].concat();
-            let ended = bench.run_with(&[("FENCELOCK_FENCING_TOKEN", "17")], &words);
+            let ended = fixture.run_with(&[("FENCELOCK_FENCING_TOKEN", "17")], &words);
             assert_eq!((ended.code, ended.stdout.as_str()), (0, "unset\n"), "{ended:?}");
             assert!(ended.stderr.contains(said), "{ended:?}");
-            let told = bench.run([&["run", "job", "--json"], flags, &["--", "true"]].concat());
+            let told = fixture.run([&["run", "job", "--json"], flags, &["--", "true"]].concat());
             let told = &crate::support::objects(&told.stderr)[0];
             assert_eq!(told["fencing_token"], serde_json::Value::Null, "{told}");
             assert_eq!(told["shared"], true);
             // An exclusive hold resets the name's kind.
-            assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);
+            assert_eq!(fixture.run(["run", "job", "--", "true"]).code, 0);
         }
     }
 }
 
 #[test]
 fn revoke_signals_every_reader() {
-    let (_server, benches) = each_store();
-    for bench in benches {
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
         let mut readers: Vec<Process> =
-            (0..3).map(|_| start(&bench, &["--shared"], EXITS_ON_TERM)).collect();
-        let revoked = bench.run(["revoke", "job", "--wait", "30s"]);
+            (0..3).map(|_| start(&fixture, &["--shared"], EXITS_ON_TERM)).collect();
+        let revoked = fixture.run(["revoke", "job", "--wait", "30s"]);
         assert_eq!((revoked.code, revoked.stderr.as_str()), (0, ""), "{revoked:?}");
         assert!(revoked.stdout.contains("lock `job` was released"), "{revoked:?}");
         for reader in &mut readers {
@@ -165,33 +166,34 @@ fn revoke_signals_every_reader() {
             assert_eq!(ended.code, 7, "{ended:?}");
             ended.assert_one_own_line(&["lock `job`", "was revoked", "TERM"]);
         }
-        assert_eq!(bench.read("log"), "term\n".repeat(3));
-        assert_eq!(bench.run(["show", "job"]).code, 1);
+        assert_eq!(fixture.read("log"), "term\n".repeat(3));
+        assert_eq!(fixture.run(["show", "job"]).code, 1);
     }
 }
 
 #[test]
 fn revoke_reports_unattended_readers() {
-    let (_server, benches) = each_store();
-    for bench in benches {
-        let mut reader = start(&bench, &["--shared"], EXITS_ON_TERM);
-        let token = bench.acquire(&["job", "--shared", "--ttl", "10m"]);
-        let revoked = bench.run(["revoke", "job", "--wait", "30s"]);
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
+        let mut reader = start(&fixture, &["--shared"], EXITS_ON_TERM);
+        let token = fixture.acquire(&["job", "--shared", "--ttl", "10m"]);
+        let revoked = fixture.run(["revoke", "job", "--wait", "30s"]);
         revoked.assert_refused(75, &["`job`", "can't be revoked", "still held by process"]);
         assert_eq!(finish(&mut reader).code, 7);
-        assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
-        assert_eq!(bench.run(["show", "job"]).code, 1);
+        assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+        assert_eq!(fixture.run(["show", "job"]).code, 1);
     }
 }
 
 #[test]
 fn force_released_holders_exit_79() {
-    let (_server, benches) = each_store();
-    for bench in benches {
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
         let script = "trap '' TERM; echo inside; while :; do sleep 0.01; done";
         for flags in [["--limit", "5", "--ttl", "3s"], ["--shared", "--kill", "--ttl", "3s"]] {
-            let mut holders: Vec<Process> = (0..2).map(|_| start(&bench, &flags, script)).collect();
-            let forced = bench.run(["release", "job", "--force", "--yes"]);
+            let mut holders: Vec<Process> =
+                (0..2).map(|_| start(&fixture, &flags, script)).collect();
+            let forced = fixture.run(["release", "job", "--force", "--yes"]);
             assert_eq!(forced.code, 0, "{forced:?}");
             assert!(forced.stdout.contains("held by 2 holders"), "{forced:?}");
             for holder in &mut holders {
@@ -199,52 +201,52 @@ fn force_released_holders_exit_79() {
                 assert_eq!(ended.code, 79, "{ended:?}");
                 assert!(ended.stderr.contains("lock `job` was lost"), "{ended:?}");
             }
-            assert_eq!(bench.run(["run", "job", "--", "true"]).code, 0);
+            assert_eq!(fixture.run(["run", "job", "--", "true"]).code, 0);
         }
     }
 }
 
 #[test]
 fn hold_limits_apply_to_shares() {
-    let (_server, benches) = each_store();
-    for bench in benches {
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
         let words = ["run", "job", "--shared", "--min-hold", "60s", "--", "true"];
-        assert_eq!(bench.run(words).code, 0);
-        let shown = bench.run(["show", "job"]);
+        assert_eq!(fixture.run(words).code, 0);
+        let shown = fixture.run(["show", "job"]);
         assert!(shown.stdout.contains("held as        shared\n"), "{shown:?}");
         assert!(shown.stdout.contains(", not renewed\n"), "{shown:?}");
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-        assert_eq!(bench.run(["run", "job", "--shared", "-n", "--", "true"]).code, 0);
+        assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+        assert_eq!(fixture.run(["run", "job", "--shared", "-n", "--", "true"]).code, 0);
 
         let words = ["run", "gpu", "--limit", "1", "--max-hold", "500ms", "--", "sleep", "60"];
-        let ended = bench.run(words);
+        let ended = fixture.run(words);
         ended.assert_refused(79, &["`gpu` is reaching", "--max-hold"]);
-        assert_eq!(bench.run(["run", "gpu", "--limit", "1", "-n", "--", "true"]).code, 0);
+        assert_eq!(fixture.run(["run", "gpu", "--limit", "1", "-n", "--", "true"]).code, 0);
     }
 }
 
 #[test]
 fn killed_wrapper_frees_its_permit() {
-    let (_server, benches) = each_store();
-    for bench in benches {
+    let (_server, fixtures) = each_store();
+    for fixture in fixtures {
         let flags = ["job", "--limit", "2", "--ttl", "5s"];
-        let mut killed = bench.hold(&flags);
-        let stays = bench.hold(&flags);
-        let mut waits = bench.start(["run", "job", "--limit", "2", "--", "true"]);
+        let mut killed = fixture.hold(&flags);
+        let stays = fixture.hold(&flags);
+        let mut waits = fixture.start(["run", "job", "--limit", "2", "--", "true"]);
         wait_for_stderr(&mut waits, "held by 2 holders (2 of 2 permits)");
         killed.signal(Signal::KILL);
         let ended = finish(&mut waits);
         assert_eq!(ended.code, 0, "{ended:?}");
         eventually(LIMIT, "one holder", || {
-            bench.run(["show", "job", "--json"]).objects()[0]["holder_count"] == 1
+            fixture.run(["show", "job", "--json"]).objects()[0]["holder_count"] == 1
         });
-        release_holders(&bench, vec![stays]);
+        release_holders(&fixture, vec![stays]);
     }
 }
 
 #[test]
 fn invalid_options_are_refused() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for (flags, parts) in [
         (&["a", "b", "--shared"][..], &["--shared supports only one lock", "nest"][..]),
         (&["a", "b", "--limit", "2"], &["--limit supports only one lock"]),
@@ -259,61 +261,61 @@ fn invalid_options_are_refused() {
         (&["a", "--shared", "--permits", "2"], &["--shared", "together with --permits"]),
     ] {
         let words = [&["run"], flags, &["--", "touch", "ran"]].concat();
-        bench.run(words).assert_refused(64, parts);
-        bench.run([&["acquire"], flags].concat()).assert_refused(64, parts);
+        fixture.run(words).assert_refused(64, parts);
+        fixture.run([&["acquire"], flags].concat()).assert_refused(64, parts);
     }
-    assert!(!bench.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
     for words in [["show", "a", "--shared"], ["ls", "--limit", "2"], ["renew", "a", "--shared"]] {
-        assert_eq!(bench.run(words).code, 64, "{words:?}");
+        assert_eq!(fixture.run(words).code, 64, "{words:?}");
     }
-    assert_eq!(bench.run(["elect", "a", "--shared", "--", "true"]).code, 64);
+    assert_eq!(fixture.run(["elect", "a", "--shared", "--", "true"]).code, 64);
 }
 
 #[test]
 fn unsupported_store_is_refused() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let quorum = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let quorum = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(quorum.run(["init", "-q"]).code, 0);
-    let plain = Bench::on(&servers[0]).set("FENCELOCK_DIALECT", "plain");
-    for bench in [quorum, plain] {
+    let plain = Fixture::on(&servers[0]).set("FENCELOCK_DIALECT", "plain");
+    for fixture in [quorum, plain] {
         for flags in [&["--shared"][..], &["--limit", "2"]] {
             let words = [&["run", "job"], flags, &["--", "touch", "ran"]].concat();
-            bench.run(words).assert_refused(64, &["`job`", "supports only mutexes"]);
+            fixture.run(words).assert_refused(64, &["`job`", "supports only mutexes"]);
             let words = [&["acquire", "job"], flags].concat();
-            bench.run(words).assert_refused(64, &["`job`", "supports only mutexes"]);
+            fixture.run(words).assert_refused(64, &["`job`", "supports only mutexes"]);
         }
-        assert!(!bench.path("ran").exists());
-        assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 0);
+        assert!(!fixture.path("ran").exists());
+        assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 0);
     }
 }
 
 #[test]
 fn mode_follows_settings_precedence() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let holds = |seen: &str| {
-        let line = bench.run(["show", "job", "--json"]);
+        let line = fixture.run(["show", "job", "--json"]);
         assert_eq!(line.objects()[0]["limit"].to_string(), seen, "{line:?}");
     };
-    bench.write("fencelock.toml", "limit = 3\n");
-    let token = bench.acquire(&["job", "--permits", "2"]);
+    fixture.write("fencelock.toml", "limit = 3\n");
+    let token = fixture.acquire(&["job", "--permits", "2"]);
     holds("3");
-    assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
+    assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
     // Flags override the file.
-    let token = bench.acquire(&["job", "--shared"]);
+    let token = fixture.acquire(&["job", "--shared"]);
     holds("null");
-    assert_eq!(bench.run(["run", "job", "--shared", "-n", "--", "true"]).code, 0);
-    assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
-    let sets = bench.run(["run", "a", "b", "--", "true"]);
+    assert_eq!(fixture.run(["run", "job", "--shared", "-n", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+    let sets = fixture.run(["run", "a", "b", "--", "true"]);
     sets.assert_refused(78, &["fencelock.toml:1: `limit` supports only one lock"]);
-    let shared = bench.run_with(&[("FENCELOCK_SHARED", "1")], &["acquire", "job"]);
+    let shared = fixture.run_with(&[("FENCELOCK_SHARED", "1")], &["acquire", "job"]);
     assert_eq!(shared.code, 0, "{shared:?}");
     holds("null");
-    bench.write("fencelock.toml", "limit = 3\nshared = true\n");
-    let both = bench.run(["acquire", "job"]);
+    fixture.write("fencelock.toml", "limit = 3\nshared = true\n");
+    let both = fixture.run(["acquire", "job"]);
     both.assert_refused(78, &["`shared` can't be used together with", "`limit`"]);
     // An election is always exclusive, whatever mode is configured.
-    bench.write("fencelock.toml", "shared = true\n");
-    let elected = bench.run(["elect", "lead", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
+    fixture.write("fencelock.toml", "shared = true\n");
+    let elected = fixture.run(["elect", "lead", "--", "sh", "-c", PRINT_FENCING_TOKEN]);
     assert!(elected.stdout.trim_end().parse::<u64>().is_ok(), "{elected:?}");
 }

@@ -10,29 +10,29 @@ use std::time::Duration;
 
 use fencelock_testkit::Process;
 
-use crate::support::{Bench, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, finish};
 
 const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 
 /// Runs `setup` in a shell that then becomes `fencelock`.
-fn service(bench: &Bench, setup: &str, words: &[&str]) -> Process {
+fn service(fixture: &Fixture, setup: &str, words: &[&str]) -> Process {
     let mut command = Command::new("sh");
-    bench.prepare(&mut command);
+    fixture.prepare(&mut command);
     command.args(["-ac", &format!("{setup}; exec \"$@\""), "sh", FENCELOCK]).args(words);
     Process::spawn(command)
 }
 
 #[test]
 fn sockets_and_watchdog_are_addressed_to_the_command() {
-    let bench = Bench::new();
-    bench.write("socket", "request\n");
+    let fixture = Fixture::new();
+    fixture.write("socket", "request\n");
     let setup = "LISTEN_PID=$$ LISTEN_PIDFDID=7 LISTEN_FDS=1 WATCHDOG_PID=$$ FENCELOCK_TOKEN=outer
         exec 3< socket";
     let script = "echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) $LISTEN_FDS $FENCELOCK_NAME \
         $LISTEN_PIDFDID $FENCELOCK_TOKEN; cat <&3";
     for wrapper in [&["run"][..], &["elect"], &["run", "outer", "--", FENCELOCK, "run"]] {
         let words = [wrapper, &["job", "--", "sh", "-c", script]].concat();
-        let ended = finish(&mut service(&bench, setup, &words));
+        let ended = finish(&mut service(&fixture, setup, &words));
         assert_eq!(ended.stdout, "0 0 1 job\nrequest\n", "{ended:?}");
     }
 }
@@ -41,30 +41,30 @@ fn sockets_and_watchdog_are_addressed_to_the_command() {
 fn each_term_gets_its_own_pid() {
     let script = "echo $((LISTEN_PID - $$)); test -e again || ! touch again";
     let words = ["elect", "job", "--", "sh", "-c", script];
-    assert_eq!(finish(&mut service(&Bench::new(), "LISTEN_PID=$$", &words)).stdout, "0\n0\n");
+    assert_eq!(finish(&mut service(&Fixture::new(), "LISTEN_PID=$$", &words)).stdout, "0\n0\n");
 }
 
 #[test]
 fn variables_for_another_process_are_unchanged() {
     let words = ["run", "job", "--", "sh", "-c", "echo $LISTEN_PID $LISTEN_PIDFDID"];
     let setup = "LISTEN_PID=1 LISTEN_PIDFDID=7 WATCHDOG_PID=$$";
-    assert_eq!(finish(&mut service(&Bench::new(), setup, &words)).stdout, "1 7\n");
+    assert_eq!(finish(&mut service(&Fixture::new(), setup, &words)).stdout, "1 7\n");
 }
 
 #[test]
 fn missing_interpreter_still_exits_127() {
-    let bench = Bench::new();
-    bench.write("script", "#!/no/such/interpreter\n");
+    let fixture = Fixture::new();
+    fixture.write("script", "#!/no/such/interpreter\n");
     let words = ["run", "job", "--", "./script"];
-    let mut run = service(&bench, "chmod +x script; LISTEN_PID=$$", &words);
+    let mut run = service(&fixture, "chmod +x script; LISTEN_PID=$$", &words);
     finish(&mut run).assert_refused(127, &["interpreter"]);
 }
 
 #[test]
 fn wrapper_feeds_the_watchdog_only_until_the_command_starts() {
     for prefix in ["", "@"] {
-        let bench = Bench::new();
-        let name = bench.path("notify").display().to_string();
+        let fixture = Fixture::new();
+        let name = fixture.path("notify").display().to_string();
         let address = match prefix {
             "@" => SocketAddr::from_abstract_name(&name),
             _ => SocketAddr::from_pathname(&name),
@@ -75,7 +75,7 @@ fn wrapper_feeds_the_watchdog_only_until_the_command_starts() {
             manager.set_read_timeout(Some(within)).unwrap();
             manager.recv(&mut message).ok().map(|length| message[..length].to_vec())
         };
-        let _leader = bench.hold(&["job"]);
+        let _leader = fixture.hold(&["job"]);
         let setup = format!("NOTIFY_SOCKET={prefix}{name} WATCHDOG_USEC=40000 WATCHDOG_PID=$$");
         let words = [
             "elect",
@@ -86,11 +86,11 @@ fn wrapper_feeds_the_watchdog_only_until_the_command_starts() {
             "trap 'echo supervised' USR1; echo up; \
             while :; do sleep 0.02; done",
         ];
-        let mut standby = service(&bench, &setup, &words);
+        let mut standby = service(&fixture, &setup, &words);
         for _ in 0..3 {
             assert_eq!(receive(LIMIT).unwrap(), b"WATCHDOG=1");
         }
-        bench.release_holders();
+        fixture.release_holders();
         standby.wait_for_stdout(LIMIT, "up");
         standby.signal(rustix::process::Signal::USR1);
         standby.wait_for_stdout(LIMIT, "supervised");

@@ -2,7 +2,7 @@
 
 use fencelock_testkit::{Authority, RedisServer};
 
-use crate::support::Bench;
+use crate::support::Fixture;
 
 #[test]
 fn commands_work_with_mutual_tls() {
@@ -16,24 +16,24 @@ fn commands_work_with_mutual_tls() {
         ours.key.display()
     );
     let url = format!("{}{files}", server.tls_url());
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     // A nested call inherits the certificate paths, which are not secret.
     let shows = "echo $FENCELOCK_STORE; exec \"$0\" show job";
     let nested = [env!("CARGO_BIN_EXE_fencelock")];
     let words = [&["run", "job", "--store", &url, "--", "sh", "-c", shows][..], &nested].concat();
-    let ended = bench.run(words);
+    let ended = fixture.run(words);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert_eq!(ended.stdout.lines().next(), Some(&url[..]), "{ended:?}");
-    let bench = bench.set("FENCELOCK_STORE", &url);
-    let token = bench.acquire(&["job", "--ttl", "60s"]);
-    assert_eq!(bench.run(["run", "job", "-n", "--", "true"]).code, 75);
-    assert_eq!(bench.run(["show", "job"]).code, 0);
-    assert!(bench.run(["ls"]).stdout.contains("job"));
-    assert_eq!(bench.run(["renew", "job", "--token", &token]).code, 0);
-    assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
+    let fixture = fixture.set("FENCELOCK_STORE", &url);
+    let token = fixture.acquire(&["job", "--ttl", "60s"]);
+    assert_eq!(fixture.run(["run", "job", "-n", "--", "true"]).code, 75);
+    assert_eq!(fixture.run(["show", "job"]).code, 0);
+    assert!(fixture.run(["ls"]).stdout.contains("job"));
+    assert_eq!(fixture.run(["renew", "job", "--token", &token]).code, 0);
+    assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
     // Without a client certificate, the error names the missing settings.
     let url = format!("{}?ca={}", server.tls_url(), authority.file().display());
-    let ended = bench.run(["run", "job", "-n", "--store", &url, "--", "true"]);
+    let ended = fixture.run(["run", "job", "-n", "--store", &url, "--", "true"]);
     ended.assert_refused(77, &["?cert=/path&key=/path"]);
 }
 
@@ -41,24 +41,24 @@ fn commands_work_with_mutual_tls() {
 fn untrusted_certificate_is_a_configuration_error() {
     let authority = Authority::new();
     let server = RedisServer::builder().tls(&authority.issue(), None).start();
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let words = ["run", "job", "-n", "--store", &server.tls_url(), "--", "true"];
-    bench.run(words).assert_refused(64, &["does not trust", "?ca=/path"]);
+    fixture.run(words).assert_refused(64, &["does not trust", "?ca=/path"]);
     let url = format!("{}?danger_accept_invalid_certificates=true", server.tls_url());
-    assert_eq!(bench.run(["run", "job", "-n", "--store", &url, "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "-n", "--store", &url, "--", "true"]).code, 0);
     // A URL from the environment exits with 78 instead of 64.
-    let bench = bench.set("FENCELOCK_STORE", &server.tls_url());
-    let ended = bench.run(["run", "job", "-n", "--", "true"]);
+    let fixture = fixture.set("FENCELOCK_STORE", &server.tls_url());
+    let ended = fixture.run(["run", "job", "-n", "--", "true"]);
     ended.assert_refused(78, &["does not trust"]);
 }
 
 #[test]
 fn store_notices_appear_only_with_verbose() {
     let server = RedisServer::builder().acl_user("app", "on >p resetchannels ~* +@all").start();
-    let bench = Bench::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
-    let _held = bench.acquire(&["job", "--ttl", "60s"]);
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &server.url_as("app", "p"));
+    let _held = fixture.acquire(&["job", "--ttl", "60s"]);
     for (verbose, lines) in [("-q", 0), ("-v", 1)] {
-        let ended = bench.run(["run", "job", verbose, "--wait", "1s", "--", "true"]);
+        let ended = fixture.run(["run", "job", verbose, "--wait", "1s", "--", "true"]);
         assert_eq!(ended.code, 75, "{ended:?}");
         let said = ended.stderr.lines().filter(|line| line.contains("+publish +subscribe"));
         assert_eq!(said.count(), lines, "{ended:?}");

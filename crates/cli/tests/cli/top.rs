@@ -5,36 +5,36 @@ use std::process::Command;
 use fencelock_testkit::{Process, Proxy, RedisServer, eventually, process};
 use rustix::process::Signal;
 
-use crate::support::{Bench, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, finish};
 
 /// An interactive shell on a private tmux server.
 struct Terminal<'a> {
-    bench: &'a Bench,
+    fixture: &'a Fixture,
     _server: Process,
 }
 
 impl<'a> Terminal<'a> {
-    fn start(bench: &'a Bench, line: &str) -> Self {
-        let terminal = Self { bench, _server: Process::spawn(Self::command(bench, &["-D"])) };
+    fn start(fixture: &'a Fixture, line: &str) -> Self {
+        let terminal = Self { fixture, _server: Process::spawn(Self::command(fixture, &["-D"])) };
         // With -N, a client never starts a second server.
         let session = ["-N", "new-session", "-d", "-x", "80", "-y", "24", "sh", "-i"];
         eventually(LIMIT, "tmux", || {
-            Self::command(bench, &session).output().unwrap().status.success()
+            Self::command(fixture, &session).output().unwrap().status.success()
         });
         terminal.press(&[line, "Enter"]);
         terminal
     }
 
-    fn command(bench: &Bench, words: &[&str]) -> Command {
+    fn command(fixture: &Fixture, words: &[&str]) -> Command {
         let mut command = crate::support::default_signals::command("tmux");
-        bench.prepare(&mut command);
+        fixture.prepare(&mut command);
         command.env("F", env!("CARGO_BIN_EXE_fencelock")).env_remove("TMUX");
-        command.args(["-u", "-f", "/dev/null", "-S"]).arg(bench.path("tmux")).args(words);
+        command.args(["-u", "-f", "/dev/null", "-S"]).arg(fixture.path("tmux")).args(words);
         command
     }
 
     fn tmux(&self, words: &[&str]) -> String {
-        let output = Self::command(self.bench, words).output().unwrap();
+        let output = Self::command(self.fixture, words).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
@@ -59,7 +59,7 @@ impl<'a> Terminal<'a> {
 impl Drop for Terminal<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("{:?}", Self::command(self.bench, &["capture-pane", "-p"]).output());
+            println!("{:?}", Self::command(self.fixture, &["capture-pane", "-p"]).output());
         }
     }
 }
@@ -67,18 +67,18 @@ impl Drop for Terminal<'_> {
 #[test]
 #[ignore = "needs tmux"]
 fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
-    let bench = Bench::new();
-    bench.acquire(&["zebra", "--ttl", "1h", "--meta", "team=billing"]);
-    bench.acquire(&["apple", "--ttl", "1h"]);
-    let top = Terminal::start(&bench, "$F top");
+    let fixture = Fixture::new();
+    fixture.acquire(&["zebra", "--ttl", "1h", "--meta", "team=billing"]);
+    fixture.acquire(&["apple", "--ttl", "1h"]);
+    let top = Terminal::start(&fixture, "$F top");
     top.expect("> apple");
     top.expect("###### 59m");
-    top.expect(&bench.run(["show", "apple", "--json"]).objects()[0]["fencing_token"].to_string());
+    top.expect(&fixture.run(["show", "apple", "--json"]).objects()[0]["fencing_token"].to_string());
     top.press(&["s"]).expect("> zebra");
     top.press(&["Down"]).expect("> apple");
     assert!(!top.press(&["/BILL", "Enter"]).expect("filter: BILL").contains("apple"));
     top.press(&["Enter"]).expect("team=billing");
-    bench.run(["release", "zebra", "--force", "--yes"]);
+    fixture.run(["release", "zebra", "--force", "--yes"]);
     top.expect("zebra is no longer held");
     top.tmux(&["resize-window", "-x", "5", "-y", "2"]);
     top.press(&["Escape", "Escape"]).expect("fence");
@@ -89,13 +89,13 @@ fn locks_can_be_sorted_filtered_and_inspected_needs_tmux() {
 #[test]
 #[ignore = "needs tmux"]
 fn long_names_keep_their_end_and_labels_use_spare_room_needs_tmux() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for number in [123, 124] {
         let name = format!("billing/eu-west-1/customers/invoice:{number}");
-        bench.acquire(&[&name, "--ttl=1h", "--label=invoicer"]);
+        fixture.acquire(&[&name, "--ttl=1h", "--label=invoicer"]);
     }
-    bench.acquire(&["job", "--ttl=1h", "--label=nightly-billing-export"]);
-    let top = Terminal::start(&bench, "$F top");
+    fixture.acquire(&["job", "--ttl=1h", "--label=nightly-billing-export"]);
+    let top = Terminal::start(&fixture, "$F top");
     assert!(top.expect("invoice:123 invoicer").contains("invoice:124 invoicer"));
     top.press(&["/job", "Enter"]).expect("nightly-billing-export");
 }
@@ -103,14 +103,14 @@ fn long_names_keep_their_end_and_labels_use_spare_room_needs_tmux() {
 #[test]
 #[ignore = "needs tmux"]
 fn names_and_metadata_are_printed_as_text_needs_tmux() {
-    let bench = Bench::new();
-    let store = format!("sqlite:{}", bench.path("locks.db").display());
+    let fixture = Fixture::new();
+    let store = format!("sqlite:{}", fixture.path("locks.db").display());
     fencelock::store::rt::block_on(async {
         let client = fencelock::connect(&store).await.unwrap();
         let mutex = client.mutex("a\x1b[2J").label("b\x1b[2J").metadata("c", "\x1b[2J\u{202e}d");
         let _ticket = mutex.ttl(10 * LIMIT).lock().await.unwrap().leak().await.unwrap();
     });
-    let top = Terminal::start(&bench, "$F top --store sqlite:locks.db");
+    let top = Terminal::start(&fixture, "$F top --store sqlite:locks.db");
     assert!(top.expect("b\u{fffd}[2J").contains("a\\u{1b}[2J"));
     top.press(&["Enter"]).expect("c=[2Jd");
 }
@@ -120,26 +120,26 @@ fn names_and_metadata_are_printed_as_text_needs_tmux() {
 fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
     let servers = [(); 4].map(|()| RedisServer::start());
     let urls: Vec<_> = servers[1..].iter().map(RedisServer::url).collect();
-    let quorum = Bench::new().set("FENCELOCK_STORE", &urls.join(" "));
+    let quorum = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(quorum.run(["init"]).code, 0);
-    for bench in [Bench::new(), Bench::on(&servers[0]), quorum] {
-        let token = bench.acquire(&["job", "--ttl", "1m"]);
-        let top = Terminal::start(&bench, "$F top");
+    for fixture in [Fixture::new(), Fixture::on(&servers[0]), quorum] {
+        let token = fixture.acquire(&["job", "--ttl", "1m"]);
+        let top = Terminal::start(&fixture, "$F top");
         top.expect("> job");
         top.press(&["x", "Enter"]).expect("Cancelled");
         top.press(&["r", "y"]).expect("no process renews job");
         top.press(&["x"]).expect("[y/N]");
-        assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
-        let mut successor = bench.hold(&["job"]);
+        assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
+        let mut successor = fixture.hold(&["job"]);
         top.press(&["y"]).expect("Nothing done");
         top.expect(&format!(" {}@", successor.pid()));
         top.press(&["r", "y"]).expect("Revoked job");
         assert_ne!(finish(&mut successor).code, 0);
 
-        bench.acquire(&["dead", "--ttl", "1m"]);
+        fixture.acquire(&["dead", "--ttl", "1m"]);
         top.expect("> dead");
         top.press(&["x", "y"]).expect("Released dead");
-        assert_eq!(bench.run(["show", "dead"]).code, 1);
+        assert_eq!(fixture.run(["show", "dead"]).code, 1);
     }
 }
 
@@ -148,8 +148,8 @@ fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
 fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "token"]);
-    let bench = Bench::on(&server);
-    let top = Terminal::start(&bench, "$F top --dialect plain");
+    let fixture = Fixture::on(&server);
+    let top = Terminal::start(&fixture, "$F top --dialect plain");
     top.expect("no expiry");
     server.stop_signal();
     top.expect("STALE: ");
@@ -163,13 +163,13 @@ fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
 #[ignore = "needs tmux"]
 fn the_terminal_is_restored_on_every_exit_needs_tmux() {
     for exit in [Ok("q"), Ok("C-c"), Ok("C-z"), Err(Signal::TERM), Err(Signal::HUP)] {
-        let bench = Bench::new();
-        let top = Terminal::start(&bench, "a=$(stty -g); sh -c 'echo $$ >pid; exec $F top'");
+        let fixture = Fixture::new();
+        let top = Terminal::start(&fixture, "a=$(stty -g); sh -c 'echo $$ >pid; exec $F top'");
         top.expect("q quit");
         match exit {
             Ok(key) => _ = top.press(&[key]),
             Err(signal) => {
-                assert!(process::send(bench.read("pid").trim().parse().unwrap(), signal));
+                assert!(process::send(fixture.read("pid").trim().parse().unwrap(), signal));
             }
         }
         eventually(LIMIT, "the main screen and the cursor", || {
@@ -184,7 +184,7 @@ fn the_terminal_is_restored_on_every_exit_needs_tmux() {
 
 #[test]
 fn top_needs_a_terminal() {
-    Bench::new().run(["top"]).assert_refused(64, &["terminal"]);
+    Fixture::new().run(["top"]).assert_refused(64, &["terminal"]);
 }
 
 #[test]
@@ -194,10 +194,10 @@ fn ls_shows_progress_during_a_long_scan_needs_tmux() {
     server.cli(&["EVAL", "for i = 1, 100000 do redis.call('SET', 'k' .. i, 1) end", "0"]);
     let proxy = Proxy::before(&server);
     proxy.delay_replies(std::time::Duration::from_millis(100));
-    let bench = Bench::new().set("FENCELOCK_STORE", &proxy.url());
-    let ls = Terminal::start(&bench, "$F ls k1 --dialect plain >list; echo code=$?");
+    let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
+    let ls = Terminal::start(&fixture, "$F ls k1 --dialect plain >list; echo code=$?");
     ls.expect("scanning for");
     proxy.delay_replies(std::time::Duration::ZERO);
     assert!(!ls.expect("code=0").contains("scanning for"));
-    assert_eq!(bench.read("list").lines().count(), 11_112);
+    assert_eq!(fixture.read("list").lines().count(), 11_112);
 }

@@ -4,14 +4,14 @@ use std::os::unix::ffi::OsStrExt;
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Bench, files};
+use crate::support::{Fixture, files};
 
 /// Asserts that a call is refused without touching the default store.
 #[track_caller]
 fn refuse(arguments: &[&str], code: i32, parts: &[&str]) {
-    let bench = Bench::new();
-    bench.run(arguments).assert_refused(code, parts);
-    assert_eq!(files(&bench.state()), Vec::<std::path::PathBuf>::new(), "{arguments:?}");
+    let fixture = Fixture::new();
+    fixture.run(arguments).assert_refused(code, parts);
+    assert_eq!(files(&fixture.state()), Vec::<std::path::PathBuf>::new(), "{arguments:?}");
 }
 
 #[test]
@@ -83,9 +83,9 @@ fn invalid_names_are_refused_with_a_hint() {
 
 #[test]
 fn a_name_that_is_not_text_is_refused() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let name = std::ffi::OsStr::from_bytes(b"\xff");
-    bench.run([std::ffi::OsStr::new("acquire"), name]).assert_refused(64, &["--name-hex"]);
+    fixture.run([std::ffi::OsStr::new("acquire"), name]).assert_refused(64, &["--name-hex"]);
 }
 
 #[test]
@@ -133,18 +133,20 @@ fn invalid_metadata_is_refused() {
     refuse(&["acquire", "x", "--meta", "!pid=1"], 64, &["--meta", "!"]);
     refuse(&["acquire", "x", "--meta", "a=1", "--meta", "a=2"], 64, &["--meta", "twice"]);
     let large = format!("k={}", "v".repeat(1024));
-    Bench::new().run(["acquire", "x", "--meta", &large]).assert_refused(64, &["1024", "metadata"]);
+    Fixture::new()
+        .run(["acquire", "x", "--meta", &large])
+        .assert_refused(64, &["1024", "metadata"]);
 }
 
 #[test]
 fn invalid_tokens_are_refused_and_not_printed() {
     for token in ["", "secret", "0123456789ABCDEF0123456789ABCDEF", "0123456789abcdef"] {
-        let ended = Bench::new().run(["release", "x", "--token", token]);
+        let ended = Fixture::new().run(["release", "x", "--token", token]);
         ended.assert_refused(64, &["--token", "32"]);
         assert!(token.is_empty() || !ended.stderr.contains(token), "{ended:?}");
     }
     refuse(&["renew", "x"], 64, &["no token", "FENCELOCK_TOKEN"]);
-    let ended = Bench::new().run_with(&[("FENCELOCK_TOKEN", "zzz")], &["release", "x"]);
+    let ended = Fixture::new().run_with(&[("FENCELOCK_TOKEN", "zzz")], &["release", "x"]);
     ended.assert_refused(78, &["FENCELOCK_TOKEN", "32"]);
 }
 
@@ -164,7 +166,7 @@ fn unknown_options_get_a_suggestion() {
     for (slip, meant) in [("runn", "run"), ("aquire", "acquire"), ("relaese", "release")] {
         refuse(&[slip, "x"], 64, &[&format!("did you mean `{meant}`")]);
     }
-    let guessed = Bench::new().run(["frobnicate"]);
+    let guessed = Fixture::new().run(["frobnicate"]);
     assert!(!guessed.stderr.contains("did you mean"), "{guessed:?}");
     refuse(&["run", "x", "-N", "--", "true"], 64, &["`-N`", "did you mean `-n`"]);
     for words in
@@ -198,7 +200,7 @@ fn missing_and_extra_arguments_are_named() {
 fn invalid_calls_send_no_requests() {
     let server = RedisServer::start();
     let monitor = server.monitor();
-    let bench = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     for arguments in [
         &["acquire", "x", "--ttl", "0s"][..],
         &["acquire", "a\nb"],
@@ -211,10 +213,10 @@ fn invalid_calls_send_no_requests() {
         &["release", "x", "--token", "1"],
         &["release", "x", "--force"],
     ] {
-        assert_ne!(bench.run(arguments).code, 0, "{arguments:?}");
+        assert_ne!(fixture.run(arguments).code, 0, "{arguments:?}");
     }
     let large = format!("k={}", "v".repeat(1024));
-    assert_eq!(bench.run(["acquire", "x", "--meta", &large]).code, 64);
+    assert_eq!(fixture.run(["acquire", "x", "--meta", &large]).code, 64);
     assert_eq!(
         monitor.take().iter().map(|seen| seen.text()).collect::<Vec<_>>(),
         Vec::<Vec<String>>::new()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::{Persistence, RedisServer, eventually, process};
 
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 /// Opens a terminal and captures its output.
 fn terminal() -> (OwnedFd, Arc<Mutex<String>>) {
@@ -38,10 +38,10 @@ fn terminal() -> (OwnedFd, Arc<Mutex<String>>) {
 
 #[test]
 fn status_line_is_redrawn_and_cleared() {
-    let bench = Bench::new();
-    let holder = bench.hold(&["job"]);
+    let fixture = Fixture::new();
+    let holder = fixture.hold(&["job"]);
     let (slave, shown) = terminal();
-    let mut command = bench.command(["run", "job", "--", "true"]);
+    let mut command = fixture.command(["run", "job", "--", "true"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(slave));
     let mut waiter = process::spawn_tied(command).unwrap();
     let text = || shown.lock().unwrap().clone();
@@ -50,7 +50,7 @@ fn status_line_is_redrawn_and_cleared() {
     eventually(LIMIT, "the line is shown again in place", || {
         text().matches("\r\u{1b}[K").count() >= 1
     });
-    bench.release_holders();
+    fixture.release_holders();
     assert!(waiter.wait().unwrap().success());
     eventually(LIMIT, "the line is cleared", || text().ends_with("\r\u{1b}[K"));
     assert!(!text().contains('\n'), "{:?}", text());
@@ -58,36 +58,36 @@ fn status_line_is_redrawn_and_cleared() {
 
 #[test]
 fn queue_position_is_shown() {
-    let bench = Bench::new();
-    let _holder = bench.hold(&["job"]);
-    let mut first = bench.command(["run", "job", "--", "true"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.hold(&["job"]);
+    let mut first = fixture.command(["run", "job", "--", "true"]);
     first.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut first = process::spawn_tied(first).unwrap();
     eventually(LIMIT, "one waiter is queued", || {
-        bench.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
+        fixture.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
     });
     let (slave, shown) = terminal();
-    let mut second = bench.command(["run", "job", "--", "true"]);
+    let mut second = fixture.command(["run", "job", "--", "true"]);
     second.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(slave));
     let mut second = process::spawn_tied(second).unwrap();
     let text = || shown.lock().unwrap().clone();
     eventually(LIMIT, "the position is shown", || text().contains(", position 2 of 2"));
-    bench.release_holders();
+    fixture.release_holders();
     assert!(first.wait().unwrap().success() && second.wait().unwrap().success());
 }
 
 #[test]
 fn outage_and_recovery_are_reported_once() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let bench = Bench::on(&server);
-    let mut holder = bench.hold(&["job", "--ttl", "1m"]);
-    let mut waiter = bench.start(["run", "job", "--", "true"]);
+    let fixture = Fixture::on(&server);
+    let mut holder = fixture.hold(&["job", "--ttl", "1m"]);
+    let mut waiter = fixture.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`, position 1 of 1");
     server.kill();
     wait_for_stderr(&mut waiter, "still waiting: lock `job`: ");
     server.restart();
     wait_for_stderr(&mut waiter, "available again");
-    bench.release_holders();
+    fixture.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
     let ended = finish(&mut waiter);
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -108,10 +108,10 @@ fn wait_ends_on_time_during_an_outage() {
             [&["run", "job", "--wait", "1s", "--", "true"][..], &["acquire", "job", "--wait", "1s"]]
         {
             let server = RedisServer::start();
-            let bench = Bench::on(&server);
-            let _token = bench.acquire(&["job", "--ttl", "1m"]);
+            let fixture = Fixture::on(&server);
+            let _token = fixture.acquire(&["job", "--ttl", "1m"]);
             let start = Instant::now();
-            let mut waiter = bench.start(words);
+            let mut waiter = fixture.start(words);
             wait_for_stderr(&mut waiter, "waiting for lock `job`");
             if is_killed {
                 server.kill();

@@ -3,22 +3,22 @@
 use fencelock_testkit::{Proxy, RedisServer, eventually};
 use serde_json::json;
 
-use crate::support::{Bench, LIMIT, objects};
+use crate::support::{Fixture, LIMIT, objects};
 
 #[test]
 fn each_change_of_holder_or_queue_is_one_line() {
     let server = RedisServer::start();
-    for bench in [Bench::new(), Bench::on(&server)] {
-        let watch = bench.start(["watch", "job", "--json", "--interval", "10ms"]);
+    for fixture in [Fixture::new(), Fixture::on(&server)] {
+        let watch = fixture.start(["watch", "job", "--json", "--interval", "10ms"]);
         let lines =
             |count| eventually(LIMIT, "a line", || watch.stdout().matches('\n').count() >= count);
         lines(1);
-        let token = bench.acquire(&["job", "--ttl", "10m"]);
+        let token = fixture.acquire(&["job", "--ttl", "10m"]);
         lines(2);
-        assert_eq!(bench.run(["renew", "job", "--ttl", "20m", "--token", &token]).code, 0);
-        let _waiter = bench.start(["acquire", "job"]);
+        assert_eq!(fixture.run(["renew", "job", "--ttl", "20m", "--token", &token]).code, 0);
+        let _waiter = fixture.start(["acquire", "job"]);
         lines(3);
-        assert_eq!(bench.run(["release", "job", "--token", &token]).code, 0);
+        assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
         lines(4);
         let events = objects(&watch.stdout());
         let states: Vec<_> = events[..4].iter().map(|it| [&it["state"], &it["queue"]]).collect();
@@ -30,14 +30,14 @@ fn each_change_of_holder_or_queue_is_one_line() {
 #[test]
 fn an_outage_is_fatal_only_at_start_up() {
     let server = RedisServer::start();
-    let (bench, proxy) = (Bench::on(&server), Proxy::before(&server));
+    let (fixture, proxy) = (Fixture::on(&server), Proxy::before(&server));
     let command = ["watch", "job", "--store", &proxy.url()];
-    let mut watch = bench.start(command);
+    let mut watch = fixture.start(command);
     watch.wait_for_stdout(LIMIT, " free");
     proxy.blackhole();
     watch.wait_for_stdout(LIMIT, " unknown");
-    assert_eq!(bench.run(command).code, 69);
-    bench.acquire(&["job", "--ttl", "10m"]);
+    assert_eq!(fixture.run(command).code, 69);
+    fixture.acquire(&["job", "--ttl", "10m"]);
     proxy.heal();
     watch.wait_for_stdout(LIMIT, " held by process");
 }
@@ -45,7 +45,7 @@ fn an_outage_is_fatal_only_at_start_up() {
 #[test]
 fn an_invalid_interval_is_refused() {
     for interval in ["1ms", "soon", "-1s"] {
-        Bench::new()
+        Fixture::new()
             .run(["watch", "job", "--interval", interval])
             .assert_refused(64, &["--interval"]);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use fencelock_testkit::{RedisCluster, Witness, eventually};
 
 use crate::support::exclusion::{check_tokens, is_soak, serial};
-use crate::support::{Bench, Finished, LIMIT, finish};
+use crate::support::{Finished, Fixture, LIMIT, finish};
 
 const NAME: &str = "counter";
 
@@ -19,14 +19,14 @@ const ADD: &str = "read n <number; echo $((n+1)) >number; echo $FENCELOCK_FENCIN
 
 /// Runs that contend for one lock until they are stopped.
 struct Contest<'a> {
-    fixture: &'a Bench,
+    fixture: &'a Fixture,
     witness: &'a Witness,
     stop: AtomicBool,
     ended: Mutex<Vec<Finished>>,
 }
 
 impl<'a> Contest<'a> {
-    fn new(fixture: &'a Bench, witness: &'a Witness) -> Self {
+    fn new(fixture: &'a Fixture, witness: &'a Witness) -> Self {
         fs::write(fixture.path("number"), "0\n").unwrap();
         Self { fixture, witness, stop: AtomicBool::new(false), ended: Mutex::default() }
     }
@@ -84,7 +84,7 @@ fn slot_migration_loses_no_updates() {
     let _serial = serial();
     let (moves, processes) = if is_soak() { (20, 8) } else { (3, 4) };
     let cluster = RedisCluster::start();
-    let fixture = Bench::at(&cluster.url());
+    let fixture = Fixture::at(&cluster.url());
     let witness = fixture.witness("witness");
     let contest = Contest::new(&fixture, &witness);
     let slot = cluster.slot(format!("fencelock:{NAME}").as_bytes());
@@ -110,7 +110,7 @@ fn slot_migration_loses_no_updates() {
 fn tokens_increase_across_a_failover() {
     let _serial = serial();
     let cluster = RedisCluster::builder().replicas(1).node_timeout(Duration::from_secs(2)).start();
-    let fixture = Bench::at(&cluster.url());
+    let fixture = Fixture::at(&cluster.url());
     let witness = fixture.witness("witness");
     let contest = Contest::new(&fixture, &witness);
     let slot = cluster.slot(format!("fencelock:{NAME}").as_bytes());

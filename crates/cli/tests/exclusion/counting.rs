@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::exclusion::serial;
-use crate::support::{Bench, finish_within};
+use crate::support::{Fixture, finish_within};
 
 /// A thousand runs take about 15 s on two idle cores.
 const COUNTED_WITHIN: Duration = Duration::from_secs(300);
 
-fn count(fixture: &Bench, processes: usize, runs: usize, flags: &str) {
+fn count(fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
     count_with(&["$FENCELOCK"], fixture, processes, runs, flags);
 }
 
 /// Starts `processes` shells that each add one `runs` times. The shells alternate between `programs`.
-fn count_with(programs: &[&str], fixture: &Bench, processes: usize, runs: usize, flags: &str) {
+fn count_with(programs: &[&str], fixture: &Fixture, processes: usize, runs: usize, flags: &str) {
     let _serial = serial();
     fs::write(fixture.path("number"), "0\n").unwrap();
     let start = Instant::now();
@@ -40,19 +40,19 @@ fn count_with(programs: &[&str], fixture: &Bench, processes: usize, runs: usize,
 
 #[test]
 fn sqlite_loses_no_updates() {
-    count(&Bench::new(), 20, 50, "");
+    count(&Fixture::new(), 20, 50, "");
 }
 
 #[test]
 fn redis_loses_no_updates() {
     let server = RedisServer::start();
-    count(&Bench::on(&server), 20, 50, "");
+    count(&Fixture::on(&server), 20, 50, "");
 }
 
 #[test]
 fn plain_dialect_loses_no_updates() {
     let server = RedisServer::start();
-    count(&Bench::on(&server), 10, 20, "--dialect plain");
+    count(&Fixture::on(&server), 10, 20, "--dialect plain");
 }
 
 #[test]
@@ -60,9 +60,9 @@ fn plain_dialect_loses_no_updates() {
 fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
     let programs = [released.as_str(), "$FENCELOCK"];
-    count_with(&programs, &Bench::new(), 8, 50, "");
+    count_with(&programs, &Fixture::new(), 8, 50, "");
     for dialect in ["native", "plain", "redislock", "redisson", "redisson-rw", "symfony"] {
         let server = RedisServer::start();
-        count_with(&programs, &Bench::on(&server), 8, 20, &format!("--dialect {dialect}"));
+        count_with(&programs, &Fixture::on(&server), 8, 20, &format!("--dialect {dialect}"));
     }
 }

@@ -6,7 +6,7 @@ use fencelock_testkit::process::{Signal, cont, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer, Witness, eventually};
 
 use crate::support::exclusion::{check_tokens, serial};
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 const LEAD: &str =
     "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside; while :; do sleep 0.2; done";
@@ -16,13 +16,13 @@ const SLACK: Duration = Duration::from_secs(8);
 
 /// The electors, and how often each has led.
 struct Electors<'a> {
-    fixture: &'a Bench,
+    fixture: &'a Fixture,
     witness: &'a Witness,
     electors: Vec<(Process, usize)>,
 }
 
 impl<'a> Electors<'a> {
-    fn three(fixture: &'a Bench, witness: &'a Witness) -> Self {
+    fn three(fixture: &'a Fixture, witness: &'a Witness) -> Self {
         let mut electors = Self { fixture, witness, electors: Vec::new() };
         for _ in 0..3 {
             electors.add();
@@ -69,7 +69,7 @@ impl<'a> Electors<'a> {
     }
 }
 
-fn assert_in_order(fixture: &Bench, witness: &Witness, terms: usize) {
+fn assert_in_order(fixture: &Fixture, witness: &Witness, terms: usize) {
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!(verdict.entries, terms);
@@ -78,7 +78,7 @@ fn assert_in_order(fixture: &Bench, witness: &Witness, terms: usize) {
 
 /// Asserts that a killed, frozen or terminated leader has exactly one successor, with a higher
 /// term. The witness stays occupied while any process of a command is alive.
-fn assert_leaders_are_replaced(fixture: &Bench) {
+fn assert_leaders_are_replaced(fixture: &Fixture) {
     let _turn = serial();
     let witness = fixture.witness("job");
     let mut electors = Electors::three(fixture, &witness);
@@ -126,11 +126,11 @@ fn assert_leaders_are_replaced(fixture: &Bench) {
 
 #[test]
 fn leader_is_replaced_on_sqlite() {
-    assert_leaders_are_replaced(&Bench::new());
+    assert_leaders_are_replaced(&Fixture::new());
 }
 
 #[test]
 fn leader_is_replaced_on_redis() {
     let server = RedisServer::start();
-    assert_leaders_are_replaced(&Bench::on(&server));
+    assert_leaders_are_replaced(&Fixture::on(&server));
 }

@@ -3,7 +3,7 @@
 use fencelock_testkit::{Process, Replicated, eventually};
 
 use crate::support::exclusion::{check_tokens, group};
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 /// Records its fencing token and holds the lock briefly.
 const VISIT: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; sleep 0.02";
@@ -11,7 +11,7 @@ const VISIT: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; sleep 0.02";
 #[test]
 fn holder_and_waiters_survive() {
     let service = Replicated::start(1);
-    let fixture = Bench::at(&service.url());
+    let fixture = Fixture::at(&service.url());
     let witness = fixture.witness("job");
     let flags = ["job", "--ttl", "20s", "-v"];
     let hold = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID; \

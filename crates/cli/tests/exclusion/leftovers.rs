@@ -4,7 +4,7 @@ use fencelock_testkit::RedisServer;
 use fencelock_testkit::process::{Signal, group_members, send};
 
 use crate::support::exclusion::group;
-use crate::support::{Bench, LIMIT, finish};
+use crate::support::{Fixture, LIMIT, finish};
 
 /// A command and a child that both ignore TERM.
 const IGNORES_TERM: &str = "trap '' TERM; (while :; do sleep 0.05; done) & echo inside $PPID; \
@@ -13,7 +13,7 @@ const IGNORES_TERM: &str = "trap '' TERM; (while :; do sleep 0.05; done) & echo 
 #[test]
 fn killing_leftovers_is_not_a_loss() {
     let server = RedisServer::start();
-    let fixture = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
     // A renewal occurs during each grace period. It must not make the kill look like a lease
     // expiry.

@@ -7,7 +7,7 @@ use fencelock_testkit::process::group_members;
 use fencelock_testkit::{Persistence, Process, RedisServer, eventually};
 
 use crate::support::exclusion::{check_tokens, group};
-use crate::support::{Bench, Finished, LIMIT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
 
 /// The margin added to every time limit for a busy machine.
 const SLACK: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ fn assert_succeeds(process: &mut Process) -> Finished {
 #[test]
 fn restart_with_aof_keeps_holder_and_waiters() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let fixture = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
     let flags = ["job", "--ttl", "15s", "-v"];
     let mut holder = fixture.run_inside(&witness, &flags, UNTIL_GO);
@@ -66,7 +66,7 @@ fn restart_with_aof_keeps_holder_and_waiters() {
 #[test]
 fn empty_restart_is_detected_at_the_next_renewal() {
     let server = RedisServer::start();
-    let fixture = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     // Use separate witnesses, because the overlap is expected and must be measured.
     let (first, second) = (fixture.witness("first"), fixture.witness("second"));
     let (interval, grace) = (Duration::from_secs(1), Duration::from_millis(400));
@@ -111,7 +111,7 @@ fn empty_restart_is_detected_at_the_next_renewal() {
 #[test]
 fn absent_server_is_named_within_three_seconds() {
     let port = ReservedPort::draw();
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let address = format!("127.0.0.1:{}", port.port());
     let url = format!("redis://{address}");
     assert_unavailable(&fixture, &url, &address);
@@ -121,11 +121,11 @@ fn absent_server_is_named_within_three_seconds() {
 fn frozen_server_is_named_within_three_seconds() {
     let server = RedisServer::start();
     server.stop_signal();
-    assert_unavailable(&Bench::on(&server), &server.url(), &server.addr());
+    assert_unavailable(&Fixture::on(&server), &server.url(), &server.addr());
     server.cont();
 }
 
-fn assert_unavailable(fixture: &Bench, url: &str, address: &str) {
+fn assert_unavailable(fixture: &Fixture, url: &str, address: &str) {
     let start = Instant::now();
     let mut run = Process::spawn(fixture.command(["run", "job", "--store", url, "--", "true"]));
     let ended = finish(&mut run);

@@ -10,7 +10,7 @@ use fencelock_testkit::process::{Signal, group_members};
 use fencelock_testkit::{Process, RedisServer};
 
 use crate::support::exclusion::{group, is_soak, serial};
-use crate::support::{Bench, LIMIT, finish, finish_within, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, finish_within, wait_for_stderr};
 
 /// `sh slots.sh LIMIT PERMITS COMMAND...` runs the command with `PERMITS` of `LIMIT` slots, or
 /// exits with 99 if too few are free. The command's children inherit the slots.
@@ -48,9 +48,9 @@ fi
 "#;
 
 /// Returns a Redis server, and a fixture for each store that supports shared locks.
-fn fixtures() -> (RedisServer, Vec<Bench>) {
+fn fixtures() -> (RedisServer, Vec<Fixture>) {
     let server = RedisServer::start();
-    let fixtures = vec![Bench::new(), Bench::on(&server)];
+    let fixtures = vec![Fixture::new(), Fixture::on(&server)];
     for fixture in &fixtures {
         fs::write(fixture.path("slots.sh"), SLOTS).unwrap();
         fs::write(fixture.path("rw.sh"), READ_OR_WRITE).unwrap();
@@ -59,7 +59,7 @@ fn fixtures() -> (RedisServer, Vec<Bench>) {
 }
 
 /// Starts a shell that repeats `fencelock run FLAGS -- WITNESS...` sequentially, `runs` times.
-fn run_repeatedly(fixture: &Bench, runs: usize, flags: &str, witness: &str) -> Process {
+fn run_repeatedly(fixture: &Fixture, runs: usize, flags: &str, witness: &str) -> Process {
     fixture.shell(&format!(
         "i=0; while [ $i -lt {runs} ]; do \"$FENCELOCK\" run job -q {flags} -- {witness} \
          || exit $?; i=$((i+1)); done"
@@ -76,7 +76,7 @@ fn assert_all_succeed(shells: Vec<Process>) {
 /// Holds permits or a share until its group is killed.
 const STAY: &str = "sh -c 'echo inside $PPID; while :; do sleep 0.5; done'";
 
-fn stay(fixture: &Bench, flags: &str, witness: &str) -> Process {
+fn stay(fixture: &Fixture, flags: &str, witness: &str) -> Process {
     let mut shell =
         fixture.shell(&format!("exec \"$FENCELOCK\" run job {flags} -- {witness} {STAY}"));
     shell.wait_for_stdout(LIMIT, "inside ");

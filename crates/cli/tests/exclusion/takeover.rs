@@ -7,7 +7,7 @@ use fencelock_testkit::process::{Signal, cont, group_members, stop_between_trans
 use fencelock_testkit::{Process, RedisServer, Witness, eventually, witness};
 
 use crate::support::exclusion::{check_tokens, group};
-use crate::support::{Bench, LIMIT, finish, wait_for_stderr};
+use crate::support::{Fixture, LIMIT, finish, wait_for_stderr};
 
 /// The time that a waiter may need to wake, acquire and start its command on a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
@@ -17,7 +17,7 @@ const HOLD: &str = "trap '' TERM; echo $FENCELOCK_FENCING_TOKEN >>tokens; echo i
 const PASS: &str = "echo $FENCELOCK_FENCING_TOKEN >>tokens; echo inside $PPID";
 
 /// Starts a holder that runs until it is killed, and a waiter.
-fn holder_and_waiter(fixture: &Bench, witness: &Witness, ttl: &str) -> (Process, u32, Process) {
+fn holder_and_waiter(fixture: &Fixture, witness: &Witness, ttl: &str) -> (Process, u32, Process) {
     let mut holder = fixture.run_inside(witness, &["job", "--ttl", ttl], HOLD);
     holder.wait_for_stdout(LIMIT, "inside ");
     let group = group(&holder).unwrap();
@@ -34,7 +34,7 @@ fn time_to_enter(waiter: &mut Process, since: Instant) -> Duration {
     took
 }
 
-fn assert_in_order(fixture: &Bench, witness: &Witness, entries: usize) {
+fn assert_in_order(fixture: &Fixture, witness: &Witness, entries: usize) {
     let verdict = witness.check();
     verdict.assert_exclusive();
     assert_eq!(verdict.entries, entries);
@@ -43,7 +43,7 @@ fn assert_in_order(fixture: &Bench, witness: &Witness, entries: usize) {
 
 #[test]
 fn killed_holder_is_replaced_immediately_on_sqlite() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let witness = fixture.witness("job");
     for _ in 0..3 {
         let (mut holder, group, mut waiter) = holder_and_waiter(&fixture, &witness, "10m");
@@ -62,7 +62,7 @@ fn killed_holder_is_replaced_immediately_on_sqlite() {
 #[test]
 fn killed_holder_is_replaced_within_the_ttl_on_redis() {
     let server = RedisServer::start();
-    let fixture = Bench::on(&server);
+    let fixture = Fixture::on(&server);
     let witness = fixture.witness("job");
     let ttl = Duration::from_secs(2);
     for _ in 0..3 {
@@ -78,7 +78,7 @@ fn killed_holder_is_replaced_within_the_ttl_on_redis() {
     assert_in_order(&fixture, &witness, 6);
 }
 
-fn assert_frozen_holder_is_replaced(fixture: &Bench) {
+fn assert_frozen_holder_is_replaced(fixture: &Fixture) {
     let witness = fixture.witness("job");
     let ttl = Duration::from_secs(3);
     let (mut holder, group, mut waiter) = holder_and_waiter(fixture, &witness, "3s");
@@ -96,18 +96,18 @@ fn assert_frozen_holder_is_replaced(fixture: &Bench) {
 
 #[test]
 fn frozen_holder_is_replaced_without_overlap_on_sqlite() {
-    assert_frozen_holder_is_replaced(&Bench::new());
+    assert_frozen_holder_is_replaced(&Fixture::new());
 }
 
 #[test]
 fn frozen_holder_is_replaced_without_overlap_on_redis() {
     let server = RedisServer::start();
-    assert_frozen_holder_is_replaced(&Bench::on(&server));
+    assert_frozen_holder_is_replaced(&Fixture::on(&server));
 }
 
 #[test]
 fn witness_detects_holders_in_separate_stores() {
-    let fixture = Bench::new();
+    let fixture = Fixture::new();
     let witness = fixture.witness("job");
     let mut holder = fixture.run_inside(&witness, &["job"], HOLD);
     holder.wait_for_stdout(LIMIT, "inside ");

@@ -6,11 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use fencelock_testkit::{Process, Witness};
 
-use super::Bench;
+use super::Fixture;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_fencelock");
 
-impl Bench {
+impl Fixture {
     /// Returns the URL of an independent embedded store in the same directory.
     pub(crate) fn other_store(&self, name: &str) -> String {
         format!("sqlite:{}", self.path(name).join("locks.db").display())

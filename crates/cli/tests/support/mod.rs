@@ -21,7 +21,7 @@ use tempfile::TempDir;
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The directories and the environment of one test.
-pub(crate) struct Bench {
+pub(crate) struct Fixture {
     home: TempDir,
     variables: Vec<(String, String)>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Finished {
     pub(crate) stderr: String,
 }
 
-impl Bench {
+impl Fixture {
     /// Creates a fixture that uses the embedded store.
     pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
@@ -152,17 +152,17 @@ impl Bench {
         holder
     }
 
-    /// Lets the holders started by [`Bench::hold`] exit.
+    /// Lets the holders started by [`Fixture::hold`] exit.
     pub(crate) fn release_holders(&self) {
         self.write("go", "");
     }
 }
 
 /// Returns a Redis server, and a fixture for each of the embedded store and that server.
-pub(crate) fn each_store() -> (RedisServer, Vec<Bench>) {
+pub(crate) fn each_store() -> (RedisServer, Vec<Fixture>) {
     let server = RedisServer::start();
-    let benches = vec![Bench::new(), Bench::on(&server)];
-    (server, benches)
+    let fixtures = vec![Fixture::new(), Fixture::on(&server)];
+    (server, fixtures)
 }
 
 /// Waits for `process` to exit.

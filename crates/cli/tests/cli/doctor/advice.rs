@@ -39,9 +39,9 @@ fn a_server_without_config_gets_no_config_command() {
 #[test]
 fn a_denied_select_gets_a_permission_instead_of_a_password() {
     let server = durable().acl_user("app", "on >s3cret ~* &* +@all -select").start();
-    let bench = at(&server.url_as("app", "s3cret").replace("/0", "/2"));
-    apply(&assert_finds(&bench, "fail", "connection", "select"));
-    assert_sound(&bench);
+    let fixture = at(&server.url_as("app", "s3cret").replace("/0", "/2"));
+    apply(&assert_finds(&fixture, "fail", "connection", "select"));
+    assert_sound(&fixture);
 }
 
 #[test]
@@ -52,28 +52,28 @@ fn tls_cluster_fix_uses_host_name_and_certificates() {
     let server = server.config("cluster-announce-ip", "127.0.0.1").start();
     redis(&server, "CLUSTER ADDSLOTSRANGE 0 16383");
     let client = authority.issue();
-    let bench = at(&format!(
+    let fixture = at(&format!(
         "{}?ca={}&cert={}&key={}",
         server.tls_url().replace("rediss", "rediss+cluster"),
         authority.file().display(),
         client.certificate.display(),
         client.key.display()
     ));
-    assert_sound(&bench);
+    assert_sound(&fixture);
     redis(&server, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
-    apply(&assert_finds(&bench, "fail", "eviction", "allkeys-lru"));
-    assert_sound(&bench);
+    apply(&assert_finds(&fixture, "fail", "eviction", "allkeys-lru"));
+    assert_sound(&fixture);
 }
 
 #[test]
 fn settings_and_role_are_found_without_info() {
     let server = RedisServer::start();
     redis(&server, "ACL SETUSER default -info");
-    let bench = at(&server.url());
-    assert_finds(&bench, "warn", "persistence", "AOF is off");
+    let fixture = at(&server.url());
+    assert_finds(&fixture, "warn", "persistence", "AOF is off");
     let primary = RedisServer::start();
     redis(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    assert_finds(&bench, "fail", "role", "a replica");
+    assert_finds(&fixture, "fail", "role", "a replica");
 }
 
 #[test]
@@ -81,20 +81,20 @@ fn acl_fixes_lead_to_a_working_user_in_every_dialect() {
     let server = durable().start();
     for dialect in fencelock::dialects() {
         for key_prefix in [None, Some("keys"), Some("{keys}")] {
-            let mut bench = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", dialect);
+            let mut fixture = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", dialect);
             match (key_prefix, dialect) {
                 (None, "spring" | "laravel") => continue,
                 (None, _) => {}
                 (Some(prefix), _) if dialect.starts_with("redisson") || prefix == "keys" => {
-                    bench = bench.set("FENCELOCK_KEY_PREFIX", prefix);
+                    fixture = fixture.set("FENCELOCK_KEY_PREFIX", prefix);
                 }
                 _ => continue,
             }
             redis(&server, "ACL SETUSER app reset on >s3cret +info +eval +evalsha");
-            let checks = bench.run(["doctor", "app:", "--json"]).objects();
+            let checks = fixture.run(["doctor", "app:", "--json"]).objects();
             let check = checks.iter().find(|it| it["check"] == "permissions");
             apply(check.expect(dialect)["fix"].as_str().unwrap());
-            let ended = bench.run(["doctor", "app:"]);
+            let ended = fixture.run(["doctor", "app:"]);
             assert_eq!(ended.code, 0, "{ended:?}");
             redis(&server, "FLUSHALL");
         }
@@ -104,32 +104,32 @@ fn acl_fixes_lead_to_a_working_user_in_every_dialect() {
 #[test]
 fn a_denied_auxiliary_key_gets_only_its_own_pattern() {
     let server = durable().acl_user("app", "on >s3cret ~lock:* &* +@all").start();
-    let bench = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", "python-redis-lock");
-    let fix = assert_finds(&bench, "fail", "permissions", "lock-signal:fencelock-doctor");
+    let fixture = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", "python-redis-lock");
+    let fix = assert_finds(&fixture, "fail", "permissions", "lock-signal:fencelock-doctor");
     assert!(fix.contains("SETUSER app '~lock-signal:*' &&"), "{fix}");
-    assert!(assert_finds(&bench, "fail", "lock", "denies").contains("above"));
+    assert!(assert_finds(&fixture, "fail", "lock", "denies").contains("above"));
     apply(&fix);
-    assert_sound(&bench);
+    assert_sound(&fixture);
 }
 
 #[test]
 fn a_lone_failure_does_not_refer_to_other_checks() {
     let server = durable().start();
     redis(&server, "SET fencelock-doctor:fence text");
-    let bench = at(&server.url()).set("FENCELOCK_DIALECT", "redislock-fenced");
-    assert!(!assert_finds(&bench, "fail", "lock", "acquire failed").contains("above"));
+    let fixture = at(&server.url()).set("FENCELOCK_DIALECT", "redislock-fenced");
+    assert!(!assert_finds(&fixture, "fail", "lock", "acquire failed").contains("above"));
 }
 
 #[test]
 fn a_stray_character_in_the_key_prefix_fails_a_strict_check() {
     let server = durable().start();
-    let bench = |prefix: &str| at(&server.url()).set("FENCELOCK_KEY_PREFIX", prefix);
+    let fixture = |prefix: &str| at(&server.url()).set("FENCELOCK_KEY_PREFIX", prefix);
     for prefix in ["app: ", "app: # ours"] {
-        assert!(assert_finds(&bench(prefix), "warn", "keys", "stray").contains(prefix));
-        let ended = bench(prefix).run(["doctor", "--strict"]);
+        assert!(assert_finds(&fixture(prefix), "warn", "keys", "stray").contains(prefix));
+        let ended = fixture(prefix).run(["doctor", "--strict"]);
         assert!(ended.code == 1 && ended.stderr.contains("stray"), "{ended:?}");
     }
-    assert_sound(&bench("app#1:"));
-    let ended = bench("app:\r").run(["doctor"]);
+    assert_sound(&fixture("app#1:"));
+    let ended = fixture("app:\r").run(["doctor"]);
     assert!(ended.code != 0 && ended.stderr.contains("carriage return"), "{ended:?}");
 }

@@ -120,8 +120,8 @@ fn a_denied_database_gets_advice_about_databases() {
         _ => Reply::Usual,
     });
     for (database, name) in [(0, "scripts"), (2, "connection")] {
-        let bench = at(&format!("redis://{}/{database}", server.addr()));
-        let fix = assert_finds(&bench, "fail", name, "database");
+        let fixture = at(&format!("redis://{}/{database}", server.addr()));
+        let fix = assert_finds(&fixture, "fail", name, "database");
         assert!(fix.contains(&format!("add {database} to the user's db= list")), "{fix}");
     }
 }
@@ -138,6 +138,6 @@ fn unknown_endpoint_falls_back_to_the_ip_address() {
         b"CLUSTER" => Reply::Array(vec![range.clone()]),
         _ => Reply::Usual,
     });
-    let bench = at(&format!("redis+cluster://{}", seed.addr()));
-    assert_finds(&bench, "fail", "eviction", &format!("127.0.0.2:{}", node.port()));
+    let fixture = at(&format!("redis+cluster://{}", seed.addr()));
+    assert_finds(&fixture, "fail", "eviction", &format!("127.0.0.2:{}", node.port()));
 }

@@ -15,7 +15,7 @@ fn service(replicas: usize) -> Replicated {
 #[test]
 fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
     let service = service(1);
-    let bench = at(&format!("{}?replicas=1", service.url()));
+    let fixture = at(&format!("{}?replicas=1", service.url()));
     let [primary, replica] = service.servers() else { panic!("two servers") };
     for (server, fault, name, detail) in [
         (replica, "CONFIG SET replica-priority 0", "failover", "replica-priority 0"),
@@ -25,11 +25,11 @@ fn settings_that_undermine_a_sentinel_failover_are_found_and_fixed() {
         (replica, "ACL SETUSER default -hdel", "permissions", "hdel"),
     ] {
         redis(server, fault);
-        apply(&assert_finds(&bench, "warn", name, detail));
-        assert_sound(&bench);
+        apply(&assert_finds(&fixture, "warn", name, detail));
+        assert_sound(&fixture);
     }
     replica.kill();
-    assert_finds(&bench, "warn", "failover", "no healthy replica");
+    assert_finds(&fixture, "warn", "failover", "no healthy replica");
 }
 
 #[test]
@@ -38,12 +38,12 @@ fn a_primary_without_masterauth_is_found_and_fixed() {
     let [primary, replica] = service.servers() else { panic!("two servers") };
     redis(primary, "ACL SETUSER copier on >s3cret +@all");
     redis(replica, "CONFIG SET masteruser copier masterauth s3cret");
-    let bench = at(&format!("{}?replicas=1", service.url()));
+    let fixture = at(&format!("{}?replicas=1", service.url()));
     let detail = format!("{}: without masterauth", primary.addr());
-    let fix = assert_finds(&bench, "warn", "failover", &detail);
+    let fix = assert_finds(&fixture, "warn", "failover", &detail);
     assert!(fix.contains("masteruser copier"), "{fix}");
     apply(&format!("REPLICATION_PASSWORD=s3cret\n{fix}"));
-    assert_sound(&bench);
+    assert_sound(&fixture);
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn user_missing_on_a_replica_is_reported() {
     let service = service(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     redis(primary, "ACL SETUSER app on >s3cret ~* &* +@all");
-    let bench = at(&service.url().replace("://", "://app:s3cret@"));
-    let fix = assert_finds(&bench, "warn", "connection", &format!("replica {}", replica.addr()));
+    let fixture = at(&service.url().replace("://", "://app:s3cret@"));
+    let fix = assert_finds(&fixture, "warn", "connection", &format!("replica {}", replica.addr()));
     assert!(fix.contains("create this user on that replica"), "{fix}");
 }
 
@@ -60,9 +60,9 @@ fn user_missing_on_a_replica_is_reported() {
 fn unpromotable_replica_warns_unless_all_must_acknowledge() {
     let service = service(2);
     redis(service.replicas()[0], "CONFIG SET replica-priority 0");
-    let bench = |replicas| at(&format!("{}?replicas={replicas}", service.url()));
-    assert!(assert_finds(&bench(1), "warn", "failover", "unequal").contains("replicas=2"));
-    assert_sound(&bench(2));
+    let fixture = |replicas| at(&format!("{}?replicas={replicas}", service.url()));
+    assert!(assert_finds(&fixture(1), "warn", "failover", "unequal").contains("replicas=2"));
+    assert_sound(&fixture(2));
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn a_sentinel_in_tilt_is_found_even_if_the_url_omits_it() {
 #[test]
 fn a_shard_that_cannot_fail_over_is_found_and_fixed() {
     let cluster = RedisCluster::builder().replicas(1).config("appendonly", "yes").start();
-    let bench = at(&cluster.url());
+    let fixture = at(&cluster.url());
     let is_replica = |it: &&RedisServer| format!("{:?}", it.cli(&["ROLE"])).contains("slave");
     let replica = cluster.servers().iter().find(is_replica).unwrap();
     redis(replica, "CONFIG SET cluster-replica-no-failover yes");
-    apply(&assert_finds(&bench, "warn", "failover", &replica.addr()));
-    assert_sound(&bench);
+    apply(&assert_finds(&fixture, "warn", "failover", &replica.addr()));
+    assert_sound(&fixture);
 }

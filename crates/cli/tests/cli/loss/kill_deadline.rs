@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::process::{cont, stop_between_transactions};
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Bench, LIMIT, finish, last_seen_alive};
+use crate::support::{Fixture, LIMIT, finish, last_seen_alive};
 
 /// Leaves 400 ms between KILL and the end of validity, which is enough on a busy machine.
 const LEASE: Duration = Duration::from_secs(20);
@@ -37,8 +37,8 @@ fn command_is_dead_before_the_lease_ends() {
 
 fn silent_store() {
     let server = RedisServer::start();
-    let bench = Bench::on(&server);
-    let (mut run, group) = start(&bench, &["--ttl", &lease()], IGNORES_TERM);
+    let fixture = Fixture::on(&server);
+    let (mut run, group) = start(&fixture, &["--ttl", &lease()], IGNORES_TERM);
     server.stop_signal();
     assert_dies_within_the_lease(group);
     server.cont();
@@ -47,19 +47,19 @@ fn silent_store() {
 }
 
 fn frozen_wrapper(script: &str) {
-    let bench = Bench::new();
-    let (mut run, group) = start(&bench, &["--ttl", &lease()], script);
+    let fixture = Fixture::new();
+    let (mut run, group) = start(&fixture, &["--ttl", &lease()], script);
     stop_between_transactions(run.pid());
     assert_dies_within_the_lease(group);
-    assert_eq!(bench.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
+    assert_eq!(fixture.run(["run", "job", "--wait", "10s", "--", "true"]).code, 0);
     cont(run.pid());
     assert_eq!(finish(&mut run).code, 79);
 }
 
 fn max_hold(on_lost: &str) {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let flags = ["--max-hold", &lease(), "--on-lost", on_lost];
-    let (mut run, group) = start(&bench, &flags, IGNORES_TERM);
+    let (mut run, group) = start(&fixture, &flags, IGNORES_TERM);
     assert_dies_within_the_lease(group);
     assert_eq!(finish(&mut run).code, 79);
 }
@@ -69,8 +69,8 @@ fn lease() -> String {
 }
 
 /// Starts `script`, and returns the process group that it prints.
-fn start(bench: &Bench, flags: &[&str], script: &str) -> (Process, u32) {
-    let mut run = bench.start([&["run", "job"], flags, &["--", "sh", "-c", script]].concat());
+fn start(fixture: &Fixture, flags: &[&str], script: &str) -> (Process, u32) {
+    let mut run = fixture.start([&["run", "job"], flags, &["--", "sh", "-c", script]].concat());
     run.wait_for_stdout(LIMIT, "\n");
     let group = run.stdout().trim().parse().unwrap();
     (run, group)

@@ -2,43 +2,44 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Bench, finish};
+use crate::support::{Fixture, finish};
 
-fn redislock(server: &RedisServer) -> Bench {
-    Bench::on(server).set("FENCELOCK_DIALECT", "redislock")
+fn redislock(server: &RedisServer) -> Fixture {
+    Fixture::on(server).set("FENCELOCK_DIALECT", "redislock")
 }
 
 #[test]
 fn retake_invalidates_the_previous_token() {
     let server = RedisServer::start();
-    for bench in [Bench::new(), Bench::on(&server), redislock(&server)] {
-        let first = bench.acquire(&["a", "b", "--chosen-token", "w", "--ttl", "1h"]);
-        assert_eq!(bench.run(["acquire", "a", "b", "-n", "--chosen-token", "x"]).code, 75);
+    for fixture in [Fixture::new(), Fixture::on(&server), redislock(&server)] {
+        let first = fixture.acquire(&["a", "b", "--chosen-token", "w", "--ttl", "1h"]);
+        assert_eq!(fixture.run(["acquire", "a", "b", "-n", "--chosen-token", "x"]).code, 75);
         let second =
-            bench.acquire(&["a", "b", "-n", "--chosen-token=w", "--raw-meta=2", "--ttl=1h"]);
-        assert_eq!(bench.run(["renew", "a", "b", "--token", &first]).code, 79);
-        assert_eq!(bench.run(["release", "a", "b", "--token", &first]).code, 79);
-        assert_eq!(bench.run(["release", "c", "--token", &second]).code, 79);
+            fixture.acquire(&["a", "b", "-n", "--chosen-token=w", "--raw-meta=2", "--ttl=1h"]);
+        assert_eq!(fixture.run(["renew", "a", "b", "--token", &first]).code, 79);
+        assert_eq!(fixture.run(["release", "a", "b", "--token", &first]).code, 79);
+        assert_eq!(fixture.run(["release", "c", "--token", &second]).code, 79);
         assert_eq!(
-            bench.run(["renew", "a", "b", "--token", &second, "--exact", "--ttl=2m"]).code,
+            fixture.run(["renew", "a", "b", "--token", &second, "--exact", "--ttl=2m"]).code,
             0
         );
         assert!(
-            bench.run(["show", "b", "--json"]).objects()[0]["ttl_ms"].as_u64().unwrap() <= 120_000
+            fixture.run(["show", "b", "--json"]).objects()[0]["ttl_ms"].as_u64().unwrap()
+                <= 120_000
         );
-        assert_eq!(bench.run(["release", "a", "b", "--token", &second]).code, 0);
-        assert_eq!(bench.run(["show", "a"]).code, 1);
+        assert_eq!(fixture.run(["release", "a", "b", "--token", &second]).code, 0);
+        assert_eq!(fixture.run(["show", "a"]).code, 1);
     }
 }
 
 #[test]
 fn running_predecessor_exits_without_releasing() {
     let server = RedisServer::start();
-    let bench = redislock(&server);
-    let mut predecessor = bench.hold(&["k", "--chosen-token", "w", "--ttl", "6s"]);
-    let token = bench.acquire(&["k", "-n", "--chosen-token", "w", "--ttl", "1h"]);
+    let fixture = redislock(&server);
+    let mut predecessor = fixture.hold(&["k", "--chosen-token", "w", "--ttl", "6s"]);
+    let token = fixture.acquire(&["k", "-n", "--chosen-token", "w", "--ttl", "1h"]);
     assert_eq!(finish(&mut predecessor).code, 79);
-    assert_eq!(bench.run(["release", "k", "--token", &token]).code, 0);
+    assert_eq!(fixture.run(["release", "k", "--token", &token]).code, 0);
 }
 
 #[test]
@@ -54,16 +55,16 @@ fn a_command_can_renew_but_not_shorten_the_lock_of_its_run() {
 
 #[test]
 fn a_chosen_token_comes_only_from_a_valid_flag() {
-    let bench = Bench::new();
-    bench.acquire(&["k", "--chosen-token", "w", "--ttl", "1h"]);
+    let fixture = Fixture::new();
+    fixture.acquire(&["k", "--chosen-token", "w", "--ttl", "1h"]);
     assert_eq!(
-        bench.run_with(&[("FENCELOCK_CHOSEN_TOKEN", "w")], &["acquire", "k", "-n"]).code,
+        fixture.run_with(&[("FENCELOCK_CHOSEN_TOKEN", "w")], &["acquire", "k", "-n"]).code,
         75
     );
-    bench.write("token.toml", "chosen_token = \"w\"\n");
-    assert_eq!(bench.run(["acquire", "k", "-n", "--config", "token.toml"]).code, 78);
+    fixture.write("token.toml", "chosen_token = \"w\"\n");
+    assert_eq!(fixture.run(["acquire", "k", "-n", "--config", "token.toml"]).code, 78);
     for token in ["", &"x".repeat(1025)] {
-        bench
+        fixture
             .run(["run", "k", "--chosen-token", token, "--", "true"])
             .assert_refused(64, &["1024"]);
     }
@@ -75,7 +76,7 @@ fn a_string_without_a_ttl_is_not_taken_over() {
     server.cli(&["SET", "user", "web session"]);
     for dialect in ["--dialect=redislock", "--dialect=redislock-fenced"] {
         let ended =
-            Bench::on(&server).run(["acquire", "user", "-n", "--chosen-token=web", dialect]);
+            Fixture::on(&server).run(["acquire", "user", "-n", "--chosen-token=web", dialect]);
         assert_eq!(ended.code, 75, "{ended:?}");
     }
     assert!(format!("{:?}", server.cli(&["GET", "user"])).contains("web session"));
@@ -83,6 +84,6 @@ fn a_string_without_a_ttl_is_not_taken_over() {
 
 #[test]
 fn a_chosen_token_with_a_minimum_hold_warns() {
-    let ended = Bench::new().run(["run", "k", "--min-hold=1m", "--chosen-token=w", "--", "true"]);
+    let ended = Fixture::new().run(["run", "k", "--min-hold=1m", "--chosen-token=w", "--", "true"]);
     ended.assert_one_line(&["warning", "--min-hold", "--chosen-token"]);
 }
