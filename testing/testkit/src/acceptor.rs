@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use rustix::net::{Shutdown, shutdown};
 
-/// Accepts until dropped; then new connections are refused, and those that are open stay.
+/// Accepts connections until it is dropped. Open connections are not affected by the drop.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     listener: TcpListener,

@@ -1,6 +1,6 @@
-//! Certificates of a test's own: an authority, and what it signs, made when they are needed.
+//! Generates a certificate authority and certificates for one test.
 //!
-//! Nothing is kept in the repository, so nothing runs out one day and no key is known to anybody.
+//! None are stored in the repository, so none can expire or leak.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,14 +12,14 @@ use rcgen::{
 };
 use tempfile::TempDir;
 
-/// An authority, and a directory with the files of what it has signed.
+/// A certificate authority, and a directory with the certificates that it has issued.
 #[derive(Debug)]
 pub struct Authority {
     directory: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-/// The files of one certificate and its key, in PEM form; they go with their authority.
+/// The PEM files of a certificate and its key. They are deleted with their authority.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     /// The certificate.
@@ -29,11 +29,11 @@ pub struct Certificate {
 }
 
 impl Authority {
-    /// A fresh one, that nobody trusts yet.
+    /// Creates a self-signed authority.
     ///
     /// # Panics
     ///
-    /// When its files can't be written.
+    /// Panics if its files can't be written.
     #[must_use]
     pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory for certificates");
@@ -43,23 +43,23 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("a valid authority");
-        fs::write(directory.path().join("ca.pem"), issuer.pem()).expect("a file for it");
+        fs::write(directory.path().join("ca.pem"), issuer.pem()).expect("the CA file is writable");
         Self { directory, issuer }
     }
 
-    /// The file to trust.
+    /// Returns the path of the CA certificate.
     #[must_use]
     pub fn file(&self) -> PathBuf {
         self.directory.path().join("ca.pem")
     }
 
-    /// A certificate for `localhost` and `127.0.0.1`.
+    /// Issues a certificate for `localhost` and `127.0.0.1`.
     #[must_use]
     pub fn issue(&self) -> Certificate {
         self.issue_with("local", |_| {})
     }
 
-    /// A certificate for `localhost` and `127.0.0.1` that ran out years ago.
+    /// Issues an expired certificate for `localhost` and `127.0.0.1`.
     #[must_use]
     pub fn issue_expired(&self) -> Certificate {
         self.issue_with("expired", |params| {
@@ -68,7 +68,7 @@ impl Authority {
         })
     }
 
-    /// A certificate for some other host.
+    /// Issues a certificate for an unrelated host.
     #[must_use]
     pub fn issue_for_another_host(&self) -> Certificate {
         self.issue_for("redis.example.com")
@@ -85,7 +85,7 @@ impl Authority {
 
     fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Certificate {
         let mut params = CertificateParams::default();
-        // Named like its authority it would pass for one that signed itself.
+        // With the same name as its authority, the certificate would look self-signed.
         params.distinguished_name.push(DnType::CommonName, name);
         let localhost = "localhost".try_into().expect("a host name");
         params.subject_alt_names =

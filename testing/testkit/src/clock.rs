@@ -1,9 +1,8 @@
-//! A server's wall clock that a test moves while the server runs.
+//! Lets a test move the wall clock of a running server.
 //!
-//! A small C library (`clock.c`) is compiled with `cc` at first use, kept in the user's cache
-//! directory, and preloaded into the server. Only wall clocks move: the server's monotonic clock,
-//! and with it the pace of its background work, stays real. (libfaketime was tried first: it
-//! hangs redis-server 7.0.)
+//! A small C library (`clock.c`) is compiled with `cc` on first use, cached in the user's cache
+//! directory, and preloaded into the server. The monotonic clock, which paces background work, is
+//! not affected. libfaketime cannot be used, because it hangs redis-server 7.0.
 
 use std::fs::{File, OpenOptions};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,26 +18,26 @@ const SHIM_SOURCE: &str = concat!(include_str!("clock.c"), include_str!("preload
 
 /// The offset of one server's wall clock from that of the machine.
 ///
-/// It survives a restart of the server: the clock belongs to the "machine" it runs on.
+/// The offset survives a restart of the server.
 #[derive(Debug)]
 pub struct ServerClock {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
-    /// Nanoseconds; the lock makes a read-and-add one step.
+    /// The offset in nanoseconds.
     offset: Mutex<i64>,
-    /// A server that looks at its clock only now and then: it is waited for until it has.
-    looks_seldom: OnceLock<String>,
+    /// The URL of a server that caches the time. Each step waits until the server has observed it.
+    caches_time: OnceLock<String>,
 }
 
 impl ServerClock {
-    /// How often a server looks at its clock that does so in its cron only.
-    pub(crate) const LOOKS_EVERY: Duration = Duration::from_millis(10);
+    /// The cron interval of a server that caches the time.
+    pub(crate) const CRON_INTERVAL: Duration = Duration::from_millis(10);
 
     /// Creates a clock whose offset is kept in `directory`.
     ///
     /// # Panics
     ///
-    /// When its file cannot be written.
+    /// Panics if its file cannot be written.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         let path = directory.join("clock-offset");
@@ -48,7 +47,7 @@ impl ServerClock {
             .write(true)
             .open(&path)
             .unwrap_or_else(|e| panic!("cannot create {}: {e}", path.display()));
-        let clock = Self { path, file, offset: Mutex::new(0), looks_seldom: OnceLock::new() };
+        let clock = Self { path, file, offset: Mutex::new(0), caches_time: OnceLock::new() };
         clock.write(0);
         clock
     }
@@ -57,22 +56,22 @@ impl ServerClock {
     ///
     /// # Panics
     ///
-    /// When the shim cannot be compiled: it needs `cc`.
+    /// Panics if the shim cannot be compiled: it needs `cc`.
     pub fn apply_to(&self, command: &mut Command) {
         command.env("LD_PRELOAD", shim()).env("FENCELOCK_CLOCK_FILE", &self.path);
     }
 
-    /// Says that the server at this URL counts on from its last look by its monotonic clock (Valkey 9
-    /// looks in its cron only), so that each step waits until it has looked.
-    pub(crate) fn looks_seldom(&self, url: String) {
-        self.looks_seldom.set(url).expect("said once");
+    /// Makes each step wait for the server at `url`. Valkey 9 reads the wall clock only in its
+    /// cron, and extrapolates with the monotonic clock in between.
+    pub(crate) fn caches_time(&self, url: String) {
+        self.caches_time.set(url).expect("the URL is set only once");
     }
 
-    /// Steps the clock forward; keys whose time to live is passed are gone for the next command.
+    /// Steps the clock forward. Keys whose TTL has passed are expired for the next command.
     ///
     /// # Panics
     ///
-    /// When the offset would pass 292 years.
+    /// Panics if the offset would pass 292 years.
     pub fn advance(&self, by: Duration) {
         self.step(i64::try_from(by.as_nanos()).expect("a step below 292 years"));
     }
@@ -81,7 +80,7 @@ impl ServerClock {
     ///
     /// # Panics
     ///
-    /// When the offset would pass 292 years.
+    /// Panics if the offset would pass 292 years.
     pub fn step_back(&self, by: Duration) {
         self.step(-i64::try_from(by.as_nanos()).expect("a step below 292 years"));
     }
@@ -90,18 +89,19 @@ impl ServerClock {
         let mut offset = self.offset.lock().expect("no panic under this lock");
         *offset = offset.checked_add(nanos).expect("an offset below 292 years");
         self.write(*offset);
-        if let Some(url) = self.looks_seldom.get() {
-            if nanos.abs() < SHORTEST_SEEN {
-                // No answer tells such a step; a few periods of its cron are enough.
-                std::thread::sleep(3 * Self::LOOKS_EVERY);
+        if let Some(url) = self.caches_time.get() {
+            if nanos.abs() < MIN_OBSERVABLE_STEP {
+                // The step is too small to observe, so wait for a few cron intervals.
+                std::thread::sleep(3 * Self::CRON_INTERVAL);
                 return;
             }
             let sees_it = || seen(url, *offset, nanos).unwrap_or(true);
-            eventually(LOOKS_WITHIN, "the server looks at its clock", sees_it);
+            eventually(STEP_TIMEOUT, "the server observes the clock step", sees_it);
         }
     }
 
-    /// Eight aligned bytes within one page: the server, which maps it, sees old or new, no mix.
+    /// Writes eight aligned bytes within one page, so the server's mapping never shows a torn
+    /// value.
     fn write(&self, offset: i64) {
         self.file
             .write_all_at(&offset.to_ne_bytes(), 0)
@@ -109,21 +109,22 @@ impl ServerClock {
     }
 }
 
-/// The shortest step in nanoseconds that an answer over loopback tells.
-const SHORTEST_SEEN: i64 = 5_000_000;
+/// The smallest step, in nanoseconds, that a request over loopback can observe.
+const MIN_OBSERVABLE_STEP: i64 = 5_000_000;
 /// Far more than a period of any server's cron.
-const LOOKS_WITHIN: Duration = Duration::from_secs(10);
-/// A server that does not answer so soon is down or frozen: it looks when it runs again.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A server that takes longer to reply is down or frozen, and reads the clock when it resumes.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether a server's time has made a step: not sure of it when the answer took as long as the step.
+/// Returns whether the server's time reflects the step. A slow reply is inconclusive and counts as
+/// `false`.
 fn seen(url: &str, offset: i64, step: i64) -> redis::RedisResult<bool> {
-    let mut connection = redis::Client::open(url)?.get_connection_with_timeout(ANSWERS_WITHIN)?;
-    connection.set_read_timeout(Some(ANSWERS_WITHIN))?;
+    let mut connection = redis::Client::open(url)?.get_connection_with_timeout(REPLY_TIMEOUT)?;
+    connection.set_read_timeout(Some(REPLY_TIMEOUT))?;
     let now = || {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let real = since.expect("after 1970").as_nanos();
-        i128::try_from(real).expect("not that late") + i128::from(offset)
+        i128::try_from(real).expect("the time fits an i128") + i128::from(offset)
     };
     let before = now();
     let (seconds, micros): (i128, i128) = redis::cmd("TIME").query(&mut connection)?;
@@ -134,7 +135,7 @@ fn seen(url: &str, offset: i64, step: i64) -> redis::RedisResult<bool> {
     Ok(is_there && after - before < half)
 }
 
-/// The path of the compiled shim; compiled at most once per process and source text.
+/// Returns the path of the shim, and compiles it if it is not cached.
 fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
@@ -150,11 +151,11 @@ fn shim() -> &'static Path {
     })
 }
 
-/// Compiles under another name and renames, so that parallel processes see all of it or nothing.
+/// Compiles to a temporary path and renames it, so that other processes never see a partial file.
 fn compile(directory: &Path, library: &Path) {
-    let workshop = tempfile::tempdir_in(directory).expect("a directory to compile in");
-    let source = workshop.path().join("clock.c");
-    let built = workshop.path().join("clock.so");
+    let scratch = tempfile::tempdir_in(directory).expect("a directory to compile in");
+    let source = scratch.path().join("clock.c");
+    let built = scratch.path().join("clock.so");
     std::fs::write(&source, SHIM_SOURCE).expect("the shim's source is written");
     let output = Command::new("cc")
         .args(["-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])

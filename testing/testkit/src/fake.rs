@@ -1,9 +1,8 @@
-//! A scripted stand-in for a server: answers what a test tells it to.
+//! A scripted stand-in for a Redis server.
 //!
-//! Only for replies that no installable server gives on demand: `NOSCRIPT` for ever, `LOADING`
-//! for exactly three requests, a reply of the wrong type. It knows nothing of keys, expiry or
-//! scripts. Whatever a real server can be brought to say must be tested on a [`RedisServer`],
-//! else the test proves only what its author believes.
+//! Use it only for replies that no installable server produces on demand, such as a permanent
+//! `NOSCRIPT`, exactly three `LOADING` errors, or a reply of the wrong type. It does not implement
+//! keys, expiry or scripts. Test everything else on a [`RedisServer`].
 //!
 //! [`RedisServer`]: crate::RedisServer
 
@@ -15,7 +14,7 @@ use crate::acceptor::Acceptor;
 use crate::port::ReservedPort;
 use crate::resp::{self, Splitter};
 
-/// An answer; written in the form of the protocol (RESP2 or RESP3) that the client has chosen.
+/// A reply, encoded in the protocol that the client selected (RESP2 or RESP3).
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Reply {
@@ -27,7 +26,7 @@ pub enum Reply {
     Bulk(Vec<u8>),
     /// A number.
     Int(i64),
-    /// Nothing there.
+    /// A null.
     Null,
     /// A boolean; 1 or 0 in RESP2.
     Bool(bool),
@@ -39,16 +38,15 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// An out-of-band message; a list in RESP2.
     Push(Vec<Reply>),
-    /// Bytes as they are, well formed or not.
+    /// Raw bytes, which may be malformed.
     Raw(Vec<u8>),
-    /// Several of them, one after the other: a push before a reply.
+    /// Several frames in order, such as a push followed by a reply.
     Sequence(Vec<Reply>),
-    /// No answer.
+    /// Sends no reply.
     Silence,
-    /// The connection is closed without an answer.
+    /// Closes the connection without replying.
     Close,
-    /// What a server without data answers: to HELLO, AUTH, SELECT, CLIENT, PING; an error to all
-    /// others.
+    /// The default reply: success for HELLO, AUTH, SELECT, CLIENT and PING, and otherwise an error.
     Usual,
 }
 
@@ -58,7 +56,7 @@ impl Reply {
         Self::Error(text.into())
     }
 
-    /// A status.
+    /// Returns a status.
     pub fn simple(text: impl Into<String>) -> Self {
         Self::Simple(text.into())
     }
@@ -69,7 +67,7 @@ impl Reply {
         Self::simple("OK")
     }
 
-    /// A string.
+    /// Returns a string.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().to_vec())
     }
@@ -109,7 +107,7 @@ impl Reply {
             }
             Self::Raw(bytes) => out.extend_from_slice(bytes),
             Self::Sequence(replies) => replies.iter().for_each(|reply| reply.encode(version, out)),
-            // Dealt with before anything is written.
+            // These have no encoding, and are handled by the caller.
             Self::Silence | Self::Close | Self::Usual => {}
         }
     }
@@ -149,12 +147,12 @@ impl std::fmt::Debug for Shared {
 }
 
 impl FakeServer {
-    /// Answers by `script`, which is given the command and its arguments; HELLO, AUTH, SELECT and
-    /// CLIENT are answered as usual without asking it.
+    /// Starts a server that passes each command and its arguments to `script`. HELLO, AUTH, SELECT
+    /// and CLIENT get the default reply instead.
     ///
     /// # Panics
     ///
-    /// When no port can be had.
+    /// Panics if no port is available.
     pub fn start(script: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static) -> Self {
         Self::start_unassisted(move |args| match name(args).as_str() {
             "HELLO" | "AUTH" | "SELECT" | "CLIENT" => Reply::Usual,
@@ -162,11 +160,11 @@ impl FakeServer {
         })
     }
 
-    /// Answers everything by `script`, the set-up of connections too; see [`Reply::Usual`].
+    /// Starts a server that also passes handshake commands to `script`. See [`Reply::Usual`].
     ///
     /// # Panics
     ///
-    /// When no port can be had.
+    /// Panics if no port is available.
     pub fn start_unassisted(script: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static) -> Self {
         let port = ReservedPort::draw();
         let shared = Arc::new(Shared { script: Box::new(script), state: Mutex::default() });
@@ -181,23 +179,23 @@ impl FakeServer {
         Self { port, shared, _acceptor: acceptor }
     }
 
-    /// The URL.
+    /// Returns the URL.
     #[must_use]
     pub fn url(&self) -> String {
         format!("redis://{}/0", self.addr())
     }
 
-    /// `127.0.0.1:port`.
+    /// Returns `127.0.0.1:port`.
     #[must_use]
     pub fn addr(&self) -> String {
         format!("127.0.0.1:{}", self.port.port())
     }
 
-    /// The requests since the last call, the set-up of connections among them.
+    /// Returns the requests received since the last call, including handshakes.
     ///
     /// # Panics
     ///
-    /// When a connection's thread has panicked.
+    /// Panics if a connection's thread has panicked.
     #[must_use]
     pub fn take_requests(&self) -> Vec<Vec<Vec<u8>>> {
         std::mem::take(&mut self.shared.state.lock().expect("not poisoned").requests)

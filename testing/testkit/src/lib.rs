@@ -1,9 +1,9 @@
-//! What the tests of Fencelock are made of: real servers, clocks that move, a network that fails,
-//! processes that die, and a witness that stands outside of every lock store.
+//! Test support for Fencelock: real servers, adjustable clocks, a faulty network, process control,
+//! and a witness that detects overlapping holders independently of the store.
 //!
-//! Everything here panics with a sentence instead of returning errors: a test has nothing better
-//! to do with a broken bench. It depends on no other crate of the workspace, so that no bug of
-//! theirs can hide in it, and it needs Linux (`/proc`, `PDEATHSIG`, `LD_PRELOAD`).
+//! Helpers panic with a message instead of returning errors. The crate depends on no other
+//! workspace crate, so it cannot share their bugs. It requires Linux (`/proc`, `PDEATHSIG` and
+//! `LD_PRELOAD`).
 #![deny(unsafe_code)]
 
 mod acceptor;

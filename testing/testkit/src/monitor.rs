@@ -1,7 +1,7 @@
-//! What a server really executed, in its own words: the MONITOR stream, recorded.
+//! Records the commands that a server executes, using `MONITOR`.
 //!
-//! Uses its own two connections and no client library, so that it adds nothing to the stream but
-//! its markers, which are filtered out again.
+//! It uses two raw connections, so it adds only its own markers to the stream, and filters them
+//! out.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::port::random;
 
-/// How long the stream may take to show a marker; only a dead server comes near.
+/// The timeout for a marker to appear in the stream.
 const FLUSH_WITHIN: Duration = Duration::from_secs(10);
 
 /// One executed command.
@@ -26,7 +26,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// The command in capitals.
+    /// Returns the command name in upper case.
     #[must_use]
     pub fn name(&self) -> String {
         self.args
@@ -35,13 +35,13 @@ impl Seen {
             .unwrap_or_default()
     }
 
-    /// The arguments, the command among them, for reading.
+    /// Returns the command and its arguments as text.
     #[must_use]
     pub fn text(&self) -> Vec<String> {
         self.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect()
     }
 
-    /// Whether a script, not a client, ran it.
+    /// Returns whether a script ran the command.
     #[must_use]
     pub fn is_from_script(&self) -> bool {
         self.client == "lua"
@@ -50,35 +50,35 @@ impl Seen {
 
 /// A running recording.
 ///
-/// New connections are seen too: `RedisServer::connect` and `cli` show as an `AUTH`, so connect
-/// before a recording that counts commands.
+/// `RedisServer::connect` and `cli` appear as an `AUTH`, so a test that counts commands should
+/// connect before it starts recording.
 #[derive(Debug)]
 pub struct Monitor {
-    tape: Arc<Tape>,
+    recording: Arc<Recording>,
     marking: Mutex<Raw>,
 }
 
 #[derive(Debug, Default)]
-struct Tape {
-    state: Mutex<TapeState>,
+struct Recording {
+    state: Mutex<RecordingState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct TapeState {
+struct RecordingState {
     seen: Vec<Seen>,
     ended: bool,
 }
 
 impl Monitor {
-    /// Starts to record; what is executed after this returned is seen.
+    /// Starts recording. Every command executed after this returns is recorded.
     pub(crate) fn start(port: u16, user: &str, password: &str) -> Self {
-        // First the marking connection: its AUTH would be seen.
+        // Open the marker connection first, so that its AUTH is not recorded.
         let marking = Raw::connect(port, user, password);
         let mut stream = Raw::connect(port, user, password);
         stream.call(&["MONITOR"]);
-        let tape = Arc::new(Tape::default());
-        let recorder = Arc::clone(&tape);
+        let recording = Arc::new(Recording::default());
+        let recorder = Arc::clone(&recording);
         std::thread::spawn(move || {
             while let Some(line) = stream.line() {
                 let seen = parse(&line).unwrap_or_else(|| panic!("not a MONITOR line: {line}"));
@@ -92,25 +92,25 @@ impl Monitor {
             recorder.state.lock().expect("not poisoned").ended = true;
             recorder.changed.notify_all();
         });
-        Self { tape, marking: Mutex::new(marking) }
+        Self { recording, marking: Mutex::new(marking) }
     }
 
-    /// Everything executed since the last call.
+    /// Returns the commands executed since the last call.
     ///
-    /// Complete: what was answered before this call is in it, because a marker sent now was seen
-    /// behind it.
+    /// The result includes every command that was answered before this call, because the call sends
+    /// a marker and waits for it.
     ///
     /// # Panics
     ///
-    /// When the server is gone: a recording does not survive a restart.
+    /// Panics if the server has exited. A recording does not survive a restart.
     #[must_use]
     pub fn take(&self) -> Vec<Seen> {
         let marker = format!("fencelock-testkit-marker-{:016x}", random());
         self.marking.lock().expect("not poisoned").call(&["ECHO", &marker]);
         let is_marker = |seen: &Seen| seen.args.get(1).is_some_and(|arg| *arg == marker.as_bytes());
-        let state = self.tape.state.lock().expect("not poisoned");
+        let state = self.recording.state.lock().expect("not poisoned");
         let (mut state, timed_out) = self
-            .tape
+            .recording
             .changed
             .wait_timeout_while(state, FLUSH_WITHIN, |state| {
                 !state.ended && !state.seen.iter().any(is_marker)
@@ -129,7 +129,7 @@ impl Monitor {
     }
 }
 
-/// A connection that can do just enough: one command, one line of reply (or one bulk string).
+/// A minimal connection that sends a command and reads one line or bulk string.
 #[derive(Debug)]
 struct Raw {
     reader: BufReader<TcpStream>,
@@ -180,7 +180,7 @@ fn parse(line: &str) -> Option<Seen> {
     })
 }
 
-/// Undoes the server's quoting: printable bytes as they are, the others as an escape.
+/// Decodes the server's quoted and escaped arguments.
 fn unquote(text: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut args = Vec::new();
     let mut bytes = text.iter().copied();
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quoted_line_is_parsed_back_to_its_bytes() {
+    fn quoted_line_is_decoded() {
         let line = r#"+1700000000.123456 [3 127.0.0.1:4711] "SET" "a \"b\\" "\x00\xff\r\n""#;
         let seen = parse(line).expect("a MONITOR line");
         assert_eq!((seen.database, seen.client.as_str()), (3, "127.0.0.1:4711"));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_line_is_refused() {
+    fn truncated_line_is_rejected() {
         assert_eq!(parse(r#"+1700000000.123456 [0 lua] "get" "k"#), None);
         assert_eq!(parse("+OK"), None);
     }

@@ -1,9 +1,8 @@
-//! TCP ports that stay ours while nobody listens on them.
+//! Reserves TCP ports, even while nothing listens on them.
 //!
-//! A port found by binding `:0` is in the kernel's range for outgoing connections: while a killed
-//! server is down, any client on the machine may be given it, and the restart fails. So a
-//! [`ReservedPort`] is drawn from below that range, and a locked file per port keeps every other
-//! test process of this user away from it until the value is dropped.
+//! Binding `:0` gives an ephemeral port, which the kernel can assign to any client while a killed
+//! server is down. The restart would then fail. A [`ReservedPort`] is below the ephemeral range,
+//! and a lock file keeps this user's other test processes from using it until it is dropped.
 
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -11,11 +10,10 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
-/// Draws before we call the machine full; each draw is independent, so this is never reached by
-/// bad luck while less than 9 ports of 10 are taken.
+/// The number of random ports to try. It is enough while fewer than 90% of the ports are in use.
 const DRAWS_MAX: u32 = 200;
 
-/// The lowest port that is drawn; well-known services live below.
+/// The lowest port to use. Well-known services use lower ones.
 const PORT_MIN: u16 = 10_240;
 
 /// A port on 127.0.0.1 that no other test of this user will pick.
@@ -27,11 +25,11 @@ pub struct ReservedPort {
 }
 
 impl ReservedPort {
-    /// Draws a port on which nothing listens now.
+    /// Reserves a random unused port.
     ///
     /// # Panics
     ///
-    /// When no port can be had.
+    /// Panics if no port is available.
     pub fn draw() -> Self {
         let above = first_ephemeral_port();
         for _ in 0..DRAWS_MAX {
@@ -44,7 +42,7 @@ impl ReservedPort {
         panic!("found no free port between {PORT_MIN} and {above} in {DRAWS_MAX} draws");
     }
 
-    /// Reserves one given port, or nothing when another holds or uses it.
+    /// Reserves `port`, or returns `None` if it is reserved or in use.
     #[must_use]
     pub fn try_exact(port: u16) -> Option<Self> {
         let path = lock_directory().join(port.to_string());
@@ -61,7 +59,7 @@ impl ReservedPort {
         Some(Self { port, lock })
     }
 
-    /// The number.
+    /// Returns the port number.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
@@ -70,12 +68,12 @@ impl ReservedPort {
 
 impl Drop for ReservedPort {
     fn drop(&mut self) {
-        // Explicitly: a child that another thread is just forking may still share the descriptor.
+        // Unlock explicitly, because a child that is being forked may share the descriptor.
         let _ = self.lock.unlock();
     }
 }
 
-/// A number from the operating system's randomness, by way of the hasher's random keys.
+/// Returns a random number derived from the hasher's random keys.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -101,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserved_port_is_refused_to_others_until_it_is_dropped() {
+    fn port_is_reserved_until_dropped() {
         let first = ReservedPort::draw();
         let port = first.port();
         assert!(ReservedPort::try_exact(port).is_none());
@@ -110,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn a_port_somebody_listens_on_is_refused() {
+    fn port_in_use_is_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
         let port = listener.local_addr().expect("address").port();
         assert!(ReservedPort::try_exact(port).is_none());
     }
 
     #[test]
-    fn drawn_ports_lie_below_the_range_of_outgoing_connections() {
+    fn ports_are_below_the_ephemeral_range() {
         let drawn = ReservedPort::draw();
         assert!((PORT_MIN..first_ephemeral_port()).contains(&drawn.port()));
     }

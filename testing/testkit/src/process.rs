@@ -1,8 +1,8 @@
-//! Children with captured output, signals by pid, and the one bounded wait of the whole bench.
+//! Spawns child processes with captured output, sends signals, and polls with a timeout.
 //!
-//! Output goes to unlinked files rather than pipes: a grandchild that keeps a pipe open can then
-//! not make a wait hang, and nothing is lost when the reader is slow. Relies on `/proc`. Nothing
-//! here signals a process by name.
+//! Output goes to unlinked files instead of pipes, so neither a grandchild that keeps them open nor
+//! a slow reader can cause a hang. Processes are inspected through `/proc`, and are signalled only
+//! by pid.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -15,19 +15,19 @@ pub use rustix::process::Signal;
 
 use crate::sys;
 
-/// The step of every poll; small against any wait a test makes, large against a system call.
+/// The polling interval.
 pub(crate) const POLL_STEP: Duration = Duration::from_millis(2);
 
-/// Waits until `happened` says yes; this is the only place of the bench that sleeps.
+/// Polls until `happened` returns `true`.
 ///
 /// # Panics
 ///
-/// With `what` when it does not happen within the bound.
+/// Panics with `what` if the timeout passes first.
 #[track_caller]
 pub fn eventually(within: Duration, what: &str, mut happened: impl FnMut() -> bool) {
     let start = Instant::now();
     loop {
-        // Asked once more after the bound: a starved machine must not fail what has happened.
+        // Check once more after the timeout, in case this thread was delayed.
         let late = start.elapsed() > within;
         if happened() {
             return;
@@ -44,11 +44,11 @@ pub fn eventually(within: Duration, what: &str, mut happened: impl FnMut() -> bo
 ///
 /// # Errors
 ///
-/// What the spawn gave.
+/// Returns the error from spawning the command.
 ///
 /// # Panics
 ///
-/// When the spawning thread cannot be started.
+/// Panics if the spawning thread cannot be started.
 pub fn spawn_tied(command: Command) -> std::io::Result<Child> {
     type Job = (Command, Sender<std::io::Result<Child>>);
     static SPAWNER: OnceLock<Mutex<Sender<Job>>> = OnceLock::new();
@@ -59,7 +59,7 @@ pub fn spawn_tied(command: Command) -> std::io::Result<Child> {
             .spawn(move || {
                 for (mut command, answer) in inbox {
                     sys::die_with_spawning_thread(&mut command);
-                    // The asker waits for the answer below, so the send cannot fail.
+                    // The caller is waiting for the result, so the send cannot fail.
                     let _ = answer.send(command.spawn());
                 }
             })
@@ -67,7 +67,11 @@ pub fn spawn_tied(command: Command) -> std::io::Result<Child> {
         Mutex::new(jobs)
     });
     let (answer, outcome) = channel();
-    spawner.lock().expect("no panic under this lock").send((command, answer)).expect("it lives");
+    spawner
+        .lock()
+        .expect("no panic under this lock")
+        .send((command, answer))
+        .expect("the spawner is running");
     outcome.recv().expect("the spawner answers every job")
 }
 
@@ -80,15 +84,15 @@ pub struct Process {
     status: Option<ExitStatus>,
 }
 
-/// What a child left behind.
+/// The exit status and output of a child.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Finished {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// What it, and its children until then, wrote to standard output.
+    /// The standard output of the child and its descendants, up to its exit.
     pub stdout: String,
-    /// The same for standard error.
+    /// The standard error of the child and its descendants, up to its exit.
     pub stderr: String,
 }
 
@@ -97,7 +101,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// When the child cannot be spawned.
+    /// Panics if the child cannot be spawned.
     pub fn spawn(mut command: Command) -> Self {
         command.stdin(Stdio::null());
         Self::spawn_with_stdin(command)
@@ -107,7 +111,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// When the child cannot be spawned.
+    /// Panics if the child cannot be spawned.
     pub fn spawn_with_stdin(mut command: Command) -> Self {
         let stdout = tempfile::tempfile().expect("a temporary file for stdout");
         let stderr = tempfile::tempfile().expect("a temporary file for stderr");
@@ -118,11 +122,11 @@ impl Process {
         Self { child, stdout, stderr, status: None }
     }
 
-    /// Waits for the end of the child, not for that of its descendants.
+    /// Waits for the child to exit, but not for its descendants.
     ///
     /// # Panics
     ///
-    /// With all output so far when the child still runs after the bound.
+    /// Panics with the output so far if the child is still running after the timeout.
     #[track_caller]
     pub fn wait_within(&mut self, within: Duration) -> Finished {
         let start = Instant::now();
@@ -142,14 +146,14 @@ impl Process {
         }
     }
 
-    /// The status if the child has ended.
+    /// Returns the exit status if the child has exited.
     ///
     /// # Panics
     ///
-    /// When the operating system cannot say.
+    /// Panics if the status cannot be read.
     pub fn exited(&mut self) -> Option<ExitStatus> {
         if self.status.is_none() {
-            self.status = self.child.try_wait().expect("a child of ours can be waited for");
+            self.status = self.child.try_wait().expect("the child's status is readable");
         }
         self.status
     }
@@ -158,7 +162,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// When the text does not come within the bound, or the child ends without it.
+    /// Panics if the timeout passes or the child exits before the text appears.
     #[track_caller]
     pub fn wait_for_stdout(&mut self, within: Duration, text: &str) -> String {
         let what = format!("{text:?} on the standard output of process {}", self.pid());
@@ -176,25 +180,25 @@ impl Process {
         self.stdout()
     }
 
-    /// The pid; still valid after the end, until the value is dropped, as a mere number.
+    /// Returns the pid. The system may reuse it once the child has been reaped.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Standard output so far.
+    /// Returns the standard output so far.
     #[must_use]
     pub fn stdout(&self) -> String {
         contents(&self.stdout)
     }
 
-    /// Standard error so far.
+    /// Returns the standard error so far.
     #[must_use]
     pub fn stderr(&self) -> String {
         contents(&self.stderr)
     }
 
-    /// Sends a signal, unless the child has been reaped and its pid may be another's.
+    /// Sends a signal, unless the child has been reaped and its pid may have been reused.
     pub fn signal(&mut self, signal: Signal) {
         if self.exited().is_none() {
             send(self.pid(), signal);
@@ -205,7 +209,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// When the child is not there or does not stop.
+    /// Panics if the child is not there or does not stop.
     #[track_caller]
     pub fn stop(&self) {
         stop(self.pid());
@@ -221,23 +225,23 @@ impl Drop for Process {
     }
 }
 
-/// Sends a signal to one process; says whether it was there.
+/// Sends a signal to a process, and returns whether it was delivered.
 #[allow(clippy::must_use_candidate)] // Most tests send and then look at the effect.
 pub fn send(pid: u32, signal: Signal) -> bool {
     rustix::process::kill_process(to_pid(pid), signal).is_ok()
 }
 
-/// Sends a signal to a whole process group; says whether it has members.
+/// Sends a signal to a process group, and returns whether it was delivered.
 #[allow(clippy::must_use_candidate)]
 pub fn send_group(group: u32, signal: Signal) -> bool {
     rustix::process::kill_process_group(to_pid(group), signal).is_ok()
 }
 
-/// SIGSTOP, and a wait until the kernel shows the process as stopped.
+/// Sends SIGSTOP, and waits until the process is stopped.
 ///
 /// # Panics
 ///
-/// When there is no such process, or it does not stop within ten seconds.
+/// Panics if there is no such process, or it does not stop within ten seconds.
 #[track_caller]
 pub fn stop(pid: u32) {
     assert!(send(pid, Signal::STOP), "no process {pid} to stop");
@@ -278,38 +282,38 @@ pub fn stop_between_transactions(pid: u32) {
     });
 }
 
-/// SIGCONT.
+/// Sends SIGCONT.
 ///
 /// # Panics
 ///
-/// When there is no such process.
+/// Panics if there is no such process.
 #[track_caller]
 pub fn cont(pid: u32) {
     assert!(send(pid, Signal::CONT), "no process {pid} to continue");
 }
 
-/// SIGKILL, and a wait until the process runs no more (it may stay as a zombie).
+/// Sends SIGKILL, and waits until the process has exited. It may remain as a zombie.
 ///
 /// # Panics
 ///
-/// When it does not go within ten seconds.
+/// Panics if it does not exit within ten seconds.
 #[track_caller]
 pub fn kill(pid: u32) {
     send(pid, Signal::KILL);
     eventually(Duration::from_secs(10), &format!("process {pid} is gone"), || !process_exists(pid));
 }
 
-/// Whether a process runs or could run again; a zombie does not count.
+/// Returns whether a process exists and is not a zombie.
 #[must_use]
 pub fn process_exists(pid: u32) -> bool {
     stat(pid).is_some_and(|stat| !stat.is_dead())
 }
 
-/// The live members of a process group, zombies left out, in the order of their pids.
+/// Returns the sorted pids of a process group, excluding zombies.
 ///
 /// # Panics
 ///
-/// When `/proc` cannot be read.
+/// Panics if `/proc` cannot be read.
 #[must_use]
 pub fn group_members(group: u32) -> Vec<u32> {
     let mut members: Vec<u32> = std::fs::read_dir("/proc")
@@ -348,7 +352,7 @@ fn to_pid(pid: u32) -> rustix::process::Pid {
     i32::try_from(pid)
         .ok()
         .and_then(rustix::process::Pid::from_raw)
-        .unwrap_or_else(|| panic!("{pid} is no pid"))
+        .unwrap_or_else(|| panic!("{pid} is not a valid pid"))
 }
 
 fn contents(file: &File) -> String {

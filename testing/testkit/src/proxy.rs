@@ -1,19 +1,18 @@
-//! A network that fails on demand: a TCP proxy before a server, faults chosen at run time.
+//! A TCP proxy that injects network faults at run time.
 //!
 //! ```text
 //! client ──▶ reader ──▶ [delay, hold] ──▶ decide ──▶ writer ──▶ server
 //! client ◀── writer ◀── [delay, hold] ◀── decide ◀── reader ◀── server
 //! ```
 //!
-//! It counts whole RESP commands, not packets, so a fault hits exactly the command a test means.
-//! Faults that count (`cut_after_requests`, `swallow_next_replies`, `double_next_request`) and
-//! holds concern the commands the proxy is *aimed* at: all but those that set a connection up
-//! (HELLO, AUTH, SELECT, CLIENT), or the ones named with [`Proxy::aim`].
+//! It counts RESP commands instead of packets, so a fault can target one command. Counted faults
+//! (`cut_after_requests`, `swallow_next_replies`, `double_next_request`) and holds apply to the
+//! targeted commands. These are all commands except the handshake (HELLO, AUTH, SELECT, CLIENT), or
+//! those named with [`Proxy::aim`].
 //!
-//! TCP loses nothing in the middle of a stream, and neither does the proxy: a connection on which
-//! something was swallowed delivers nothing more in that direction, and [`Proxy::heal`] closes it,
-//! as the end of a real outage would. A client is thus never given the reply of another request.
-//! `CLIENT REPLY OFF` is not understood.
+//! Like TCP, the proxy never leaves a gap in a stream. Once it has dropped a frame, the connection
+//! delivers nothing more in that direction, and [`Proxy::heal`] closes it. A client therefore never
+//! receives another request's reply. `CLIENT REPLY OFF` is not supported.
 
 mod connection;
 mod control;
@@ -28,10 +27,10 @@ use crate::process::eventually;
 use crate::redis::RedisServer;
 use control::{Control, Shared};
 
-/// The bound of the waits for a connection or request to show up at the proxy.
+/// The timeout for a connection or request to reach the proxy.
 const ARRIVE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A proxy with a port of its own before one server.
+/// A proxy for one server, listening on its own port.
 #[derive(Debug)]
 pub struct Proxy {
     port: ReservedPort,
@@ -41,11 +40,11 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Stands before a server of the testkit; the URL carries the server's password.
+    /// Starts a proxy for `server`. Its URL includes the server's password.
     ///
     /// # Panics
     ///
-    /// When no port can be had.
+    /// Panics if no port is available.
     #[must_use]
     pub fn before(server: &RedisServer) -> Self {
         let mut proxy = Self::before_addr(&server.addr());
@@ -53,11 +52,11 @@ impl Proxy {
         proxy
     }
 
-    /// Stands before any address, `host:port`.
+    /// Starts a proxy for a `host:port` address.
     ///
     /// # Panics
     ///
-    /// When no port can be had.
+    /// Panics if no port is available.
     #[must_use]
     pub fn before_addr(upstream: &str) -> Self {
         let port = ReservedPort::draw();
@@ -71,46 +70,46 @@ impl Proxy {
         proxy
     }
 
-    /// The URL of the server by way of the proxy.
+    /// Returns the URL that reaches the server through the proxy.
     #[must_use]
     pub fn url(&self) -> String {
         self.url.clone()
     }
 
-    /// `127.0.0.1:port`.
+    /// Returns `127.0.0.1:port`.
     #[must_use]
     pub fn addr(&self) -> String {
         format!("127.0.0.1:{}", self.port.port())
     }
 
-    /// Names the commands that counting faults, holds and [`Proxy::requests`] concern; none
-    /// restores "all but the set-up of connections".
+    /// Selects the commands that counted faults, holds and [`Proxy::requests`] apply to. An empty
+    /// list selects all commands except the handshake.
     pub fn aim(&self, commands: &[&str]) {
         let aim = commands.iter().map(|name| name.to_uppercase()).collect();
         self.shared.change(|control| control.aim = aim);
     }
 
-    /// Delays every request by this much; pipelined ones overlap. Zero ends it.
+    /// Delays every request. The delays of pipelined requests overlap. Zero removes the delay.
     pub fn delay_requests(&self, by: Duration) {
         self.shared.change(|control| control.requests_lane.delay = by);
     }
 
-    /// Delays every reply and push by this much. Zero ends it.
+    /// Delays every reply and push. Zero removes the delay.
     pub fn delay_replies(&self, by: Duration) {
         self.shared.change(|control| control.replies_lane.delay = by);
     }
 
-    /// Accepts connections and requests, forwards none, answers nothing, on old connections too.
+    /// Accepts connections and requests but forwards nothing, including on open connections.
     pub fn blackhole(&self) {
         self.shared.change(|control| control.blackhole = true);
     }
 
-    /// Forwards requests and swallows all replies.
+    /// Forwards requests and drops all replies.
     pub fn drop_replies(&self) {
         self.shared.change(|control| control.drop_replies = true);
     }
 
-    /// Closes all connections now; new ones are welcome.
+    /// Closes all open connections. New connections are still accepted.
     pub fn cut(&self) {
         self.shared.change(Control::close_all);
     }
@@ -120,9 +119,9 @@ impl Proxy {
     ///
     /// # Panics
     ///
-    /// When the thread that accepts has panicked.
+    /// Panics if the thread that accepts has panicked.
     pub fn refuse(&self) {
-        // Dropped here, an acceptor closes its listener.
+        // Dropping the acceptor closes its listener.
         self.acceptor.lock().expect("not poisoned").take();
     }
 
@@ -130,7 +129,7 @@ impl Proxy {
     ///
     /// # Panics
     ///
-    /// When the port was taken by a process outside of the testkit.
+    /// Panics if the port was taken by a process outside of the testkit.
     pub fn accept(&self) {
         let mut acceptor = self.acceptor.lock().expect("not poisoned");
         if acceptor.is_none() {
@@ -140,36 +139,35 @@ impl Proxy {
         }
     }
 
-    /// Closes a connection when the server has *executed* the `count`-th request from now: the
-    /// reply is lost with the connection, and what was sent behind it is never forwarded.
+    /// Closes a connection once the server has executed the `count`-th request from now. Its reply
+    /// is lost, and later requests are not forwarded.
     pub fn cut_after_requests(&self, count: u64) {
         self.shared.change(|control| control.cut_in = count);
     }
 
-    /// Swallows the replies to the next `count` requests, with all that follows on their
-    /// connections.
+    /// Drops the replies to the next `count` requests, and all later replies on their connections.
     pub fn swallow_next_replies(&self, count: u64) {
         self.shared.change(|control| control.swallow_left = count);
     }
 
-    /// Sends the next request twice and returns only the second reply: what a client sees whose
-    /// driver sent again after the first reply was lost.
+    /// Sends the next request twice and returns only the second reply, as if the driver had resent
+    /// it after a lost reply.
     pub fn double_next_request(&self) {
         self.shared.change(|control| control.double_left += 1);
     }
 
-    /// Keeps requests back, whole and in order; each holds up those behind it. A client that
-    /// gives up does not call its request back: it is forwarded on release.
+    /// Holds requests in order. A held request is forwarded on release, even if its client has
+    /// disconnected.
     pub fn hold_requests(&self) {
         self.shared.change(|control| control.requests_lane.holding = true);
     }
 
-    /// Forwards what was held.
+    /// Forwards the held requests.
     pub fn release_requests(&self) {
         self.shared.change(|control| control.requests_lane.holding = false);
     }
 
-    /// Keeps replies and pushes back; the server has executed what they answer.
+    /// Holds replies and pushes. The server still executes the requests.
     pub fn hold_replies(&self) {
         self.shared.change(|control| control.replies_lane.holding = true);
     }
@@ -179,51 +177,51 @@ impl Proxy {
         self.shared.change(|control| control.replies_lane.holding = false);
     }
 
-    /// Ends every fault, and closes the connections on which something was swallowed.
+    /// Removes all faults, and closes the connections on which a frame was dropped.
     ///
     /// # Panics
     ///
-    /// As [`Proxy::accept`].
+    /// Panics under the same conditions as [`Proxy::accept`].
     pub fn heal(&self) {
         self.shared.change(Control::heal);
         self.accept();
     }
 
-    /// The requests that arrived so far (those the proxy was aimed at), forwarded or not.
+    /// Returns the number of targeted requests received, whether or not they were forwarded.
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.shared.look(|control| control.requests)
     }
 
-    /// The connections accepted so far.
+    /// Returns the number of connections accepted.
     #[must_use]
     pub fn connections(&self) -> u64 {
         self.shared.look(|control| control.connections)
     }
 
-    /// The connections open now.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn live_connections(&self) -> usize {
         self.shared.look(|control| control.live.len())
     }
 
-    /// The connections with a request that is held now.
+    /// Returns the number of connections with a held request.
     #[must_use]
     pub fn held_requests(&self) -> u64 {
         self.shared.look(|control| control.requests_lane.held)
     }
 
-    /// The connections with a reply that is held now: the server has executed its request.
+    /// Returns the number of connections with a held reply.
     #[must_use]
     pub fn held_replies(&self) -> u64 {
         self.shared.look(|control| control.replies_lane.held)
     }
 
-    /// Waits until so many connections have a request held.
+    /// Waits until `count` connections have a held request.
     ///
     /// # Panics
     ///
-    /// When they do not come.
+    /// Panics if they do not arrive in time.
     #[track_caller]
     pub fn wait_for_held_requests(&self, count: u64) {
         eventually(ARRIVE_WITHIN, &format!("{count} requests are held"), || {
@@ -231,11 +229,11 @@ impl Proxy {
         });
     }
 
-    /// Waits until so many connections have a reply held.
+    /// Waits until `count` connections have a held reply.
     ///
     /// # Panics
     ///
-    /// When they do not come.
+    /// Panics if they do not arrive in time.
     #[track_caller]
     pub fn wait_for_held_replies(&self, count: u64) {
         eventually(ARRIVE_WITHIN, &format!("{count} replies are held"), || {
@@ -243,11 +241,11 @@ impl Proxy {
         });
     }
 
-    /// Waits until so many requests have arrived since the proxy was made.
+    /// Waits until `count` requests have arrived since the proxy started.
     ///
     /// # Panics
     ///
-    /// When they do not come.
+    /// Panics if they do not arrive in time.
     #[track_caller]
     pub fn wait_for_requests(&self, count: u64) {
         eventually(ARRIVE_WITHIN, &format!("{count} requests have arrived"), || {
@@ -263,8 +261,7 @@ impl Drop for Proxy {
     }
 }
 
-/// Connects a new client through; one that cannot be connected is closed, which is what a proxy
-/// before a dead server does.
+/// Connects a new client to the server, or closes it if the server is down.
 fn open(shared: &Arc<Shared>, client: TcpStream) {
     shared.change(|control| control.connections += 1);
     if let Ok(server) = TcpStream::connect(&shared.upstream) {

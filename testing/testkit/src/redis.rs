@@ -1,8 +1,8 @@
-//! A real Redis (or Valkey) server of a test's own: started, killed, frozen and restarted by it.
+//! Starts, kills, freezes and restarts a private Redis or Valkey server.
 //!
-//! The server runs on a reserved port and a unix socket in a directory of its own, and ends with
-//! the test: on drop, and by the kernel's hand if the test process is killed. It has a user
-//! `testkit` with all rights, so that assertions work whatever a test does to the other users.
+//! The server has a reserved port, a Unix socket and its own directory. It is killed on drop, or by
+//! the kernel if the test process dies. Its `testkit` user has all permissions, so assertions work
+//! even if a test restricts the other users.
 
 mod builder;
 mod cluster;
@@ -29,10 +29,10 @@ fn is_valkey(binary: &Path) -> bool {
     binary.file_name().is_some_and(|name| name.to_string_lossy().contains("valkey"))
 }
 
-/// The bound of a start; a starved machine needs seconds, an idle one 20 ms.
+/// The start-up timeout. Starting takes 20 ms on an idle machine and seconds on a busy one.
 const START_WITHIN: Duration = Duration::from_secs(30);
 
-/// The bound of one connection or reply on the testkit's own connections.
+/// The connect and reply timeout of the testkit's own connections.
 const REPLY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The longest directory whose socket still fits into a socket address of 108 bytes.
@@ -60,17 +60,17 @@ enum NotStarted {
 }
 
 impl RedisServer {
-    /// A server with no persistence and no password.
+    /// Starts a server without persistence or a password.
     ///
     /// # Panics
     ///
-    /// As [`RedisServerBuilder::start`].
+    /// Panics under the same conditions as [`RedisServerBuilder::start`].
     #[must_use]
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// Settings for another kind of server.
+    /// Returns a builder for a custom server.
     pub fn builder() -> RedisServerBuilder {
         RedisServerBuilder::default()
     }
@@ -86,9 +86,9 @@ impl RedisServer {
         let tls_port = builder.has_tls.then(ReservedPort::draw);
         let ports = (port.port(), tls_port.as_ref().map(ReservedPort::port));
         let mut configuration = builder.configuration(directory.path(), ports, &admin_password);
-        let looks_seldom = builder.movable_clock && is_valkey(binary);
-        if looks_seldom {
-            let hertz = 1_000 / ServerClock::LOOKS_EVERY.as_millis();
+        let caches_time = builder.movable_clock && is_valkey(binary);
+        if caches_time {
+            let hertz = 1_000 / ServerClock::CRON_INTERVAL.as_millis();
             configuration.push_str(&format!("hz {hertz}\n"));
         }
         std::fs::write(directory.path().join("redis.conf"), configuration)
@@ -105,13 +105,13 @@ impl RedisServer {
             child: Mutex::new(None),
         };
         server.spawn()?;
-        if looks_seldom && let Some(clock) = &server.clock {
-            clock.looks_seldom(server.url_as(ADMIN, &server.admin_password));
+        if caches_time && let Some(clock) = &server.clock {
+            clock.caches_time(server.url_as(ADMIN, &server.admin_password));
         }
         Ok(server)
     }
 
-    /// Kills the server at once (SIGKILL by pid) and reaps it; nothing happens if it is down.
+    /// Kills the server with SIGKILL and reaps it. Does nothing if it is down.
     pub fn kill(&self) {
         if let Some(mut child) = self.lock_child().take() {
             // Both fail only when the child is gone, which is what we want.
@@ -126,7 +126,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// When it does not come back; with its log.
+    /// Panics with the server's log if it does not start.
     pub fn restart(&self) {
         self.shut_down();
         match self.spawn() {
@@ -141,41 +141,41 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// When it refuses to stop.
+    /// Panics if it refuses to stop.
     pub fn shut_down(&self) {
         let Some(mut child) = self.lock_child().take() else { return };
         process::send(child.id(), Signal::TERM);
         process::send(child.id(), Signal::CONT);
         eventually(REPLY_WITHIN, "the server stops on SIGTERM", || {
-            child.try_wait().expect("a child of ours can be waited for").is_some()
+            child.try_wait().expect("the child's status is readable").is_some()
         });
     }
 
-    /// Freezes the server (SIGSTOP); connections stay open and nothing is answered.
+    /// Freezes the server with SIGSTOP. Its connections stay open.
     ///
     /// # Panics
     ///
-    /// When the server is down.
+    /// Panics if the server is down.
     pub fn stop_signal(&self) {
         process::stop(self.pid());
     }
 
-    /// Thaws the server (SIGCONT).
+    /// Resumes the server with SIGCONT.
     ///
     /// # Panics
     ///
-    /// When the server is down.
+    /// Panics if the server is down.
     pub fn cont(&self) {
         process::cont(self.pid());
     }
 
-    /// The URL for the default user, with its password if there is one.
+    /// Returns the URL for the default user, with its password if there is one.
     #[must_use]
     pub fn url(&self) -> String {
         self.url_with_db(0)
     }
 
-    /// The URL with a database number.
+    /// Returns the URL with a database number.
     #[must_use]
     pub fn url_with_db(&self, database: u32) -> String {
         match &self.password {
@@ -184,24 +184,24 @@ impl RedisServer {
         }
     }
 
-    /// The URL for another user.
+    /// Returns the URL for another user.
     #[must_use]
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("redis://{user}:{password}@{}/0", self.addr())
     }
 
-    /// The URL over TLS for the default user, who has no password, at `localhost`.
+    /// Returns the TLS URL for `localhost`, without a password.
     ///
     /// # Panics
     ///
-    /// When the server was started without [`RedisServerBuilder::tls`].
+    /// Panics if the server was started without [`RedisServerBuilder::tls`].
     #[must_use]
     pub fn tls_url(&self) -> String {
         let port = self.tls_port.as_ref().expect("started with `.tls(..)`").port();
         format!("rediss://localhost:{port}/0")
     }
 
-    /// The URL of the unix socket for the default user.
+    /// Returns the URL of the unix socket for the default user.
     #[must_use]
     pub fn unix_url(&self) -> String {
         let socket = self.unix_socket();
@@ -211,75 +211,75 @@ impl RedisServer {
         }
     }
 
-    /// The path of the unix socket.
+    /// Returns the path of the unix socket.
     #[must_use]
     pub fn unix_socket(&self) -> PathBuf {
         self.directory.path().join("redis.sock")
     }
 
-    /// The directory with the server's data, log and configuration file.
+    /// Returns the directory with the server's data, log and configuration file.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The TCP port.
+    /// Returns the TCP port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.port()
     }
 
-    /// `127.0.0.1:port`.
+    /// Returns `127.0.0.1:port`.
     #[must_use]
     pub fn addr(&self) -> String {
         format!("127.0.0.1:{}", self.port())
     }
 
-    /// The pid.
+    /// Returns the pid.
     ///
     /// # Panics
     ///
-    /// When the server is down.
+    /// Panics if the server is down.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.lock_child().as_ref().expect("the server runs; a test has killed it").id()
+        self.lock_child().as_ref().expect("the server is running").id()
     }
 
-    /// The clock.
+    /// Returns the clock.
     ///
     /// # Panics
     ///
-    /// When the server was started without [`RedisServerBuilder::clock`].
+    /// Panics if the server was started without [`RedisServerBuilder::clock`].
     #[must_use]
     pub fn clock(&self) -> &ServerClock {
         self.clock.as_ref().expect("started with `.clock()`")
     }
 
-    /// A blocking connection with all rights, for set-up and assertions.
+    /// Opens a blocking connection with all permissions, for set-up and assertions.
     ///
     /// # Panics
     ///
-    /// When the server does not answer.
+    /// Panics if the server does not answer.
     #[must_use]
     pub fn connect(&self) -> Connection {
         self.try_connect().unwrap_or_else(|e| panic!("cannot connect to {}: {e}", self.addr()))
     }
 
-    /// Runs one command with all rights.
+    /// Runs one command with all permissions.
     ///
     /// # Panics
     ///
-    /// When the server refuses it.
-    #[allow(clippy::must_use_candidate)] // Set-up commands have nothing to tell.
+    /// Panics if the server refuses it.
+    #[allow(clippy::must_use_candidate)] // Callers ignore the replies to set-up commands.
     pub fn cli(&self, args: &[&str]) -> Value {
         self.try_cli(args).unwrap_or_else(|e| panic!("{args:?} was refused: {e}"))
     }
 
-    /// Runs one command with all rights.
+    /// Runs one command with all permissions.
     ///
     /// # Errors
     ///
-    /// What the server or the connection said.
+    /// Returns the server's error or the connection error.
     pub fn try_cli(&self, args: &[&str]) -> RedisResult<Value> {
         let (name, rest) = args.split_first().expect("a command has a name");
         redis::cmd(name).arg(rest).query(&mut self.try_connect()?)
@@ -313,7 +313,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// When the server does not answer.
+    /// Panics if the server does not answer.
     #[must_use]
     pub fn monitor(&self) -> Monitor {
         Monitor::start(self.port(), ADMIN, &self.admin_password)
@@ -341,24 +341,24 @@ impl RedisServer {
             .unwrap_or_else(|e| panic!("cannot run {}: {e}", self.binary.display()));
         let start = Instant::now();
         let outcome = loop {
-            if let Some(status) = child.try_wait().expect("a child of ours can be waited for") {
-                break Err(self.why_not(&format!("ended with {status}")));
+            if let Some(status) = child.try_wait().expect("the child's status is readable") {
+                break Err(self.start_failure(&format!("ended with {status}")));
             }
-            if self.answers_as(child.id()) {
+            if self.is_ready(child.id()) {
                 break Ok(());
             }
             if start.elapsed() > START_WITHIN {
-                break Err(self.why_not(&format!("no answer within {START_WITHIN:?}")));
+                break Err(self.start_failure(&format!("no answer within {START_WITHIN:?}")));
             }
             std::thread::sleep(process::POLL_STEP);
         };
-        // Kept even when it did not answer: `kill` on drop then takes it down.
+        // Keep the child even if it never replied, so that it is killed on drop.
         *self.lock_child() = Some(child);
         outcome
     }
 
-    /// Whether the process that answers on our port is our own and has loaded its data.
-    fn answers_as(&self, pid: u32) -> bool {
+    /// Returns whether the process on the port is `pid` and has loaded its data.
+    fn is_ready(&self, pid: u32) -> bool {
         let Ok(mut connection) = self.try_connect() else { return false };
         let Ok(info) = redis::cmd("INFO").arg("server").query::<String>(&mut connection) else {
             return false;
@@ -367,7 +367,7 @@ impl RedisServer {
             && redis::cmd("PING").query::<String>(&mut connection).is_ok()
     }
 
-    fn why_not(&self, what: &str) -> NotStarted {
+    fn start_failure(&self, what: &str) -> NotStarted {
         let log = std::fs::read_to_string(self.directory.path().join("redis.log"));
         let log = log.unwrap_or_else(|e| format!("no log, look at redis.conf: {e}"));
         let tail: Vec<&str> = log.lines().rev().take(15).collect();
@@ -392,7 +392,7 @@ impl Drop for RedisServer {
     }
 }
 
-/// A directory short enough for a unix socket's address.
+/// Creates a directory whose path is short enough for a Unix socket address.
 fn directory() -> TempDir {
     let base = std::env::temp_dir();
     let short = if base.as_os_str().len() > SOCKET_DIRECTORY_LEN_MAX {

@@ -3,11 +3,11 @@
 //! Values are never interpreted beyond their length. Streamed strings and aggregates (`$?`, `*?`)
 //! are refused: no server sends them.
 
-/// Bytes that cannot be RESP; the connection they came on is of no more use.
+/// Invalid RESP, after which the connection is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// The length of the first complete value at the start of `bytes`, or `None` when more must come.
+/// Returns the length of the first value in `bytes`, or `None` if it is incomplete.
 pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     let mut at = 0;
     // Values still to come before the frame is complete; aggregates add theirs.
@@ -37,7 +37,7 @@ pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     Ok(Some(at))
 }
 
-/// As [`frame_len`], for what a client sends: an array, or one line of words.
+/// Like [`frame_len`], but for a request, which is an array or an inline command.
 pub(crate) fn request_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     match bytes.first() {
         None => Ok(None),
@@ -46,7 +46,7 @@ pub(crate) fn request_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     }
 }
 
-/// The words of a complete request.
+/// Returns the arguments of a complete request.
 pub(crate) fn request_args(frame: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
     if frame.first() != Some(&b'*') {
         let words = frame.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
@@ -72,7 +72,7 @@ pub(crate) fn request_name(frame: &[u8]) -> String {
     args.first().map(|name| String::from_utf8_lossy(name).to_uppercase()).unwrap_or_default()
 }
 
-/// The leading bulk strings of a complete aggregate; for replies, what comes before another type.
+/// Returns the leading bulk strings of a complete aggregate, up to the first other type.
 pub(crate) fn bulk_elements(frame: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
     let head = line_end(frame).ok_or(Malformed)?;
     let count = length(&frame[..head])?.unwrap_or(0);
@@ -91,7 +91,7 @@ pub(crate) fn bulk_elements(frame: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
     Ok(elements)
 }
 
-/// Collects bytes and gives them back frame by frame.
+/// Buffers bytes and splits them into frames.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
     buffer: Vec<u8>,
@@ -102,7 +102,7 @@ impl Splitter {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete frame, its end found by `len`.
+    /// Returns the next complete frame, using `len` to find its end.
     pub(crate) fn next(
         &mut self,
         len: fn(&[u8]) -> Result<Option<usize>, Malformed>,
@@ -116,7 +116,7 @@ fn line_end(bytes: &[u8]) -> Option<usize> {
     bytes.windows(2).position(|pair| pair == b"\r\n")
 }
 
-/// The number after the type byte; `None` for the null forms `$-1` and `*-1`.
+/// Returns the number after the type byte; `None` for the null forms `$-1` and `*-1`.
 fn length(line: &[u8]) -> Result<Option<usize>, Malformed> {
     let digits = std::str::from_utf8(&line[1..]).map_err(|_| Malformed)?;
     if digits == "-1" {
@@ -152,7 +152,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_type_is_measured_to_its_end_and_not_before() {
+    fn frame_len_handles_every_type_and_prefix() {
         for frame in FRAMES {
             let shown = String::from_utf8_lossy(frame);
             let mut followed = frame.to_vec();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_split_the_same_whatever_its_pieces() {
+    fn splitting_is_independent_of_chunk_size() {
         let stream = FRAMES.concat();
         for piece in [1, 2, 3, 7, stream.len()] {
             let mut splitter = Splitter::default();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_resp_is_refused() {
+    fn invalid_resp_is_rejected() {
         assert_eq!(frame_len(b"HTTP/1.1 200 OK\r\n"), Err(Malformed));
         assert_eq!(frame_len(b"$?\r\n"), Err(Malformed));
         assert_eq!(frame_len(b"\r\n"), Err(Malformed));

@@ -1,4 +1,4 @@
-//! The one place with `unsafe`: what a child does between `fork` and `exec`.
+//! The crate's only unsafe code, which runs in a child between `fork` and `exec`.
 //!
 //! Relies on rustix making bare system calls here: after `fork` in a process with threads only
 //! async-signal-safe calls are allowed, so nothing in the closure may allocate or lock.

@@ -1,6 +1,6 @@
-//! A witness of mutual exclusion that knows nothing of lock stores.
+//! Detects overlapping holders independently of the lock store.
 //!
-//! Whoever believes to hold the lock enters the witness. It keeps three files in a directory:
+//! Each holder enters the witness, which keeps three files in a directory:
 //!
 //! ```text
 //! lock      held with a non-blocking flock(2) while inside; a refusal is an overlap
@@ -8,14 +8,14 @@
 //! OVERLAP   one line for each refusal
 //! ```
 //!
-//! The flock is exact, because the kernel drops it only with the last copy of its descriptor:
-//! children inherit it, so a body that outlives its killed parent still holds it. The log says
-//! who was inside in which order; lines are appended whole, so their order is the order of
-//! events, and the times are for readers only (a shell knows hundredths of a second). A killed
-//! process leaves a `begin` without `end`; that alone is no overlap, the flock tells.
+//! The kernel releases the flock only when the last copy of its descriptor closes. Children inherit
+//! it, so a process that outlives its killed parent still holds it. Log lines are appended
+//! atomically, so their order is the order of events. The timestamps are informational, because a
+//! shell has only 10 ms resolution. A killed process leaves a `begin` without an `end`, which is
+//! not an overlap by itself.
 //!
-//! A process that was sent SIGKILL holds the flock until it has really ended, so whoever kills a
-//! group must see it gone before the lock may pass on, else the witness will rightly object.
+//! A process holds the flock after SIGKILL until it has exited. Code that kills a group must
+//! therefore wait for it to exit before releasing the lock, or the witness reports an overlap.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -25,18 +25,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The exit status of a witnessed command that found another one inside.
+/// The exit status of a witnessed command that overlapped another.
 pub const OVERLAP_EXIT: i32 = 99;
 
 const SCRIPT: &str = include_str!("witness.sh");
 
-/// A place where at most one may be.
+/// A critical section that detects concurrent entries.
 #[derive(Debug, Clone)]
 pub struct Witness {
     directory: PathBuf,
 }
 
-/// Being inside; ends with the value.
+/// An entry into the critical section, which ends on drop.
 #[derive(Debug)]
 #[must_use = "dropping the value is leaving"]
 pub struct Inside {
@@ -45,32 +45,32 @@ pub struct Inside {
     id: String,
 }
 
-/// Somebody else was inside.
+/// The error for entering an occupied critical section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Overlap {
-    /// Who was refused.
+    /// The ID of the refused entry.
     pub id: String,
 }
 
-/// What the files say.
+/// A summary of the witness's files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verdict {
-    /// How many got inside.
+    /// The number of successful entries.
     pub entries: usize,
-    /// Who got inside and never said that it left: killed, or still there.
+    /// The entries that have not ended, because they were killed or are still running.
     pub unfinished: Vec<String>,
-    /// One sentence for each overlap.
+    /// A description of each overlap.
     pub overlaps: Vec<String>,
 }
 
 impl Witness {
-    /// Uses a directory, which must exist; the same one for all who compete.
+    /// Creates a witness in an existing directory, which all contenders must share.
     ///
     /// # Panics
     ///
-    /// When the directory cannot be written.
+    /// Panics if the directory cannot be written.
     #[must_use]
     pub fn in_directory(directory: &Path) -> Self {
         let witness = Self { directory: directory.to_owned() };
@@ -79,15 +79,15 @@ impl Witness {
         witness
     }
 
-    /// Enters; the `id` is made unique, so one may be used many times.
+    /// Enters the critical section. A unique suffix is added to `id`, so it can be reused.
     ///
     /// # Errors
     ///
-    /// When somebody else is inside; that is recorded for [`check`] too.
+    /// Returns an error if the section is occupied, and records the overlap for [`check`].
     ///
     /// # Panics
     ///
-    /// When the files cannot be written, or the `id` is empty or has white space.
+    /// Panics if the files cannot be written, or the `id` is empty or has white space.
     pub fn enter(&self, id: &str) -> Result<Inside, Overlap> {
         static ENTRIES: AtomicU64 = AtomicU64::new(0);
         assert!(!id.is_empty() && !id.contains(char::is_whitespace), "not an id: {id:?}");
@@ -102,39 +102,40 @@ impl Witness {
         Ok(Inside { witness: self.clone(), lock, id })
     }
 
-    /// The words to put before a command so that it, and all it starts, runs inside.
+    /// Returns the arguments to put before a command so that it and its children run under the
+    /// witness.
     ///
-    /// The command's exit status is passed on; [`OVERLAP_EXIT`] means that somebody else was
-    /// inside and the command was not run.
+    /// The command's exit status is propagated. [`OVERLAP_EXIT`] means that the section was
+    /// occupied and the command did not run.
     ///
     /// # Panics
     ///
-    /// When the `id` is empty or has white space, or the directory is no UTF-8.
+    /// Panics if `id` is empty or contains whitespace, or the directory's path is not UTF-8.
     #[must_use]
     pub fn argv(&self, id: &str) -> Vec<String> {
         assert!(!id.is_empty() && !id.contains(char::is_whitespace), "not an id: {id:?}");
         let text = |path: &Path| path.to_str().expect("a directory in UTF-8").to_owned();
-        // By way of `sh`, not as a program: a file just written cannot always be executed.
+        // Run the script with `sh`, because a newly written file cannot always be executed.
         vec!["sh".to_owned(), text(&self.script()), text(&self.directory), id.to_owned()]
     }
 
-    /// The directory.
+    /// Returns the directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Whether somebody is inside now.
+    /// Returns whether the critical section is occupied.
     ///
-    /// It looks by taking the flock for an instant, so ask only while nobody is about to enter:
-    /// who comes in that instant is refused.
+    /// This briefly takes the flock, which would refuse a concurrent entry. Call it only when no
+    /// contender is about to enter.
     ///
     /// # Panics
     ///
-    /// When the lock file cannot be opened.
+    /// Panics if the lock file cannot be opened.
     #[must_use]
     pub fn is_occupied(&self) -> bool {
-        // Shared: two that look at once must not take each other for somebody inside.
+        // A shared lock keeps concurrent checks from seeing each other as holders.
         let lock = append(&self.directory.join("lock"));
         let free = lock.try_lock_shared().is_ok();
         let _ = lock.unlock();
@@ -145,7 +146,7 @@ impl Witness {
     ///
     /// # Panics
     ///
-    /// As [`check`].
+    /// Panics under the same conditions as [`check`].
     #[must_use]
     pub fn check(&self) -> Verdict {
         check(&self.directory)
@@ -157,7 +158,7 @@ impl Witness {
 }
 
 impl Inside {
-    /// The unique id of this entry.
+    /// Returns the unique id of this entry.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
@@ -168,33 +169,32 @@ impl Drop for Inside {
     fn drop(&mut self) {
         let line = format!("end {} {}", self.id, boottime_ns());
         write_line(&self.witness.directory.join("log"), &line);
-        // Explicitly: a child that another thread is just forking may still share the descriptor.
+        // Unlock explicitly, because a child that is being forked may share the descriptor.
         let _ = self.lock.unlock();
     }
 }
 
 impl Verdict {
-    /// Panics with all overlaps if there are any, and when nobody ever got inside: such a run
-    /// has proved nothing.
+    /// Asserts that there was at least one entry and no overlap.
     ///
     /// # Panics
     ///
-    /// That is its purpose.
+    /// Panics if the assertion fails.
     #[track_caller]
     pub fn assert_exclusive(&self) {
-        assert!(self.overlaps.is_empty(), "two were inside at once: {:#?}", self.overlaps);
-        assert!(self.entries > 0, "nobody was ever inside");
+        assert!(self.overlaps.is_empty(), "holders overlapped: {:#?}", self.overlaps);
+        assert!(self.entries > 0, "the witness was never entered");
     }
 }
 
-/// Reads what happened in a witness directory.
+/// Summarises the files in a witness directory.
 ///
-/// An overlap is a refused flock, or an entry that began between the `begin` and the `end` of
-/// another one (which a working flock makes impossible; it guards against a broken witness).
+/// An overlap is a refused flock, or an entry that began between another's `begin` and `end`. The
+/// latter can happen only if the witness itself is broken.
 ///
 /// # Panics
 ///
-/// When the files cannot be read, or the log is not one.
+/// Panics if the files cannot be read or the log is malformed.
 #[must_use]
 pub fn check(directory: &Path) -> Verdict {
     let refused = read(&directory.join("OVERLAP"));
@@ -251,7 +251,7 @@ fn append(path: &Path) -> File {
         .unwrap_or_else(|e| panic!("cannot open {}: {e}", path.display()))
 }
 
-/// In one write, so that lines of several processes do not mix.
+/// Appends a line in one write, so that lines from different processes do not interleave.
 fn write_line(path: &Path, line: &str) {
     append(path)
         .write_all(format!("{line}\n").as_bytes())
@@ -261,6 +261,6 @@ fn write_line(path: &Path, line: &str) {
 fn boottime_ns() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(now.tv_sec).expect("the time since the boot is not negative");
-    let nanos = u64::try_from(now.tv_nsec).expect("nor is its fraction");
+    let nanos = u64::try_from(now.tv_nsec).expect("the nanoseconds are not negative");
     seconds * 1_000_000_000 + nanos
 }

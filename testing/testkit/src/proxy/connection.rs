@@ -1,8 +1,7 @@
 //! The four threads of one proxied connection.
 //!
-//! A reader and a writer for each direction, a queue between them: a delayed or held frame must
-//! not keep the next one from arriving. The queues are as long as what the peers send; tests send
-//! little.
+//! Each direction has a reader, a queue and a writer, so a delayed or held frame does not block the
+//! next from arriving. The queues are unbounded, because tests send little data.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -19,7 +18,7 @@ struct Arrival {
     frame: Option<Vec<u8>>,
 }
 
-/// Starts to carry frames between two sockets, until either end or the proxy closes them.
+/// Forwards frames between two sockets until either end or the proxy closes them.
 pub(super) fn run(shared: &Arc<Shared>, client: TcpStream, server: TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -43,7 +42,7 @@ pub(super) fn run(shared: &Arc<Shared>, client: TcpStream, server: TcpStream) ->
     Ok(())
 }
 
-/// Cuts a stream into frames; ends with an arrival that says so.
+/// Splits a stream into frames, and finally queues an end-of-stream marker.
 fn read(
     mut stream: TcpStream,
     len: fn(&[u8]) -> Result<Option<usize>, resp::Malformed>,
@@ -71,7 +70,7 @@ fn read(
     let _ = queue.send(Arrival { at: Instant::now(), frame: None });
 }
 
-/// Carries requests to the server.
+/// Forwards requests to the server.
 fn forward(shared: &Shared, id: u64, mut server: TcpStream, queue: &Receiver<Arrival>) {
     for Arrival { at, frame } in queue {
         let name = frame.as_deref().map(resp::request_name).unwrap_or_default();
@@ -95,7 +94,7 @@ fn forward(shared: &Shared, id: u64, mut server: TcpStream, queue: &Receiver<Arr
     }
 }
 
-/// Carries replies to the client, and closes the connection at their end.
+/// Forwards replies to the client, and closes the connection at the end of the stream.
 fn deliver(shared: &Shared, id: u64, mut client: TcpStream, queue: &Receiver<Arrival>) {
     for Arrival { at, frame } in queue {
         let Some(frame) = frame else {
@@ -117,7 +116,7 @@ fn deliver(shared: &Shared, id: u64, mut client: TcpStream, queue: &Receiver<Arr
         if !shared.wait_turn(id, Direction::Reply, at, "") {
             return;
         }
-        // A client that has left does not keep its requests from being executed and answered.
+        // The requests of a disconnected client are still executed.
         let _ = client.write_all(&frame);
     }
     shared.change(|control| control.close(id));

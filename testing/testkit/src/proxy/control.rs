@@ -1,7 +1,7 @@
-//! What the proxy is told to do, what it has counted, and the decision for each frame.
+//! The proxy's fault settings, its counters, and the decision for each frame.
 //!
-//! One lock over all of it, so that a decision and its bookkeeping are one step. Does no I/O but
-//! the closing of sockets.
+//! One mutex protects all state, so a decision and its bookkeeping are atomic. The only I/O is
+//! closing sockets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Shutdown, TcpStream};
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::resp;
 
-/// Commands that set a connection up; a fault aimed at "the next request" does not mean them.
-const SET_UP: [&str; 5] = ["HELLO", "AUTH", "SELECT", "CLIENT", resp::SCRIPT_PROBE];
+/// Handshake commands, which faults do not target by default.
+const HANDSHAKE: [&str; 5] = ["HELLO", "AUTH", "SELECT", "CLIENT", resp::SCRIPT_PROBE];
 
-/// Commands whose answers come as pushes (RESP3) or in any number (RESP2).
+/// Commands that are answered by pushes (RESP3) or by several replies (RESP2).
 const SUBSCRIPTION: [&str; 6] =
     ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"];
 
@@ -53,19 +53,19 @@ pub(super) struct Control {
 pub(super) struct Live {
     pub(super) client: TcpStream,
     pub(super) server: TcpStream,
-    /// What becomes of the replies to come, in the order of their requests.
-    fates: VecDeque<Fate>,
+    /// The action for each pending reply, in request order.
+    reply_actions: VecDeque<ReplyAction>,
     subscribed: bool,
-    /// A request was swallowed: none is forwarded any more.
-    deaf: bool,
-    /// A reply was swallowed: none is delivered any more.
-    mute: bool,
+    /// Whether a request was dropped, after which none is forwarded.
+    drops_requests: bool,
+    /// Whether a reply was dropped, after which none is delivered.
+    drops_replies: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum ReplyAction {
     Deliver,
-    /// The first reply of a doubled request: nothing is missing without it.
+    /// Discards the first reply to a duplicated request.
     Skip,
     Swallow,
     Cut,
@@ -109,7 +109,7 @@ impl Shared {
         look(&self.lock())
     }
 
-    /// Waits out delay and hold of one frame; `false` when its connection was closed meanwhile.
+    /// Waits while a frame is delayed or held. Returns `false` if its connection closes meanwhile.
     pub(super) fn wait_turn(
         &self,
         id: u64,
@@ -155,10 +155,10 @@ impl Control {
         let live = Live {
             client,
             server,
-            fates: VecDeque::new(),
+            reply_actions: VecDeque::new(),
             subscribed: false,
-            deaf: false,
-            mute: false,
+            drops_requests: false,
+            drops_replies: false,
         };
         self.live.insert(id, live);
     }
@@ -185,7 +185,7 @@ impl Control {
         let lost: Vec<u64> = self
             .live
             .iter()
-            .filter(|(_, live)| live.deaf || live.mute)
+            .filter(|(_, live)| live.drops_requests || live.drops_replies)
             .map(|(id, _)| *id)
             .collect();
         lost.into_iter().for_each(|id| self.close(id));
@@ -193,7 +193,7 @@ impl Control {
 
     pub(super) fn is_aimed_at(&self, name: &str) -> bool {
         if self.aim.is_empty() {
-            !SET_UP.contains(&name)
+            !HANDSHAKE.contains(&name)
         } else {
             self.aim.iter().any(|aimed| aimed == name)
         }
@@ -205,14 +205,14 @@ impl Control {
         }
     }
 
-    /// Decides on one request and writes down what becomes of its reply.
+    /// Decides whether to forward a request, and records the action for its reply.
     pub(super) fn decide_request(&mut self, id: u64, name: &str) -> Forward {
         let aimed = self.is_aimed_at(name);
         let Some(live) = self.live.get_mut(&id) else { return Forward::Never };
         if self.blackhole {
-            (live.deaf, live.mute) = (true, true);
+            (live.drops_requests, live.drops_replies) = (true, true);
         }
-        if live.deaf {
+        if live.drops_requests {
             return Forward::Never;
         }
         if SUBSCRIPTION.contains(&name) {
@@ -220,23 +220,23 @@ impl Control {
             return Forward::Once;
         }
         if !aimed {
-            live.fates.push_back(Fate::Deliver);
+            live.reply_actions.push_back(ReplyAction::Deliver);
             return Forward::Once;
         }
         let doubled = take_one(&mut self.double_left);
         if doubled {
-            live.fates.push_back(Fate::Skip);
+            live.reply_actions.push_back(ReplyAction::Skip);
         }
         let cut = self.cut_in == 1;
         self.cut_in = self.cut_in.saturating_sub(1);
         let swallow = take_one(&mut self.swallow_left);
-        live.fates.push_back(match (cut, swallow) {
-            (true, _) => Fate::Cut,
-            (false, true) => Fate::Swallow,
-            (false, false) => Fate::Deliver,
+        live.reply_actions.push_back(match (cut, swallow) {
+            (true, _) => ReplyAction::Cut,
+            (false, true) => ReplyAction::Swallow,
+            (false, false) => ReplyAction::Deliver,
         });
-        // Nothing behind the cut gets through.
-        live.deaf = cut;
+        // No request after the cut is forwarded.
+        live.drops_requests = cut;
         if doubled { Forward::Twice } else { Forward::Once }
     }
 
@@ -244,29 +244,30 @@ impl Control {
     pub(super) fn decide_reply(&mut self, id: u64, frame: &[u8]) -> Deliver {
         let silent = self.blackhole || self.drop_replies;
         let Some(live) = self.live.get_mut(&id) else { return Deliver::No };
-        let fate = if live.is_push(frame) {
-            Fate::Deliver
+        let action = if live.is_push(frame) {
+            ReplyAction::Deliver
         } else {
-            live.fates.pop_front().unwrap_or(Fate::Deliver)
+            live.reply_actions.pop_front().unwrap_or(ReplyAction::Deliver)
         };
-        live.mute |= silent || fate == Fate::Swallow;
-        match fate {
-            Fate::Cut => Deliver::Cut,
-            Fate::Skip => Deliver::No,
-            Fate::Deliver | Fate::Swallow if live.mute => Deliver::No,
-            Fate::Deliver | Fate::Swallow => Deliver::Yes,
+        live.drops_replies |= silent || action == ReplyAction::Swallow;
+        match action {
+            ReplyAction::Cut => Deliver::Cut,
+            ReplyAction::Skip => Deliver::No,
+            ReplyAction::Deliver | ReplyAction::Swallow if live.drops_replies => Deliver::No,
+            ReplyAction::Deliver | ReplyAction::Swallow => Deliver::Yes,
         }
     }
 
-    /// Whether the end of the server's side is to be passed on to the client: in an outage it
-    /// would not be seen.
+    /// Returns whether the client should see the server's close, which an outage would hide.
     pub(super) fn shows_end(&self, id: u64) -> bool {
-        !self.blackhole && !self.drop_replies && !self.live.get(&id).is_some_and(|live| live.mute)
+        !self.blackhole
+            && !self.drop_replies
+            && !self.live.get(&id).is_some_and(|live| live.drops_replies)
     }
 
-    /// Whether the end of the client's side is to be passed on to the server.
+    /// Returns whether the server should see the client's close.
     pub(super) fn forwards_end(&self, id: u64) -> bool {
-        !self.blackhole && !self.live.get(&id).is_some_and(|live| live.deaf)
+        !self.blackhole && !self.live.get(&id).is_some_and(|live| live.drops_requests)
     }
 
     fn lane(&mut self, direction: Direction) -> &mut Lane {

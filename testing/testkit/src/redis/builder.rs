@@ -1,4 +1,4 @@
-//! The settings of a server to start, their configuration file, and which program to run.
+//! Builds a server's configuration file, and finds the server binary.
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -9,19 +9,19 @@ use crate::certificates::{Authority, Certificate};
 
 use super::{ADMIN, NotStarted, RedisServer};
 
-/// Ports tried before giving up; each can only be lost to a process outside of the testkit.
+/// The number of ports to try. Only a process outside the testkit can take a reserved port.
 const START_ATTEMPTS_MAX: u32 = 5;
 
 /// What a server keeps on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Persistence {
-    /// Nothing: a restart is empty.
+    /// No persistence. The server restarts empty.
     #[default]
     None,
     /// Every write, synced before its reply.
     Aof,
-    /// A snapshot on a clean stop (and on `SAVE`); a kill loses what came since.
+    /// A snapshot on a clean shutdown or `SAVE`. A kill loses later writes.
     Rdb,
 }
 
@@ -39,7 +39,7 @@ pub struct RedisServerBuilder {
 }
 
 impl RedisServerBuilder {
-    /// What survives a restart.
+    /// Sets the persistence mode.
     pub fn persistence(mut self, persistence: Persistence) -> Self {
         self.persistence = persistence;
         self
@@ -63,32 +63,32 @@ impl RedisServerBuilder {
         self.config("user", &format!("{name} {rules}"))
     }
 
-    /// The password of the default user.
+    /// Sets the password of the default user.
     pub fn password(mut self, password: &str) -> Self {
         self.password = Some(password.to_owned());
         self
     }
 
-    /// Runs as a sentinel; what it watches is said by `config("sentinel", ..)`.
+    /// Runs the server as a Sentinel. Configure it with `config("sentinel", ..)`.
     pub fn sentinel(mut self) -> Self {
         self.is_sentinel = true;
         self
     }
 
-    /// Listens for TLS too, on a port of its own: see [`RedisServer::tls_url`]. With `clients_of` it
-    /// takes only clients with a certificate of that authority.
+    /// Also listens for TLS on a second port; see [`RedisServer::tls_url`]. With `clients_of`,
+    /// clients must present a certificate from that authority.
     pub fn tls(mut self, shows: &Certificate, clients_of: Option<&Authority>) -> Self {
         self.has_tls = true;
-        let is_asked = clients_of.is_some();
-        // A server without an authority does not start, although it asks nobody for anything.
+        let verifies_clients = clients_of.is_some();
+        // The server needs a CA file even if it does not verify clients.
         let authority = clients_of.map_or_else(|| shows.certificate.clone(), Authority::file);
         self.config("tls-cert-file", &shows.certificate.display().to_string())
             .config("tls-key-file", &shows.key.display().to_string())
             .config("tls-ca-cert-file", &authority.display().to_string())
-            .config("tls-auth-clients", if is_asked { "yes" } else { "no" })
+            .config("tls-auth-clients", if verifies_clients { "yes" } else { "no" })
     }
 
-    /// Takes this port instead of a drawn one.
+    /// Uses this port instead of a random one.
     pub fn port(mut self, port: u16) -> Self {
         self.port = Some(port);
         self
@@ -98,7 +98,7 @@ impl RedisServerBuilder {
     ///
     /// # Panics
     ///
-    /// When no server is installed, or it does not start; with its log.
+    /// Panics if no server is installed, or with the server's log if it does not start.
     pub fn start(self) -> RedisServer {
         let binary = find_server();
         for _ in 0..START_ATTEMPTS_MAX {
@@ -126,8 +126,7 @@ impl RedisServerBuilder {
              daemonize no\nlogfile {shown}/redis.log\n\
              user {ADMIN} on >{admin_password} ~* &* +@all\n"
         );
-        // A snapshot is made by the stop itself as soon as any save point exists; this one never
-        // comes by itself.
+        // Any save point enables a snapshot on shutdown. This one is never reached otherwise.
         text.push_str(match self.persistence {
             Persistence::None => "save \"\"\nappendonly no\n",
             Persistence::Aof => "save \"\"\nappendonly yes\nappendfsync always\n",

@@ -1,8 +1,8 @@
-//! A real cluster of servers of a test's own, whose slots the test moves.
+//! Starts a private Redis Cluster and moves its slots.
 //!
-//! Every server has its own port and bus port; the cluster is up when each of them says
-//! `cluster_state:ok` and knows all others. A slot is moved as `redis-cli --cluster reshard` does
-//! it, in steps, so that a test can stop in the middle.
+//! Each server has its own port and bus port. The cluster is ready when all of them report
+//! `cluster_state:ok` and know each other. Slots move in the same steps as with `redis-cli
+//! --cluster reshard`, so a test can pause between them.
 
 use std::time::{Duration, Instant};
 
@@ -12,12 +12,12 @@ use super::{RedisServer, RedisServerBuilder};
 use crate::port::ReservedPort;
 use crate::process::eventually;
 
-/// The bound of what the servers have to agree on; a starved machine needs seconds.
+/// The timeout for the servers to agree, sized for a busy machine.
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 
 const SLOTS: usize = 16_384;
 
-/// A server takes no writes for so long after its start, and its clock can be moved past that.
+/// How long a server rejects writes after it starts. Advancing its clock skips this delay.
 const WRITABLE_AFTER: Duration = Duration::from_secs(3);
 
 /// Settings of a cluster to start.
@@ -33,13 +33,13 @@ pub struct RedisClusterBuilder {
 }
 
 impl RedisClusterBuilder {
-    /// How many primaries share the slots.
+    /// Sets the number of primaries.
     pub fn primaries(mut self, count: usize) -> Self {
         self.primaries = count;
         self
     }
 
-    /// How many replicas the first primary has.
+    /// Sets the number of replicas of the first primary.
     pub fn replicas(mut self, count: usize) -> Self {
         self.replicas = count;
         self
@@ -52,14 +52,13 @@ impl RedisClusterBuilder {
         self
     }
 
-    /// After how long a silent server is taken for dead. Very long unless said otherwise: a test
-    /// that does not want a failover must not get one on a starved machine.
+    /// Sets the node timeout. The default is very long, so that a busy machine causes no failover.
     pub fn node_timeout(mut self, node_timeout: Duration) -> Self {
         self.node_timeout = node_timeout;
         self
     }
 
-    /// The password of the default user, on every server.
+    /// Sets the password of the default user on every server.
     pub fn password(mut self, password: &str) -> Self {
         self.password = Some(password.to_owned());
         self
@@ -75,7 +74,7 @@ impl RedisClusterBuilder {
     ///
     /// # Panics
     ///
-    /// When a server does not start, or they do not find together.
+    /// Panics if a server does not start or the cluster does not form.
     pub fn start(self) -> RedisCluster {
         let mut members = Vec::new();
         for _ in 0..self.primaries + self.replicas {
@@ -112,23 +111,23 @@ impl RedisClusterBuilder {
 #[derive(Debug)]
 pub struct RedisCluster {
     servers: Vec<RedisServer>,
-    /// Kept so that nobody else is given them.
+    /// The reservations of the cluster bus ports.
     buses: Vec<ReservedPort>,
     password: Option<String>,
 }
 
 impl RedisCluster {
-    /// Three primaries.
+    /// Starts a cluster of three primaries.
     ///
     /// # Panics
     ///
-    /// As [`RedisClusterBuilder::start`].
+    /// Panics under the same conditions as [`RedisClusterBuilder::start`].
     #[must_use]
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// Settings for another kind of cluster.
+    /// Returns a builder for a custom cluster.
     pub fn builder() -> RedisClusterBuilder {
         RedisClusterBuilder {
             primaries: 3,
@@ -140,13 +139,13 @@ impl RedisCluster {
         }
     }
 
-    /// The servers: primaries first, as they were at the start.
+    /// Returns the servers, with the initial primaries first.
     #[must_use]
     pub fn servers(&self) -> &[RedisServer] {
         &self.servers
     }
 
-    /// The URL of the cluster, with the password if there is one.
+    /// Returns the URL of the cluster, with the password if there is one.
     #[must_use]
     pub fn url(&self) -> String {
         let hosts: Vec<String> = self.servers.iter().map(RedisServer::addr).collect();
@@ -156,30 +155,30 @@ impl RedisCluster {
         }
     }
 
-    /// The slot of a key, as the servers say.
+    /// Asks a server for the slot of `key`.
     ///
     /// # Panics
     ///
-    /// When the server does not answer.
+    /// Panics if the server does not answer.
     #[must_use]
     pub fn slot(&self, key: &[u8]) -> u16 {
         let mut connection = self.servers[0].connect();
         let asked = redis::cmd("CLUSTER").arg("KEYSLOT").arg(key).query(&mut connection);
-        asked.expect("the server tells the slot of a key")
+        asked.expect("the server returns the key's slot")
     }
 
-    /// The index of the server that says of itself that it serves a slot.
+    /// Returns the index of the server that reports itself as the slot's primary.
     ///
     /// # Panics
     ///
-    /// When none does.
+    /// Panics if no server does.
     #[must_use]
     pub fn primary(&self, slot: u16) -> usize {
         let index = (0..self.servers.len()).find(|index| self.serves(*index, slot));
         index.unwrap_or_else(|| panic!("no server says that it serves slot {slot}"))
     }
 
-    /// Whether a server says of itself that it is the primary of a slot.
+    /// Returns whether a server reports itself as the slot's primary.
     #[must_use]
     pub fn serves(&self, index: usize, slot: u16) -> bool {
         let Ok(mut connection) = self.servers[index].try_connect() else { return false };
@@ -196,7 +195,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// When the cluster was started without [`RedisClusterBuilder::clock`].
+    /// Panics if the cluster was started without [`RedisClusterBuilder::clock`].
     pub fn advance(&self, by: Duration) {
         for server in &self.servers {
             server.clock().advance(by);
@@ -211,7 +210,7 @@ impl RedisCluster {
         }
     }
 
-    /// Begins to move a slot: from now on its server answers `ASK` for keys that it does not have.
+    /// Starts migrating a slot. Its source now replies `ASK` for keys that it does not have.
     pub fn begin_move(&self, slot: u16, to: usize) {
         let from = self.primary(slot);
         let slot = slot.to_string();
@@ -221,11 +220,11 @@ impl RedisCluster {
         self.servers[from].cli(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target]);
     }
 
-    /// Moves the keys that a slot on the move still has at its old server.
+    /// Moves the keys of a migrating slot that are still on its source.
     ///
     /// # Panics
     ///
-    /// When a key can't be moved.
+    /// Panics if a key can't be moved.
     pub fn migrate_keys(&self, slot: u16, to: usize) {
         let from = self.primary(slot);
         let mut connection = self.servers[from].connect();
@@ -234,7 +233,7 @@ impl RedisCluster {
             .arg(slot)
             .arg(1_000)
             .query(&mut connection)
-            .expect("the server tells the keys of a slot");
+            .expect("the server lists the slot's keys");
         if keys.is_empty() {
             return;
         }
@@ -248,19 +247,20 @@ impl RedisCluster {
             .arg(keys)
             .query(&mut connection)
             .unwrap_or_else(|error| panic!("the keys of slot {slot} can't be moved: {error}"));
-        // `NOKEY` when they ended meanwhile.
+        // The reply is `NOKEY` if the keys have expired meanwhile.
         assert!(matches!(moved, Value::Okay | Value::SimpleString(_)), "{moved:?}");
     }
 
-    /// Ends a move: the slot is the other server's, and all are told.
+    /// Completes a migration by assigning the slot to the target on every server.
     pub fn end_move(&self, slot: u16, to: usize) {
         let slot = slot.to_string();
         let target = self.id(to);
-        // The new one first: else the old one answers MOVED to a server that knows nothing of it.
+        // Update the target first, or the source would redirect to a server that does not own the
+        // slot.
         self.servers[to].cli(&["CLUSTER", "SETSLOT", &slot, "NODE", &target]);
         for (index, server) in self.servers.iter().enumerate() {
             if index != to {
-                // A replica refuses, and hears of it from its primary.
+                // A replica rejects the command, and learns of the change from its primary.
                 let _ = server.try_cli(&["CLUSTER", "SETSLOT", &slot, "NODE", &target]);
             }
         }
@@ -269,16 +269,16 @@ impl RedisCluster {
     /// Moves a slot with all of its keys.
     pub fn move_slot(&self, slot: u16, to: usize) {
         self.begin_move(slot, to);
-        // What is created meanwhile is created at the new server; what was is moved now.
+        // New keys are now created on the target, so only the existing ones need to move.
         self.migrate_keys(slot, to);
         self.end_move(slot, to);
     }
 
-    /// Waits until all servers that run say that the cluster is well, and know all slots.
+    /// Waits until every running server reports a healthy cluster with all slots assigned.
     ///
     /// # Panics
     ///
-    /// When that does not come.
+    /// Panics on a timeout.
     pub fn wait_until_agreed(&self) {
         let count = self.servers.len();
         eventually(
@@ -360,7 +360,7 @@ impl RedisCluster {
     }
 }
 
-/// `5` or `5-9`.
+/// Parses a slot range such as `5` or `5-9`.
 fn range(word: &str) -> Option<(u16, u16)> {
     let (first, last) = word.split_once('-').unwrap_or((word, word));
     Some((first.parse().ok()?, last.parse().ok()?))

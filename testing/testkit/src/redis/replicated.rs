@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   sentinels --watch--> primary --replicates--> replicas
-//!       `-- name the primary to whoever asks; promote a replica when a majority sees none
+//!       `-- report the primary's address; promote a replica if the primary is down
 //! ```
-//! The sentinels keep the periods of real ones, or ask ten times as often (`SENTINEL DEBUG`), which
-//! makes a fail-over a matter of a second and brings an old primary to heel at once, not after ten
-//! seconds.
+//! The Sentinels use either their default timers or shorter ones (`SENTINEL DEBUG`). With the
+//! shorter timers a failover takes about a second, and an old primary is demoted immediately
+//! instead of after ten seconds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,22 +14,21 @@ use std::time::Duration;
 use super::{RedisServer, RedisServerBuilder};
 use crate::process::eventually;
 
-/// How the sentinels call the service.
+/// The service name that the Sentinels monitor.
 const SERVICE: &str = "fencelock";
 
-/// How long the primary must be silent before the first sentinel says that it is down, and how much
-/// longer for each further one. Were they alike, all would stand for the election at once, and
-/// again.
+/// The first Sentinel's `down-after-milliseconds`, and the increment for each further one. With
+/// equal values, all would start an election at once and repeatedly split the vote.
 const DOWN_AFTER_MS: usize = 500;
 const DOWN_AFTER_STEP_MS: usize = 400;
 
-/// One is enough to begin a fail-over; a majority must elect it in any case.
+/// One Sentinel can start a failover, but still needs a majority to elect it.
 const QUORUM: usize = 1;
 
-/// A fail-over that did not come to an end is tried again after twice this.
+/// An incomplete failover is retried after twice this time.
 const FAILOVER_TIMEOUT_MS: usize = 2_000;
 
-/// The bound of everything here; a starved machine needs long.
+/// The timeout for every wait, sized for a busy machine.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// How much of each log is shown when a test fails.
@@ -51,30 +50,30 @@ pub struct Replicated {
 }
 
 impl Replicated {
-    /// One primary and some replicas, without sentinels: the first server is the primary.
+    /// Starts a primary and its replicas without Sentinels. The first server is the primary.
     ///
     /// # Panics
     ///
-    /// When a server does not start, or the replicas do not follow.
+    /// Panics if a server does not start, or the replicas do not follow.
     pub fn without_sentinels(replicas: usize) -> Self {
         Self::start_with(replicas, 0, false, |builder| builder)
     }
 
-    /// One primary, some replicas and three sentinels that are quick.
+    /// Starts a primary, its replicas and three Sentinels with short timers.
     ///
     /// # Panics
     ///
-    /// When a server does not start, or they do not find one another.
+    /// Panics if a server does not start, or they do not discover each other.
     pub fn start(replicas: usize) -> Self {
         Self::start_with(replicas, 3, true, |builder| builder)
     }
 
-    /// The same in all detail: how many sentinels, whether they are quick, and what all data
-    /// servers have in their configuration.
+    /// Starts a service with the given number of Sentinels. `quick` selects the short timers, and
+    /// `settings` configures each data server.
     ///
     /// # Panics
     ///
-    /// When a server does not start, or they do not find one another.
+    /// Panics if a server does not start, or they do not discover each other.
     pub fn start_with(
         replicas: usize,
         sentinels: usize,
@@ -107,54 +106,59 @@ impl Replicated {
         service
     }
 
-    /// The URL of the service, by its sentinels.
+    /// Returns the `redis+sentinel` URL.
     #[must_use]
     pub fn url(&self) -> String {
         let hosts: Vec<String> = self.sentinels.iter().map(RedisServer::addr).collect();
         format!("redis+sentinel://{}/{SERVICE}", hosts.join(","))
     }
 
-    /// All data servers, in the order of their start.
+    /// Returns the data servers in start order.
     #[must_use]
     pub fn servers(&self) -> &[RedisServer] {
         &self.servers
     }
 
-    /// The sentinels.
+    /// Returns the sentinels.
     #[must_use]
     pub fn sentinels(&self) -> &[RedisServer] {
         &self.sentinels
     }
 
-    /// The data server that the first living sentinel names; without sentinels the first one.
+    /// Returns the primary according to the first Sentinel that replies, or the first server if
+    /// there are no Sentinels.
     ///
     /// # Panics
     ///
-    /// When no sentinel answers.
+    /// Panics if no sentinel answers.
     #[must_use]
     pub fn primary(&self) -> &RedisServer {
         if self.sentinels.is_empty() {
             return &self.servers[0];
         }
-        let named = self.sentinels.iter().find_map(Self::named_by).expect("a sentinel answers");
-        self.servers.iter().find(|server| server.port() == named).expect("it is one of ours")
+        let named =
+            self.sentinels.iter().find_map(Self::reported_primary).expect("a sentinel answers");
+        self.servers
+            .iter()
+            .find(|server| server.port() == named)
+            .expect("the primary is a known server")
     }
 
-    /// The data servers that are not the primary.
+    /// Returns the data servers that are not the primary.
     #[must_use]
     pub fn replicas(&self) -> Vec<&RedisServer> {
         let primary = self.primary().port();
         self.servers.iter().filter(|server| server.port() != primary).collect()
     }
 
-    /// Waits until all sentinels that answer name another primary than this one.
+    /// Waits until every reachable Sentinel reports a primary that is not on `port`.
     ///
     /// # Panics
     ///
-    /// When they do not within a minute.
+    /// Panics if this takes more than a minute.
     pub fn await_failover_from(&self, port: u16) {
         eventually(SETTLED_WITHIN, "the sentinels promote a replica", || {
-            let mut named = self.sentinels.iter().filter_map(Self::named_by).peekable();
+            let mut named = self.sentinels.iter().filter_map(Self::reported_primary).peekable();
             named.peek().is_some() && named.all(|named| named != port)
         });
     }
@@ -163,13 +167,13 @@ impl Replicated {
     ///
     /// # Panics
     ///
-    /// When they do not within a minute.
+    /// Panics if this takes more than a minute.
     pub fn settle(&self) {
         let count = self.servers.len() - 1;
         eventually(SETTLED_WITHIN, "the replicas follow the primary", || {
             self.primary().replication_info().matches("state=online").count() == count
         });
-        eventually(SETTLED_WITHIN, "the sentinels know everybody", || {
+        eventually(SETTLED_WITHIN, "the sentinels know every server", || {
             let primary = self.primary().port();
             self.sentinels.iter().all(|sentinel| {
                 let replicas = known(sentinel, "REPLICAS");
@@ -179,7 +183,7 @@ impl Replicated {
                         && says("master-link-status") == Some("ok")
                         && says("master-port") == Some(&primary.to_string())
                 };
-                Self::named_by(sentinel) == Some(primary)
+                Self::reported_primary(sentinel) == Some(primary)
                     && known(sentinel, "SENTINELS").len() == self.sentinels.len() - 1
                     && replicas.len() == count
                     && replicas.iter().all(follows)
@@ -187,20 +191,20 @@ impl Replicated {
         });
     }
 
-    fn named_by(sentinel: &RedisServer) -> Option<u16> {
+    fn reported_primary(sentinel: &RedisServer) -> Option<u16> {
         let answer = sentinel.try_cli(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE]).ok()?;
         let (_, port): (String, String) = redis::from_redis_value(answer).ok()?;
         port.parse().ok()
     }
 }
 
-/// What a sentinel knows of others, each as its fields.
+/// Returns the fields of each replica or peer that a Sentinel knows.
 fn known(sentinel: &RedisServer, what: &str) -> Vec<HashMap<String, String>> {
     let answer = sentinel.try_cli(&["SENTINEL", what, SERVICE]);
     answer.ok().and_then(|value| redis::from_redis_value(value).ok()).unwrap_or_default()
 }
 
-/// A bench that did not do what a test waits for says why in the logs of its sentinels.
+/// Prints the Sentinels' logs if the test has failed.
 impl Drop for Replicated {
     fn drop(&mut self) {
         if !std::thread::panicking() {

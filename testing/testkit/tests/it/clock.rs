@@ -1,4 +1,4 @@
-//! The movable clock, proved on a real server.
+//! Tests the adjustable clock on a real server.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn server_time(server: &RedisServer) -> Duration {
 }
 
 #[test]
-fn a_key_is_gone_after_the_clock_has_passed_its_expiry() {
+fn advance_expires_keys() {
     let server = RedisServer::builder().clock().start();
     server.cli(&["SET", "short", "v", "PX", "10000"]);
     server.cli(&["SET", "long", "v", "PX", "100000"]);
@@ -28,7 +28,7 @@ fn a_key_is_gone_after_the_clock_has_passed_its_expiry() {
 }
 
 #[test]
-fn the_clock_moves_both_ways_and_time_shows_it() {
+fn time_reflects_steps_in_both_directions() {
     let server = RedisServer::builder().clock().start();
     let before = server_time(&server);
     server.clock().advance(Duration::from_millis(3_600_900));
@@ -42,7 +42,7 @@ fn the_clock_moves_both_ways_and_time_shows_it() {
 }
 
 #[test]
-fn a_step_back_prolongs_what_is_held() {
+fn step_back_extends_ttls() {
     let server = RedisServer::builder().clock().start();
     server.cli(&["SET", "k", "v", "PX", "10000"]);
     server.clock().step_back(Duration::from_secs(100));

@@ -1,10 +1,10 @@
-//! The cluster of the testkit is one, and its slots move.
+//! Tests cluster start-up and slot migration.
 
 use fencelock_testkit::RedisCluster;
 use redis::Value;
 
 #[test]
-fn three_primaries_are_one_cluster_and_a_slot_moves_with_its_key() {
+fn slot_moves_with_its_key() {
     let cluster = RedisCluster::builder().clock().start();
     let slot = cluster.slot(b"job");
     let from = cluster.primary(slot);

@@ -1,4 +1,4 @@
-//! The stand-in server, proved with a real client.
+//! Tests the stand-in server with a real client.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -10,7 +10,7 @@ fn client(url: &str) -> RedisResult<Connection> {
 }
 
 #[test]
-fn a_script_can_be_missing_for_ever() {
+fn noscript_can_be_permanent() {
     let script = redis::Script::new("return 1");
     let hash = script.get_hash().to_owned();
     let fake = FakeServer::start(move |args| match args[0].to_ascii_uppercase().as_slice() {
@@ -74,7 +74,7 @@ fn each_kind_of_reply_arrives_in_both_protocols() {
 }
 
 #[test]
-fn a_connection_can_be_closed_or_its_set_up_refused() {
+fn connection_can_be_closed_or_handshake_refused() {
     let fake = FakeServer::start(|_| Reply::Close);
     let mut connection = client(&fake.url()).expect("connects");
     assert!(redis::cmd("GET").arg("k").query::<Value>(&mut connection).is_err());
@@ -88,7 +88,7 @@ fn a_connection_can_be_closed_or_its_set_up_refused() {
 }
 
 #[test]
-fn its_greeting_has_the_fields_of_a_real_one() {
+fn hello_reply_has_the_real_fields() {
     let real = RedisServer::start();
     let fake = FakeServer::start(|_| Reply::Usual);
     let fields = |url: String| -> Vec<Value> {

@@ -1,4 +1,4 @@
-//! The process helpers, proved on real processes.
+//! Tests the process helpers on real processes.
 
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
@@ -9,7 +9,7 @@ use fencelock_testkit::process::{
     Process, Signal, cont, group_members, kill, process_exists, send_group, stop,
 };
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn sh(script: &str) -> Command {
     let mut command = Command::new("sh");
@@ -19,40 +19,40 @@ fn sh(script: &str) -> Command {
 
 #[test]
 fn output_and_status_are_captured() {
-    let finished = Process::spawn(sh("echo out; echo err >&2; exit 3")).wait_within(SOON);
+    let finished = Process::spawn(sh("echo out; echo err >&2; exit 3")).wait_within(TIMEOUT);
     assert_eq!(finished.status.code(), Some(3));
     assert_eq!((finished.stdout.as_str(), finished.stderr.as_str()), ("out\n", "err\n"));
 }
 
 #[test]
 fn output_larger_than_a_pipe_does_not_hang() {
-    let finished = Process::spawn(sh("head -c 1000000 /dev/zero")).wait_within(SOON);
+    let finished = Process::spawn(sh("head -c 1000000 /dev/zero")).wait_within(TIMEOUT);
     assert_eq!(finished.stdout.len(), 1_000_000);
 }
 
 #[test]
-fn a_grandchild_that_keeps_the_output_open_does_not_hold_up_the_wait() {
+fn wait_ignores_a_grandchild_with_open_output() {
     let mut process = Process::spawn(sh("sleep 1000 & echo $!"));
-    let finished = process.wait_within(SOON);
+    let finished = process.wait_within(TIMEOUT);
     let grandchild = finished.stdout.trim().parse().expect("a pid");
     assert!(process_exists(grandchild));
     kill(grandchild);
 }
 
 #[test]
-fn a_wait_is_bounded_and_shows_the_output() {
+fn wait_timeout_shows_the_output() {
     let mut process = Process::spawn(sh("echo before; exec sleep 1000"));
-    process.wait_for_stdout(SOON, "before");
+    process.wait_for_stdout(TIMEOUT, "before");
     let wait = std::panic::AssertUnwindSafe(|| process.wait_within(Duration::from_millis(20)));
     let message = *std::panic::catch_unwind(wait)
         .expect_err("it still runs")
         .downcast::<String>()
-        .expect("a text");
+        .expect("a string payload");
     assert!(message.contains("still runs") && message.contains("before"), "{message}");
 }
 
 #[test]
-fn a_text_that_cannot_come_any_more_is_not_waited_for() {
+fn wait_for_stdout_fails_when_the_child_exits() {
     let mut process = Process::spawn(sh("echo something else"));
     let wait = std::panic::AssertUnwindSafe(|| {
         process.wait_for_stdout(Duration::from_secs(1000), "never");
@@ -61,7 +61,7 @@ fn a_text_that_cannot_come_any_more_is_not_waited_for() {
 }
 
 #[test]
-fn a_dropped_process_is_gone() {
+fn drop_kills_the_process() {
     let process = Process::spawn(sh("exec sleep 1000"));
     let pid = process.pid();
     assert!(process_exists(pid));
@@ -72,42 +72,44 @@ fn a_dropped_process_is_gone() {
 #[test]
 fn a_zombie_does_not_count_as_existing() {
     let mut process = Process::spawn(sh("exec sleep 1000"));
-    // Killed behind the back of the handle, and not yet reaped.
+    // Kill the process without its handle, so that it is not reaped.
     kill(process.pid());
     assert!(!process_exists(process.pid()));
-    assert_eq!(process.wait_within(SOON).status.signal(), Some(Signal::KILL.as_raw()));
+    assert_eq!(process.wait_within(TIMEOUT).status.signal(), Some(Signal::KILL.as_raw()));
 }
 
 #[test]
-fn a_stopped_process_goes_on_after_cont() {
+fn stopped_process_resumes_after_cont() {
     let mut process =
         Process::spawn(sh("trap 'echo usr1; exit 0' USR1; echo up; while :; do sleep 0.01; done"));
-    process.wait_for_stdout(SOON, "up");
+    process.wait_for_stdout(TIMEOUT, "up");
     stop(process.pid());
     process.signal(Signal::USR1);
     assert_eq!(process.exited(), None);
     assert_eq!(process.stdout(), "up\n");
     cont(process.pid());
-    assert_eq!(process.wait_within(SOON).stdout, "up\nusr1\n");
+    assert_eq!(process.wait_within(TIMEOUT).stdout, "up\nusr1\n");
 }
 
 #[test]
-fn the_members_of_a_group_are_those_that_live() {
+fn group_members_lists_live_processes() {
     let mut command = sh("sleep 1000 & sleep 1000 & echo up; wait");
     command.process_group(0);
     let mut process = Process::spawn(command);
-    process.wait_for_stdout(SOON, "up");
+    process.wait_for_stdout(TIMEOUT, "up");
     let group = process.pid();
     assert_eq!(group_members(group).len(), 3);
     assert_eq!(group_members(group)[0], group);
     assert!(send_group(group, Signal::KILL));
-    eventually(SOON, "the group is empty", || group_members(group).is_empty());
+    eventually(TIMEOUT, "the group is empty", || group_members(group).is_empty());
 }
 
 #[test]
-fn a_condition_that_does_not_come_is_named() {
-    let wait = || eventually(Duration::from_millis(5), "pigs fly", || false);
-    let message =
-        *std::panic::catch_unwind(wait).expect_err("no").downcast::<String>().expect("a text");
-    assert_eq!(message, "did not happen within 5ms: pigs fly");
+fn timeout_names_the_condition() {
+    let wait = || eventually(Duration::from_millis(5), "the condition", || false);
+    let message = *std::panic::catch_unwind(wait)
+        .expect_err("no")
+        .downcast::<String>()
+        .expect("a string payload");
+    assert_eq!(message, "did not happen within 5ms: the condition");
 }

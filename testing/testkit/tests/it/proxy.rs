@@ -1,4 +1,4 @@
-//! Each fault of the proxy, proved between a real client and a real server.
+//! Tests each proxy fault between a real client and a real server.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::{Proxy, RedisServer, eventually};
 use redis::{Commands, Connection};
 
-/// Long enough for an answer that comes, short enough to wait for one that does not.
+/// How long to wait before concluding that no reply is coming.
 const SILENCE: Duration = Duration::from_millis(60);
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-fn bench() -> (RedisServer, Proxy) {
+fn server_and_proxy() -> (RedisServer, Proxy) {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     (server, proxy)
@@ -19,19 +19,19 @@ fn bench() -> (RedisServer, Proxy) {
 
 fn client(proxy: &Proxy) -> Connection {
     let connection = try_client(proxy).expect("connects through the proxy");
-    connection.set_read_timeout(Some(SOON)).expect("set");
+    connection.set_read_timeout(Some(TIMEOUT)).expect("set");
     connection
 }
 
 fn try_client(proxy: &Proxy) -> redis::RedisResult<Connection> {
-    redis::Client::open(proxy.url())?.get_connection_with_timeout(SOON)
+    redis::Client::open(proxy.url())?.get_connection_with_timeout(TIMEOUT)
 }
 
 fn incr(connection: &mut Connection, key: &str) -> redis::RedisResult<i64> {
     connection.incr(key, 1)
 }
 
-/// The value as the server has it, asked past the proxy.
+/// Reads a value directly from the server.
 fn value(server: &RedisServer, key: &str) -> Option<i64> {
     server.connect().get(key).expect("the server answers")
 }
@@ -42,7 +42,7 @@ struct Raw(TcpStream);
 impl Raw {
     fn connect(proxy: &Proxy) -> Self {
         let stream = TcpStream::connect(proxy.addr()).expect("connects");
-        stream.set_read_timeout(Some(SOON)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         Self(stream)
     }
 
@@ -60,21 +60,21 @@ impl Raw {
         self.0.set_read_timeout(Some(SILENCE)).expect("set");
         let error = self.0.read(&mut [0; 64]).expect_err("nothing comes");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
-        self.0.set_read_timeout(Some(SOON)).expect("set");
+        self.0.set_read_timeout(Some(TIMEOUT)).expect("set");
     }
 
     fn expect_end(&mut self) {
         match self.0.read(&mut [0; 64]) {
             Ok(0) => {}
             Err(e) if e.kind() == ErrorKind::ConnectionReset => {}
-            other => panic!("not the end: {other:?}"),
+            other => panic!("the connection is still open: {other:?}"),
         }
     }
 }
 
 #[test]
-fn without_faults_it_is_transparent_and_counts() {
-    let (server, proxy) = bench();
+fn healthy_proxy_forwards_and_counts() {
+    let (server, proxy) = server_and_proxy();
     let mut connection = client(&proxy);
     for n in 1..=5 {
         assert_eq!(incr(&mut connection, "k").expect("answered"), n);
@@ -82,7 +82,7 @@ fn without_faults_it_is_transparent_and_counts() {
     assert_eq!(value(&server, "k"), Some(5));
     assert_eq!((proxy.requests(), proxy.connections(), proxy.live_connections()), (5, 1, 1));
     drop(connection);
-    eventually(SOON, "the connection is gone", || proxy.live_connections() == 0);
+    eventually(TIMEOUT, "the connection is gone", || proxy.live_connections() == 0);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn the_url_carries_the_password_of_the_server() {
 
 #[test]
 fn a_large_value_passes_in_both_directions() {
-    let (_server, proxy) = bench();
+    let (_server, proxy) = server_and_proxy();
     let mut connection = client(&proxy);
     let large: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
     let _: () = connection.set("k", &large).expect("set");
@@ -102,8 +102,8 @@ fn a_large_value_passes_in_both_directions() {
 }
 
 #[test]
-fn both_directions_can_be_delayed_and_pipelined_requests_overlap() {
-    let (_server, proxy) = bench();
+fn delays_apply_to_both_directions_and_overlap() {
+    let (_server, proxy) = server_and_proxy();
     let mut connection = client(&proxy);
     proxy.delay_requests(Duration::from_millis(40));
     proxy.delay_replies(Duration::from_millis(30));
@@ -118,14 +118,14 @@ fn both_directions_can_be_delayed_and_pipelined_requests_overlap() {
         answers
     });
     proxy.wait_for_requests(3);
-    // Shortening a delay takes effect on what is under way.
+    // A shorter delay also applies to requests in flight.
     proxy.heal();
     assert_eq!(waiting.join().expect("no panic"), [2, 3]);
 }
 
 #[test]
-fn a_black_hole_accepts_and_swallows_and_its_victims_are_closed_when_it_ends() {
-    let (server, proxy) = bench();
+fn blackhole_drops_traffic_and_heal_closes_connections() {
+    let (server, proxy) = server_and_proxy();
     let mut old = client(&proxy);
     old.set_read_timeout(Some(SILENCE)).expect("set");
     proxy.blackhole();
@@ -142,22 +142,22 @@ fn a_black_hole_accepts_and_swallows_and_its_victims_are_closed_when_it_ends() {
 }
 
 #[test]
-fn dropped_replies_belong_to_requests_that_were_executed() {
-    let (server, proxy) = bench();
+fn dropped_replies_are_still_executed() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("INCR k\r\n");
     raw.expect(":1\r\n");
     proxy.drop_replies();
     raw.send("INCR k\r\n");
     raw.expect_silence();
-    eventually(SOON, "the server has executed it", || value(&server, "k") == Some(2));
+    eventually(TIMEOUT, "the server has executed it", || value(&server, "k") == Some(2));
     proxy.heal();
     raw.expect_end();
 }
 
 #[test]
-fn a_dead_server_is_not_noticed_behind_dropped_replies() {
-    let (server, proxy) = bench();
+fn dropped_replies_hide_a_dead_server() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
@@ -171,7 +171,7 @@ fn a_dead_server_is_not_noticed_behind_dropped_replies() {
 
 #[test]
 fn a_dead_server_is_noticed_through_a_healthy_proxy() {
-    let (server, proxy) = bench();
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
@@ -183,8 +183,8 @@ fn a_dead_server_is_noticed_through_a_healthy_proxy() {
 }
 
 #[test]
-fn a_cut_closes_what_is_open_and_welcomes_what_comes() {
-    let (_server, proxy) = bench();
+fn cut_closes_open_connections_and_accepts_new_ones() {
+    let (_server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
@@ -195,8 +195,8 @@ fn a_cut_closes_what_is_open_and_welcomes_what_comes() {
 }
 
 #[test]
-fn refused_connections_leave_the_open_ones_alone() {
-    let (_server, proxy) = bench();
+fn refuse_keeps_open_connections() {
+    let (_server, proxy) = server_and_proxy();
     let mut open = client(&proxy);
     assert_eq!(incr(&mut open, "k").expect("answered"), 1);
     for n in 0..10 {
@@ -210,8 +210,8 @@ fn refused_connections_leave_the_open_ones_alone() {
 }
 
 #[test]
-fn a_cut_after_the_second_request_lets_two_be_executed_and_no_third() {
-    let (server, proxy) = bench();
+fn cut_after_two_requests_executes_only_two() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
@@ -226,7 +226,7 @@ fn a_cut_after_the_second_request_lets_two_be_executed_and_no_third() {
 }
 
 #[test]
-fn a_counting_fault_passes_over_the_set_up_of_connections() {
+fn counted_fault_skips_the_handshake() {
     let server = RedisServer::builder().password("hunter2").start();
     let proxy = Proxy::before(&server);
     proxy.cut_after_requests(1);
@@ -237,7 +237,7 @@ fn a_counting_fault_passes_over_the_set_up_of_connections() {
 
 #[test]
 fn an_aimed_fault_hits_only_the_named_command() {
-    let (server, proxy) = bench();
+    let (server, proxy) = server_and_proxy();
     proxy.aim(&["incr"]);
     proxy.swallow_next_replies(1);
     let mut raw = Raw::connect(&proxy);
@@ -250,15 +250,15 @@ fn an_aimed_fault_hits_only_the_named_command() {
 }
 
 #[test]
-fn a_swallowed_reply_silences_its_connection_but_not_the_next() {
-    let (server, proxy) = bench();
+fn dropped_reply_silences_only_its_connection() {
+    let (server, proxy) = server_and_proxy();
     let mut hit = Raw::connect(&proxy);
     hit.send("PING\r\n");
     hit.expect("+PONG\r\n");
     proxy.swallow_next_replies(1);
     hit.send("INCR k\r\n");
     hit.expect_silence();
-    // The reply of the second must not be taken for that of the first.
+    // The second reply must not be mistaken for the first.
     hit.send("INCR k\r\n");
     hit.expect_silence();
     assert_eq!(value(&server, "k"), Some(2));
@@ -272,8 +272,8 @@ fn a_swallowed_reply_silences_its_connection_but_not_the_next() {
 }
 
 #[test]
-fn a_held_request_is_overtaken_and_executed_after_its_client_has_left() {
-    let (server, proxy) = bench();
+fn held_request_executes_after_its_client_disconnects() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     proxy.hold_requests();
     // The set-up of a connection is not held.
@@ -286,14 +286,14 @@ fn a_held_request_is_overtaken_and_executed_after_its_client_has_left() {
     let now = |server: &RedisServer| server.connect().get::<_, String>("k").expect("answered");
     assert_eq!(now(&server), "early");
     proxy.release_requests();
-    eventually(SOON, "the late request is executed", || now(&server) == "late");
-    eventually(SOON, "nothing stays open", || proxy.live_connections() == 0);
+    eventually(TIMEOUT, "the late request is executed", || now(&server) == "late");
+    eventually(TIMEOUT, "nothing stays open", || proxy.live_connections() == 0);
     assert_eq!(proxy.held_requests(), 0);
 }
 
 #[test]
 fn held_requests_keep_their_order() {
-    let (_server, proxy) = bench();
+    let (_server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     proxy.hold_requests();
     raw.send("INCRBY k 2\r\nGET k\r\nDEL k\r\nGET k\r\n");
@@ -304,8 +304,8 @@ fn held_requests_keep_their_order() {
 }
 
 #[test]
-fn a_held_reply_belongs_to_a_request_that_was_executed() {
-    let (server, proxy) = bench();
+fn held_reply_is_already_executed() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     proxy.hold_replies();
     raw.send("INCR k\r\n");
@@ -317,28 +317,28 @@ fn a_held_reply_belongs_to_a_request_that_was_executed() {
 }
 
 #[test]
-fn a_cut_frees_what_is_held_and_forwards_none_of_it() {
-    let (server, proxy) = bench();
+fn cut_discards_held_requests() {
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     proxy.hold_requests();
     raw.send("INCR k\r\n");
     proxy.wait_for_held_requests(1);
     proxy.cut();
     raw.expect_end();
-    eventually(SOON, "nothing is held", || proxy.held_requests() == 0);
+    eventually(TIMEOUT, "nothing is held", || proxy.held_requests() == 0);
     proxy.release_requests();
     assert_eq!(value(&server, "k"), None);
 }
 
 #[test]
 fn a_doubled_request_is_executed_twice_and_answered_once() {
-    let (server, proxy) = bench();
+    let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
     proxy.double_next_request();
     raw.send("SET k v NX\r\nPING\r\n");
-    // The second SET is the one that is answered: it lost against the first.
+    // The client receives the reply to the second SET, which fails because of the first.
     raw.expect("$-1\r\n+PONG\r\n");
     proxy.double_next_request();
     raw.send("INCR n\r\nINCR n\r\n");
@@ -348,7 +348,7 @@ fn a_doubled_request_is_executed_twice_and_answered_once() {
 
 #[test]
 fn pushes_and_messages_do_not_count_as_replies() {
-    let (server, proxy) = bench();
+    let (server, proxy) = server_and_proxy();
     let publish = || server.cli(&["PUBLISH", "c", "m"]);
     // RESP3: confirmations and messages are pushes among the replies.
     let mut raw = Raw::connect(&proxy);
@@ -366,10 +366,10 @@ fn pushes_and_messages_do_not_count_as_replies() {
     raw.expect(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
     raw.send("INCR k\r\n");
     raw.expect(":3\r\n");
-    // A push that comes while a reply is awaited is not taken for it.
+    // A push must not be mistaken for a pending reply.
     proxy.swallow_next_replies(1);
     raw.send("BLPOP list 0\r\n");
-    eventually(SOON, "the pop blocks", || {
+    eventually(TIMEOUT, "the pop blocks", || {
         let info: String =
             redis::cmd("INFO").arg("clients").query(&mut server.connect()).expect("answered");
         info.contains("blocked_clients:1")

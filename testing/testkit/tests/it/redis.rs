@@ -1,4 +1,4 @@
-//! The server launcher, proved on real servers.
+//! Tests the server launcher on real servers.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,14 +8,14 @@ use fencelock_testkit::process::{Process, Signal};
 use fencelock_testkit::{Persistence, RedisServer, eventually, process_exists};
 use redis::{Commands, Value};
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn ok() -> Value {
     Value::Okay
 }
 
 #[test]
-fn a_started_server_answers_on_its_port_and_on_its_socket() {
+fn server_listens_on_port_and_socket() {
     let server = RedisServer::start();
     assert_eq!(server.cli(&["SET", "k", "v"]), ok());
     for url in [server.url(), server.unix_url()] {
@@ -40,7 +40,7 @@ fn a_dropped_server_leaves_no_process_and_no_directory() {
 }
 
 #[test]
-fn many_servers_started_at_once_are_all_their_own() {
+fn concurrent_servers_are_independent() {
     let threads: Vec<_> = (0..8)
         .map(|n| {
             std::thread::spawn(move || {
@@ -59,7 +59,7 @@ fn many_servers_started_at_once_are_all_their_own() {
 }
 
 #[test]
-fn a_killed_server_comes_back_on_the_same_port_without_its_data() {
+fn restart_keeps_the_port_and_loses_the_data() {
     let server = RedisServer::start();
     let (port, pid) = (server.port(), server.pid());
     server.cli(&["SET", "k", "v"]);
@@ -94,7 +94,7 @@ fn a_snapshot_survives_a_clean_stop_but_not_a_kill() {
 }
 
 #[test]
-fn a_frozen_server_answers_only_after_it_is_thawed() {
+fn frozen_server_replies_only_after_cont() {
     let server = RedisServer::start();
     let mut connection = server.connect();
     server.stop_signal();
@@ -140,12 +140,12 @@ fn a_wrong_setting_is_reported_and_not_retried() {
     let started = std::panic::catch_unwind(|| {
         RedisServer::builder().config("maxmemory-policy", "no-such-policy").start()
     });
-    let message = *started.expect_err("refused").downcast::<String>().expect("a text");
+    let message = *started.expect_err("refused").downcast::<String>().expect("a string payload");
     assert!(message.contains("did not start"), "{message}");
 }
 
 #[test]
-fn the_monitor_shows_each_command_of_clients_and_scripts_in_order() {
+fn monitor_records_client_and_script_commands_in_order() {
     let server = RedisServer::start();
     let mut connection = server.connect();
     let monitor = server.monitor();
@@ -162,7 +162,7 @@ fn the_monitor_shows_each_command_of_clients_and_scripts_in_order() {
     assert_eq!(monitor.take()[0].text(), ["SET", "k", "1"]);
 }
 
-/// Not a test of its own: the body of the process that the next test kills.
+/// The body of the process that the next test kills.
 #[test]
 #[ignore = "run by a_server_dies_with_a_killed_test_process"]
 fn start_a_server_and_hang() {
@@ -185,13 +185,13 @@ fn a_server_dies_with_a_killed_test_process() {
     command.args(["--ignored", "--exact", "redis::start_a_server_and_hang"]);
     command.env("TESTKIT_HANG_PID_FILE", &file);
     let mut test = Process::spawn(command);
-    eventually(SOON, "the inner test has a server", || file.exists());
+    eventually(TIMEOUT, "the inner test has a server", || file.exists());
     let text = std::fs::read_to_string(&file).expect("read");
     let (pid, left_behind) = text.split_once(' ').expect("two words");
     let pid = pid.parse().expect("a pid");
     assert!(process_exists(pid));
     test.signal(Signal::KILL);
-    eventually(SOON, "the server is gone", || !process_exists(pid));
-    // A killed process cannot clean up; its directory is the one thing that stays.
+    eventually(TIMEOUT, "the server is gone", || !process_exists(pid));
+    // A killed process cannot remove its server's directory.
     std::fs::remove_dir_all(left_behind).expect("removed");
 }

@@ -1,10 +1,10 @@
-//! A replicated service starts, fails over, and takes its old primary back.
+//! Tests start-up, failover and the return of the old primary.
 
 use fencelock_testkit::{Replicated, eventually};
 use std::time::Duration;
 
 #[test]
-fn a_killed_primary_is_replaced_and_comes_back_as_a_replica() {
+fn killed_primary_is_replaced_and_rejoins() {
     let service = Replicated::start(2);
     let old = service.primary().port();
     service.primary().cli(&["SET", "k", "v"]);
@@ -22,7 +22,7 @@ fn a_killed_primary_is_replaced_and_comes_back_as_a_replica() {
 }
 
 #[test]
-fn a_frozen_primary_is_replaced_and_made_a_replica_when_it_thaws() {
+fn frozen_primary_is_replaced_and_demoted() {
     let service = Replicated::start(1);
     let old = service.primary();
     old.stop_signal();

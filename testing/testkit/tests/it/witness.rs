@@ -1,4 +1,4 @@
-//! The witness, proved with threads and with processes that die.
+//! Tests the witness with threads and killed processes.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use fencelock_testkit::process::{Process, Signal};
 use fencelock_testkit::witness::{OVERLAP_EXIT, check};
 use fencelock_testkit::{Witness, eventually};
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn witness() -> (tempfile::TempDir, Witness) {
     let directory = tempfile::tempdir().expect("a directory");
@@ -24,7 +24,7 @@ fn inside(witness: &Witness, id: &str, body: &str) -> Process {
 }
 
 #[test]
-fn one_after_the_other_is_fine() {
+fn sequential_entries_do_not_overlap() {
     let (_directory, witness) = witness();
     for _ in 0..3 {
         assert!(!witness.is_occupied());
@@ -38,7 +38,7 @@ fn one_after_the_other_is_fine() {
 }
 
 #[test]
-fn a_second_one_inside_is_refused_and_reported() {
+fn concurrent_entry_is_refused_and_reported() {
     let (directory, witness) = witness();
     let first = witness.enter("a").expect("alone");
     let overlap = witness.enter("b").expect_err("a is inside");
@@ -51,13 +51,13 @@ fn a_second_one_inside_is_refused_and_reported() {
 }
 
 #[test]
-fn a_run_in_which_nobody_got_inside_proves_nothing() {
+fn run_without_entries_fails() {
     let (_directory, witness) = witness();
     assert!(std::panic::catch_unwind(|| witness.check().assert_exclusive()).is_err());
 }
 
 #[test]
-fn every_overlap_of_a_crowd_is_counted() {
+fn every_overlap_is_counted() {
     let (_directory, witness) = witness();
     let refused = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -78,9 +78,9 @@ fn every_overlap_of_a_crowd_is_counted() {
 }
 
 #[test]
-fn a_command_inside_passes_its_output_and_exit_status_on() {
+fn command_output_and_status_are_propagated() {
     let (_directory, witness) = witness();
-    let finished = inside(&witness, "a", "echo out; exit 7").wait_within(SOON);
+    let finished = inside(&witness, "a", "echo out; exit 7").wait_within(TIMEOUT);
     assert_eq!((finished.status.code(), finished.stdout.as_str()), (Some(7), "out\n"));
     let verdict = witness.check();
     verdict.assert_exclusive();
@@ -88,27 +88,27 @@ fn a_command_inside_passes_its_output_and_exit_status_on() {
 }
 
 #[test]
-fn a_command_is_not_run_while_another_one_is_inside() {
+fn command_does_not_run_while_occupied() {
     let (_directory, witness) = witness();
     let entered = witness.enter("a").expect("alone");
-    let finished = inside(&witness, "b", "echo out").wait_within(SOON);
+    let finished = inside(&witness, "b", "echo out").wait_within(TIMEOUT);
     assert_eq!((finished.status.code(), finished.stdout.as_str()), (Some(OVERLAP_EXIT), ""));
     drop(entered);
     assert_eq!(witness.check().overlaps.len(), 1);
-    assert_eq!(inside(&witness, "b", "true").wait_within(SOON).status.code(), Some(0));
+    assert_eq!(inside(&witness, "b", "true").wait_within(TIMEOUT).status.code(), Some(0));
 }
 
 #[test]
-fn a_killed_command_is_unfinished_but_no_overlap() {
+fn killed_command_is_unfinished_without_overlap() {
     let (_directory, witness) = witness();
     let mut killed = inside(&witness, "a", "echo ready; exec sleep 1000");
-    killed.wait_for_stdout(SOON, "ready");
+    killed.wait_for_stdout(TIMEOUT, "ready");
     // The wrapper and its body are two processes.
     let body = child_of(killed.pid());
     killed.signal(Signal::KILL);
-    killed.wait_within(SOON);
+    killed.wait_within(TIMEOUT);
     fencelock_testkit::process::kill(body);
-    eventually(SOON, "the flock is free", || !witness.is_occupied());
+    eventually(TIMEOUT, "the flock is free", || !witness.is_occupied());
     drop(witness.enter("b").expect("alone"));
     let verdict = witness.check();
     verdict.assert_exclusive();
@@ -116,13 +116,13 @@ fn a_killed_command_is_unfinished_but_no_overlap() {
 }
 
 #[test]
-fn a_body_that_outlives_its_killed_parent_is_still_inside() {
+fn orphaned_child_keeps_the_witness_occupied() {
     let (_directory, witness) = witness();
     let mut killed = inside(&witness, "a", "echo ready; exec sleep 1000");
-    killed.wait_for_stdout(SOON, "ready");
+    killed.wait_for_stdout(TIMEOUT, "ready");
     let body = child_of(killed.pid());
     killed.signal(Signal::KILL);
-    killed.wait_within(SOON);
+    killed.wait_within(TIMEOUT);
     assert!(witness.is_occupied());
     assert!(witness.enter("b").is_err());
     fencelock_testkit::process::kill(body);
@@ -130,7 +130,7 @@ fn a_body_that_outlives_its_killed_parent_is_still_inside() {
 }
 
 #[test]
-fn a_log_that_shows_an_overlap_the_flock_missed_is_believed() {
+fn overlap_in_the_log_is_reported() {
     let (directory, witness) = witness();
     let log = "begin a 1\nbegin b 2\nend a 3\nend b 4\nbegin c 5\nbegin d 6\nend d 7\n";
     std::fs::write(directory.path().join("log"), log).expect("written");
