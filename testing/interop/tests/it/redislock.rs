@@ -38,7 +38,7 @@ fn only(name: &str) -> Names {
 /// Adopting a Go lease changes its metadata, so Go can no longer renew or release it.
 #[test]
 #[ignore = "needs Go"]
-fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
+fn go_lease_is_adopted_by_token_needs_go() {
     let fixture = fixture();
     let mut theirs = fixture.driver();
     let _ = done(&mut theirs, "with - theirs");
@@ -58,7 +58,7 @@ fn a_lease_of_theirs_is_taken_over_by_its_token_needs_go() {
 /// Go takes over the lease by calling `Obtain` with the same token and new metadata.
 #[test]
 #[ignore = "needs Go"]
-fn a_lease_of_ours_is_taken_over_by_its_token_needs_go() {
+fn go_adopts_a_fencelock_lease_needs_go() {
     let fixture = fixture();
     let mut theirs = fixture.driver();
     let guard = fixture.mutex("n", TTL).lock().expect("it is free");
@@ -73,7 +73,7 @@ fn a_lease_of_ours_is_taken_over_by_its_token_needs_go() {
 
 #[test]
 #[ignore = "needs Go"]
-fn sets_of_keys_are_all_or_nothing_on_both_sides_needs_go() {
+fn key_sets_are_atomic_for_both_needs_go() {
     let fixture = fixture();
     let mut theirs = fixture.driver();
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(TTL);
@@ -96,7 +96,7 @@ fn worker(fixture: &Fixture, names: &str, token: &str) -> fencelock::blocking::M
 
 #[test]
 #[ignore = "needs Go"]
-fn we_retake_a_go_lock_with_its_chosen_token_needs_go() {
+fn chosen_token_retakes_a_go_lock_needs_go() {
     let fixture = fixture();
     let mut go = fixture.driver();
     for (names, token) in [("n", "w"), ("a,b", &"long".repeat(256))] {
@@ -115,7 +115,7 @@ fn we_retake_a_go_lock_with_its_chosen_token_needs_go() {
 
 #[test]
 #[ignore = "needs Go"]
-fn go_retakes_our_lock_and_our_guard_leaves_it_alone_needs_go() {
+fn guard_does_not_release_a_lock_retaken_by_go_needs_go() {
     let fixture = fixture();
     let mut go = fixture.driver();
     for names in ["n", "a,b"] {

@@ -40,7 +40,7 @@ fn is_free(fixture: &Fixture, name: &str) -> bool {
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn a_lock_that_they_hold_twice_is_free_after_the_second_release_needs_redisson() {
+fn java_reentry_needs_two_releases_needs_redisson() {
     let fixture = fixture("Redisson, lock");
     let mut theirs = fixture.driver();
     for _ in 0..2 {
@@ -59,7 +59,7 @@ fn a_lock_that_they_hold_twice_is_free_after_the_second_release_needs_redisson()
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn holds_of_one_owner_of_ours_keep_them_out_until_the_last_is_given_back_needs_redisson() {
+fn rust_reentry_excludes_java_until_the_last_release_needs_redisson() {
     let fixture = fixture("Redisson, lock");
     let mut theirs = fixture.driver();
     let lock = fixture.locks().reentrant("n", "order 42").ttl(Duration::from_secs(60));
@@ -75,7 +75,7 @@ fn holds_of_one_owner_of_ours_keep_them_out_until_the_last_is_given_back_needs_r
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn fencing_tokens_grow_from_one_side_to_the_other_needs_redisson() {
+fn fencing_tokens_increase_across_libraries_needs_redisson() {
     let fixture = fixture("Redisson, fenced lock");
     let mut theirs = fixture.driver();
     let ours = || {
@@ -113,17 +113,17 @@ static SEMAPHORE: Peer = semaphore("Redisson, semaphore", "semaphore", "redisson
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn permits_that_expire_are_counted_together_and_each_side_wakes_the_other_needs_redisson() {
-    permits_are_counted_together(&PERMITS);
+fn expiring_permits_are_shared_needs_redisson() {
+    assert_permits_are_shared(&PERMITS);
 }
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn permits_without_an_end_are_counted_together_and_each_side_wakes_the_other_needs_redisson() {
-    permits_are_counted_together(&SEMAPHORE);
+fn non_expiring_permits_are_shared_needs_redisson() {
+    assert_permits_are_shared(&SEMAPHORE);
 }
 
-fn permits_are_counted_together(peer: &'static Peer) {
+fn assert_permits_are_shared(peer: &'static Peer) {
     let fixture = Fixture::start(peer);
     let mut theirs = fixture.driver();
     let permits = fixture.locks().semaphore("n", 2).ttl(Duration::from_secs(60));
@@ -155,7 +155,7 @@ static MULTI: Peer =
 /// A Redisson multi-lock and a Fencelock lock on several names exclude and wake each other.
 #[test]
 #[ignore = "needs Java and Maven"]
-fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
+fn multi_lock_is_atomic_for_both_needs_redisson() {
     let fixture = Fixture::start(&MULTI);
     let mut theirs = fixture.driver();
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(Duration::from_secs(60));
@@ -187,7 +187,7 @@ fn a_lock_of_several_is_all_or_nothing_on_both_sides_needs_redisson() {
 /// Both libraries contend for overlapping sets of names and never hold them at the same time.
 #[test]
 #[ignore = "needs Java and Maven"]
-fn rounds_of_sets_never_overlap_needs_redisson() {
+fn contending_sets_never_overlap_needs_redisson() {
     const ROUNDS: usize = 50;
     let fixture = Fixture::start(&MULTI);
     let is_inside = AtomicBool::new(false);
@@ -218,7 +218,7 @@ static LATCH: Peer = semaphore("Redisson, latch", "latch", "redisson-latch");
 /// Either library can create the latch or count it down, and opening it wakes the waiters of both.
 #[test]
 #[ignore = "needs Java and Maven"]
-fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
+fn latch_is_shared_needs_redisson() {
     const LIMIT: Duration = Duration::from_secs(60);
     let fixture = Fixture::start(&LATCH);
     let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
@@ -262,8 +262,7 @@ fn a_latch_is_counted_down_by_both_sides_and_opens_for_both_needs_redisson() {
 /// When Redisson releases a read lock, it deletes the hash unless it finds another reader's lease.
 #[test]
 #[ignore = "needs Java and Maven"]
-fn readers_of_both_sides_are_beside_each_other_and_a_release_of_theirs_leaves_ours_needs_redisson()
-{
+fn java_reader_release_keeps_the_rust_reader_needs_redisson() {
     let fixture = fixture("Redisson, write lock");
     let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     let lock = fixture.locks().rwlock("n").ttl(Duration::from_secs(60));

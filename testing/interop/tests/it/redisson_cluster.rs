@@ -76,7 +76,7 @@ fn channel(name: &str) -> String {
 }
 
 #[test]
-fn the_names_are_in_slots_of_all_primaries() {
+fn names_cover_all_primaries() {
     let cluster = RedisCluster::start();
     let primary = |name: &&str| cluster.primary(cluster.slot(name.as_bytes()));
     let mut primaries: Vec<_> = NAMES.iter().map(primary).collect();
@@ -89,7 +89,7 @@ fn the_names_are_in_slots_of_all_primaries() {
 /// leases outlast the wait limits, so a waiter retries only when it is notified.
 #[test]
 #[ignore = "needs Java and Maven"]
-fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
+fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
     let fixture = Fixture::start("Redisson, lock");
     let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     for name in NAMES {
@@ -126,7 +126,7 @@ fn both_sides_exclude_and_wake_each_other_in_every_slot_needs_redisson() {
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn rounds_on_a_cluster_never_overlap_needs_redisson() {
+fn contending_holders_never_overlap_needs_redisson() {
     const ROUNDS: usize = 100;
     let fixture = Fixture::start("Redisson, lock");
     let is_inside = AtomicBool::new(false);

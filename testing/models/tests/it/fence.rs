@@ -24,16 +24,16 @@ const UNIQUE: &str = "no two leases have the same number";
 const LARGER: &str = "a later lease has a larger number";
 
 #[test]
-fn the_highest_of_the_replies_is_found() {
+fn per_node_counters_are_detected() {
     assert_found(Fault::HighestOfReplies, &[1, 1, 1], &[UNIQUE, LARGER]);
 }
 
 #[test]
-fn a_plain_write_back_is_found() {
+fn unchecked_write_back_is_detected() {
     assert_found(Fault::PlainWriteBack, &[1, 1], &[UNIQUE, LARGER]);
 }
 
 #[test]
-fn a_node_that_forgets_its_number_is_found() {
+fn lost_node_record_is_detected() {
     assert_found(Fault::OneForgets, &[1, 1], &[UNIQUE, LARGER]);
 }

@@ -6,7 +6,7 @@ use stateright::{HasDiscoveries, Model as _};
 use crate::checker::{assert_violates, explore};
 
 #[test]
-fn two_clients_that_lose_a_message_die_or_give_up() {
+fn two_clients_with_message_loss_crash_or_cancellation() {
     explore(Queue {
         rates: vec![4, 3],
         attempts: 1,
@@ -18,7 +18,7 @@ fn two_clients_that_lose_a_message_die_or_give_up() {
 }
 
 #[test]
-fn three_clients_of_which_one_may_die() {
+fn three_clients_with_one_crash() {
     let count = explore(Queue {
         rates: vec![4, 3, 3],
         attempts: 1,
@@ -48,26 +48,26 @@ const EXCLUSION: &str = "at most one client thinks that it holds the lock";
 const IDLENESS: &str = "waiting for a free lock is bounded";
 
 #[test]
-fn validity_from_the_arrival_of_a_message_is_found() {
+fn validity_from_wakeup_arrival_is_detected() {
     assert_found(Fault::ValidityFromMessage, EXCLUSION);
 }
 
 #[test]
-fn a_start_without_the_matching_question_is_found() {
+fn unmatched_wakeup_is_detected() {
     assert_found(Fault::AnyQuestion, EXCLUSION);
 }
 
 #[test]
-fn validity_from_the_arrival_of_an_answer_is_found() {
+fn validity_from_reply_arrival_is_detected() {
     assert_found(Fault::ValidityFromReply, EXCLUSION);
 }
 
 #[test]
-fn a_release_that_does_not_look_at_the_token_is_found() {
+fn unchecked_release_is_detected() {
     assert_found(Fault::ReleaseOfAnything, EXCLUSION);
 }
 
 #[test]
-fn a_waiter_that_relies_on_messages_is_found() {
+fn waiter_without_polling_is_detected() {
     assert_found(Fault::NoTimer, IDLENESS);
 }

@@ -9,7 +9,7 @@ const EXCLUSION: &str = "at most one client thinks that it holds the lock";
 
 /// `FENCELOCK_SOAK` adds a node restart, which takes about 90 seconds for 6,518,011 states.
 #[test]
-fn two_clients_never_hold_it_together() {
+fn two_clients_never_overlap() {
     let soak = std::env::var_os("FENCELOCK_SOAK").is_some();
     let (restarts, end) = if soak { (1, 4) } else { (0, 3) };
     let count = explore(Quorum { clients: 2, renewals: 0, restarts, end, fault: None });
@@ -17,7 +17,7 @@ fn two_clients_never_hold_it_together() {
 }
 
 #[test]
-fn a_client_that_prolongs_its_lease_and_heals_a_node() {
+fn client_renews_and_heals_a_node() {
     explore(Quorum { clients: 1, renewals: 1, restarts: 1, end: 3, fault: None });
 }
 
@@ -28,16 +28,16 @@ fn assert_found(fault: Fault, renewals: u8, restarts: u8) {
 }
 
 #[test]
-fn a_restarted_node_that_counts_at_once_is_found() {
+fn missing_quarantine_is_detected() {
     assert_found(Fault::NoQuarantine, 0, 1);
 }
 
 #[test]
-fn half_of_the_nodes_is_found() {
+fn minority_grant_is_detected() {
     assert_found(Fault::HalfIsEnough, 0, 0);
 }
 
 #[test]
-fn validity_from_the_answer_is_found() {
+fn validity_from_reply_arrival_is_detected() {
     assert_found(Fault::ValidityFromReply, 0, 0);
 }

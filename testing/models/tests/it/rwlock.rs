@@ -9,7 +9,7 @@ const THREE: RwLock =
     RwLock { wishes: Vec::new(), losses: 1, crashes: 0, give_up: false, fault: None };
 
 #[test]
-fn a_reader_and_a_writer_that_lose_requests_die_or_give_up() {
+fn reader_and_writer_with_request_loss_crash_or_cancellation() {
     explore(RwLock {
         wishes: vec![Access::Read, Access::WriteThenRead],
         losses: 1,
@@ -20,14 +20,14 @@ fn a_reader_and_a_writer_that_lose_requests_die_or_give_up() {
 }
 
 #[test]
-fn two_readers_and_a_writer_of_which_one_request_is_late_or_copied() {
+fn two_readers_and_a_writer_with_a_late_or_duplicate_request() {
     let wishes = vec![Access::Read, Access::Write, Access::Read];
     let count = explore(RwLock { wishes, ..THREE });
     assert!(count >= 100_000, "the model has become small: {count} states");
 }
 
 #[test]
-fn two_writers_of_which_one_becomes_a_reader_beside_another_one() {
+fn two_writers_and_a_reader_with_a_downgrade() {
     let wishes = vec![Access::WriteThenRead, Access::Read, Access::Write];
     explore(RwLock { wishes, losses: 0, ..THREE });
 }
@@ -43,23 +43,23 @@ fn assert_found(fault: Fault, wishes: &[Access], property: &'static str) {
 const EXCLUSION: &str = "a writer excludes all other holders";
 
 #[test]
-fn a_release_of_one_that_frees_the_name_of_all_is_found() {
+fn release_of_all_shares_is_detected() {
     assert_found(Fault::ReleaseOfAll, &[Access::Read, Access::Read, Access::Write], EXCLUSION);
 }
 
 #[test]
-fn a_writer_that_goes_on_while_it_becomes_a_reader_is_found() {
+fn write_during_downgrade_is_detected() {
     assert_found(Fault::WritesOn, &[Access::WriteThenRead, Access::Read], EXCLUSION);
 }
 
 #[test]
-fn a_late_copy_that_is_not_known_again_is_found() {
+fn unrecognised_duplicate_is_detected() {
     let property = "a duplicate never restores a released share";
     assert_found(Fault::CopiesAreNew, &[Access::Read, Access::Read], property);
 }
 
 #[test]
-fn a_waiter_that_relies_on_messages_is_found() {
+fn waiter_without_polling_is_detected() {
     let property = "an eligible waiter is not delayed";
     assert_found(Fault::NoTimer, &[Access::Write, Access::Read], property);
 }
