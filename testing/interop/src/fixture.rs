@@ -121,7 +121,7 @@ impl Fixture {
         let _ = self.monitor.take();
         driver.send(&self.acquire(name, ttl));
         let within = Duration::from_secs(60);
-        eventually(within, "the peer asks for the lock", || {
+        eventually(within, "the peer requests the lock", || {
             self.monitor.take().iter().any(|seen| {
                 seen.args
                     .iter()

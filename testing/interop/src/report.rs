@@ -22,8 +22,8 @@ pub struct Row {
 /// Panics if the table's markers are missing.
 #[must_use]
 pub fn with_table(readme: &str, server: &str, rows: &[Row]) -> String {
-    let (before, rest) = readme.split_once(BEGIN).expect("the marker of the beginning");
-    let (_, after) = rest.split_once(END).expect("the marker of the end");
+    let (before, rest) = readme.split_once(BEGIN).expect("the start marker");
+    let (_, after) = rest.split_once(END).expect("the end marker");
     format!("{before}{BEGIN}\n{}\n{END}{after}", table(server, rows))
 }
 

@@ -142,12 +142,12 @@ mod tests {
     #[test]
     fn the_default_grace_always_fits() {
         for ttl in ["100ms", "1s", "30s", "24h"] {
-            let timing = timing(ttl, None).expect("it fits");
+            let timing = timing(ttl, None).expect("valid timing");
             assert!(timing.grace + timing.kill_margin <= timing.ttl / 2, "{timing:?}");
             assert!(timing.grace <= Duration::from_secs(2));
         }
-        assert_eq!(timing("30s", None).expect("it fits").grace, Duration::from_secs(2));
-        assert_eq!(timing("2s", None).expect("it fits").grace, Duration::from_millis(500));
+        assert_eq!(timing("30s", None).expect("valid timing").grace, Duration::from_secs(2));
+        assert_eq!(timing("2s", None).expect("valid timing").grace, Duration::from_millis(500));
     }
 
     #[test]
@@ -170,11 +170,11 @@ mod tests {
 
     #[test]
     fn max_hold_leaves_time_for_grace_and_kill() {
-        let timing = holding(&[(Key::MaxHold, "2s")]).expect("it fits");
+        let timing = holding(&[(Key::MaxHold, "2s")]).expect("valid timing");
         assert_eq!(timing.grace, Duration::from_millis(500));
         assert_eq!(timing.kill_margin, Duration::from_millis(40));
         assert_eq!(timing.lease(), Duration::from_secs(2));
-        let long = holding(&[(Key::MaxHold, "2h")]).expect("it fits");
+        let long = holding(&[(Key::MaxHold, "2h")]).expect("valid timing");
         assert_eq!((long.grace, long.lease()), (Duration::from_secs(2), Duration::from_secs(30)));
         let failure = holding(&[(Key::MaxHold, "2s"), (Key::Grace, "961ms")]).expect_err("long");
         assert!(failure.message().is_some_and(|text| text.contains("--max-hold")), "{failure}");
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn term_comes_before_kill_and_kill_before_the_end() {
-        let timing = timing("30s", None).expect("it fits");
+        let timing = timing("30s", None).expect("valid timing");
         let deadline = Moment::from_nanos(100_000_000_000);
         assert_eq!(timing.kill_at(deadline), Moment::from_nanos(99_400_000_000));
         assert_eq!(timing.term_at(deadline), Moment::from_nanos(97_400_000_000));

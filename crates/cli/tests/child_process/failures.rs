@@ -97,7 +97,7 @@ fn killed_watchdog_kills_the_group_immediately() {
 fn dead_watchdog_prevents_the_start() {
     // The command line waits for a lock here; the driver waits for this signal instead.
     let driver = Driver::shell(&["--hold-before-start", "1"], r#"echo ran > "$DIR/ran""#);
-    until("it waits", || driver.stderr().contains("holding"));
+    until("the process is waiting", || driver.stderr().contains("holding"));
     kill_process(driver.watchdog(), Signal::KILL).unwrap();
     driver.signal(Signal::USR1);
     let ended = driver.ended();
@@ -121,7 +121,7 @@ fn watchdog_ignores_catchable_signals() {
 #[test]
 fn watchdog_exits_with_a_waiting_wrapper() {
     let driver = Driver::shell(&["--wait-first", "1"], "true");
-    until("it waits", || driver.stderr().contains("waiting"));
+    until("the process is waiting", || driver.stderr().contains("waiting"));
     let watchdog = driver.watchdog();
     driver.signal(Signal::KILL);
     until("the watchdog has ended", || !is_alive(watchdog));

@@ -65,7 +65,7 @@ fn signal_ends_the_wait() {
             continue;
         }
         let driver = Driver::shell(&["--wait-first", "1"], "true");
-        until("it waits", || driver.stderr().contains("waiting"));
+        until("the process is waiting", || driver.stderr().contains("waiting"));
         driver.signal(Signal::WINCH);
         driver.signal(Signal::CONT);
         driver.signal(signal);

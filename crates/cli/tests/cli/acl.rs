@@ -9,7 +9,7 @@ use crate::support::{Finished, Fixture, LIMIT, finish};
 fn documented(keys: &str) -> Vec<&'static str> {
     let page = include_str!("../../../../docs/operating/acl.md");
     let line = page.lines().find(|line| line.starts_with("user ") && line.contains(keys));
-    line.expect("the page has the line").split(' ').skip(4).collect()
+    line.expect("the page documents the user").split(' ').skip(4).collect()
 }
 
 fn server_with(rights: &[&str]) -> RedisServer {
@@ -109,12 +109,12 @@ fn documented_rules_suffice_and_missing_ones_are_named() {
 fn viewer_needs_no_write_permission() {
     let page = include_str!("../../../../docs/operating/acl.md");
     let line = page.lines().find(|line| line.starts_with("user viewer "));
-    let rights: Vec<_> = line.expect("the page has the line").split(' ').skip(4).collect();
+    let rights: Vec<_> = line.expect("the page documents the user").split(' ').skip(4).collect();
     let server = server_with(&rights);
     let all = Fixture::on(&server);
     let token = all.acquire(&["app:a", "--ttl", "60s"]);
     let mut waiter = all.start(["run", "app:a", "--", "true"]);
-    eventually(LIMIT, "it waits", || waiter.stderr().contains("waiting"));
+    eventually(LIMIT, "the process is waiting", || waiter.stderr().contains("waiting"));
     let fixture = fixture_on(&server, "native");
     assert!(fixture.run(["show", "app:a"]).stdout.contains("lease left"));
     assert!(fixture.run(["ls"]).stdout.contains("app:a"));

@@ -104,7 +104,7 @@ fn group_ignoring_term_is_killed() {
     let fixture = Fixture::new();
     let mut run = start(&fixture, &["--ttl", "1s", "--grace", "50ms"], IGNORES_TERM);
     let group = pid(&fixture);
-    eventually(LIMIT, "two in the group", || group_members(group).len() >= 2);
+    eventually(LIMIT, "the group has two members", || group_members(group).len() >= 2);
     assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);
     let ended = finish(&mut run);
     assert_eq!(ended.code, 79, "{ended:?}");

@@ -144,7 +144,7 @@ fn foreign_values_and_other_dialects_are_refused() {
     fixture
         .run(["revoke", "job", "--dialect", "plain", "--wait", "1s"])
         .assert_refused(64, &["plain"]);
-    assert_eq!(fixture.run(["show", "job", "--dialect", "plain"]).code, 0, "it was left alone");
+    assert_eq!(fixture.run(["show", "job", "--dialect", "plain"]).code, 0, "the lock is unchanged");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn waiters_are_counted() {
         assert_eq!(fixture.run(["show", "job", "--json"]).objects()[0]["queue"], 0);
         let mut waiter = fixture.start(["run", "job", "--", "true"]);
         wait_for_stderr(&mut waiter, "waiting for lock `job`");
-        fencelock_testkit::eventually(LIMIT, "one waits", || {
+        fencelock_testkit::eventually(LIMIT, "one waiter is queued", || {
             fixture.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
         });
         assert!(fixture.run(["show", "job"]).stdout.contains("waiting        1\n"));

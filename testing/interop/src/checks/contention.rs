@@ -16,18 +16,20 @@ pub(super) fn rounds(fixture: &Fixture, rounds: usize) {
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| {
                 let guard = ours.lock().expect("it is released");
-                let inside = witness.enter("ours").expect("they are outside");
-                guard.renew(LONG).expect("still ours");
+                let inside =
+                    witness.enter("ours").expect("the peer is outside the critical section");
+                guard.renew(LONG).expect("Fencelock still holds it");
                 drop(inside);
                 assert_eq!(guard.release(), Released::Held);
             });
             fixture.waits(&mut driver, "contended", LONG);
-            let inside = witness.enter("theirs").expect("we are outside");
+            let inside =
+                witness.enter("theirs").expect("Fencelock is outside the critical section");
             // This only prolongs the critical section. Some peers do not support the command.
             let _ = driver.ask("holding");
             drop(inside);
             assert!(driver.ask("release").is_done());
-            waiter.join().expect("we got it");
+            waiter.join().expect("Fencelock acquires it");
         });
     }
     let verdict = witness.check();

@@ -15,7 +15,7 @@ pub(super) fn they_hold(fixture: &Fixture) {
     let asked = Instant::now();
     fixture.takes(&mut driver, "theirs", TTL);
     let busy = fixture.refused("theirs");
-    let seen = busy.holder.remaining.expect("their lease ends");
+    let seen = busy.holder.remaining.expect("the peer's lease expires");
     assert!(seen <= TTL, "a lease of {TTL:?} is seen with {seen:?} left");
     // The lease started after `asked`, which bounds how much of it has elapsed.
     let least = TTL.saturating_sub(asked.elapsed() + ROUNDING);
@@ -27,13 +27,14 @@ pub(super) fn they_hold(fixture: &Fixture) {
     }
     match driver.ask(&format!("extend {}", TWICE.as_millis())) {
         Reply::Done(_) => {
-            let seen = fixture.refused("theirs").holder.remaining.expect("their lease ends");
+            let seen =
+                fixture.refused("theirs").holder.remaining.expect("the peer's lease expires");
             assert!(seen > TTL && seen <= TWICE, "renewed to {TWICE:?}, seen with {seen:?} left");
         }
         answer => assert_eq!(answer, Reply::Unsupported),
     }
     assert!(driver.ask("release").is_done());
-    let guard = fixture.mutex("theirs", LONG).try_lock().expect("it answers").granted();
+    let guard = fixture.mutex("theirs", LONG).try_lock().expect("the server replies").granted();
     assert_eq!(guard.expect("it was released").release(), Released::Held);
 }
 

@@ -13,9 +13,9 @@ use crate::{
 pub(super) fn late_release(fixture: &Fixture) {
     let mut driver = fixture.driver();
     fixture.takes(&mut driver, "late-they", SHORT);
-    let ours = fixture.mutex("late-they", LONG).lock().expect("their lease ends");
+    let ours = fixture.mutex("late-they", LONG).lock().expect("the peer's lease expires");
     assert_eq!(driver.ask("release"), Reply::Expired);
-    ours.renew(LONG).expect("still ours");
+    ours.renew(LONG).expect("Fencelock still holds it");
     assert_eq!(ours.release(), Released::Held);
 
     let ours = fixture.mutex("late-we", SHORT).lock().expect("it is free");
@@ -25,7 +25,7 @@ pub(super) fn late_release(fixture: &Fixture) {
     let _ = fixture.refused("late-we");
     let holding = driver.ask("holding");
     assert!(holding.is_done() || holding == Reply::Unsupported, "{holding:?}");
-    assert!(driver.ask("release").is_done(), "still theirs");
+    assert!(driver.ask("release").is_done(), "the peer still holds it");
 }
 
 /// Checks that a waiter acquires a crashed holder's lock only after the lease expires.
@@ -34,16 +34,16 @@ pub(super) fn death(fixture: &Fixture) {
     let asked = Instant::now();
     fixture.takes(&mut driver, "they-die", SHORT);
     driver.kill();
-    let guard = fixture.mutex("they-die", LONG).lock().expect("their lease ends");
+    let guard = fixture.mutex("they-die", LONG).lock().expect("the peer's lease expires");
     let after = asked.elapsed();
-    assert!(after >= SHORT, "their lease of {SHORT:?} was ours after {after:?}");
+    assert!(after >= SHORT, "Fencelock took over a {SHORT:?} lease after {after:?}");
     assert_eq!(guard.release(), Released::Held);
 
     let mut driver = fixture.driver();
     let asked = we_die(fixture);
     fixture.waits(&mut driver, "we-die", LONG);
     let after = asked.elapsed();
-    assert!(after >= SHORT, "our lease of {SHORT:?} was theirs after {after:?}");
+    assert!(after >= SHORT, "the peer took over a {SHORT:?} lease after {after:?}");
     assert!(driver.ask("release").is_done());
 }
 

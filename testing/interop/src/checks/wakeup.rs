@@ -28,10 +28,10 @@ pub(super) fn by_them(fixture: &Fixture, wakes: usize) -> Outcome {
                 assert_eq!(guard.release(), Released::Held);
                 granted
             });
-            was_refused.recv().expect("the waiter asks");
+            was_refused.recv().expect("the waiter sends a request");
             let released = Instant::now();
             assert!(driver.ask("release").is_done());
-            waiter.join().expect("the waiter got it") - released
+            waiter.join().expect("the waiter acquires it") - released
         })
     });
     Outcome::Woken(median(latencies.collect()))

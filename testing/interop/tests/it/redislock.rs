@@ -46,7 +46,8 @@ fn go_lease_is_adopted_by_token_needs_go() {
     let shown = fixture.refused("n").holder;
     assert!(shown.remaining.is_some_and(|left| left <= TTL));
     let token = Token::from_base64url(&text(&hex)).expect("a token of 16 bytes");
-    let guard = fixture.locks().lease(only("n"), token).adopt(TTL).expect("it is theirs to give");
+    let guard =
+        fixture.locks().lease(only("n"), token).adopt(TTL).expect("the peer can release it");
     for late in ["extend 60000", "release"] {
         let answer = theirs.ask(late);
         assert!(matches!(answer, Reply::Expired), "{late}: {answer:?}");
@@ -62,13 +63,13 @@ fn go_adopts_a_fencelock_lease_needs_go() {
     let fixture = fixture();
     let mut theirs = fixture.driver();
     let guard = fixture.mutex("n", TTL).lock().expect("it is free");
-    let ticket = guard.detach().expect("it is ours to give");
+    let ticket = guard.detach().expect("Fencelock can release it");
     assert!(matches!(theirs.ask(&format!("acquire n {LEASE} 0")), Reply::Busy));
     let _ = done(&mut theirs, &format!("with {} theirs", ticket.token().reveal_base64url()));
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let _ = done(&mut theirs, "extend 60000");
     let _ = done(&mut theirs, "release");
-    assert!(fixture.mutex("n", TTL).try_lock().expect("it answers").granted().is_some());
+    assert!(fixture.mutex("n", TTL).try_lock().expect("the server replies").granted().is_some());
 }
 
 #[test]
@@ -79,13 +80,23 @@ fn key_sets_are_atomic_for_both_needs_go() {
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(TTL);
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
     let _ = fixture.refused("c");
-    assert!(set().try_lock().expect("it answers").granted().is_none());
-    let a = fixture.mutex("a", TTL).try_lock().expect("it answers").granted().expect("it is free");
+    assert!(set().try_lock().expect("the server replies").granted().is_none());
+    let a = fixture
+        .mutex("a", TTL)
+        .try_lock()
+        .expect("the server replies")
+        .granted()
+        .expect("it is free");
     assert_eq!(a.release(), Released::Held);
     let _ = done(&mut theirs, "release");
     let guard = set().lock().expect("all are free");
     assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Reply::Busy));
-    let c = fixture.mutex("c", TTL).try_lock().expect("it answers").granted().expect("it is free");
+    let c = fixture
+        .mutex("c", TTL)
+        .try_lock()
+        .expect("the server replies")
+        .granted()
+        .expect("it is free");
     assert_eq!((c.release(), guard.release()), (Released::Held, Released::Held));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
 }
@@ -142,7 +153,8 @@ fn raw_metadata_produces_the_same_value_as_go_needs_go() {
     let mut go = fixture.driver();
     done(&mut go, "with w same");
     done(&mut go, &format!("acquire n {LEASE} 0"));
-    let guard = worker(&fixture, "n", "w").raw_metadata("same").lock().expect("a re-take");
+    let guard =
+        worker(&fixture, "n", "w").raw_metadata("same").lock().expect("the lock is retaken");
     done(&mut go, "release");
     assert!(!guard.is_owned().expect("a reply"));
 }

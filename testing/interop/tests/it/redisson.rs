@@ -63,7 +63,7 @@ fn rust_reentry_excludes_java_until_the_last_release_needs_redisson() {
     let fixture = fixture("Redisson, lock");
     let mut theirs = fixture.driver();
     let lock = fixture.locks().reentrant("n", "order 42").ttl(Duration::from_secs(60));
-    let holds = [(); 2].map(|()| lock.lock().expect("it is ours"));
+    let holds = [(); 2].map(|()| lock.lock().expect("Fencelock holds it"));
     for hold in holds {
         let answer = theirs.ask(&format!("acquire n {LEASE} 0"));
         assert!(matches!(answer, Reply::Busy), "{answer:?}");
@@ -133,7 +133,7 @@ fn assert_permits_are_shared(peer: &'static Peer) {
     assert!(permits.try_acquire().expect("the server answers").granted().is_none());
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| permits.acquire().expect("one becomes free"));
-        eventually(Duration::from_secs(60), "our waiter listens", || {
+        eventually(Duration::from_secs(60), "the Fencelock waiter is subscribed", || {
             fixture.subscribers("redisson_sc:{n}") == 1
         });
         let _ = done(&mut theirs, "release");
@@ -142,11 +142,11 @@ fn assert_permits_are_shared(peer: &'static Peer) {
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
     let mut second = fixture.driver();
     second.send(&format!("acquire n {LEASE} 20000"));
-    eventually(Duration::from_secs(60), "their waiter listens", || {
+    eventually(Duration::from_secs(60), "the peer's waiter is subscribed", || {
         fixture.subscribers("redisson_sc:{n}") == 2
     });
     assert_eq!(ours.release(), Released::Held);
-    assert!(second.answer().is_done(), "ours became free");
+    assert!(second.answer().is_done(), "Fencelock's lock was released");
 }
 
 static MULTI: Peer =
@@ -161,22 +161,22 @@ fn multi_lock_is_atomic_for_both_needs_redisson() {
     let set = || fixture.locks().mutexes(["a", "b"]).ttl(Duration::from_secs(60));
     let _ = done(&mut theirs, &format!("acquire b,c {LEASE} 0"));
     let _ = fixture.refused("c");
-    assert!(set().try_lock().expect("it answers").granted().is_none());
-    assert!(is_free(&fixture, "a"), "a refused set has nothing");
+    assert!(set().try_lock().expect("the server replies").granted().is_none());
+    assert!(is_free(&fixture, "a"), "a refused set holds no keys");
     let _ = done(&mut theirs, "release");
 
     let guard = set().lock().expect("all are free");
     assert!(matches!(theirs.ask(&format!("acquire b,c {LEASE} 0")), Reply::Busy));
-    assert!(is_free(&fixture, "c"), "theirs has nothing, either");
+    assert!(is_free(&fixture, "c"), "the peer's refused set holds no keys");
     theirs.send(&format!("acquire b,c {LEASE} 20000"));
-    eventually(Duration::from_secs(60), "their waiter listens", || {
+    eventually(Duration::from_secs(60), "the peer's waiter is subscribed", || {
         fixture.subscribers("redisson_lock__channel:{b}") == 1
     });
     assert_eq!(guard.release(), Released::Held);
-    assert!(theirs.answer().is_done(), "ours became free");
+    assert!(theirs.answer().is_done(), "Fencelock's lock was released");
     std::thread::scope(|scope| {
-        let waiter = scope.spawn(|| set().lock().expect("theirs becomes free"));
-        eventually(Duration::from_secs(60), "our waiter listens", || {
+        let waiter = scope.spawn(|| set().lock().expect("the peer's lock is released"));
+        eventually(Duration::from_secs(60), "the Fencelock waiter is subscribed", || {
             fixture.subscribers("redisson_lock__channel:{b}") == 1
         });
         let _ = done(&mut theirs, "release");
@@ -206,7 +206,7 @@ fn contending_sets_never_overlap_needs_redisson() {
         });
         for _ in 0..ROUNDS {
             let set = fixture.locks().mutexes(["a", "b", "c"]).ttl(Duration::from_secs(60));
-            let guard = set.lock().expect("theirs becomes free");
+            let guard = set.lock().expect("the peer's lock is released");
             visit();
             assert_eq!(guard.release(), Released::Held);
         }
@@ -229,22 +229,22 @@ fn latch_is_shared_needs_redisson() {
     for they_set_it_up in [true, false] {
         if they_set_it_up {
             let _ = done(&mut theirs, "count 3");
-            assert!(!ours().set_up().expect("it answers"), "it was shut before");
+            assert!(!ours().set_up().expect("the server replies"), "the latch was closed");
         } else {
-            assert!(ours().set_up().expect("it answers"));
+            assert!(ours().set_up().expect("the server replies"));
             assert!(matches!(theirs.ask("count 3"), Reply::Busy));
         }
-        assert_eq!(ours().remaining().expect("it answers"), 3);
+        assert_eq!(ours().remaining().expect("the server replies"), 3);
         others.send("await 60000");
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| ours().wait());
-            eventually(LIMIT, "both sides listen", || {
+            eventually(LIMIT, "both libraries are subscribed", || {
                 fixture.subscribers("redisson_countdownlatch__channel__{n}") == 2
             });
             ours().count_down_as("one").expect("it is counted");
             ours().count_down_as("one").expect("once");
             let _ = done(&mut theirs, "countdown");
-            assert_eq!(ours().remaining().expect("it answers"), 1);
+            assert_eq!(ours().remaining().expect("the server replies"), 1);
             assert_eq!(done(&mut theirs, "get"), "1");
             if they_set_it_up {
                 let _ = done(&mut theirs, "countdown");
@@ -253,8 +253,8 @@ fn latch_is_shared_needs_redisson() {
             }
             waiter.join().expect("no panic").expect("it is open");
         });
-        assert!(others.answer().is_done(), "it is open for theirs");
-        assert_eq!(ours().remaining().expect("it answers"), 0);
+        assert!(others.answer().is_done(), "the latch is open for the peer");
+        assert_eq!(ours().remaining().expect("the server replies"), 0);
         ours().wait().expect("it stays open");
     }
 }
@@ -268,14 +268,17 @@ fn java_reader_release_keeps_the_rust_reader_needs_redisson() {
     let lock = fixture.locks().rwlock("n").ttl(Duration::from_secs(60));
     let _ = done(&mut theirs, "as read");
     let _ = done(&mut theirs, &format!("acquire n {LEASE} 0"));
-    let guard = lock.read().expect("they read, too");
+    let guard = lock.read().expect("the peer also holds a read lock");
     assert!(lock.try_write().expect("the server answers").granted().is_none());
     let _ = done(&mut theirs, "release");
     let answer = others.ask(&format!("acquire n {LEASE} 0"));
     assert!(matches!(answer, Reply::Busy), "we read: {answer:?}");
     assert_eq!(guard.release(), Released::Held);
     let _ = done(&mut others, &format!("acquire n {LEASE} 0"));
-    assert!(lock.try_read().expect("the server answers").granted().is_none(), "they write");
+    assert!(
+        lock.try_read().expect("the server answers").granted().is_none(),
+        "the peer holds the write lock"
+    );
     let _ = done(&mut others, "release");
     assert!(lock.try_read().expect("the server answers").granted().is_some());
 }

@@ -94,7 +94,8 @@ fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
     let (mut theirs, mut others) = (fixture.driver(), fixture.driver());
     for name in NAMES {
         let _ = done(&mut theirs, &acquire(name, Duration::ZERO));
-        let Attempt::Busy(busy) = fixture.mutex(name).try_lock().expect("it answers") else {
+        let Attempt::Busy(busy) = fixture.mutex(name).try_lock().expect("the server replies")
+        else {
             panic!("they hold {name}")
         };
         let left = busy.holder.remaining.expect("it ends");
@@ -106,7 +107,7 @@ fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
             let _ = done(&mut theirs, "release");
             let (guard, at) = waiter.join().expect("no panic");
             println!("{name}: we were woken in {:?}", at.saturating_duration_since(released));
-            guard.expect("they gave it back")
+            guard.expect("the peer released it")
         });
 
         let answer = theirs.ask(&acquire(name, Duration::ZERO));
@@ -119,8 +120,8 @@ fn libraries_exclude_and_wake_on_every_primary_needs_redisson() {
         let answer = others.answer();
         assert!(answer.is_done(), "{name}: {answer:?}");
         let _ = done(&mut others, "release");
-        let free = fixture.mutex(name).try_lock().expect("it answers").granted();
-        assert_eq!(free.expect("nobody has it").release(), Released::Held);
+        let free = fixture.mutex(name).try_lock().expect("the server replies").granted();
+        assert_eq!(free.expect("the lock is free").release(), Released::Held);
     }
 }
 
@@ -143,7 +144,7 @@ fn contending_holders_never_overlap_needs_redisson() {
             }
         });
         for _ in 0..ROUNDS {
-            let guard = fixture.mutex("a").lock().expect("they give it back");
+            let guard = fixture.mutex("a").lock().expect("the peer releases it");
             enter();
             leave();
             assert_eq!(guard.release(), Released::Held);

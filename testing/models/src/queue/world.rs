@@ -156,7 +156,7 @@ impl World {
                 let _reply = self.execute(queue, index, request);
             }
             Event::Answer(index) => {
-                let reply = self.connections[index].reply.take().expect("there is an answer");
+                let reply = self.connections[index].reply.take().expect("a reply is in flight");
                 let started = self.clients[index].handle_reply(reply, queue.attempts, queue.fault);
                 self.record_start(started);
             }

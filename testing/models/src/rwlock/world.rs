@@ -164,7 +164,7 @@ impl World {
                 self.refused_late |= matches!(reply, Reply::Acquired(Acquired::Refused(_), _));
             }
             Event::Answer(index) => {
-                let reply = self.connections[index].reply.take().expect("there is an answer");
+                let reply = self.connections[index].reply.take().expect("a reply is in flight");
                 let started = self.clients[index].handle_reply(reply, self.now, model.fault);
                 self.record_start(index, started);
             }
