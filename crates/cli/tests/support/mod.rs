@@ -92,7 +92,7 @@ impl Fixture {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> Command {
-        let mut command = crate::support::default_signals::command(env!("CARGO_BIN_EXE_fencelock"));
+        let mut command = default_signals::command(env!("CARGO_BIN_EXE_fencelock"));
         self.prepare(&mut command);
         command.args(arguments);
         command
