@@ -33,7 +33,9 @@ use crate::{
     release::{Releasing, Sweeping},
     round::{Late, NodeResult, Round},
     sweeper::After,
-    tally::{answered, answers, count, failed, majority, most_common, no_quorum},
+    tally::{
+        answered, answers, count, failed, grants, is_granted, majority, most_common, no_quorum,
+    },
 };
 
 /// Takes one or several names on a majority.
@@ -389,19 +391,6 @@ fn best_position(results: &[Option<NodeResult<Acquired>>]) -> Option<u32> {
         _ => None,
     });
     positions.min()
-}
-
-pub(crate) fn is_granted(answer: &Acquired) -> bool {
-    matches!(answer, Acquired::Granted(_))
-}
-
-pub(crate) fn grants(
-    results: &[Option<NodeResult<Acquired>>],
-) -> impl Iterator<Item = &Grant> + Clone {
-    answers(results).filter_map(|(_, answer)| match answer {
-        Acquired::Granted(grant) => Some(grant),
-        _ => None,
-    })
 }
 
 fn describe(answer: &Acquired) -> &'static str {

@@ -5,7 +5,20 @@ use std::{sync::Arc, time::Duration};
 use fencelock_core::{Drift, Ttl};
 use fencelock_store::{Clock, Outcome, Store, StoreError, StoreErrorKind};
 
-use crate::{QuorumStore, max_ttl::Policy, notice, quorum::Quorum};
+use crate::{
+    max_ttl, notice,
+    quorum::{Policy, Quorum},
+    store::QuorumStore,
+};
+
+impl QuorumStore {
+    /// Returns a builder for a quorum of `nodes`.
+    ///
+    /// The nodes must be independent: a primary and its replicas count as one node.
+    pub fn builder(nodes: impl IntoIterator<Item = Arc<dyn Store>>) -> QuorumStoreBuilder {
+        QuorumStoreBuilder::new(nodes.into_iter().collect())
+    }
+}
 
 /// A builder for a [`QuorumStore`].
 #[derive(Clone, Debug)]
@@ -26,11 +39,11 @@ impl QuorumStoreBuilder {
     /// An unresponsive node then leaves time for a second round within a one-second call.
     pub const NODE_TIMEOUT: Duration = Duration::from_millis(250);
     /// The default maximum ttl: 60 s. A restarted node cannot vote for that long.
-    pub const MAX_TTL: Duration = Duration::from_secs(60);
+    pub const MAX_TTL: Duration = max_ttl::DEFAULT;
     /// The maximum number of nodes.
     pub const MAX_NODES: usize = 15;
 
-    pub(crate) fn new(nodes: Vec<Arc<dyn Store>>) -> Self {
+    fn new(nodes: Vec<Arc<dyn Store>>) -> Self {
         Self {
             nodes,
             quorum: None,

@@ -17,7 +17,7 @@ use fencelock_store::{Clock, Outcome, StoreError, rt};
 use crate::{
     quorum::Quorum,
     round::{Ignored, NodeResult},
-    tally::{count, most_common, no_quorum},
+    tally::{answers, count, grants, most_common, no_quorum},
 };
 
 /// The fencing token that a ballot proposes.
@@ -98,7 +98,7 @@ pub(crate) async fn agree(
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
-    let fences = crate::ballot::grants(results).map(|grant| grant.fence);
+    let fences = grants(results).map(|grant| grant.fence);
     let highest = fences.clone().filter_map(number).max();
     let agreed = agreed(quorum, fences);
     if request.proposed.is_some() {
@@ -195,7 +195,7 @@ pub(crate) async fn raise(
         if raised(results) >= quorum.needed {
             return Ok(number);
         }
-        let behind = crate::tally::answers(results).filter_map(|(_, answer)| match answer {
+        let behind = answers(results).filter_map(|(_, answer)| match answer {
             Raised::Behind(highest) => Some(*highest),
             _ => None,
         });

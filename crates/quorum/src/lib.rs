@@ -26,6 +26,7 @@ mod heal;
 mod in_flight;
 mod inspect;
 mod lease;
+mod listeners;
 mod max_ttl;
 mod merge;
 mod node;

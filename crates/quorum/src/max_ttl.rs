@@ -6,33 +6,23 @@
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use fencelock_core::{AcquireRequest, Acquired, Drift, Moment};
+use fencelock_core::{AcquireRequest, Acquired, Moment};
 use fencelock_store::{Outcome, RestartState, StoreError, StoreErrorKind};
 
 use crate::{
-    QuorumStoreBuilder,
-    ballot::is_granted,
-    node::Node,
+    node::{self, Node},
     notice,
     quorum::Quorum,
     round::{Ignored, NodeResult, Round},
-    tally::{answered, answers, no_quorum},
+    tally::{answered, answers, is_granted, no_quorum},
 };
 
-/// How a quorum treats the recorded maximum ttl.
-#[derive(Debug, Default)]
-pub(crate) struct Policy {
-    /// The record must match the client's maximum, and has not been found to yet.
-    pub(crate) unverified: AtomicBool,
-    pub(crate) drift: Drift,
-}
+/// The maximum ttl that applies if none is set or recorded.
+pub(crate) const DEFAULT: Duration = Duration::from_secs(60);
 
 /// Checks that the recorded maximum matches, if the client requires that. One success is final.
 pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError> {
@@ -52,7 +42,7 @@ pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError
         return Err(no_quorum(quorum, replies, Outcome::NotDone, |_| "reached"));
     }
     let has_guard = answers(replies).any(|(_, state)| state.is_some());
-    if !has_guard || highest(replies).unwrap_or(QuorumStoreBuilder::MAX_TTL) == own {
+    if !has_guard || highest(replies).unwrap_or(DEFAULT) == own {
         quorum.policy.unverified.store(false, Ordering::Relaxed);
         return Ok(());
     }
@@ -119,7 +109,7 @@ pub(crate) fn discard_early_votes(quorum: &Quorum, round: &mut Round<Acquired>) 
         .filter(|(_, state)| state.uptime < quarantine)
         .collect();
     for (node, state) in &early {
-        let message = crate::node::restarted(state.uptime, quarantine - state.uptime);
+        let message = node::restarted(state.uptime, quarantine - state.uptime);
         // With an unknown outcome, a lost ballot releases the grant.
         round.note(*node, StoreError::unknown(message).of_a_part());
     }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Moment, Ttl};
+use fencelock_core::{Drift, Moment, Ttl};
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Outcome, Store, StoreError, StoreErrorKind, StoreResult,
     rt::{self, sync::watch},
@@ -17,10 +17,9 @@ use fencelock_store::{
 
 use crate::{
     in_flight::InFlightRequests,
-    max_ttl::Policy,
+    listeners::Listeners,
     node::Node,
     round::{Late, NodeResult, Round},
-    subscriptions::Listeners,
     sweeper::Sweeper,
 };
 
@@ -46,6 +45,14 @@ pub(crate) struct Quorum {
     closed: AtomicBool,
     /// The quorum's name for messages.
     display: String,
+}
+
+/// How a quorum treats the recorded maximum ttl.
+#[derive(Debug, Default)]
+pub(crate) struct Policy {
+    /// The record must match the client's maximum, and has not been found to yet.
+    pub(crate) unverified: AtomicBool,
+    pub(crate) drift: Drift,
 }
 
 /// An operation on one node.

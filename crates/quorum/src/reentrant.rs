@@ -17,11 +17,10 @@ use fencelock_core::{
 use fencelock_store::Outcome;
 
 use crate::{
-    ballot::{grants, is_granted},
     fence::{self, Disagreement, RAISES_MAX},
     quorum::Quorum,
     round::{Ignored, NodeResult, Round},
-    tally::{answers, count, no_quorum},
+    tally::{answers, count, grants, is_granted, no_quorum},
 };
 
 type Votes = [Option<NodeResult<Acquired>>];

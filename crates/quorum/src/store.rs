@@ -15,7 +15,7 @@ use fencelock_store::{
 };
 
 use crate::{
-    QuorumStoreBuilder, ballot, conditional, doctor, exchange, heal, inspect, lease,
+    ballot, conditional, doctor, exchange, heal, inspect, lease,
     quorum::Quorum,
     release, renew,
     round::Ignored,
@@ -52,13 +52,6 @@ pub struct QuorumStore {
 }
 
 impl QuorumStore {
-    /// Returns a builder for a quorum of `nodes`.
-    ///
-    /// The nodes must be independent: a primary and its replicas count as one node.
-    pub fn builder(nodes: impl IntoIterator<Item = Arc<dyn Store>>) -> QuorumStoreBuilder {
-        QuorumStoreBuilder::new(nodes.into_iter().collect())
-    }
-
     pub(crate) fn assemble(quorum: Quorum) -> Self {
         Self { quorum: Arc::new(quorum) }
     }

@@ -21,33 +21,12 @@ use fencelock_core::{ListenerId, Moment, Token, Wakeup};
 use fencelock_store::{BoxFuture, Outcome, Reply, StoreError, Subscription, WakeupSink, rt};
 
 use crate::{
+    listeners::Listeners,
     node::Node,
     quorum::Quorum,
     round::{Ignored, NodeResult, Round},
     tally::{answered, failed, no_quorum},
 };
-
-/// Maps the listener of each subscription to its listener on each node.
-#[derive(Debug, Default)]
-pub(crate) struct Listeners {
-    at_nodes: Mutex<HashMap<ListenerId, Vec<Option<ListenerId>>>>,
-}
-
-impl Listeners {
-    /// Returns the listener on `node`, or `None` if that node is not subscribed.
-    pub(crate) fn at(&self, listener: Option<ListenerId>, node: usize) -> Option<ListenerId> {
-        self.at_nodes().get(&listener?)?.get(node).copied().flatten()
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.at_nodes().len()
-    }
-
-    fn at_nodes(&self) -> MutexGuard<'_, HashMap<ListenerId, Vec<Option<ListenerId>>>> {
-        // No critical section can panic partway through an update.
-        self.at_nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Subscribes on all nodes, and returns once a majority has confirmed. The others join later.
 pub(crate) async fn listen(

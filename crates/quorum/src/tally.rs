@@ -2,6 +2,7 @@
 
 use std::{error::Error as _, time::Duration};
 
+use fencelock_core::{Acquired, Grant};
 use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 
 use crate::{quorum::Quorum, round::NodeResult};
@@ -27,6 +28,21 @@ pub(crate) fn answered<A>(results: &[Option<NodeResult<A>>]) -> usize {
 /// Counts the nodes whose request failed.
 pub(crate) fn failed<A>(results: &[Option<NodeResult<A>>]) -> usize {
     results.iter().flatten().filter(|result| result.is_err()).count()
+}
+
+/// Returns whether a node voted to grant the lock.
+pub(crate) fn is_granted(answer: &Acquired) -> bool {
+    matches!(answer, Acquired::Granted(_))
+}
+
+/// Returns the grants among the replies to an acquire.
+pub(crate) fn grants(
+    results: &[Option<NodeResult<Acquired>>],
+) -> impl Iterator<Item = &Grant> + Clone {
+    answers(results).filter_map(|(_, answer)| match answer {
+        Acquired::Granted(grant) => Some(grant),
+        _ => None,
+    })
 }
 
 /// Returns how long at least `needed` of the leases last.
@@ -149,7 +165,7 @@ pub(crate) fn outcome<A>(results: &[Option<NodeResult<A>>]) -> Outcome {
 mod tests {
     use std::sync::Arc;
 
-    use fencelock_core::Ttl;
+    use fencelock_core::{Fence, Novelty, Refusal, Ttl};
     use fencelock_store::{MemoryStore, Reply};
 
     use super::*;
@@ -179,6 +195,14 @@ mod tests {
         assert!(answers(&results).eq([(1, &true), (3, &false), (5, &true)]));
         assert_eq!(count(&results, |granted| *granted), 2);
         assert_eq!((answered(&results), failed(&results)), (3, 2));
+    }
+
+    #[test]
+    fn refusals_are_not_grants() {
+        let grant = Grant::new(Fence::None, Duration::from_secs(1), Novelty::Fresh);
+        let votes = [Acquired::Refused(Refusal::FenceAhead), Acquired::Granted(grant.clone())];
+        assert_eq!(votes.each_ref().map(is_granted), [false, true]);
+        assert!(grants(&votes.map(|vote| Some(Ok(Reply::new(vote))))).eq([&grant]));
     }
 
     #[test]

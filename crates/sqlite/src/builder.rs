@@ -4,20 +4,28 @@ use std::path::{Path, PathBuf};
 
 use fencelock_store::{Clock, ManualClock, StoreError};
 
-use crate::{SqliteStore, boot_identity::Surroundings, path};
+use crate::{
+    boot_identity::Surroundings,
+    options::{Durability, Options},
+    path,
+    store::SqliteStore,
+};
 
-/// The failures that a committed transaction survives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
-pub enum Durability {
-    /// Commits survive a process crash, but a power failure can lose the most recent ones.
+impl SqliteStore {
+    /// Creates a store for the file at `path`. The file is opened on first use.
     ///
-    /// This puts only leases not bound to a process at risk. Bound leases end with their processes
-    /// anyway, and fencing tokens are derived from the time.
-    #[default]
-    Process,
-    /// Commits also survive a power failure. Each commit waits for the disk.
-    Power,
+    /// # Errors
+    ///
+    /// Fails if the path is not a valid file path, or if it does not exist and has a stray character,
+    /// such as a trailing space or carriage return.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
+        Self::builder(path).build()
+    }
+
+    /// Returns a builder for a store with custom settings.
+    pub fn builder(path: impl AsRef<Path>) -> Builder {
+        Builder::new(path)
+    }
 }
 
 /// Configures and builds a [`SqliteStore`].
@@ -28,16 +36,8 @@ pub struct Builder {
     options: Options,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Options {
-    pub(crate) durability: Durability,
-    pub(crate) pages_max: Option<u32>,
-    pub(crate) clock: Clock,
-    pub(crate) surroundings: Option<Surroundings>,
-}
-
 impl Builder {
-    pub(crate) fn new(path: impl AsRef<Path>) -> Self {
+    fn new(path: impl AsRef<Path>) -> Self {
         let options = Options {
             durability: Durability::default(),
             pages_max: None,

@@ -24,7 +24,7 @@ use std::{
 
 use fencelock_store::rt;
 
-use crate::{builder::Options, connection::Connection};
+use crate::{connection::Connection, options::Options};
 
 /// A close leaves a shorter log in place. The next process reads it in 0.1 to 0.2 ms.
 const CLOSE_FRAMES: u32 = 100;

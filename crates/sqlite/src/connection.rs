@@ -19,10 +19,10 @@ use rusqlite::{Connection as Sql, config::DbConfig, hooks::Wal};
 
 use crate::{
     boot_identity::Surroundings,
-    builder::{Durability, Options},
     failure::{Failure, Phase},
     log::LogInUse,
     log_guard::LogGuard,
+    options::{Durability, Options},
     outbox::Outbox,
     path::{self, FileId, Present},
     schema,

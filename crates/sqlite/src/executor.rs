@@ -23,12 +23,12 @@ use fencelock_store::{
 use crate::{
     backlog::Backlog,
     backoff::Backoff,
-    builder::Options,
     checkpoint::Checkpointer,
     connection::{Access, Connection, Done, store_now},
     failure::{Failure, shutting_down},
     hard_links::{self, Search},
     log_watcher,
+    options::Options,
     outbox::Outbox,
     path::{self, FileId, Present},
     reservation::Reservation,
@@ -297,7 +297,7 @@ impl Executor {
 
     /// Reconnects after the log was removed, unless that would lose commits. In that case the old
     /// connection must keep other clients out until a request tells the holders of their loss.
-    pub(crate) fn replace_log(self: &Arc<Self>) -> Result<(), Failure> {
+    fn replace_log(self: &Arc<Self>) -> Result<(), Failure> {
         let Some(mut guard) = self.try_connection() else { return Err(Failure::Busy) };
         if let Some(connection) = guard.as_ref()
             && (connection.is_usable(&self.path) || !connection.preserve_commits()?)
@@ -315,7 +315,9 @@ impl Executor {
     }
 
     fn watched(self: &Arc<Self>, connection: Connection) -> Connection {
-        log_watcher::start(self, connection.log_in_use());
+        let executor = Arc::downgrade(self);
+        let reconnect = move || executor.upgrade().map_or(Ok(()), |it| it.replace_log());
+        log_watcher::start(connection.log_in_use(), reconnect);
         connection
     }
 }

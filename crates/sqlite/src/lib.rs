@@ -23,11 +23,13 @@ mod executor;
 mod failure;
 mod hard_links;
 mod list;
+mod lock;
 mod log;
 mod log_guard;
 mod log_watcher;
 mod mode;
 mod operations;
+mod options;
 mod outbox;
 mod ownership;
 mod partial_load;
@@ -49,7 +51,5 @@ mod transaction;
 mod wake_folder;
 
 pub use self::{
-    boot_identity::Surroundings,
-    builder::{Builder, Durability},
-    store::SqliteStore,
+    boot_identity::Surroundings, builder::Builder, options::Durability, store::SqliteStore,
 };

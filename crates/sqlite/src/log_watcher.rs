@@ -4,26 +4,24 @@
 //! would block the whole store. The watcher is a thread because an idle client's runtime may not be
 //! running. It polls because a user has only 128 inotify instances by default.
 
-use std::{
-    sync::{Arc, Weak},
-    thread,
-    time::Duration,
-};
+use std::{sync::Weak, thread, time::Duration};
 
-use crate::{executor::Executor, failure::Failure, log::LogInUse};
+use crate::{failure::Failure, log::LogInUse};
 
 const INTERVAL: Duration = Duration::from_millis(400);
 
-/// Watches `log` until its connection is closed.
-pub(crate) fn start(executor: &Arc<Executor>, log: Weak<LogInUse>) {
-    let executor = Arc::downgrade(executor);
+/// Watches `log` until its connection is closed, and calls `reconnect` if it is removed.
+pub(crate) fn start(
+    log: Weak<LogInUse>,
+    reconnect: impl Fn() -> Result<(), Failure> + Send + 'static,
+) {
     let thread = thread::Builder::new().name("fencelock-log".to_owned());
-    if let Err(error) = thread.spawn(move || watch(&executor, &log)) {
+    if let Err(error) = thread.spawn(move || watch(&log, reconnect)) {
         tracing::debug!(%error, "failed to start the thread that watches the -wal and -shm files");
     }
 }
 
-fn watch(executor: &Weak<Executor>, log: &Weak<LogInUse>) {
+fn watch(log: &Weak<LogInUse>, reconnect: impl Fn() -> Result<(), Failure>) {
     // This loop takes no lock, so a fork cannot leave one locked in the child.
     loop {
         thread::park_timeout(INTERVAL);
@@ -32,7 +30,7 @@ fn watch(executor: &Weak<Executor>, log: &Weak<LogInUse>) {
             break;
         }
     }
-    while executor.upgrade().is_some_and(|it| it.replace_log().is_err_and(|it| is_transient(&it))) {
+    while reconnect().is_err_and(|failure| is_transient(&failure)) {
         thread::park_timeout(INTERVAL);
     }
 }

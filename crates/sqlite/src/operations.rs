@@ -13,11 +13,12 @@ use fencelock_store::{Action, Conditional, ConditionalRequest};
 use rusqlite::Result;
 
 use crate::{
+    lock::Rebind,
     partial_load::{self, Purpose},
     queue::WaitQueues,
     row::{LockRow, Slot},
     sweep,
-    transaction::{Rebind, Transaction},
+    transaction::Transaction,
 };
 
 /// A rule's reply, or the foreign row that prevented it from running.

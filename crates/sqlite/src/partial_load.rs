@@ -7,10 +7,7 @@
 //! The name is loaded in full if a share has expired, or if the caller is the one who has to notice
 //! that a holder's process has exited: the first waiter, or a caller that would otherwise be refused.
 
-use fencelock_core::{
-    AcquireRequest, Acquired, Binding, Crowd, Kind, LockName, Metadata, Mode, Queued, Share,
-    StoreTime, Token,
-};
+use fencelock_core::{AcquireRequest, Acquired, Crowd, Kind, LockName, Mode, Queued, Token};
 use fencelock_store::rt;
 use rusqlite::Result;
 
@@ -18,7 +15,7 @@ use crate::{
     queue_entry,
     row::{LockRow, Slot},
     share,
-    tally::Tally,
+    tally::{Tally, Unloaded},
     transaction::Transaction,
 };
 
@@ -31,16 +28,6 @@ pub(crate) enum Purpose<'r> {
     Acquire(&'r AcquireRequest),
     Renew,
     Release,
-}
-
-/// The shares that were not loaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Unloaded {
-    /// The token of the share that represents them in the record. It has no row.
-    pub(crate) stand_in: Token,
-    pub(crate) tally: Tally,
-    /// A time by which they all expire.
-    pub(crate) end: StoreTime,
 }
 
 impl Transaction<'_> {
@@ -116,30 +103,6 @@ impl Transaction<'_> {
         let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
         Ok(head.is_some_and(|head| head.token != request.token && !head.is_lapsed(self.now.lease)))
     }
-}
-
-impl Unloaded {
-    /// Without a fencing token, the stand-in never counts as the newest share.
-    fn to_share(self, end: StoreTime) -> Share {
-        Share {
-            token: self.stand_in,
-            fencing_token: None,
-            weight: self.tally.weight,
-            end,
-            listener: None,
-            revoked: self.tally.revoked > 0,
-            unattended: self.tally.attended == 0,
-            metadata: Metadata::default(),
-            binding: Binding::Unbound,
-        }
-    }
-}
-
-/// Totals the share rows that a name has once `crowd` is saved.
-pub(crate) fn tally(crowd: &Crowd, unloaded: Option<Unloaded>) -> Tally {
-    let (stand_in, rest) = unloaded.map(|it| (it.stand_in, it.tally)).unzip();
-    let loaded = crowd.shares.iter().filter(|share| Some(share.token) != stand_in);
-    loaded.fold(rest.unwrap_or_default(), Tally::plus)
 }
 
 /// Corrects the number of holders in a reply, in which the stand-in counts as one.

@@ -10,7 +10,10 @@ use fencelock_core::{
 use rusqlite::{Row as SqlRow, types::ValueRef};
 
 use crate::{
-    boot_identity::Surroundings, mode, partial_load::Unloaded, process::Presence, tally::Tally,
+    boot_identity::Surroundings,
+    mode,
+    process::Presence,
+    tally::{Tally, Unloaded},
 };
 
 /// Encodes the `kind` column. `Kind::Lock` is stored as `mutex`, its original and exclusive mode.

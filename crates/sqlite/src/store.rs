@@ -22,13 +22,12 @@ use fencelock_store::{
 };
 
 use crate::{
-    Builder,
-    builder::Options,
     connection::store_now,
     doctor,
     executor::Executor,
     failure::{Failure, shutting_down},
     hard_links::{self, Search},
+    options::Options,
     row::MAX_PROCESSES,
     subscriber,
     wake_folder::SocketFile,
@@ -46,21 +45,6 @@ pub struct SqliteStore {
 }
 
 impl SqliteStore {
-    /// Creates a store for the file at `path`. The file is opened on first use.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the path is not a valid file path, or if it does not exist and has a stray character,
-    /// such as a trailing space or carriage return.
-    pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
-        Self::builder(path).build()
-    }
-
-    /// Returns a builder for a store with custom settings.
-    pub fn builder(path: impl AsRef<Path>) -> Builder {
-        Builder::new(path)
-    }
-
     /// Returns the path of the lock file.
     #[must_use]
     pub fn path(&self) -> &Path {

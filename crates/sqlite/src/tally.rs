@@ -4,7 +4,7 @@
 //! column whenever it changes a share, and versions up to 0.1.1 write zeros there. A stored tally is
 //! therefore exact or absent.
 
-use fencelock_core::Share;
+use fencelock_core::{Binding, Crowd, Metadata, Share, StoreTime, Token};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
@@ -46,4 +46,38 @@ impl Tally {
         let [shares, weight, revoked, attended] = fields.map(u32::from_be_bytes);
         (shares > 0).then_some(Self { shares, weight, revoked, attended })
     }
+}
+
+/// The shares that were not loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Unloaded {
+    /// The token of the share that represents them in the record. It has no row.
+    pub(crate) stand_in: Token,
+    pub(crate) tally: Tally,
+    /// A time by which they all expire.
+    pub(crate) end: StoreTime,
+}
+
+impl Unloaded {
+    /// Without a fencing token, the stand-in never counts as the newest share.
+    pub(crate) fn to_share(self, end: StoreTime) -> Share {
+        Share {
+            token: self.stand_in,
+            fencing_token: None,
+            weight: self.tally.weight,
+            end,
+            listener: None,
+            revoked: self.tally.revoked > 0,
+            unattended: self.tally.attended == 0,
+            metadata: Metadata::default(),
+            binding: Binding::Unbound,
+        }
+    }
+}
+
+/// Totals the share rows that a name has once `crowd` is saved.
+pub(crate) fn after_save(crowd: &Crowd, unloaded: Option<Unloaded>) -> Tally {
+    let (stand_in, rest) = unloaded.map(|it| (it.stand_in, it.tally)).unzip();
+    let loaded = crowd.shares.iter().filter(|share| Some(share.token) != stand_in);
+    loaded.fold(rest.unwrap_or_default(), Tally::plus)
 }

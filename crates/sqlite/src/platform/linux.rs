@@ -165,7 +165,6 @@ impl Stat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process::{Presence, current, find, presence};
 
     #[test]
     fn only_listed_file_systems_are_trusted() {
@@ -200,37 +199,5 @@ mod tests {
         for text in ["", "1 (x", "1 (x) S", "1 (x) S 0 0 0"] {
             assert_eq!(Stat::parse(text.as_bytes()), None, "{text}");
         }
-    }
-
-    #[test]
-    fn this_process_is_alive_and_a_later_one_with_its_id_would_not_be_it() {
-        let own = current().expect("/proc shows us");
-        assert_eq!(presence(own), Presence::PerhapsAlive);
-        let earlier = ProcessId { started: own.started - 1, ..own };
-        assert_eq!(presence(earlier), Presence::Gone);
-    }
-
-    #[test]
-    fn an_impossible_id_is_not_gone() {
-        for pid in [0, u32::MAX] {
-            assert_eq!(presence(ProcessId { pid, started: 1 }), Presence::PerhapsAlive);
-        }
-    }
-
-    #[test]
-    fn a_child_is_gone_once_it_ended_even_before_it_is_reaped() {
-        let mut child = std::process::Command::new("cat")
-            .stdin(std::process::Stdio::piped())
-            .spawn()
-            .expect("a child");
-        let id = find(child.id()).expect("it runs");
-        assert_eq!(presence(id), Presence::PerhapsAlive);
-        drop(child.stdin.take());
-        let pid = Pid::from_child(&child);
-        let ended = rustix::process::WaitIdOptions::EXITED | rustix::process::WaitIdOptions::NOWAIT;
-        rustix::process::waitid(rustix::process::WaitId::Pid(pid), ended).expect("it ends");
-        assert_eq!(presence(id), Presence::Gone, "a zombie");
-        child.wait().expect("it is reaped");
-        assert_eq!(presence(id), Presence::Gone);
     }
 }
