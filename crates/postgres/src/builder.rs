@@ -27,6 +27,17 @@ pub struct Builder {
     rules: Rules,
 }
 
+impl PostgresStore {
+    /// Returns a builder for the database at `url`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the URL or a `PG*` environment variable is invalid.
+    pub fn builder(url: &str) -> Result<Builder, StoreError> {
+        Builder::new(url)
+    }
+}
+
 impl Builder {
     pub(crate) fn new(url: &str) -> Result<Self, StoreError> {
         let config = Config::parse(url)?;

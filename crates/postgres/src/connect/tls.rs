@@ -7,7 +7,8 @@ use std::{
 };
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
+    SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -170,9 +171,12 @@ impl ServerCertVerifier for Verifier {
             .and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
         let algorithms = &self.algorithms;
         match key {
-            Ok(key) => {
-                crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, algorithms)
-            }
+            Ok(key) => crypto::verify_tls13_signature_with_raw_key(
+                message,
+                &key.into(),
+                signed,
+                algorithms,
+            ),
             Err(_) => crypto::verify_tls13_signature(message, certificate, signed, algorithms),
         }
     }

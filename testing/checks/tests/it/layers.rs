@@ -44,6 +44,21 @@ const LAYERS: &[(&str, &[&str])] = &[
             "blocking",
         ],
     ),
+    (
+        "postgres",
+        &[
+            "config",
+            "error",
+            "connect",
+            "table",
+            "sql",
+            "executor",
+            "notifications",
+            "doctor",
+            "store",
+            "builder",
+        ],
+    ),
     ("cli", &["child", "base", "settings", "args", "view", "locking", "runner", "commands"]),
 ];
 

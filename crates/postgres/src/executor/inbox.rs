@@ -1,0 +1,130 @@
+//! The queue between callers and the worker thread.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fencelock_core::Moment;
+use fencelock_store::{
+    Outcome, StoreError, StoreErrorKind, StoreResult,
+    rt::sync::{Notify, oneshot},
+    transactional::{Call, Number, RequestQueue},
+};
+
+use super::job::{Job, Status, Ticket, Work};
+use crate::sql::session::Settings;
+
+pub(crate) struct Inbox {
+    pub(crate) settings: Arc<Settings>,
+    state: Mutex<State>,
+    /// Notified when a job arrives or the store closes.
+    pub(crate) changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: RequestQueue<Job<Work>>,
+    last_number: Number,
+    activity: Activity,
+    is_closed: bool,
+}
+
+/// What the worker is doing, which explains a timeout.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    #[default]
+    Connecting,
+    Working,
+    /// Some requests wait for rows that another transaction has locked.
+    Blocked,
+}
+
+impl Inbox {
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self { settings: Arc::new(settings), state: Mutex::default(), changed: Notify::new() }
+    }
+
+    /// Queues a request when first polled, and waits for its reply until `by`.
+    pub(crate) async fn submit<A: 'static>(
+        &self,
+        call: Call,
+        by: Moment,
+        work: Work,
+    ) -> StoreResult<A> {
+        let (call, status) = (Arc::new(call), Arc::new(Status::default()));
+        let (reply, receiver) = oneshot::channel();
+        let _withdrawal = (!call.outlives_caller()).then(|| Withdrawal(&status));
+        {
+            let mut state = self.state();
+            if state.is_closed {
+                return Err(closed());
+            }
+            state.last_number += 1;
+            let (number, status) = (state.last_number, Arc::clone(&status));
+            let ticket = Ticket { number, call: Arc::clone(&call), by, status, reply };
+            state.jobs.push(number, &call, Job { work, ticket });
+        }
+        self.changed.notify_one();
+        match self.settings.clock.until(by, receiver).await {
+            Some(Ok(result)) => {
+                Ok(result?
+                    .map(|answer| *answer.downcast().expect("a job returns its caller's type")))
+            }
+            // The worker drops a job whose deadline has passed.
+            Some(Err(_)) | None => Err(self.timed_out(status.outcome())),
+        }
+    }
+
+    pub(crate) fn timed_out(&self, outcome: Outcome) -> StoreError {
+        let activity = self.state().activity;
+        let cause = match (outcome, activity) {
+            (Outcome::Unknown, _) => {
+                "while committing; check the server's disk and its synchronous replicas"
+            }
+            (_, Activity::Connecting) => "while connecting",
+            (_, Activity::Working) => "before it was executed",
+            (_, Activity::Blocked) => {
+                "because another transaction keeps the lock's row or its table locked"
+            }
+        };
+        let message =
+            format!("a request to {} timed out {cause}", self.settings.connector.config());
+        let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
+        if activity == Activity::Connecting { error } else { error.answered() }
+    }
+
+    /// Removes the job to run next.
+    pub(crate) fn pop(&self) -> Option<Job<Work>> {
+        let jobs = &mut self.state().jobs;
+        jobs.remove(jobs.first()?)
+    }
+
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        self.state().activity = activity;
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.state().is_closed
+    }
+
+    /// Refuses further requests.
+    pub(crate) fn close(&self) {
+        self.state().is_closed = true;
+        self.changed.notify_one();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) fn closed() -> StoreError {
+    StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, "the PostgreSQL store was closed")
+}
+
+/// Withdraws a request when its future is dropped, so that it cannot follow the caller's clean-up.
+struct Withdrawal<'a>(&'a Status);
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        self.0.withdraw();
+    }
+}

@@ -1,0 +1,285 @@
+//! Runs a store's requests on one connection, combining those that wait into one transaction.
+//!
+//! The worker has its own thread. On a caller's runtime, a task that blocked between the two round
+//! trips would keep rows locked against every other client and against its own renewals.
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use fencelock_core::{Incarnation, Moment};
+use fencelock_store::{Failovers, Outcome, StoreError, rt, transactional::Call};
+use tokio_postgres::error::SqlState;
+
+use super::{
+    inbox::{self, Activity, Inbox},
+    job::{Job, Operation, Query, Ticket, Work},
+    transaction::{self, Scope},
+};
+use crate::sql::{
+    session::{Backend, Failure, Session},
+    stuck::{CHECK_INTERVAL, StuckRows},
+    sweep::{self, Sweeper},
+};
+
+/// A batch takes no further request once it has this many names.
+const BATCH_NAMES: usize = 256;
+/// The worker abandons a silent connection at its requests' last deadline, within these bounds.
+const MIN_PATIENCE: Duration = Duration::from_secs(2);
+const MAX_PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) struct Worker {
+    inbox: Arc<Inbox>,
+    failovers: Arc<Failovers>,
+    session: Option<Session>,
+    /// The run of the server that last completed a request on this connection.
+    served_by: Option<Incarnation>,
+    /// A commit that was still running when its connection was dropped.
+    abandoned: Option<Backend>,
+    /// Jobs that wait for a stuck row or a new connection. They precede those in the inbox.
+    postponed: Vec<Job<Work>>,
+    stuck: StuckRows,
+    sweeper: Sweeper,
+}
+
+impl Worker {
+    pub(crate) fn new(inbox: Arc<Inbox>, failovers: Arc<Failovers>) -> Self {
+        Self {
+            inbox,
+            failovers,
+            session: None,
+            served_by: None,
+            abandoned: None,
+            postponed: Vec::new(),
+            stuck: StuckRows::default(),
+            sweeper: Sweeper::new(),
+        }
+    }
+
+    /// Serves requests until the store is closed and its remaining releases have been sent.
+    pub(crate) async fn run(mut self) {
+        loop {
+            // Read first, so that every job of a closed store is seen below.
+            let is_closed = self.inbox.is_closed();
+            self.check_stuck_rows().await;
+            let (batch, query) = self.next_batch(is_closed);
+            if batch.is_empty() && query.is_none() {
+                if is_closed && self.postponed.is_empty() {
+                    break;
+                }
+                self.wait().await;
+            }
+            if !batch.is_empty() {
+                self.transact(batch).await;
+            }
+            if let Some(query) = query {
+                self.query(query).await;
+            }
+        }
+        if let Some(session) = self.session {
+            session.connection.close().await;
+        }
+    }
+
+    /// Takes the operations that can share a transaction, and the query that follows them, if any.
+    fn next_batch(&mut self, is_closed: bool) -> (Vec<Job<Operation>>, Option<Job<Query>>) {
+        let now = self.inbox.settings.clock.now();
+        self.postponed.sort_by_key(|job| job.ticket.number);
+        let mut earlier = mem::take(&mut self.postponed).into_iter();
+        let (mut batch, mut query, mut names) = (Vec::new(), None, 0);
+        while names < BATCH_NAMES && query.is_none() {
+            let Some(Job { work, ticket }) = earlier.next().or_else(|| self.inbox.pop()) else {
+                break;
+            };
+            match work {
+                _ if ticket.is_abandoned(now) => {}
+                _ if is_closed && !ticket.call.outlives_caller() => ticket.fail(&inbox::closed()),
+                Work::Operation(ref operation) if self.must_wait(operation, &ticket.call) => {
+                    self.postponed.push(Job { work, ticket });
+                }
+                Work::Operation(work) => {
+                    names += work.names.len().max(1);
+                    batch.push(Job { work, ticket });
+                }
+                Work::Query(work) => query = Some(Job { work, ticket }),
+            }
+        }
+        self.postponed.extend(earlier);
+        (batch, query)
+    }
+
+    /// Reads take no row locks, and a batch of renewals goes ahead without its stuck leases.
+    fn must_wait(&self, operation: &Operation, call: &Call) -> bool {
+        !matches!(call, Call::Read | Call::Renew(_))
+            && operation.names.iter().any(|name| self.stuck.contains(name))
+    }
+
+    /// Waits for a request, the end of the connection, or the next check of the stuck rows.
+    async fn wait(&mut self) {
+        let disconnected = async {
+            match &mut self.session {
+                Some(session) => while session.connection.messages.recv().await.is_some() {},
+                None => std::future::pending().await,
+            }
+        };
+        rt::select! {
+            () = self.inbox.changed.notified() => {}
+            () = rt::sleep(CHECK_INTERVAL), if !self.postponed.is_empty() => {}
+            () = disconnected => self.disconnect(),
+        }
+    }
+
+    async fn transact(&mut self, batch: Vec<Job<Operation>>) {
+        let scope = Scope::of(&batch, |name| self.stuck.contains(name));
+        let patience = self.patience(batch.iter().map(|job| job.ticket.by));
+        let run = async |session: &mut Session| transaction::run(session, &batch, &scope).await;
+        let failure = match self.attempt(patience, run).await {
+            Ok(committed) => {
+                for (job, reply) in batch.into_iter().zip(committed.replies) {
+                    if let Some(reply) = reply {
+                        job.ticket.succeed(reply);
+                    }
+                }
+                if !scope.written.is_empty() {
+                    self.sweep(committed.new_rows).await;
+                }
+                return;
+            }
+            Err(failure) => failure,
+        };
+        let is_blocked = failure.is(&SqlState::LOCK_NOT_AVAILABLE)
+            && !batch.iter().any(|job| job.ticket.status.is_claimed());
+        let jobs = batch
+            .into_iter()
+            .map(|Job { work, ticket }| Job { work: Work::Operation(work), ticket });
+        if !is_blocked {
+            return self.recover(failure, jobs);
+        }
+        self.postponed.extend(jobs);
+        self.inbox.set_activity(Activity::Blocked);
+        let mut stuck = mem::take(&mut self.stuck);
+        self.maintain(async |session| {
+            session.client().batch_execute("ROLLBACK").await?;
+            stuck.check(session, &scope.written).await
+        })
+        .await;
+        self.stuck = stuck;
+    }
+
+    async fn query(&mut self, Job { work, ticket }: Job<Query>) {
+        let patience = self.patience([ticket.by]);
+        match self.attempt(patience, async |session| work(session).await).await {
+            Ok(reply) => ticket.succeed(reply),
+            Err(failure) => self.recover(failure, [Job { work: Work::Query(work), ticket }]),
+        }
+    }
+
+    async fn check_stuck_rows(&mut self) {
+        if self.stuck.is_check_due() {
+            let mut stuck = mem::take(&mut self.stuck);
+            if self.maintain(async |session| stuck.check(session, &BTreeSet::new()).await).await {
+                self.stuck = stuck;
+            }
+        }
+    }
+
+    async fn sweep(&mut self, new_rows: usize) {
+        self.sweeper.record(new_rows);
+        if self.session.as_ref().is_some_and(|session| session.has_table)
+            && let Some(pages) = self.sweeper.take_due()
+        {
+            self.maintain(async |session| sweep::run(session, pages).await).await;
+        }
+    }
+
+    /// Runs housekeeping on the current connection, and returns whether it succeeded.
+    async fn maintain(&mut self, work: impl AsyncFnOnce(&Session) -> Result<(), Failure>) -> bool {
+        let Some(session) = &self.session else { return false };
+        match rt::timeout(MIN_PATIENCE, work(session)).await {
+            Some(Ok(())) => return true,
+            // The transaction has been rolled back, so the connection is still usable.
+            Some(Err(Failure::Driver(error))) if error.as_db_error().is_some() => {
+                tracing::debug!(?error, "PostgreSQL rejected a housekeeping statement");
+            }
+            Some(Err(_)) | None => self.disconnect(),
+        }
+        false
+    }
+
+    fn patience(&self, deadlines: impl IntoIterator<Item = Moment>) -> Duration {
+        let last = deadlines.into_iter().max().unwrap_or_default();
+        last.saturating_since(self.inbox.settings.clock.now()).clamp(MIN_PATIENCE, MAX_PATIENCE)
+    }
+
+    /// Runs `work`, connecting first if necessary.
+    async fn attempt<T>(
+        &mut self,
+        patience: Duration,
+        work: impl AsyncFnOnce(&mut Session) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let session = match &mut self.session {
+            Some(session) => session,
+            slot @ None => {
+                self.inbox.set_activity(Activity::Connecting);
+                let session = slot.insert(Session::open(&self.inbox.settings).await?);
+                self.inbox.set_activity(Activity::Working);
+                session
+            }
+        };
+        let attempt = async {
+            if let Some(backend) = self.abandoned.take() {
+                session.cancel(backend).await;
+            }
+            work(session).await
+        };
+        let Some(result) = rt::timeout(patience, attempt).await else {
+            let outcome = session.committing.map_or(Outcome::NotDone, |_| Outcome::Unknown);
+            return Err(self.inbox.timed_out(outcome).into());
+        };
+        let result = result?;
+        // Behind a pooler, the server can change while the connection stays open.
+        let before = mem::replace(&mut self.served_by, session.incarnation.clone());
+        if before.is_some() && before != self.served_by {
+            self.failovers.record(self.inbox.settings.clock.now());
+        }
+        if self.postponed.is_empty() {
+            self.inbox.set_activity(Activity::Working);
+        }
+        Ok(result)
+    }
+
+    /// Drops the connection after a failure, and fails or postpones the affected jobs.
+    ///
+    /// If the connection had worked before, it may merely be stale, so the jobs that were not applied
+    /// get one more attempt on a new one.
+    fn recover(&mut self, failure: Failure, jobs: impl IntoIterator<Item = Job<Work>>) {
+        let (may_be_stale, was_connected) = (self.served_by.is_some(), self.session.is_some());
+        let error = self.inbox.settings.error(failure);
+        for job in jobs {
+            if may_be_stale && !job.ticket.status.is_claimed() {
+                self.postponed.push(job);
+            } else {
+                job.ticket.fail(&error);
+            }
+        }
+        if !was_connected {
+            self.fail_waiting(&error);
+        }
+        self.disconnect();
+    }
+
+    /// Reports a failed connection attempt to every waiting job, instead of repeating it for each.
+    fn fail_waiting(&mut self, error: &StoreError) {
+        let waiting = self.postponed.drain(..).chain(std::iter::from_fn(|| self.inbox.pop()));
+        let tickets: Vec<Ticket> = waiting.map(|job| job.ticket).collect();
+        tickets.into_iter().for_each(|ticket| ticket.fail(error));
+    }
+
+    fn disconnect(&mut self) {
+        let Some(session) = self.session.take() else { return };
+        self.abandoned = session.committing;
+        // The next connection may reach a promoted replica, so holders must confirm their leases.
+        if self.served_by.take().is_some() {
+            self.failovers.record(self.inbox.settings.clock.now());
+        }
+        rt::try_spawn(session.connection.close());
+    }
+}

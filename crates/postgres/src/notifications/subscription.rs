@@ -1,0 +1,89 @@
+//! Delivers one subscription's wakeups on the runtime that subscribed.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use fencelock_core::{ListenerId, Wakeup};
+use fencelock_store::{
+    StoreError, Subscription, WakeupSink,
+    rt::{
+        self,
+        sync::{mpsc, oneshot},
+    },
+};
+
+use super::listener::Command;
+use crate::executor::inbox;
+
+pub(crate) async fn open(
+    commands: &mpsc::UnboundedSender<Command>,
+    sink: Arc<dyn WakeupSink>,
+) -> Result<Subscription, StoreError> {
+    let (listener, (wakeups, received)) = (rt::fresh_listener(), mpsc::unbounded_channel());
+    let route = Arc::new(Route {
+        listener,
+        commands: commands.clone(),
+        sink: Mutex::new(Some(sink)),
+        process: rt::process_id(),
+    });
+    // Created first, so that a cancelled call also unsubscribes.
+    let cancel = Cancel(Arc::clone(&route));
+    let (done, result) = oneshot::channel();
+    commands.send(Command::Subscribe { listener, wakeups, done }).map_err(|_| inbox::closed())?;
+    result.await.map_err(|_| inbox::closed())??;
+    if !rt::try_spawn(Delivery(route).run(received)) {
+        return Err(StoreError::unsupported("wakeups need a Tokio runtime"));
+    }
+    Ok(Subscription::new(listener, cancel))
+}
+
+struct Route {
+    listener: ListenerId,
+    commands: mpsc::UnboundedSender<Command>,
+    /// `None` once the subscription has ended.
+    sink: Mutex<Option<Arc<dyn WakeupSink>>>,
+    process: u32,
+}
+
+impl Route {
+    /// Ends the subscription, and returns the sink if it was still active.
+    fn end(&self) -> Option<Arc<dyn WakeupSink>> {
+        // In a forked child, the subscription belongs to the parent.
+        if self.process != rt::process_id() {
+            return None;
+        }
+        let sink = self.sink.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+        let _ = self.commands.send(Command::Unsubscribe(self.listener));
+        Some(sink)
+    }
+}
+
+/// Ends the subscription silently when the subscriber drops it.
+struct Cancel(Arc<Route>);
+
+impl Drop for Cancel {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+/// Reports the subscription as broken when its connection or its runtime ends.
+struct Delivery(Arc<Route>);
+
+impl Delivery {
+    async fn run(self, mut wakeups: mpsc::UnboundedReceiver<Wakeup>) {
+        while let Some(wakeup) = wakeups.recv().await {
+            let sink = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            if let Some(sink) = sink {
+                sink.wake(wakeup);
+            }
+        }
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if let Some(sink) = self.0.end() {
+            sink.broken();
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Lists held locks in the order of their names, examining a bounded number of rows for each page.
+
+use fencelock_core::{Cursor, InspectRequest, Inspection, ListRequest, LockName, Page};
+use fencelock_store::Reply;
+use tokio_postgres::types::Type;
+
+use super::session::{Failure, Session};
+use crate::table::schema::SCANNED_PER_PAGE;
+
+pub(crate) async fn page(
+    session: &mut Session,
+    request: ListRequest,
+) -> Result<Reply<Page>, Failure> {
+    if !session.has_table {
+        let catalog = session.catalog().await?;
+        if !catalog.has_table {
+            return Ok(session.reply(Page::default(), &session.rows(&catalog.row)?));
+        }
+    }
+    let limit = request.limit.clamp(1, ListRequest::MAX_LIMIT);
+    let after_cursor = request.cursor.map(|cursor| [cursor.as_bytes(), &[0]].concat());
+    let highest = [&request.prefix[..], &[u8::MAX; LockName::MAX_BYTES]].concat();
+    let lowest = after_cursor.unwrap_or_default().max(request.prefix);
+    let (count, now) = (i64::try_from(limit).unwrap_or(1), session.settings.manual_time());
+    let parameters = [
+        (&lowest as _, Type::BYTEA),
+        (&highest as _, Type::BYTEA),
+        (&count as _, Type::INT8),
+        (&now as _, Type::TIMESTAMPTZ),
+    ];
+    let results = session.client().query_typed(&session.settings.sql.list, &parameters).await?;
+    let Some(last) = results.last() else { return Ok(Reply::new(Page::default())) };
+    let (mut rows, mut locks) = (session.rows(last)?, Vec::new());
+    for row in &results {
+        let Some(name) = rows.load(row)? else { continue };
+        match rows.table.inspect(&InspectRequest::new(name.clone()), rows.now) {
+            Inspection::Free { .. } => {}
+            state => locks.push((name, state)),
+        }
+    }
+    let has_more = results.len() == limit
+        || last.try_get::<_, Option<i64>>("position")? == Some(SCANNED_PER_PAGE);
+    let next = last.try_get::<_, Option<&[u8]>>("name")?.filter(|_| has_more).map(Cursor::new);
+    Ok(session.reply(Page::new(locks, next), &rows))
+}

@@ -1,0 +1,7 @@
+//! The request connection, and the statements that run on it outside a lock transaction.
+
+pub(crate) mod list;
+pub(crate) mod notify;
+pub(crate) mod session;
+pub(crate) mod stuck;
+pub(crate) mod sweep;

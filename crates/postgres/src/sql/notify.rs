@@ -1,0 +1,81 @@
+//! Sends wakeups with `NOTIFY`, and reads them back.
+//!
+//! Each listener has its own channel. A payload is a list of hexadecimal
+//! [messages](fencelock_store::transactional::message), separated by spaces.
+
+use std::{collections::BTreeMap, fmt::Write as _};
+
+use fencelock_core::{ListenerId, Wakeup};
+use fencelock_store::transactional::message;
+use tokio_postgres::{Client, Error, types::Type};
+
+const CHANNEL_PREFIX: &str = "fencelock_";
+/// The server limits a payload to 8,000 bytes, and a message takes up to 125.
+const MESSAGES_PER_PAYLOAD: usize = 60;
+
+pub(crate) fn channel(listener: ListenerId) -> String {
+    format!("{CHANNEL_PREFIX}{listener}")
+}
+
+pub(crate) fn listener(channel: &str) -> Option<ListenerId> {
+    ListenerId::from_hex(channel.strip_prefix(CHANNEL_PREFIX)?.as_bytes())
+}
+
+/// Sends the wakeups of a transaction that has committed.
+///
+/// `NOTIFY` takes a server-wide lock while it commits. Inside the transaction, it would hold that
+/// lock during the wait for the disk and the replicas.
+pub(crate) async fn send(client: &Client, wakeups: &[(ListenerId, Wakeup)]) -> Result<(), Error> {
+    let mut messages = BTreeMap::<_, Vec<_>>::new();
+    for (listener, wakeup) in wakeups {
+        messages.entry(*listener).or_default().extend(encode(wakeup));
+    }
+    let (mut channels, mut payloads) = (Vec::new(), Vec::new());
+    for (listener, messages) in messages {
+        for chunk in messages.chunks(MESSAGES_PER_PAYLOAD) {
+            channels.push(channel(listener));
+            payloads.push(chunk.join(" "));
+        }
+    }
+    let parameters = [(&channels as _, Type::TEXT_ARRAY), (&payloads as _, Type::TEXT_ARRAY)];
+    client.execute_typed("SELECT pg_notify(unnest($1), unnest($2))", &parameters).await.map(drop)
+}
+
+fn encode(wakeup: &Wakeup) -> Option<String> {
+    let mut text = String::new();
+    message::encode(wakeup)?.iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
+    Some(text)
+}
+
+/// Returns the wakeups in a payload, ignoring anything else.
+pub(crate) fn decode(payload: &str) -> impl Iterator<Item = Wakeup> {
+    payload.split(' ').filter_map(|text| {
+        let byte = |start| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
+        message::decode(&(0..text.len()).step_by(2).map(byte).collect::<Option<Vec<_>>>()?)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use fencelock_core::{HandOff, StoreTime, Token};
+
+    use super::*;
+
+    #[test]
+    fn a_full_payload_fits_and_round_trips() {
+        let (token, time) = (Token::from_bytes([0xab; 16]), StoreTime::from_micros(5));
+        let longest = Wakeup::Granted(HandOff::new(token, time, time, Duration::from_secs(1)));
+        let payload = vec![encode(&longest).expect("an encoding"); MESSAGES_PER_PAYLOAD].join(" ");
+        assert!(payload.len() < 8_000);
+        assert_eq!(decode(&payload).collect::<Vec<_>>(), [longest; MESSAGES_PER_PAYLOAD]);
+    }
+
+    #[test]
+    fn other_payloads_are_ignored() {
+        for payload in ["", " ", "0", "zz", "é0", "0174"] {
+            assert_eq!(decode(payload).count(), 0, "{payload}");
+        }
+    }
+}

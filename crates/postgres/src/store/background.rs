@@ -1,0 +1,118 @@
+//! Starts and stops the thread that runs a store's worker and listener.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use fencelock_core::Moment;
+use fencelock_store::{
+    Failovers, Outcome, StoreError, StoreErrorKind,
+    rt::{
+        self,
+        sync::{mpsc, watch},
+    },
+};
+use futures_util::future::join;
+
+use crate::{
+    executor::{
+        inbox::{self, Inbox},
+        worker::Worker,
+    },
+    notifications::listener::{Command, Listener},
+    sql::session::Settings,
+};
+
+/// How long `close` waits for the remaining releases. The thread continues afterwards.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The handle of a store's thread, which starts with the first request and ends after a drop.
+pub(crate) struct Background {
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) failovers: Arc<Failovers>,
+    thread: Mutex<Option<Thread>>,
+    process: u32,
+}
+
+#[derive(Clone)]
+pub(crate) struct Thread {
+    pub(crate) listener: mpsc::UnboundedSender<Command>,
+    /// The thread drops the sender when it ends.
+    running: watch::Receiver<()>,
+}
+
+impl Background {
+    pub(crate) fn new(settings: Settings) -> Self {
+        let (inbox, process) = (Arc::new(Inbox::new(settings)), rt::process_id());
+        Self { inbox, failovers: Arc::default(), thread: Mutex::default(), process }
+    }
+
+    /// Checks that a request with the deadline `by` can be sent, and starts the thread if necessary.
+    pub(crate) fn start(&self, by: Moment) -> Result<Thread, StoreError> {
+        if self.is_forked() {
+            let message = "the PostgreSQL store belongs to the parent process; connect again";
+            return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, message));
+        }
+        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.inbox.is_closed() {
+            return Err(inbox::closed());
+        }
+        if self.inbox.settings.clock.now() >= by {
+            return Err(self.inbox.timed_out(Outcome::NotDone));
+        }
+        match &*thread {
+            Some(thread) => Ok(thread.clone()),
+            None => Ok(thread.insert(self.spawn()?).clone()),
+        }
+    }
+
+    fn spawn(&self) -> Result<Thread, StoreError> {
+        let (inbox, failovers) = (Arc::clone(&self.inbox), Arc::clone(&self.failovers));
+        let ((listener, commands), (alive, running)) =
+            (mpsc::unbounded_channel(), watch::channel(()));
+        let spawned = rt::spawn_thread("fencelock-postgres", move || {
+            Box::pin(async move {
+                let worker = Worker::new(Arc::clone(&inbox), failovers).run();
+                join(worker, Listener::new(inbox).run(commands)).await;
+                drop(alive);
+            })
+        });
+        match spawned {
+            Ok(_detached) => Ok(Thread { listener, running }),
+            Err(error) => {
+                Err(StoreError::unavailable("failed to start a thread").with_source(error))
+            }
+        }
+    }
+
+    /// Refuses further requests, and waits briefly for the connections to close.
+    pub(crate) async fn close(&self) {
+        if let Some(mut thread) = self.stop() {
+            let _ended = rt::timeout(CLOSE_TIMEOUT, thread.running.changed()).await;
+        }
+    }
+
+    fn stop(&self) -> Option<Thread> {
+        if self.is_forked() {
+            return None;
+        }
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        self.inbox.close();
+        thread.clone().inspect(|thread| _ = thread.listener.send(Command::Close))
+    }
+
+    fn is_forked(&self) -> bool {
+        self.process != rt::process_id()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if self.is_forked() {
+            // Dropping a channel would wake the parent's thread through a shared descriptor.
+            std::mem::forget(self.thread.get_mut().map(Option::take));
+        }
+        self.stop();
+    }
+}

@@ -1,0 +1,350 @@
+//! Implements [`Store`] by turning each call into a job for the worker.
+
+mod background;
+
+use std::{fmt, slice::from_ref, sync::Arc};
+
+use fencelock_core::{
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
+    ListRequest, LockName, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
+    RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest,
+    Shortened, Wakeup,
+};
+use fencelock_store::{
+    BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Modes, Outcome,
+    Reply, Store, StoreError, StoreResult, Subscription, WakeupSink,
+    doctor::{DiagnoseRequest, Diagnosis},
+    transactional::Call,
+};
+
+use self::background::Background;
+use crate::{
+    connect::Connector,
+    doctor,
+    executor::job::{self, Operation, Work},
+    notifications::subscription,
+    sql::{list, session::Settings},
+    table::{rows::Rows, schema::Sql},
+};
+
+/// A queue is one value, which each change rewrites. This leaves room for the largest barrier.
+const MAX_WAITING: u32 = 2_048;
+
+/// A [`Store`] in a PostgreSQL table.
+///
+/// The store starts one thread with its first request. It uses one connection, and a second one once
+/// a task has waited for a lock. Clones share all of these and are closed together.
+#[derive(Clone)]
+pub struct PostgresStore(Arc<Background>);
+
+impl PostgresStore {
+    pub(crate) fn new(connector: Connector, clock: Clock, mut rules: Rules) -> Self {
+        let sql = Sql::new(connector.config().schema().unwrap_or("public"));
+        rules.max_waiting = rules.max_waiting.min(MAX_WAITING);
+        Self(Arc::new(Background::new(Settings { connector, sql, clock, rules })))
+    }
+
+    /// Creates the table, and its schema, unless they exist. Returns whether it created the table.
+    ///
+    /// The first acquire does the same, so call this only to set up the table for other roles.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unavailable, if the role may not create the table, or if the table has
+    /// another layout.
+    pub async fn create_table(&self, by: Moment) -> Result<bool, StoreError> {
+        let create =
+            job::query(|session| Box::pin(async { Ok(Reply::new(session.create_table().await?)) }));
+        Ok(self.submit(Call::Admin, by, create).await?.answer)
+    }
+
+    fn settings(&self) -> &Settings {
+        &self.0.inbox.settings
+    }
+
+    fn submit<A: 'static>(
+        &self,
+        call: Call,
+        by: Moment,
+        work: Work,
+    ) -> BoxFuture<'_, StoreResult<A>> {
+        Box::pin(async move {
+            self.0.start(by)?;
+            self.0.inbox.submit(call, by, work).await
+        })
+    }
+
+    /// Runs `apply` on the rows of `names`. It must not use any other name.
+    fn operate<A: Send + 'static>(
+        &self,
+        call: Call,
+        names: &[LockName],
+        by: Moment,
+        apply: impl Fn(&mut Rows) -> A + Send + 'static,
+    ) -> BoxFuture<'_, StoreResult<A>> {
+        let operation =
+            Operation { names: names.to_vec(), apply: Box::new(move |rows| Box::new(apply(rows))) };
+        self.submit(call, by, Work::Operation(operation))
+    }
+}
+
+impl Store for PostgresStore {
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::full("native");
+        capabilities.queue = true;
+        capabilities.modes = Modes::ALL;
+        capabilities.revoke = true;
+        capabilities.wakeups = true;
+        capabilities.chosen_tokens = true;
+        capabilities.conditional = true;
+        capabilities
+    }
+
+    fn failovers(&self) -> Option<Arc<Failovers>> {
+        Some(Arc::clone(&self.0.failovers))
+    }
+
+    fn clock(&self) -> Clock {
+        self.settings().clock.clone()
+    }
+
+    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
+        self.operate(Call::Read, &[], by, |_| ())
+    }
+
+    fn acquire<'a>(
+        &'a self,
+        request: &'a AcquireRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Acquired>> {
+        let (call, own) = (Call::Acquire(request.token), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            let answer = rows.table.acquire(&own, rows.now);
+            rows.confirm_if(matches!(answer, Acquired::Granted(_)), own.names.as_slice());
+            answer
+        })
+    }
+
+    fn renew<'a>(
+        &'a self,
+        batch: &'a [RenewRequest],
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Vec<Renewed>>> {
+        Box::pin(async move {
+            if batch.len() > RenewRequest::MAX_BATCH {
+                return Err(StoreError::unsupported("too many leases in one renewal batch"));
+            }
+            let call = Call::Renew(batch.iter().map(|request| request.token).collect());
+            let names: Vec<_> = batch.iter().flat_map(|it| it.names.iter().cloned()).collect();
+            let own = batch.to_vec();
+            let renew_all =
+                move |rows: &mut Rows| own.iter().flat_map(|it| renew(rows, it)).collect();
+            self.operate(call, &names, by, renew_all).await
+        })
+    }
+
+    fn shorten<'a>(
+        &'a self,
+        request: &'a ShortenRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Shortened>> {
+        let (call, own) = (Call::Update(request.token), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            let answer = rows.table.shorten(&own, rows.now);
+            rows.confirm_if(matches!(answer, Shortened::Shortened { .. }), own.names.as_slice());
+            answer
+        })
+    }
+
+    fn release<'a>(
+        &'a self,
+        request: &'a ReleaseRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Released>> {
+        let (call, own) = (Call::Release(request.token), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            rows.table.release(&own, rows.now)
+        })
+    }
+
+    fn exchange_token<'a>(
+        &'a self,
+        request: &'a ExchangeRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Exchanged>> {
+        let (call, own) = (Call::Exchange([request.from, request.to]), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            let answer = rows.table.exchange_token(&own, rows.now);
+            rows.confirm_if(matches!(answer, Exchanged::Granted(_)), own.names.as_slice());
+            answer
+        })
+    }
+
+    fn downgrade<'a>(
+        &'a self,
+        request: &'a DowngradeRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Downgraded>> {
+        let (call, own) = (Call::Update(request.token), request.clone());
+        self.operate(call, from_ref(&request.name), by, move |rows| {
+            let answer = rows.table.downgrade(&own, rows.now);
+            let is_held = matches!(answer, Downgraded::Shared { .. });
+            rows.confirm_if(is_held, from_ref(&own.name));
+            answer
+        })
+    }
+
+    fn set_limit<'a>(
+        &'a self,
+        request: &'a SetLimitRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<LimitSet>> {
+        let own = request.clone();
+        self.operate(Call::Admin, from_ref(&request.name), by, move |rows| {
+            let answer = rows.table.set_limit(&own, rows.now);
+            rows.confirm_if(matches!(answer, LimitSet::Set { .. }), from_ref(&own.name));
+            answer
+        })
+    }
+
+    fn raise_fence<'a>(
+        &'a self,
+        request: &'a RaiseFenceRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Raised>> {
+        let (call, own) = (Call::Update(request.token), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            let answer = rows.table.raise_fence(&own, rows.now);
+            rows.confirm_if(answer == Raised::Raised, own.names.as_slice());
+            answer
+        })
+    }
+
+    fn heal<'a>(
+        &'a self,
+        request: &'a HealRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Healed>> {
+        let (call, own) = (Call::Update(request.token), request.clone());
+        self.operate(call, request.names.as_slice(), by, move |rows| {
+            let answer = rows.table.heal(&own, rows.now);
+            rows.confirm_if(answer == Healed::Healed, own.names.as_slice());
+            answer
+        })
+    }
+
+    fn inspect<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Inspection>> {
+        let own = request.clone();
+        self.operate(Call::Read, from_ref(&request.name), by, move |rows| {
+            rows.table.inspect(&own, rows.now)
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        request: &'a ListRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Page>> {
+        let own = request.clone();
+        self.submit(Call::Read, by, job::query(move |it| Box::pin(list::page(it, own.clone()))))
+    }
+
+    fn force_release<'a>(
+        &'a self,
+        request: &'a ForceReleaseRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Forced>> {
+        let own = request.clone();
+        self.operate(Call::Admin, from_ref(&request.name), by, move |rows| {
+            rows.table.force_release(&own, rows.now)
+        })
+    }
+
+    fn revoke<'a>(
+        &'a self,
+        request: &'a RevokeRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Revoked>> {
+        let own = request.clone();
+        self.operate(Call::Admin, from_ref(&request.name), by, move |rows| {
+            rows.table.revoke(&own, rows.now)
+        })
+    }
+
+    fn if_held<'a>(
+        &'a self,
+        request: &'a ConditionalRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        let own = request.clone();
+        self.operate(Call::Admin, from_ref(&request.name), by, move |rows| {
+            own.apply_to(&mut rows.table, rows.now)
+        })
+    }
+
+    fn diagnose<'a>(&'a self, _: &'a DiagnoseRequest, by: Moment) -> BoxFuture<'a, Diagnosis> {
+        Box::pin(async move {
+            let examine = job::query(|session| Box::pin(doctor::examine(session)));
+            let mut diagnosis: Diagnosis = match self.submit(Call::Read, by, examine).await {
+                Ok(reply) => reply.answer,
+                Err(error) => return doctor::failed(&error),
+            };
+            let subscribed = self.listen(Arc::new(Discard), by).await;
+            diagnosis.checks.push(doctor::notifications(subscribed.map(drop)));
+            diagnosis
+        })
+    }
+
+    fn listen(
+        &self,
+        sink: Arc<dyn WakeupSink>,
+        by: Moment,
+    ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
+        Box::pin(async move {
+            let thread = self.0.start(by)?;
+            let opened =
+                self.settings().clock.until(by, subscription::open(&thread.listener, sink));
+            opened.await.unwrap_or_else(|| Err(self.0.inbox.timed_out(Outcome::NotDone)))
+        })
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.close())
+    }
+}
+
+/// Renews one lease of a batch, unless another transaction keeps one of its rows locked.
+fn renew(rows: &mut Rows, request: &RenewRequest) -> Vec<Renewed> {
+    if !request.names.iter().all(|name| rows.locked.contains(name)) {
+        return vec![Renewed::Unknown];
+    }
+    let answers = rows.table.renew(from_ref(request), rows.now);
+    rows.confirm_if(matches!(answers[..], [Renewed::Extended { .. }]), request.names.as_slice());
+    answers
+}
+
+/// Ignores wakeups.
+struct Discard;
+
+impl WakeupSink for Discard {
+    fn wake(&self, _: Wakeup) {}
+
+    fn broken(&self) {}
+}
+
+impl fmt::Display for PostgresStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.settings().connector.config().fmt(f)
+    }
+}
+
+impl fmt::Debug for PostgresStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PostgresStore").field(&self.to_string()).finish()
+    }
+}

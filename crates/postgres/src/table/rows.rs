@@ -1,0 +1,181 @@
+//! Loads rows into a [`LockTable`], which applies the lock rules, and finds the rows that changed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, SystemTime},
+};
+
+use fencelock_core::{
+    ListenerId, LockName, LockTable, Record, RecordState, Rules, StoreNow, StoreTime, Wakeup,
+};
+use tokio_postgres::{Error, Row};
+
+use super::codec;
+
+/// How many of a queue's listeners each transaction checks for liveness. Each dead one takes an
+/// entry in the server's lock table.
+const CHECKED_LISTENERS: usize = 64;
+/// The last microsecond of the year 9999, which every client can display.
+const LATEST_TIME: u64 = 253_402_300_799_999_999;
+
+/// The rows of one transaction, at a single store time.
+pub(crate) struct Rows {
+    pub(crate) table: LockTable,
+    pub(crate) now: StoreNow,
+    /// The names whose rows the transaction may change.
+    pub(crate) locked: BTreeSet<LockName>,
+    loaded: BTreeMap<LockName, Loaded>,
+    gone: BTreeSet<ListenerId>,
+}
+
+/// A row as it was read.
+struct Loaded {
+    record: Vec<u8>,
+    queue: Vec<u8>,
+    is_foreign: bool,
+    is_confirmed: bool,
+}
+
+/// The new values of the changed rows, as one array for each column.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) names: Vec<Vec<u8>>,
+    pub(crate) holders: Vec<Option<Vec<u8>>>,
+    pub(crate) fencing_tokens: Vec<Option<i64>>,
+    pub(crate) expiries: Vec<SystemTime>,
+    pub(crate) deletions: Vec<SystemTime>,
+    /// `None` keeps the stored value, which spares the server rewriting a large one.
+    pub(crate) records: Vec<Option<Vec<u8>>>,
+    pub(crate) queues: Vec<Option<Vec<u8>>>,
+    /// Array literals, because an array of arrays would have to be rectangular.
+    pub(crate) listeners: Vec<String>,
+    /// Whether a lease changed or was confirmed. Otherwise only queues changed, and waiters restore
+    /// their entries after a crash.
+    pub(crate) must_be_durable: bool,
+}
+
+impl Rows {
+    pub(crate) fn new(rules: Rules, now: StoreTime) -> Self {
+        let (table, now) = (LockTable::new(rules), StoreNow::same(now));
+        Self { table, now, locked: BTreeSet::new(), loaded: BTreeMap::new(), gone: BTreeSet::new() }
+    }
+
+    /// Loads the `name`, `record` and `queue` columns of a result, and returns the name unless it is
+    /// null or invalid.
+    pub(crate) fn load(&mut self, row: &Row) -> Result<Option<LockName>, Error> {
+        let name = row.try_get::<_, Option<&[u8]>>("name")?;
+        let Some(name) = name.and_then(|name| LockName::new(name).ok()) else { return Ok(None) };
+        let column = |name| row.try_get::<_, Option<Vec<u8>>>(name).map(Option::unwrap_or_default);
+        let (record, queue) = (column("record")?, column("queue")?);
+        let decoded = (codec::decode_record(&record), codec::decode_queue(&queue));
+        let is_foreign = decoded.0.is_err() || decoded.1.is_err();
+        match decoded {
+            (Ok(record), Ok(queue)) => self.table.load(&name, record, queue),
+            (Err(kind), _) | (_, Err(kind)) => self.table.plant_foreign(name.clone(), kind),
+        }
+        self.loaded.insert(name.clone(), Loaded { record, queue, is_foreign, is_confirmed: false });
+        Ok(Some(name))
+    }
+
+    /// Records that a listener's connection has ended, so that its waiters are skipped.
+    pub(crate) fn set_gone(&mut self, listener: ListenerId) {
+        self.table.set_gone(listener);
+        self.gone.insert(listener);
+    }
+
+    /// Returns whether the transaction read a row for `name`.
+    pub(crate) fn contains(&self, name: &LockName) -> bool {
+        self.loaded.contains_key(name)
+    }
+
+    /// Returns how many rows had neither a record nor waiters, which mostly means that they are new.
+    pub(crate) fn count_empty(&self) -> usize {
+        self.loaded.values().filter(|row| row.record.is_empty() && row.queue.is_empty()).count()
+    }
+
+    /// Returns whether no locked name has a record or a waiter.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.locked.iter().all(|it| self.table.record(it).is_none() && self.table.waiting(it) == 0)
+    }
+
+    /// If `is_held`, writes the rows of `names` even if they are unchanged.
+    ///
+    /// A row can be visible although its commit never reached the synchronous replicas. A reply may
+    /// therefore vouch for a lease only after a durable commit of its own.
+    pub(crate) fn confirm_if(&mut self, is_held: bool, names: &[LockName]) {
+        for name in names {
+            if let Some(row) = self.loaded.get_mut(name) {
+                row.is_confirmed |= is_held;
+            }
+        }
+    }
+
+    /// Returns the changes to the locked rows.
+    pub(crate) fn changes(&self) -> Changes {
+        let mut changes = Changes::default();
+        let writable =
+            |(name, row): &(&LockName, &Loaded)| self.locked.contains(*name) && !row.is_foreign;
+        for (name, before) in self.loaded.iter().filter(writable) {
+            let record = codec::encode_record(self.table.record(name));
+            let record = Some(record).filter(|record| *record != before.record);
+            let queue = codec::encode_queue(self.table.line(name));
+            let queue = Some(queue).filter(|queue| *queue != before.queue);
+            let is_durable = record.is_some() || before.is_confirmed;
+            if is_durable || queue.is_some() {
+                changes.must_be_durable |= is_durable;
+                changes.records.push(record);
+                changes.queues.push(queue);
+                self.describe(name, &mut changes);
+            }
+        }
+        changes
+    }
+
+    /// Adds the columns that are derived from the record and the queue.
+    fn describe(&self, name: &LockName, changes: &mut Changes) {
+        let record = self.table.record(name);
+        let held = record.filter(|record| record.state != RecordState::Free);
+        let holder = |record: &Record| record.holder_for_contender(self.now).metadata;
+        let fencing_token = record.and_then(|record| record.fencing_token);
+        let needed_until = (self.table.line(name))
+            .map(|place| place.seen.saturating_add(place.live))
+            .chain(record.into_iter().flat_map(|record| [record.end, record.forget_at]))
+            .max();
+        let mut listeners = Vec::new();
+        for listener in self.table.line(name).filter_map(|place| place.listener) {
+            let key = advisory_key(listener).to_string();
+            if listeners.len() == CHECKED_LISTENERS {
+                break;
+            } else if !listeners.contains(&key) {
+                listeners.push(key);
+            }
+        }
+        changes.names.push(name.as_bytes().to_vec());
+        changes.holders.push(held.map(|record| holder(record).as_bytes().to_vec()));
+        changes.fencing_tokens.push(fencing_token.map(|token| token.as_u64().cast_signed()));
+        changes.expiries.push(timestamp(record.map(|record| record.end).unwrap_or_default()));
+        changes.deletions.push(timestamp(needed_until.unwrap_or_default()));
+        changes.listeners.push(format!("{{{}}}", listeners.join(",")));
+    }
+
+    /// Removes and returns the wakeups to send after the commit.
+    pub(crate) fn take_wakeups(&mut self) -> Vec<(ListenerId, Wakeup)> {
+        let mut wakeups = self.table.take_mail();
+        wakeups.retain(|(listener, _)| !self.gone.contains(listener));
+        wakeups
+    }
+}
+
+/// Returns the key of the advisory lock that a listener's connection holds while it is subscribed.
+pub(crate) fn advisory_key(listener: ListenerId) -> i64 {
+    listener.as_u64().cast_signed()
+}
+
+pub(crate) fn timestamp(time: StoreTime) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_micros(time.as_micros().min(LATEST_TIME))
+}
+
+pub(crate) fn store_time(timestamp: SystemTime) -> StoreTime {
+    let since_1970 = timestamp.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    StoreTime::default().saturating_add(since_1970)
+}

@@ -1,0 +1,114 @@
+//! The table's definition and the statements that use it.
+//!
+//! The name of the primary key carries the layout version. Every write names that constraint, so a
+//! migration that renames it also stops the older clients that are already connected.
+
+/// The layout that this version reads and writes.
+pub(crate) const LAYOUT: u32 = 1;
+pub(crate) const TABLE: &str = "fencelock_locks";
+/// The name of the primary key, without the layout version.
+pub(crate) const KEY_PREFIX: &str = "fencelock_locks_layout_";
+/// The number of rows that one page of a listing examines.
+pub(crate) const SCANNED_PER_PAGE: i64 = 5_000;
+/// Matches a record whose version byte is unknown.
+const IS_FOREIGN: &str = "get_byte(nullif(substr(record, 1, 1), ''), 0) <> 1";
+
+/// The statements for one schema. Lock names and metadata are always bound parameters.
+#[derive(Debug)]
+pub(crate) struct Sql {
+    /// The schema's name, unquoted.
+    pub(crate) schema: String,
+    /// The table's name, quoted and qualified.
+    pub(crate) table: String,
+    /// Creates or locks the rows of the sorted names `$1`. The order prevents deadlocks.
+    pub(crate) lock: String,
+    /// Reads the rows of `$1`. It returns at least one result, which may have a null name.
+    pub(crate) read: String,
+    /// Writes [`Changes`](crate::rows::Changes), but only in the transaction that started at `$9`.
+    pub(crate) write: String,
+    /// Returns the names in `$1` that are free to lock, or else the transaction that has locked them.
+    pub(crate) lockers: String,
+    /// Lists up to `$3` rows from `$1` to `$2` that may be held at `$4`, and the last row examined.
+    pub(crate) list: String,
+    /// Deletes the rows that are obsolete at `$2` from about `$1` random pages.
+    pub(crate) sweep: String,
+}
+
+impl Sql {
+    pub(crate) fn new(schema: &str) -> Self {
+        let table = format!("{}.{TABLE}", quote(schema));
+        let on_conflict = format!("ON CONFLICT ON CONSTRAINT {KEY_PREFIX}{LAYOUT} DO UPDATE");
+        let lock = format!(
+            "INSERT INTO {table} (name) SELECT unnest($1) {on_conflict} SET holder = NULL WHERE false"
+        );
+        // `now()` is the start of the transaction, which predates the wait for the rows.
+        let read = format!(
+            "SELECT clock_timestamp() AS clock, now() AS started, pg_backend_pid() AS pid, \
+             pg_postmaster_start_time() AS boot, current_setting('synchronous_commit') AS level, \
+             name, record, queue, \
+             ARRAY(SELECT id FROM unnest(listeners) id WHERE pg_try_advisory_xact_lock_shared(id)) AS gone \
+             FROM (SELECT) one LEFT JOIN {table} ON name = ANY($1)"
+        );
+        // Unlike an update with a join, an upsert always uses the index.
+        let write = format!(
+            "INSERT INTO {table} AS stored \
+             (name, holder, fencing_token, expires_at, delete_after, record, queue, listeners) \
+             SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6), \
+             unnest($7), unnest($8)::bigint[] WHERE now() = $9 \
+             {on_conflict} SET holder = excluded.holder, fencing_token = excluded.fencing_token, \
+             expires_at = excluded.expires_at, delete_after = excluded.delete_after, \
+             record = coalesce(excluded.record, stored.record), \
+             queue = coalesce(excluded.queue, stored.queue), listeners = excluded.listeners"
+        );
+        let lockers = format!(
+            "SELECT name, CASE WHEN name <> ALL(ARRAY(\
+             SELECT name FROM {table} WHERE name = ANY($1) FOR UPDATE SKIP LOCKED)) \
+             THEN xmax::text END AS locker FROM {table} WHERE name = ANY($1)"
+        );
+        let list = format!(
+            "SELECT clock, name, record, queue, position \
+             FROM (SELECT coalesce($4, clock_timestamp()) AS clock) one LEFT JOIN LATERAL (\
+             SELECT * FROM (SELECT *, row_number() OVER (ORDER BY name) AS position FROM (\
+             SELECT name, record, queue, expires_at FROM {table} WHERE name >= $1 AND name <= $2 \
+             ORDER BY name LIMIT {SCANNED_PER_PAGE}) scanned) numbered \
+             WHERE expires_at > clock OR position = {SCANNED_PER_PAGE} \
+             OR {IS_FOREIGN} \
+             ORDER BY name LIMIT $3) page ON true ORDER BY name"
+        );
+        let sweep = format!(
+            "DELETE FROM {table} WHERE name = ANY(ARRAY(SELECT name FROM {table} \
+             TABLESAMPLE SYSTEM (least(100, 100.0 * $1 * current_setting('block_size')::int \
+             / greatest(1, pg_relation_size($3::regclass)))) \
+             WHERE delete_after < coalesce($2, now()) AND ({IS_FOREIGN}) IS NOT TRUE \
+             FOR UPDATE SKIP LOCKED))"
+        );
+        Self { schema: schema.to_owned(), table, lock, read, write, lockers, list, sweep }
+    }
+
+    pub(crate) fn create_schema(&self) -> String {
+        format!("CREATE SCHEMA {}", quote(&self.schema))
+    }
+
+    /// Returns the table's definition. The name is its only index and pages are half empty, so
+    /// updates stay on their page and need no vacuum.
+    pub(crate) fn create_table(&self) -> String {
+        format!(
+            "CREATE TABLE {} (
+    name          bytea CONSTRAINT {KEY_PREFIX}{LAYOUT} PRIMARY KEY,
+    holder        bytea,
+    fencing_token bigint,
+    expires_at    timestamptz NOT NULL DEFAULT 'epoch',
+    delete_after  timestamptz NOT NULL DEFAULT 'epoch',
+    record        bytea,
+    queue         bytea,
+    listeners     bigint[]
+) WITH (fillfactor = 50)",
+            self.table
+        )
+    }
+}
+
+/// Quotes an identifier.
+pub(crate) fn quote(identifier: &str) -> String {
+    format!("\"{}\"", identifier.replace('"', "\"\""))
+}

@@ -1,0 +1,110 @@
+//! Runs the conformance and differential suites, with a schema for each store and a manual clock.
+
+use std::{
+    cell::RefCell,
+    fmt::Write as _,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use fencelock_core::{LockName, Moment, StoreNow, StoreTime};
+use fencelock_postgres::PostgresStore;
+use fencelock_store::{
+    ManualClock,
+    conformance::{Harness, Timing, differential},
+    conformance_suite, rt,
+};
+use fencelock_testkit::Postgres;
+use proptest::test_runner::{Config, TestCaseError, TestRunner};
+
+use crate::support::manual_store;
+
+struct Schemas {
+    server: Arc<Postgres>,
+    clock: ManualClock,
+    /// The schema of the latest store.
+    schema: RefCell<String>,
+}
+
+impl Schemas {
+    /// Shares a server with the cases that are running, because starting one takes longer than a case.
+    fn new() -> Self {
+        static RUNNING: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
+        let mut running = RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let server = running.upgrade().unwrap_or_else(|| Arc::new(Postgres::start()));
+        *running = Arc::downgrade(&server);
+        Self { server, clock: ManualClock::new(), schema: RefCell::default() }
+    }
+
+    fn open(&self) -> PostgresStore {
+        manual_store(&format!("{}?schema={}", self.server.url(), self.schema.borrow()), &self.clock)
+    }
+
+    fn table(&self) -> String {
+        format!("{}.fencelock_locks", self.schema.borrow())
+    }
+}
+
+fn literal(name: &LockName) -> String {
+    let mut hex = String::new();
+    name.as_bytes().iter().for_each(|byte| write!(hex, "{byte:02x}").unwrap());
+    format!("decode('{hex}', 'hex')")
+}
+
+impl Harness for Schemas {
+    type Store = PostgresStore;
+
+    fn timing(&self) -> Timing {
+        Timing::MANUAL
+    }
+
+    async fn fresh(&self) -> PostgresStore {
+        self.schema.replace(format!("s{}", rt::fresh_listener()));
+        self.open()
+    }
+
+    async fn another(&self, _: &PostgresStore) -> PostgresStore {
+        self.open()
+    }
+
+    async fn advance(&self, _: &PostgresStore, by: Duration) {
+        self.clock.advance(by);
+    }
+
+    async fn time(&self, _: &PostgresStore) -> StoreNow {
+        StoreNow::same(StoreTime::from_micros(self.clock.now().as_nanos() / 1_000))
+    }
+
+    /// Writes a record of a later version.
+    async fn plant_foreign(&self, store: &PostgresStore, name: &LockName) -> bool {
+        store.create_table(Moment::NEVER).await.unwrap();
+        let (table, name) = (self.table(), literal(name));
+        self.server.sql(&format!(
+            "DELETE FROM {table} WHERE name = {name};
+             INSERT INTO {table} (name, record) VALUES ({name}, '\\x09ff')"
+        ));
+        true
+    }
+
+    async fn read_foreign(&self, _: &PostgresStore, name: &LockName) -> Option<Vec<u8>> {
+        let query = format!("SELECT it FROM {} it WHERE name = {}", self.table(), literal(name));
+        Some(self.server.sql(&query).trim().as_bytes().to_vec()).filter(|row| !row.is_empty())
+    }
+}
+
+conformance_suite!(Schemas::new(), ignored: needs_postgres);
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn random_sequences_match_the_lock_table_needs_postgres() {
+    let harness = Schemas::new();
+    let store = rt::block_on(harness.fresh());
+    let run = |operations: Vec<differential::Operation>| {
+        let compared = rt::block_on(differential::run(&harness, &store, &operations));
+        assert_eq!(compared.map_err(TestCaseError::fail)?, operations.len());
+        Ok(())
+    };
+    let config = Config { cases: 24, source_file: Some(file!()), ..Config::default() };
+    TestRunner::new(config.clone()).run(&differential::operations(), run).unwrap();
+    TestRunner::new(config).run(&differential::operations_together(), run).unwrap();
+}

@@ -1,0 +1,195 @@
+//! Tests which grants survive a crash or a failover, and that no other grant is reported.
+
+use std::time::Duration;
+
+use fencelock_core::{
+    Acquired, Inspection, Moment, NotHeld, Novelty, ReleaseRequest, Renewed, Ttl,
+};
+use fencelock_postgres::PostgresStore;
+use fencelock_store::{
+    BoxFuture, Outcome, Store, StoreError, StoreResult, conformance::Subscriber, rt,
+};
+use fencelock_testkit::{PgBouncer, Postgres, eventually};
+
+use crate::support::{
+    PATIENCE, acquire, after, enqueue, inspect, name, renewal, request, soon, store, take,
+    wait_for, waiter,
+};
+
+const WAITING_COMMITS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+/// Returns a server whose own settings would lose recent commits in a crash, and hide warnings.
+fn careless_server() -> Postgres {
+    Postgres::builder()
+        .setting("synchronous_commit", "off")
+        .setting("wal_writer_delay", "10s")
+        .setting("client_min_messages", "error")
+        .start()
+}
+
+fn require_replica(server: &Postgres, name: &str) {
+    server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
+    // The setting takes effect once the checkpointer has read it, and a restart waits for that.
+    server.restart();
+}
+
+/// Runs `call` until its commit waits for a replica, cancels that wait, and returns the error.
+async fn cancelled<A: std::fmt::Debug>(
+    server: &Postgres,
+    mut call: BoxFuture<'_, StoreResult<A>>,
+) -> StoreError {
+    assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
+    wait_for(server, &format!("SELECT count(pg_cancel_backend(pid)) {WAITING_COMMITS}"), "1");
+    let error = call.await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown);
+    assert!(error.to_string().contains("durable"), "{error}");
+    error
+}
+
+fn both(first: &Postgres, second: &Postgres) -> PostgresStore {
+    store(&format!(
+        "postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres",
+        first.port(),
+        second.port()
+    ))
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_grant_survives_a_crash_needs_postgres() {
+    let server = careless_server();
+    let store = store(&server.url());
+    let (token, grant) = take(&store, "job").await;
+    server.kill();
+    let failovers = store.failovers().unwrap();
+    eventually(PATIENCE, "holders are asked to renew", || failovers.latest() > Moment::START);
+    server.restart();
+
+    let Acquired::Busy(busy) = acquire(&store, &request("job")).await.unwrap() else {
+        panic!("the lock was granted twice")
+    };
+    assert_eq!(busy.holder.fencing_token, grant.fence.token());
+    let renewed = store.renew(&[renewal("job", token)], soon(&store)).await.unwrap().answer;
+    assert!(renewed[0].remaining().is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres() {
+    let primary = careless_server();
+    let replica = primary.standby("replica");
+    require_replica(&primary, "replica");
+    wait_for(&primary, "SELECT sync_state FROM pg_stat_replication", "sync");
+    let store = both(&replica, &primary);
+    let (token, _) = take(&store, "job").await;
+    primary.kill();
+    let error = acquire(&store, &request("job")).await.unwrap_err();
+    assert!(error.is_passing(), "a standby is rejected until it is promoted: {error}");
+    replica.promote();
+
+    assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Busy(_)));
+    let renewed = store.renew(&[renewal("job", token)], soon(&store)).await.unwrap().answer;
+    assert!(renewed[0].remaining().is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_asynchronous_failover_can_lose_a_grant_but_fencing_tokens_grow_needs_postgres() {
+    let primary = Postgres::start();
+    let replica = primary.standby("replica");
+    replica.stop();
+    let store = both(&primary, &replica);
+    let (token, lost) = take(&store, "job").await;
+    primary.kill();
+    replica.restart();
+    replica.promote();
+
+    let (_, second) = take(&both(&primary, &replica), "job").await;
+    assert!(second.fence.token() > lost.fence.token());
+    let renewed = store.renew(&[renewal("job", token)], soon(&store)).await.unwrap().answer;
+    assert_eq!(renewed, [Renewed::NotHeld(NotHeld::Taken)]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres() {
+    let server = careless_server();
+    require_replica(&server, "absent");
+    let store = store(&server.url());
+    let request = request("job");
+    cancelled(&server, store.acquire(&request, soon(&store))).await;
+    assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)), "the row is visible");
+
+    // Neither request changes the row, but each must wait for the replica.
+    cancelled(&server, store.acquire(&request, soon(&store))).await;
+    let mut unchanged = renewal("job", request.token);
+    unchanged.ttl = Ttl::MIN;
+    cancelled(&server, store.renew(&[unchanged], soon(&store))).await;
+
+    require_replica(&server, "");
+    let Acquired::Granted(grant) = acquire(&store, &request).await.unwrap() else {
+        panic!("the resent request was not granted")
+    };
+    assert_eq!(grant.novelty, Novelty::Repeated);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_hand_off_whose_replica_wait_was_cancelled_is_not_announced_needs_postgres() {
+    let server = careless_server();
+    let store = store(&server.url());
+    let (holder, _) = take(&store, "job").await;
+    require_replica(&server, "absent");
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let next = waiter("job", Some(subscription.listener));
+    enqueue(&store, &next).await;
+    let release = ReleaseRequest::new(name("job"), holder);
+    cancelled(&server, store.release(&release, soon(&store))).await;
+
+    // Notifications arrive in order, so a hand-off would precede this one.
+    enqueue(&store, &waiter("job", None)).await;
+    subscriber.assert_receives(&[fencelock_core::Wakeup::Waiting(next.token)]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_pgbouncer() {
+    let server = Postgres::start();
+    require_replica(&server, "absent");
+    let pooler = PgBouncer::start(&server);
+    for (index, url) in [server.url(), pooler.url()].iter().enumerate() {
+        let store = store(url);
+        for round in 0..2 {
+            let request = request(&format!("job:{index}:{round}"));
+            let error = store.acquire(&request, after(Duration::from_secs(4))).await.unwrap_err();
+            assert!(error.to_string().contains("synchronous replicas"), "{error}");
+        }
+        let _ = inspect(&store, "job").await;
+        wait_for(&server, &format!("SELECT count(*) {WAITING_COMMITS}"), "0");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn remote_apply_is_not_weakened_needs_postgres() {
+    let server = Postgres::builder()
+        .setting("synchronous_commit", "remote_apply")
+        .setting("log_statement", "all")
+        .start();
+    let _ = take(&store(&server.url()), "job").await;
+    assert!(server.log().contains("SET LOCAL synchronous_commit = remote_apply; COMMIT"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_frozen_server_fails_a_request_at_its_deadline_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let _ = take(&store, "first").await;
+    server.freeze();
+    let error =
+        store.acquire(&request("job"), after(Duration::from_millis(200))).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::NotDone);
+    server.thaw();
+    let _ = take(&store, "job").await;
+}

@@ -1,0 +1,122 @@
+//! Helpers for the PostgreSQL integration tests.
+
+use std::{io::Write as _, process::Stdio, time::Duration};
+
+use fencelock_core::{
+    AcquireRequest, Acquired, Grant, InspectRequest, Inspection, ListenerId, LockName, Moment,
+    PlaceRequest, ReleaseRequest, Released, RenewRequest, Token, Ttl,
+};
+use fencelock_postgres::PostgresStore;
+use fencelock_store::{Clock, ManualClock, Store, StoreError, rt};
+use fencelock_testkit::{Postgres, eventually, process::spawn_tied};
+
+/// The time limit for anything that should happen at once, on a busy machine.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) fn store(url: &str) -> PostgresStore {
+    PostgresStore::builder(url).unwrap().build().unwrap()
+}
+
+/// Returns a store whose time, also in the table, is that of `clock`.
+pub(crate) fn manual_store(url: &str, clock: &ManualClock) -> PostgresStore {
+    PostgresStore::builder(url).unwrap().clock(Clock::Manual(clock.clone())).build().unwrap()
+}
+
+pub(crate) fn name(text: &str) -> LockName {
+    LockName::new(text).unwrap()
+}
+
+pub(crate) fn after(span: Duration) -> Moment {
+    Clock::Boottime.now().saturating_add(span)
+}
+
+pub(crate) fn soon(store: &PostgresStore) -> Moment {
+    store.clock().now().saturating_add(PATIENCE)
+}
+
+/// Returns a request for a ten-minute lease with a fresh token.
+pub(crate) fn request(lock: &str) -> AcquireRequest {
+    AcquireRequest::new(name(lock), rt::fresh_token(), Ttl::from_millis(600_000).unwrap())
+}
+
+/// Returns a request that joins the queue of a busy lock.
+pub(crate) fn waiter(lock: &str, listener: Option<ListenerId>) -> AcquireRequest {
+    let mut request = request(lock);
+    request.place = Some(PlaceRequest::new(request.ttl, request.ttl.as_duration()));
+    request.listener = listener;
+    request
+}
+
+pub(crate) fn renewal(lock: &str, token: Token) -> RenewRequest {
+    RenewRequest::new(name(lock), token, Ttl::from_millis(600_000).unwrap())
+}
+
+pub(crate) async fn acquire(
+    store: &PostgresStore,
+    request: &AcquireRequest,
+) -> Result<Acquired, StoreError> {
+    Ok(store.acquire(request, soon(store)).await?.answer)
+}
+
+/// Acquires a lock that is free.
+pub(crate) async fn take(store: &PostgresStore, lock: &str) -> (Token, Grant) {
+    let request = request(lock);
+    match acquire(store, &request).await.unwrap() {
+        Acquired::Granted(grant) => (request.token, grant),
+        other => panic!("{lock} was not free: {other:?}"),
+    }
+}
+
+/// Joins the queue of a busy lock, and returns the position.
+pub(crate) async fn enqueue(store: &PostgresStore, request: &AcquireRequest) -> u32 {
+    match acquire(store, request).await.unwrap() {
+        Acquired::Queued(queued) => queued.position,
+        other => panic!("the request was not queued: {other:?}"),
+    }
+}
+
+pub(crate) async fn release(store: &PostgresStore, lock: &str, token: Token) -> Released {
+    store.release(&ReleaseRequest::new(name(lock), token), soon(store)).await.unwrap().answer
+}
+
+pub(crate) async fn inspect(store: &PostgresStore, lock: &str) -> Inspection {
+    store.inspect(&InspectRequest::new(name(lock)), soon(store)).await.unwrap().answer
+}
+
+/// Waits until `query` returns `expected`.
+#[track_caller]
+pub(crate) fn wait_for(server: &Postgres, query: &str, expected: &str) {
+    eventually(PATIENCE, query, || server.sql(query).trim() == expected);
+}
+
+/// Returns the lines of the server's log that report a problem.
+pub(crate) fn logged_problems(server: &Postgres) -> Vec<String> {
+    let is_problem = |line: &&str| {
+        let is_start_up = line.contains("the database system is starting up");
+        !is_start_up && ["ERROR", "FATAL", "WARNING", "EOF"].iter().any(|it| line.contains(it))
+    };
+    server.log().lines().filter(is_problem).map(str::to_owned).collect()
+}
+
+/// A `psql` session that stays inside a transaction until it is dropped.
+pub(crate) struct OpenTransaction(std::process::Child);
+
+impl OpenTransaction {
+    pub(crate) fn after(server: &Postgres, statement: &str) -> Self {
+        let mut psql = server.psql();
+        psql.stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut child = spawn_tied(psql).unwrap();
+        writeln!(child.stdin.as_mut().unwrap(), "BEGIN; {statement}; SELECT 'open';").unwrap();
+        let is_open = "SELECT count(*) FROM pg_stat_activity \
+             WHERE state = 'idle in transaction' AND query LIKE '%''open''%'";
+        wait_for(server, is_open, "1");
+        Self(child)
+    }
+}
+
+impl Drop for OpenTransaction {
+    fn drop(&mut self) {
+        drop(self.0.stdin.take());
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,167 @@
+//! Tests the creation, privileges and layout of the table.
+
+use fencelock_core::{
+    Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Metadata, Released,
+    RevokeRequest, Revoked,
+};
+use fencelock_store::{Store, StoreErrorKind, doctor::DiagnoseRequest, rt};
+use fencelock_testkit::Postgres;
+use futures_util::future::join_all;
+
+use crate::support::{
+    acquire, inspect, logged_problems, name, release, request, soon, store, take,
+};
+
+const GUIDE: &str = include_str!("../../../../docs/operating/postgres.md");
+
+/// Returns the guide's block of SQL that contains `text`.
+fn documented(text: &str) -> &'static str {
+    let blocks = GUIDE.split("```sql").skip(1).filter_map(|rest| rest.split("```").next());
+    blocks.into_iter().find(|block| block.contains(text)).unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn racing_clients_create_it_once_without_errors_needs_postgres() {
+    let server = Postgres::start();
+    for round in 0..4 {
+        let url = format!("{}?schema=round{round}", server.url());
+        let stores: Vec<_> = (0..10).map(|_| store(&url)).collect();
+        for connected in join_all(stores.iter().map(|it| it.connect(soon(it)))).await {
+            let _ = connected.unwrap();
+        }
+        let answers =
+            join_all(stores.iter().map(async |it| acquire(it, &request("job")).await.unwrap()))
+                .await;
+        assert_eq!(answers.iter().filter(|it| matches!(it, Acquired::Granted(_))).count(), 1);
+        join_all(stores.iter().map(Store::close)).await;
+    }
+    assert_eq!(logged_problems(&server), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn operations_that_store_nothing_do_not_create_it_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&format!("{}?schema=locks", server.url()));
+    let by = soon(&store);
+    assert!(store.connect(by).await.unwrap().at.is_some());
+    assert_eq!(inspect(&store, "job").await, Inspection::Free { fencing_token: None });
+    assert_eq!(store.list(&ListRequest::new(""), by).await.unwrap().answer.locks, []);
+    assert_eq!(release(&store, "job", rt::fresh_token()).await, Released::Expired);
+    let revoked = store.revoke(&RevokeRequest::new(name("job")), by).await.unwrap();
+    assert_eq!(revoked.answer, Revoked::WasFree);
+    let forced = store.force_release(&ForceReleaseRequest::new(name("job")), by).await.unwrap();
+    assert_eq!(forced.answer, Forced::WasFree);
+    assert!(!store.diagnose(&DiagnoseRequest::new(name("scratch")), by).await.checks.is_empty());
+    assert_eq!(server.sql("SELECT count(*) FROM pg_namespace WHERE nspname = 'locks'").trim(), "0");
+
+    // The reader sees the table as soon as another client has created it.
+    let _ = take(&crate::support::store(&format!("{}?schema=locks", server.url())), "job").await;
+    assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE ROLE app LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC");
+    let app = store(&format!("{}?user=app", server.url()));
+    let error = acquire(&app, &request("job")).await.unwrap_err();
+    assert_eq!(error.kind(), StoreErrorKind::Denied);
+    assert!(error.to_string().contains("fencelock init"), "{error}");
+
+    server.sql(documented("CREATE TABLE"));
+    server.sql(documented("GRANT"));
+    assert!(!app.create_table(soon(&app)).await.unwrap());
+    let mut request = request("job");
+    request.metadata = Metadata::new("web-1").unwrap();
+    assert!(matches!(acquire(&app, &request).await.unwrap(), Acquired::Granted(_)));
+    assert!(server.sql(documented("expires_at > now()")).starts_with("job|web-1|"));
+    assert_eq!(release(&app, "job", request.token).await, Released::Held);
+    assert_eq!(server.sql(documented("expires_at > now()")).trim(), "");
+
+    let generated = store(&format!("{}?schema=generated", server.url()));
+    assert!(generated.create_table(soon(&generated)).await.unwrap());
+    let describe = |schema| {
+        server.sql(&format!(
+            "SELECT column_name, udt_name, is_nullable, column_default, reloptions
+             FROM information_schema.columns, pg_class
+             WHERE table_schema = '{schema}' AND pg_class.oid = '{schema}.fencelock_locks'::regclass
+             ORDER BY ordinal_position"
+        ))
+    };
+    assert_eq!(describe("public"), describe("generated"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
+    let server = Postgres::start();
+    let connected = store(&server.url());
+    let _ = take(&connected, "first").await;
+    server.sql(
+        "ALTER TABLE fencelock_locks
+         RENAME CONSTRAINT fencelock_locks_layout_1 TO fencelock_locks_layout_2",
+    );
+    for store in [connected, store(&server.url())] {
+        let error = acquire(&store, &request("second")).await.unwrap_err();
+        assert_eq!(error.kind(), StoreErrorKind::Config);
+        assert!(error.to_string().contains("has layout 2"), "{error}");
+    }
+    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks").trim(), "1");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn another_table_of_the_same_name_is_refused_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE TABLE fencelock_locks (name bytea PRIMARY KEY)");
+    let error = acquire(&store(&server.url()), &request("job")).await.unwrap_err();
+    assert!(error.to_string().contains("is not a Fencelock table"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_dropped_table_is_created_again_and_fencing_tokens_grow_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let (_, before) = take(&store, "job").await;
+    server.sql("DROP TABLE fencelock_locks");
+    assert!(take(&store, "job").await.1.fence.token() > before.fence.token());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn names_metadata_and_the_schema_stay_text_needs_postgres() {
+    let server = Postgres::start();
+    let text = "a\"; DROP TABLE x; --'$1\\ é";
+    let schema = percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC);
+    let store = store(&format!("{}?schema={schema}", server.url()));
+    // Enough new rows to start a sweep, which also names the table.
+    for index in 0..40 {
+        let mut request = request(&format!("{text}\0{index}"));
+        request.metadata = Metadata::new([text.as_bytes(), &[0, 0xff]].concat()).unwrap();
+        assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
+    }
+    let page = store.list(&ListRequest::new(text), soon(&store)).await.unwrap().answer;
+    assert_eq!(page.locks.len(), 40);
+    let schemas =
+        server.sql("SELECT schemaname FROM pg_tables WHERE tablename = 'fencelock_locks'");
+    assert_eq!(schemas.trim(), text);
+    assert_eq!(logged_problems(&server), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_trigger_that_drops_writes_is_an_error_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let _ = take(&store, "first").await;
+    server.sql(
+        "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+         CREATE TRIGGER skip BEFORE UPDATE ON fencelock_locks FOR EACH ROW EXECUTE FUNCTION skip()",
+    );
+    let error = acquire(&store, &request("second")).await.unwrap_err();
+    assert_eq!(error.kind(), StoreErrorKind::Protocol, "{error}");
+}
