@@ -11,7 +11,7 @@ use fencelock::{
     store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::world::{World, millis, name, secs, take, until};
+use crate::support::world::{World, millis, name, secs, take, until};
 
 #[tokio::test]
 async fn the_end_of_a_wait_names_the_lock_the_store_and_the_holder() {

@@ -5,7 +5,7 @@ use fencelock::{
     store::{Fault, StoreErrorKind, Verb, core::Inspection},
 };
 
-use crate::world::{World, millis, now, secs, take, until};
+use crate::support::world::{World, millis, now, secs, take, until};
 
 fn is_unattended(world: &World, name: &str) -> bool {
     match world.seen(name) {

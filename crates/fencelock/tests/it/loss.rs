@@ -7,7 +7,7 @@ use fencelock::{
     store::{Fault, FaultyStore, StoreErrorKind, Verb},
 };
 
-use crate::{
+use crate::support::{
     loss_log,
     skewed_store::SkewedStore,
     world::{World, millis, now, secs, take, until},

@@ -1,36 +1,37 @@
-//! Tests the client against stores with a manual clock and injected faults.
+//! Tests the client, with one module per feature.
+//!
+//! The other test binaries contain only the tests that cannot share a process with these.
+
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod await_points;
-mod barging;
+mod blocking;
 mod bounds;
-mod cancel;
+mod cancellation;
+mod chosen_tokens;
+mod cluster;
+mod credentials;
+mod election;
 mod errors;
+mod failover;
+mod fenced;
 mod hold_limits;
-mod jitter;
-mod keeper_scale;
-mod latch_barrier;
-mod local_queue;
+mod keeper;
 mod loss;
-mod loss_log;
-mod mass_release;
-mod of_mutex;
-mod one_shot;
+mod mutex;
 mod outages;
 mod ownership;
-mod queue_faults;
+mod quorum;
+mod redislock;
 mod refresh;
-mod renew;
+mod registry;
+mod restart_guard;
 mod revoke;
-mod run;
+mod scoped;
 mod sharing;
-mod sharing_cancel;
-mod sharing_model;
-mod skewed_store;
-mod stream;
+#[path = "../support/mod.rs"]
+mod support;
 mod tickets;
+mod tower;
 mod ttl;
-mod unknown_outcome;
+mod validity;
 mod waiting;
-mod waiting_cancel;
-mod world;

@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use fencelock::{LossReason, Released, Renew};
 
-use crate::world::{World, millis, secs, take, until};
+use crate::support::world::{World, millis, secs, take, until};
 
 #[tokio::test]
 async fn a_late_release_leaves_the_next_holder_alone() {

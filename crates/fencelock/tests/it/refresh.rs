@@ -5,7 +5,7 @@ use fencelock::{
     store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::world::{World, millis, now, secs, take, until};
+use crate::support::world::{World, millis, now, secs, take, until};
 
 #[tokio::test]
 async fn a_late_renewal_reply_does_not_undo_a_shorter_ttl() {

@@ -10,7 +10,7 @@ use fencelock::{
     },
 };
 
-use crate::world::{World, millis, now, secs, take, until};
+use crate::support::world::{World, millis, now, secs, take, until};
 
 #[tokio::test]
 async fn a_revoked_holder_is_told_and_keeps_the_lock_for_as_long_as_it_wants() {
@@ -128,7 +128,7 @@ async fn a_lease_that_nobody_renews_is_not_asked_for() {
 #[tokio::test]
 async fn a_foreign_value_and_a_store_that_can_not_ask_are_unsupported() {
     let world = World::new();
-    let job = crate::world::name("job");
+    let job = crate::support::world::name("job");
     world.memory.with_table(|table| table.plant_foreign(job, ForeignKind::String));
     let error = world.client.revoke("job").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");

@@ -5,7 +5,7 @@ use fencelock::{
     store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::world::{World, millis, secs, take, until};
+use crate::support::world::{World, millis, secs, take, until};
 
 #[tokio::test]
 async fn a_leaked_lock_stays_for_its_whole_ttl_and_no_longer() {

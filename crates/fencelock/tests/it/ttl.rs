@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock::{Attempt, Client, Drift, Released, store::Verb};
 
-use crate::world::{World, millis, secs, take};
+use crate::support::world::{World, millis, secs, take};
 
 #[tokio::test]
 async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
@@ -82,7 +82,7 @@ async fn a_wait_may_be_longer_than_the_ttl() {
     for _ in 0..12 {
         let before = holder.deadline();
         world.clock.advance(millis(170));
-        crate::world::until("the holder is renewed", || holder.deadline() > before).await;
+        crate::support::world::until("the holder is renewed", || holder.deadline() > before).await;
     }
     assert!(!waiter.is_finished());
     assert_eq!(holder.release().await, Released::Held);

@@ -10,8 +10,10 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 
 use crate::{
     scrape::{self, lines_of, value},
-    skewed_store::SkewedStore,
-    world::{World, millis, now, secs, take, until},
+    support::{
+        skewed_store::SkewedStore,
+        world::{World, millis, now, secs, take, until},
+    },
 };
 
 const STORE: (&str, &str) = ("store", "other"); // A store with faults is none of the known kinds.

@@ -5,7 +5,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::{
     capture::{install, text},
-    world::{millis, secs, until},
+    support::world::{millis, secs, until},
 };
 
 const PASSWORD: &str = "o9f2-not-to-be-seen-4411";

@@ -4,7 +4,7 @@ use fencelock::store::{Fault, StoreErrorKind, Verb};
 
 use crate::{
     capture::{ClosedSpan, install, spans_of},
-    world::{World, now, secs, take},
+    support::world::{World, now, secs, take},
 };
 
 fn only(lock: &str, name: &str) -> ClosedSpan {
@@ -117,7 +117,7 @@ async fn a_run_that_is_lost_or_dropped_says_so() {
     let world = World::reached().await;
     let endless = world.mutex("span:lost").max_hold(secs(1)).ttl(secs(9));
     let work = tokio::spawn(async move { endless.run(|_| std::future::pending::<()>()).await });
-    crate::world::until("it is held", || world.is_held("span:lost")).await;
+    crate::support::world::until("it is held", || world.is_held("span:lost")).await;
     world.clock.advance(secs(1));
     assert!(work.await.unwrap().unwrap_err().is_lost());
     assert_eq!(field(&only("span:lost", "fencelock.run"), "outcome"), "lost");

@@ -1,0 +1,4 @@
+//! Tests the blocking API.
+
+mod client;
+mod primitives;

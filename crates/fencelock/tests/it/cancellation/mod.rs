@@ -1,0 +1,13 @@
+//! Tests cancel safety: futures dropped at each poll, aborted tasks, runtime shutdown and panics.
+
+mod checks;
+mod guards;
+mod hand_off;
+mod mutex;
+mod queue;
+mod real_stores;
+mod runtimes;
+mod sharing;
+mod streams;
+mod stress;
+mod waiters;

@@ -1,0 +1,5 @@
+//! Tests replication and failovers of Redis.
+
+mod planned;
+mod replication;
+mod unacknowledged;

@@ -1,0 +1,17 @@
+//! Tests each fencing helper against the real resource that it protects. Also runs the examples, in
+//! which a paused holder loses its lock and has its write rejected.
+#![cfg(target_os = "linux")]
+
+mod examples;
+mod file;
+mod postgres;
+mod postgres_cluster;
+mod readers;
+mod redis;
+mod sqlite;
+
+use fencelock::FencingToken;
+
+pub(crate) fn token(number: u64) -> FencingToken {
+    FencingToken::new(number).expect("a fencing token")
+}

@@ -1,0 +1,5 @@
+//! Tests the client while its store fails, stalls or loses requests.
+
+mod blocked_caller;
+mod store_errors;
+mod unknown_outcome;

@@ -1,0 +1,11 @@
+//! Tests the client on quorums of memory stores with a manual clock, and of real servers.
+
+mod contention;
+mod observer;
+mod redisson;
+mod reentrant;
+mod restarts;
+mod servers;
+mod settings;
+mod timing;
+mod wakeups;

@@ -1,0 +1,98 @@
+//! Tests Redisson's RedLock format, one RLock per server. Raw commands stand in for Redisson.
+
+use std::{sync::Arc, time::Duration};
+
+use fencelock::{Attempt, Client, Released};
+use fencelock_core::{
+    AcquireRequest, Acquired, LockName, PlaceRequest, ReleaseRequest, Ttl, Wakeup,
+};
+use fencelock_quorum::QuorumStore;
+use fencelock_redis::RedisStore;
+use fencelock_store::{Store, WakeupSink, rt};
+use fencelock_testkit::RedisServer;
+use tokio::sync::mpsc;
+
+use crate::support::quorum::{PATIENCE, builder};
+
+fn client(servers: &[RedisServer]) -> Client {
+    builder(servers).dialect("redisson").build().unwrap()
+}
+
+/// Writes the record that Redisson's `RLock.lock` creates.
+fn hold_as_redisson(server: &RedisServer) {
+    server.cli(&["HSET", "n", "852f3e2f-104b-4219-9d90-e04a2b71bdeb:1", "1"]);
+    server.cli(&["PEXPIRE", "n", "60000"]);
+}
+
+fn is_there(server: &RedisServer) -> bool {
+    server.cli(&["EXISTS", "n"]) == redis::Value::Int(1)
+}
+
+struct Sink(mpsc::UnboundedSender<Wakeup>);
+
+impl WakeupSink for Sink {
+    fn wake(&self, wakeup: Wakeup) {
+        let _ = self.0.send(wakeup);
+    }
+
+    fn broken(&self) {}
+}
+
+/// Uses the store directly, so that no timer can stand in for a notification.
+#[tokio::test]
+async fn a_release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let nodes = servers.iter().map(|server| {
+        let node =
+            RedisStore::builder(server.url().parse().unwrap()).dialect("redisson".parse().unwrap());
+        Arc::new(node.build().unwrap()) as Arc<dyn Store>
+    });
+    let store = QuorumStore::builder(nodes).node_timeout(PATIENCE).build().unwrap();
+    let by = store.clock().now().saturating_add(PATIENCE);
+    let (sender, mut wakeups) = mpsc::unbounded_channel();
+    let subscription = store.listen(Arc::new(Sink(sender)), by).await.unwrap();
+    servers[..2].iter().for_each(hold_as_redisson);
+
+    let (name, ttl) = (LockName::new("n").unwrap(), Ttl::new(PATIENCE).unwrap());
+    let tokens = [rt::fresh_token(), rt::fresh_token()];
+    servers[2].kill();
+    for token in tokens {
+        let mut request = AcquireRequest::new(name.clone(), token, ttl);
+        request.place = Some(PlaceRequest::new(ttl, PATIENCE));
+        (request.listener, request.barging) = (Some(subscription.listener), true);
+        let reply = store.acquire(&request, by).await.unwrap().answer;
+        assert!(matches!(reply, Acquired::Queued(_)), "{reply:?}");
+    }
+    servers[0].cli(&["PUBLISH", "redisson_lock__channel:{n}", "0"]);
+    for token in tokens {
+        let wakeup = tokio::time::timeout(PATIENCE, wakeups.recv()).await.unwrap();
+        assert_eq!(wakeup, Some(Wakeup::Turn(token)));
+        let _ = store.release(&ReleaseRequest::new(name.clone(), token), by).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_lock_on_a_majority_of_servers_excludes_theirs_and_ours() {
+    let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
+    let (ours, other) = (client(&servers), client(&servers));
+    let lock = |client: &Client| client.mutex("n").ttl(Duration::from_secs(50));
+    let guard = lock(&ours).lock().await.unwrap();
+    assert!(servers.iter().filter(|server| is_there(server)).count() >= 2);
+    assert!(matches!(lock(&other).try_lock().await.unwrap(), Attempt::Busy(_)));
+    guard.renew(Duration::from_secs(60)).await.unwrap();
+    assert_eq!(guard.release().await, Released::Held);
+
+    // Two of three are theirs; what we had of the third is given back.
+    servers[..2].iter().for_each(hold_as_redisson);
+    assert!(matches!(lock(&ours).try_lock().await.unwrap(), Attempt::Busy(_)));
+    servers[0].cli(&["DEL", "n"]);
+    let guard = lock(&ours).wait(Duration::from_secs(30)).lock().await.unwrap();
+    assert!(is_there(&servers[1]), "theirs is left alone");
+    assert_eq!(guard.release().await, Released::Held);
+
+    servers[2].kill();
+    servers[1].cli(&["DEL", "n"]);
+    let guard = lock(&ours).wait(Duration::from_secs(30)).lock().await.unwrap();
+    assert!(guard.is_valid());
+    assert_eq!(guard.release().await, Released::Held);
+}

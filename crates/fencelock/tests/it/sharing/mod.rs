@@ -1,0 +1,8 @@
+//! Tests read-write locks, semaphores, re-entrant mutexes, latches, barriers and composites.
+
+mod latch_barrier;
+mod leases;
+mod model;
+mod options;
+mod real_stores;
+mod reentrant;

@@ -1,0 +1,9 @@
+//! Tests waiting within one process. The `processes` binary tests waiting across processes.
+
+mod barging;
+mod faults;
+mod local_queue;
+mod network;
+mod polling;
+mod store_queue;
+mod token_ranges;

@@ -1,0 +1,5 @@
+//! Tests what a forked child does with the guards and waits that it inherits.
+
+mod blocking;
+mod guards;
+mod waiting;

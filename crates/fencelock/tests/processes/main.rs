@@ -1,0 +1,9 @@
+//! Tests that fork, exit or start other processes.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod exit;
+mod fork;
+#[path = "../support/mod.rs"]
+mod support;
+mod waiting;
