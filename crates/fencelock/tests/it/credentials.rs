@@ -8,7 +8,7 @@ use std::{
 use fencelock::{Client, Credentials, CredentialsProvider, ErrorKind, RestartGuard, RetryAdvice};
 use fencelock_testkit::RedisServer;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn a_wait_outlasts_the_lag_or_ends_as_denied() {
@@ -27,11 +27,11 @@ async fn a_wait_outlasts_the_lag_or_ends_as_denied() {
             _ => Client::quorum_builder(urls)
                 .credentials(|_| Some(provider.clone()))
                 .restart_guard(RestartGuard::Off)
-                .node_timeout(PATIENCE)
-                .request_timeout(PATIENCE)
+                .node_timeout(TIMEOUT)
+                .request_timeout(TIMEOUT)
                 .build(),
         };
-        let mutex = client.unwrap().mutex("job").wait(PATIENCE);
+        let mutex = client.unwrap().mutex("job").wait(TIMEOUT);
         mutex.run(|_| async {}).await.unwrap();
         for server in &servers {
             let mut admin = server.connect();

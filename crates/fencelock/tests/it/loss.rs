@@ -7,30 +7,26 @@ use fencelock::{
     store::{Fault, FaultyStore, StoreErrorKind, Verb},
 };
 
-use crate::support::{
-    loss_log,
-    skewed_store::SkewedStore,
-    world::{World, millis, now, secs, take, until},
-};
+use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs, take, until};
 
 #[tokio::test]
 async fn loss_is_told_by_a_timer_while_the_store_is_silent() {
-    let world = World::new();
-    let guard = Arc::new(take(world.mutex("job").ttl(secs(3))).await);
-    world.faulty.plan_for_all(Some(Fault::HoldRequest));
+    let sim = Simulation::new();
+    let guard = Arc::new(take(sim.mutex("job").ttl(secs(3))).await);
+    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
     let listener = Arc::clone(&guard);
     let told = tokio::spawn(async move { listener.lost().await });
-    world.clock.advance(guard.validity_left());
+    sim.clock.advance(guard.validity_left());
     assert_eq!(told.await.unwrap(), LossReason::Expired);
-    assert!(world.is_held("job"), "nobody else can have it yet");
+    assert!(sim.is_held("job"), "nobody else can have it yet");
 }
 
 #[tokio::test]
 async fn after_a_pause_of_the_process_the_first_look_says_lost() {
-    let world = World::new();
-    let guard = take(world.mutex("job").ttl(secs(3)).renewal(Renew::Manual)).await;
+    let sim = Simulation::new();
+    let guard = take(sim.mutex("job").ttl(secs(3)).renewal(Renew::Manual)).await;
     let held = guard.validity_left();
-    world.clock.advance(secs(9));
+    sim.clock.advance(secs(9));
     // No thread but this one needs to have run since.
     assert!(!guard.is_valid());
     assert_eq!(guard.validity_left(), std::time::Duration::ZERO);
@@ -41,55 +37,55 @@ async fn after_a_pause_of_the_process_the_first_look_says_lost() {
 
 #[tokio::test]
 async fn validity_counts_from_the_sending_and_a_late_answer_is_not_taken() {
-    let world = World::new();
-    world.faulty.plan(Verb::Acquire, Fault::HoldReply);
-    let mutex = world.mutex("job").ttl(secs(1));
+    let sim = Simulation::new();
+    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    let mutex = sim.mutex("job").ttl(secs(1));
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
-    until("it is granted at the store", || world.is_held("job")).await;
-    world.clock.advance(millis(900));
-    world.faulty.let_go();
+    until("it is granted at the store", || sim.is_held("job")).await;
+    sim.clock.advance(millis(900));
+    sim.faulty.let_go();
     let error = attempt.await.unwrap().unwrap_err();
     assert_eq!(error.kind(), fencelock::ErrorKind::TooLate, "{error}");
-    until("it is given back", || !world.is_held("job")).await;
+    until("it is given back", || !sim.is_held("job")).await;
 
     // With 100 ms more it is taken, for what is left.
-    world.faulty.plan(Verb::Acquire, Fault::HoldReply);
-    let mutex = world.mutex("job").ttl(secs(1)).renewal(Renew::Manual);
+    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    let mutex = sim.mutex("job").ttl(secs(1)).renewal(Renew::Manual);
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
-    until("it is granted at the store", || world.is_held("job")).await;
-    world.clock.advance(millis(800));
-    world.faulty.let_go();
+    until("it is granted at the store", || sim.is_held("job")).await;
+    sim.clock.advance(millis(800));
+    sim.faulty.let_go();
     let guard = attempt.await.unwrap().unwrap().granted().unwrap();
     assert!(guard.validity_left() < millis(190), "{guard:?}");
-    assert!(guard.validity_left() < world.left("job"));
+    assert!(guard.validity_left() < sim.left("job"));
 }
 
 #[tokio::test]
 async fn a_waiting_caller_tries_again_when_an_answer_came_too_late() {
-    let world = World::new();
-    world.faulty.plan(Verb::Acquire, Fault::HoldReply);
-    let mutex = world.mutex("job").ttl(secs(1)).wait(secs(30));
+    let sim = Simulation::new();
+    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    let mutex = sim.mutex("job").ttl(secs(1)).wait(secs(30));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it is granted at the store", || world.is_held("job")).await;
-    world.clock.advance(millis(900));
-    world.faulty.let_go();
-    world.pass_until(secs(20), "it is granted in time", || waiter.is_finished()).await;
+    until("it is granted at the store", || sim.is_held("job")).await;
+    sim.clock.advance(millis(900));
+    sim.faulty.let_go();
+    sim.pass_until(secs(20), "it is granted in time", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().unwrap().is_valid());
 }
 
 #[tokio::test]
 async fn a_step_of_the_stores_clock_past_the_rest_of_a_lease_is_a_loss() {
-    let world = World::new();
-    let skewed = SkewedStore::new(world.memory.clone());
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone());
     let client = Client::with_store(Arc::new(skewed.clone()) as Arc<dyn Store>);
     let short = take(client.mutex("short").ttl(secs(10)).renewal(Renew::Manual)).await;
     let long = take(client.mutex("long").ttl(secs(100)).renewal(Renew::Manual)).await;
     let (before, left) = (long.deadline(), long.validity_left());
-    world.clock.advance(millis(10));
+    sim.clock.advance(millis(10));
     skewed.step_forward(secs(31));
     // Any answer tells it.
     client.inspect("other").await.unwrap();
-    assert_eq!(now(short.lost()), Some(LossReason::ClockStep));
+    assert_eq!(poll_once(short.lost()), Some(LossReason::ClockStep));
     assert!(long.is_valid());
     assert!(before.saturating_since(long.deadline()) > secs(30), "it ends that much earlier");
     assert!(long.validity_left() > left - secs(33));
@@ -97,18 +93,18 @@ async fn a_step_of_the_stores_clock_past_the_rest_of_a_lease_is_a_loss() {
 
 #[tokio::test]
 async fn a_reply_from_before_a_backward_step_does_not_shorten_leases() {
-    let world = World::new();
-    let skewed = SkewedStore::new(world.memory.clone());
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone());
     let faulty = FaultyStore::new(skewed.clone());
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     skewed.step_forward(secs(60));
     let guard = take(client.mutex("job").ttl(secs(30))).await;
     let deadline = guard.deadline();
-    world.clock.advance(millis(10));
+    sim.clock.advance(millis(10));
     faulty.plan(Verb::Inspect, Fault::HoldReply);
     let mut delayed = Box::pin(client.inspect("other"));
-    assert!(now(delayed.as_mut()).is_none());
-    world.clock.advance(millis(10));
+    assert!(poll_once(delayed.as_mut()).is_none());
+    sim.clock.advance(millis(10));
     skewed.step_back();
     client.inspect("other").await.unwrap();
     faulty.let_go();
@@ -121,15 +117,15 @@ async fn a_reply_from_before_a_backward_step_does_not_shorten_leases() {
 /// is held while another one tells the step.
 #[tokio::test]
 async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
-    let world = World::new();
-    let skewed = SkewedStore::new(world.memory.clone());
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone());
     let faulty = FaultyStore::new(skewed.clone());
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("job").ttl(secs(60))).await;
     faulty.plan(Verb::Renew, Fault::HoldReply);
-    world.clock.advance(secs(20));
-    until("it is renewed at the store", || world.left("job") == secs(60)).await;
-    world.clock.advance(millis(1));
+    sim.clock.advance(secs(20));
+    until("it is renewed at the store", || sim.left("job") == secs(60)).await;
+    sim.clock.advance(millis(1));
     skewed.step_forward(secs(30));
     client.inspect("other").await.unwrap();
     // 40 s were left on the holder's clock, and 30 s of the store's are gone.
@@ -142,7 +138,7 @@ async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
     assert!(guard.deadline_changed(deadline).await > deadline, "it counts for the rest");
     assert!(guard.validity_left() < secs(30), "{guard:?}");
     faulty.plan_for_all(None);
-    world.clock.advance(secs(10));
+    sim.clock.advance(secs(10));
     until("it is renewed", || guard.validity_left() > secs(50)).await;
     assert_eq!(guard.release().await, Released::Held);
 }
@@ -152,40 +148,40 @@ async fn a_renewal_from_before_a_step_of_the_clock_does_not_hide_it() {
 #[tokio::test]
 async fn a_renewal_that_finds_the_token_exchanged_is_no_loss() {
     loss_log::install();
-    let world = World::new();
-    let skewed = SkewedStore::new(world.memory.clone()).with_binding();
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone()).with_binding();
     let near = FaultyStore::new(skewed.clone());
     let far = FaultyStore::new(near.clone());
     let client = Client::with_store(Arc::new(far.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("loss:left").ttl(secs(60))).await;
     near.plan(Verb::Renew, Fault::HoldRequest);
     far.plan(Verb::ExchangeToken, Fault::HoldReply);
-    world.clock.advance(secs(20));
+    sim.clock.advance(secs(20));
     until("the renewal is sent", || near.calls(Verb::Renew) == 1).await;
     let leak = tokio::spawn(guard.leak());
-    until("the token is exchanged", || world.left("loss:left") == secs(60)).await;
+    until("the token is exchanged", || sim.left("loss:left") == secs(60)).await;
     near.let_go();
     until("the renewal was refused", || skewed.renewals().len() == 1).await;
     // So that its answer has been looked at.
     let probe = take(client.mutex("probe").ttl(secs(1))).await;
     let before = probe.deadline();
-    world.clock.advance(millis(334));
+    sim.clock.advance(millis(334));
     until("another is renewed", || probe.deadline() > before).await;
     far.let_go();
     assert_eq!(leak.await.unwrap().unwrap().names().to_string(), "loss:left");
-    assert!(world.is_held("loss:left"));
+    assert!(sim.is_held("loss:left"));
     assert_eq!(loss_log::losses("loss:left"), 0);
 }
 
 #[tokio::test]
 async fn the_end_of_a_lease_says_taken_to_its_waiters_and_listeners_once() {
-    let world = World::new();
-    let guard = take(world.mutex("job").ttl(secs(9))).await;
+    let sim = Simulation::new();
+    let guard = take(sim.mutex("job").ttl(secs(9))).await;
     let deadline = guard.deadline();
-    assert!(now(guard.deadline_changed(deadline)).is_none());
-    world.delete("job");
-    world.taken_by_another("job");
-    world.clock.advance(secs(3));
+    assert!(poll_once(guard.deadline_changed(deadline)).is_none());
+    sim.delete("job");
+    sim.taken_by_another("job");
+    sim.clock.advance(secs(3));
     assert_eq!(guard.deadline_changed(deadline).await, Moment::START);
     for _ in 0..2 {
         assert_eq!(guard.lost().await, LossReason::Taken);
@@ -203,20 +199,20 @@ async fn the_reason_of_a_loss_is_what_the_store_knows() {
         ("deleted", LossReason::Disappeared, "deleted, evicted"),
         ("taken", LossReason::Taken, "another holder acquired the lock"),
     ] {
-        let world = World::new();
-        let guard = take(world.mutex("job").ttl(secs(9))).await;
-        let other = world.other();
+        let sim = Simulation::new();
+        let guard = take(sim.mutex("job").ttl(secs(9))).await;
+        let other = sim.other();
         let lease = other.lease(guard.names().clone(), guard.token());
         match ends {
             "released" => assert_eq!(lease.release().await.unwrap(), Released::Held),
-            "deleted" => world.delete("job"),
+            "deleted" => sim.delete("job"),
             _ => assert!(other.danger().force_release("job").await.unwrap().is_some()),
         }
         if ends == "taken" {
             // It is free again when the holder hears of it.
             take(other.mutex("job")).await.release().await;
         }
-        world.clock.advance(secs(3));
+        sim.clock.advance(secs(3));
         assert_eq!(guard.lost().await, reason, "{ends}");
         let error = lease.renew(secs(9)).await.unwrap_err();
         assert_eq!(error.loss(), Some(reason), "{ends}");
@@ -228,25 +224,25 @@ async fn the_reason_of_a_loss_is_what_the_store_knows() {
 
 #[tokio::test]
 async fn what_is_left_of_a_lost_set_is_given_back() {
-    let world = World::new();
-    let guard = take(world.client.mutexes(["a", "b", "c"]).ttl(secs(9))).await;
-    world.delete("b");
-    world.clock.advance(secs(3));
+    let sim = Simulation::new();
+    let guard = take(sim.client.mutexes(["a", "b", "c"]).ttl(secs(9))).await;
+    sim.delete("b");
+    sim.clock.advance(secs(3));
     assert_eq!(guard.lost().await, LossReason::Disappeared);
-    until("the rest is free", || !world.is_held("a") && !world.is_held("c")).await;
+    until("the rest is free", || !sim.is_held("a") && !sim.is_held("c")).await;
 }
 
 #[tokio::test]
 async fn closing_the_client_ends_all_leases_and_gives_them_back() {
-    let world = World::new();
-    let guard = take(world.mutex("job")).await;
-    let mutex = world.mutex("other");
-    world.client.clone().close().await;
-    assert_eq!(now(guard.lost()), Some(LossReason::Closed));
+    let sim = Simulation::new();
+    let guard = take(sim.mutex("job")).await;
+    let mutex = sim.mutex("other");
+    sim.client.clone().close().await;
+    assert_eq!(poll_once(guard.lost()), Some(LossReason::Closed));
     assert!(!guard.is_valid());
-    assert!(!world.is_held("job"));
+    assert!(!sim.is_held("job"));
     let error = mutex.lock().await.unwrap_err();
     assert!(error.is_closed(), "{error}");
-    assert!(world.client.inspect("job").await.unwrap_err().is_closed());
+    assert!(sim.client.inspect("job").await.unwrap_err().is_closed());
     assert_ne!(guard.release().await, Released::Held);
 }

@@ -3,84 +3,30 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Attempt, Client, ErrorKind, Guard, Inspection, LeaseState, LossReason, Released, Renew,
-    Revoked, Wait,
+    Attempt, Client, ErrorKind, Inspection, LeaseState, LossReason, Released, Renew, Revoked, Wait,
 };
 use fencelock_testkit::{Proxy, RedisServer};
 
-const PATIENCE: Duration = Duration::from_secs(20);
-
-fn millis(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
-
-fn client(url: impl AsRef<str>) -> Client {
-    Client::builder(url).build().expect("the url is right")
-}
-
-async fn take(client: &Client, name: &str, ttl: Duration) -> Guard {
-    match client.mutex(name).ttl(ttl).try_lock().await.expect("the store works") {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("nobody holds it: {busy:?}"),
-    }
-}
-
-async fn is_free(client: &Client, name: &str) -> bool {
-    matches!(client.inspect(name).await, Ok(Inspection::Free { .. }))
-}
-
-async fn until_free(client: &Client, name: &str, within: Duration) {
-    let end = Instant::now() + within;
-    while !is_free(client, name).await {
-        assert!(Instant::now() < end, "{name} is free within {within:?}");
-        tokio::time::sleep(millis(2)).await;
-    }
-}
-
-async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("it ends")
-}
-
-/// One client of each kind of store, with what they need to live.
-struct Stores {
-    _server: RedisServer,
-    _folder: tempfile::TempDir,
-    clients: Vec<Client>,
-}
-
-impl Stores {
-    fn new() -> Self {
-        let server = RedisServer::start();
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("locks.db");
-        let plain = Client::builder(server.url_with_db(1)).dialect("plain").build().unwrap();
-        let clients = vec![
-            client("memory:"),
-            client(server.url()),
-            client(server.unix_url()),
-            plain,
-            client(format!("sqlite:{}", file.display())),
-        ];
-        Self { _server: server, _folder: folder, clients }
-    }
-}
+use crate::support::{
+    TIMEOUT, TestStore, background_runtime, client_at, is_free, millis, take, until_free, within,
+};
 
 #[tokio::test]
 async fn a_lock_lives_past_its_ttl_and_is_given_back_on_every_store() {
-    let stores = Stores::new();
-    let each = stores.clients.iter().enumerate().map(async |(number, client)| {
+    let stores = TestStore::all_variants();
+    let each = stores.iter().map(async |store| {
+        let client = &store.client();
         let what = client.store_display();
-        // Two of them are clients of one server.
-        let name = &format!("job {number}");
+        let name = "job";
         // Long enough for a machine that is busy with other things.
-        let guard = take(client, name, millis(2_000)).await;
+        let guard = take(client.mutex(name).ttl(millis(2_000))).await;
         let started = Instant::now();
         while started.elapsed() < millis(4_500) {
             let seen = guard.deadline();
             within(guard.deadline_changed(seen)).await;
             assert!(guard.is_valid(), "{what}: {guard:?}");
         }
-        let busy = client.mutex(name.as_str()).try_lock().await.unwrap();
+        let busy = client.mutex(name).try_lock().await.unwrap();
         assert!(matches!(busy, Attempt::Busy(_)), "{what}");
         assert_eq!(guard.fencing_token().is_some(), client.capabilities().fencing, "{what}");
         assert_eq!(guard.release().await, Released::Held, "{what}");
@@ -91,8 +37,8 @@ async fn a_lock_lives_past_its_ttl_and_is_given_back_on_every_store() {
 
 #[tokio::test]
 async fn sets_tickets_runs_and_drops_work_on_every_store() {
-    let stores = Stores::new();
-    for client in &stores.clients {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
         let what = client.store_display();
         if client.capabilities().max_names > 1 {
             let set = client.mutexes(["a", "b"]).lock().await.unwrap();
@@ -102,10 +48,10 @@ async fn sets_tickets_runs_and_drops_work_on_every_store() {
         let sum = client.mutex("job").run(|held| async move { held.is_valid() }).await.unwrap();
         assert!(sum && is_free(client, "job").await, "{what}");
 
-        drop(take(client, "job", millis(30_000)).await);
-        until_free(client, "job", PATIENCE).await;
+        drop(take(client.mutex("job").ttl(millis(30_000))).await);
+        until_free(client, "job", TIMEOUT).await;
 
-        let guard = take(client, "job", millis(30_000)).await;
+        let guard = take(client.mutex("job").ttl(millis(30_000))).await;
         let token = guard.token();
         let ticket = guard.detach().await.unwrap();
         assert_eq!(ticket.token() != token, client.capabilities().binding, "{what}: unbound");
@@ -126,24 +72,21 @@ async fn sets_tickets_runs_and_drops_work_on_every_store() {
 
 #[test]
 fn a_guard_outlives_the_runtime_that_took_it_on_every_store() {
-    let runtime = || {
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
-    };
-    let stores = Stores::new();
-    for client in &stores.clients {
-        let first = runtime();
-        let guard = first.block_on(take(client, "job", millis(1_500)));
+    for store in TestStore::all_variants() {
+        let client = &store.client();
+        let first = background_runtime();
+        let guard = first.block_on(take(client.mutex("job").ttl(millis(1_500))));
         first.shutdown_timeout(millis(100));
-        runtime().block_on(async {
+        background_runtime().block_on(async {
             for _ in 0..3 {
                 within(guard.deadline_changed(guard.deadline())).await;
                 assert!(guard.is_valid(), "{}", client.store_display());
             }
             assert_eq!(guard.release().await, Released::Held, "{}", client.store_display());
         });
-        let guard = runtime().block_on(take(client, "job", millis(30_000)));
+        let guard = background_runtime().block_on(take(client.mutex("job").ttl(millis(30_000))));
         drop(guard);
-        runtime().block_on(until_free(client, "job", PATIENCE));
+        background_runtime().block_on(until_free(client, "job", TIMEOUT));
     }
 }
 
@@ -151,7 +94,7 @@ fn a_guard_outlives_the_runtime_that_took_it_on_every_store() {
 async fn an_absent_server_is_told_within_three_seconds_without_the_password() {
     let port = fencelock_testkit::port::ReservedPort::draw();
     let address = format!("127.0.0.1:{}", port.port());
-    let client = client(format!("redis://:hunter2@{address}/"));
+    let client = client_at(format!("redis://:hunter2@{address}/"));
     let started = Instant::now();
     let error = client.mutex("job").lock().await.unwrap_err();
     assert!(error.is_unavailable(), "{error:?}");
@@ -168,7 +111,7 @@ async fn an_absent_server_is_told_within_three_seconds_without_the_password() {
 async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let direct = client(server.url());
+    let direct = client_at(server.url());
     let through = Client::builder(proxy.url()).request_timeout(millis(200)).build().unwrap();
     through.connect_now().await.unwrap();
 
@@ -187,7 +130,7 @@ async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
 async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let direct = client(server.url());
+    let direct = client_at(server.url());
     let through = Client::builder(proxy.url()).request_timeout(millis(300)).build().unwrap();
     through.connect_now().await.unwrap();
     for held in ["request", "reply", "cut", "blackhole"] {
@@ -198,7 +141,7 @@ async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
             _ => proxy.blackhole(),
         }
         let mutex = through.mutex("job").ttl(millis(60_000));
-        let limit = if held == "cut" { PATIENCE } else { millis(100) };
+        let limit = if held == "cut" { TIMEOUT } else { millis(100) };
         let dropped = tokio::time::timeout(limit, mutex.lock()).await;
         let granted = matches!(dropped, Ok(Ok(_)));
         assert_eq!(granted, held == "cut", "only a cut lets the client ask again: {dropped:?}");
@@ -219,8 +162,8 @@ async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
 #[tokio::test]
 async fn a_server_without_persistence_that_restarts_is_a_loss_at_the_first_answered_renewal() {
     let server = RedisServer::start();
-    let client = client(server.url());
-    let guard = take(&client, "job", millis(3_000)).await;
+    let client = client_at(server.url());
+    let guard = take(client.mutex("job").ttl(millis(3_000))).await;
     let first = guard.fencing_token();
     server.kill();
     server.restart();
@@ -234,10 +177,10 @@ async fn a_server_without_persistence_that_restarts_is_a_loss_at_the_first_answe
 async fn a_holder_and_a_waiter_ride_out_a_broken_connection() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
-    let through = client(proxy.url());
-    let direct = client(server.url());
-    let guard = take(&through, "held", millis(1_500)).await;
-    let blocker = take(&direct, "waited", millis(30_000)).await;
+    let through = client_at(proxy.url());
+    let direct = client_at(server.url());
+    let guard = take(through.mutex("held").ttl(millis(1_500))).await;
+    let blocker = take(direct.mutex("waited").ttl(millis(30_000))).await;
     let mutex = through.mutex("waited");
     let waiter = tokio::spawn(async move { mutex.lock().await });
     proxy.refuse();
@@ -265,7 +208,7 @@ async fn a_script_cache_that_is_flushed_disturbs_no_verb() {
         let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
         let flush = || server.cli(&["SCRIPT", "FLUSH"]);
         flush();
-        let guard = take(&client, "job", millis(30_000)).await;
+        let guard = take(client.mutex("job").ttl(millis(30_000))).await;
         flush();
         guard.renew(millis(30_000)).await.unwrap();
         flush();
@@ -294,7 +237,7 @@ async fn a_plain_key_that_never_expires_is_waited_for_and_told() {
 #[tokio::test]
 async fn a_foreign_value_is_reported_and_left_alone() {
     let server = RedisServer::start();
-    let client = client(server.url());
+    let client = client_at(server.url());
     server.cli(&["RPUSH", "fencelock:job", "x"]);
     let error = client.mutex("job").lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ForeignValue, "{error}");
@@ -304,8 +247,8 @@ async fn a_foreign_value_is_reported_and_left_alone() {
 
 #[tokio::test]
 async fn a_late_holder_does_not_free_the_next_ones_lock_on_every_store() {
-    let stores = Stores::new();
-    for client in &stores.clients {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
         let what = client.store_display();
         let late = client.mutex("job").ttl(millis(60)).renewal(Renew::Manual);
         let late = late.lock().await.unwrap();
@@ -319,15 +262,15 @@ async fn a_late_holder_does_not_free_the_next_ones_lock_on_every_store() {
 
 #[tokio::test]
 async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
-    let stores = Stores::new();
-    for client in &stores.clients {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
         let what = client.store_display();
         for ttl in [millis(300), millis(60_000)] {
             let started = Instant::now();
             let guard = client.mutex("job").ttl(ttl).min_hold(millis(1_000)).lock().await.unwrap();
             assert_eq!(guard.release().await, Released::Held, "{what}");
             assert!(!is_free(client, "job").await, "{what}");
-            until_free(client, "job", PATIENCE).await;
+            until_free(client, "job", TIMEOUT).await;
             assert!(started.elapsed() >= millis(980), "{what}: {:?}", started.elapsed());
         }
         let held = client.mutex("job").ttl(millis(1_500)).max_hold(millis(2_000));
@@ -335,7 +278,7 @@ async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
         let guard = held.lock().await.unwrap();
         assert_eq!(within(guard.lost()).await, LossReason::MaxHold, "{what}");
         assert!(started.elapsed() >= millis(2_000), "{what}: {:?}", started.elapsed());
-        until_free(client, "job", PATIENCE).await;
+        until_free(client, "job", TIMEOUT).await;
         drop(guard);
         let held = client.mutex("job").ttl(millis(300)).progress_within(millis(200));
         let guard = held.lock().await.unwrap();
@@ -345,17 +288,17 @@ async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
 
 #[tokio::test]
 async fn a_holder_is_asked_back_on_every_store_that_can() {
-    let stores = Stores::new();
-    for client in &stores.clients {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
         let what = client.store_display();
-        let guard = take(client, "job", millis(60_000)).await;
+        let guard = take(client.mutex("job").ttl(millis(60_000))).await;
         if client.capabilities().dialect == "plain" {
             let error = client.revoke("job").await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unsupported, "{what}: {error}");
             continue;
         }
         assert_eq!(client.revoke("other").await.unwrap(), Revoked::WasFree, "{what}");
-        let asked = client.revoke_within("job", PATIENCE);
+        let asked = client.revoke_within("job", TIMEOUT);
         let giving = async {
             // By a message: the next renewal is twenty seconds away.
             within(guard.revoked()).await;
@@ -365,14 +308,14 @@ async fn a_holder_is_asked_back_on_every_store_that_can() {
         let (asked, given) = tokio::join!(asked, giving);
         assert_eq!((asked.unwrap(), given), (Revoked::Released, Released::Held), "{what}");
 
-        let guard = take(client, "job", millis(600)).await;
+        let guard = take(client.mutex("job").ttl(millis(600))).await;
         let answer = client.revoke("job").await.unwrap();
         assert!(
             matches!(&answer, Revoked::Requested(holder) if holder.revoked),
             "{what}: {answer:?}"
         );
         // Nobody waits for it: the renewals tell.
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !guard.is_revoked() {
             assert!(Instant::now() < end, "{what}");
             tokio::time::sleep(millis(2)).await;
@@ -401,7 +344,7 @@ async fn a_leak_without_an_answer_leaves_one_holder() {
         async move { mutex.lock().await.unwrap() }
     });
     let token = guard.token_hash();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while faulty.calls(Verb::Renew) == 0 {
         assert!(Instant::now() < end, "it fetches fencing tokens for whoever waits");
         tokio::time::sleep(millis(1)).await;
@@ -421,7 +364,7 @@ async fn a_leak_without_an_answer_leaves_one_holder() {
 async fn a_lease_that_ends_with_another_process_is_not_passed_on() {
     use fencelock::store::core::{Binding, ProcessId};
     let folder = tempfile::tempdir().unwrap();
-    let client = client(format!("sqlite:{}", folder.path().join("locks.db").display()));
+    let client = client_at(format!("sqlite:{}", folder.path().join("locks.db").display()));
     let stat = std::fs::read_to_string("/proc/1/stat").unwrap();
     let mut fields = stat.rsplit_once(')').unwrap().1.split_ascii_whitespace();
     let started = fields.nth(19).unwrap().parse().unwrap();
@@ -446,7 +389,7 @@ async fn a_waiter_hears_of_a_lock_that_another_library_gives_back() {
     let locks = Client::builder(server.url()).dialect("redisson").build().unwrap();
     let monitor = server.monitor();
     let waiting = tokio::spawn({
-        let lock = locks.mutex("k").wait(PATIENCE);
+        let lock = locks.mutex("k").wait(TIMEOUT);
         async move { lock.lock().await }
     });
     let listens = || {
@@ -454,7 +397,7 @@ async fn a_waiter_hears_of_a_lock_that_another_library_gives_back() {
             format!("{:?}", server.cli(&["PUBSUB", "NUMSUB", "redisson_lock__channel:{k}"]));
         answer.contains("int(1)")
     };
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !listens() {
         assert!(Instant::now() < end, "it listens");
         tokio::task::yield_now().await;

@@ -11,7 +11,7 @@ use fencelock_testkit::RedisServer;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::{mpsc, oneshot};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A registry on each kind of store, and what that needs to live.
 struct Registries {
@@ -129,9 +129,9 @@ fn waiter(lock: RegistryLock, wait: Duration) -> Waiter {
 async fn of_three_with_a_wait_of_their_own_the_one_with_too_short_a_one_is_not_served() {
     for registry in Registries::new().all {
         let lock = || registry.obtain("given");
-        let first = waiter(lock(), PATIENCE);
+        let first = waiter(lock(), TIMEOUT);
         first.inside.await.unwrap();
-        let second = waiter(lock(), PATIENCE);
+        let second = waiter(lock(), TIMEOUT);
         first.go.send(()).unwrap();
         assert_eq!(shown(&first.task.await.unwrap()), "OK", "{registry:?}");
         second.inside.await.unwrap();
@@ -158,7 +158,7 @@ async fn a_release_says_that_the_lease_had_ended_and_work_is_told_that_it_lost_t
     clock.advance(Duration::from_secs(11));
     assert!(!guard.is_valid());
     assert_eq!(guard.release().await, Released::Expired);
-    let endless = waiter(registry.obtain("k"), PATIENCE);
+    let endless = waiter(registry.obtain("k"), TIMEOUT);
     endless.inside.await.unwrap();
     clock.advance(Duration::from_secs(11));
     assert!(endless.task.await.unwrap().unwrap_err().is_lost());
@@ -317,7 +317,7 @@ async fn an_expired_guard_or_stalled_stream_does_not_block_local_waiters() {
     tokio::task::yield_now().await;
     clock.advance(ttl + Duration::from_millis(100));
     for waiter in waiters {
-        tokio::time::timeout(PATIENCE, waiter.inside).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, waiter.inside).await.unwrap().unwrap();
     }
 }
 
@@ -327,7 +327,7 @@ async fn a_nested_run_fails_without_waiting() {
     let (registry, _clock) = manual(RegistrySettings::default());
     let lock = registry.obtain("k");
     let nested = lock.run(|_held| lock.run(|_held| async {}));
-    let error = tokio::time::timeout(PATIENCE, nested).await.unwrap().unwrap().unwrap_err();
+    let error = tokio::time::timeout(TIMEOUT, nested).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error.kind(), fencelock::ErrorKind::AlreadyHeld), "{error}");
 }
 
@@ -341,7 +341,7 @@ async fn a_stream_waits_only_as_long_as_given() {
         let error = items(Duration::ZERO).next().await.unwrap().unwrap_err();
         assert!(error.is_wait_expired(), "{error}");
         guard.release().await;
-        assert_eq!(items(PATIENCE).next().await.unwrap().unwrap(), 1);
+        assert_eq!(items(TIMEOUT).next().await.unwrap().unwrap(), 1);
     }
 }
 

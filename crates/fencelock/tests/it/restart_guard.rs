@@ -7,12 +7,9 @@ use fencelock::{
 };
 use fencelock_testkit::RedisServer;
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const MINUTE: Duration = Duration::from_secs(60);
+use crate::support::within;
 
-async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("it ends")
-}
+const MINUTE: Duration = Duration::from_secs(60);
 
 async fn initialise(server: &RedisServer) -> Initialised {
     let written = Client::builder(server.url()).initialise(MINUTE, IfUsed::Refuse).await;

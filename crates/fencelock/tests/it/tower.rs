@@ -3,8 +3,7 @@
 use std::{
     convert::Infallible,
     fmt,
-    future::{Future, Ready, pending, ready},
-    pin::pin,
+    future::{Ready, pending, ready},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -20,6 +19,8 @@ use fencelock::{
 use http::{Request, StatusCode};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
+use crate::support::poll_once;
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn locks() -> Client {
@@ -33,13 +34,6 @@ fn name(request: &Request<()>) -> Option<String> {
 
 fn request(path: &str) -> Request<()> {
     Request::get(path).body(()).unwrap()
-}
-
-fn now<F: Future>(future: F) -> Option<F::Output> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
 }
 
 async fn is_free(locks: &Client, name: &str) -> bool {
@@ -156,7 +150,7 @@ async fn a_dropped_request_and_a_panic_give_the_lock_back() {
     {
         let service = endless.ready().await.unwrap();
         let mut response = service.call(request("/job"));
-        assert!(now(response.as_mut()).is_none(), "it works");
+        assert!(poll_once(response.as_mut()).is_none(), "it works");
         assert!(!is_free(&locks, "job").await);
         let waits = locks.mutex("job").wait(MINUTE);
         let next = tokio::spawn(async move { waits.lock().await.map(drop) });

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use fencelock::{Attempt, Client, Drift, Released, store::Verb};
 
-use crate::support::world::{World, millis, secs, take};
+use crate::support::{Simulation, millis, secs, take, until};
 
 #[tokio::test]
 async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
-    let world = World::new();
+    let sim = Simulation::new();
     for ttl in [
         Duration::ZERO,
         Duration::from_nanos(1),
@@ -18,7 +18,7 @@ async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
         Duration::from_millis(u64::MAX),
         Duration::MAX,
     ] {
-        let mutex = world.mutex("job").ttl(ttl);
+        let mutex = sim.mutex("job").ttl(ttl);
         for error in [
             mutex.lock().await.map(drop).unwrap_err(),
             mutex.try_lock().await.map(drop).unwrap_err(),
@@ -28,22 +28,22 @@ async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
             assert!(error.to_string().contains("job"), "{error}");
         }
     }
-    assert_eq!(world.faulty.calls(Verb::Acquire), 0);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
 
-    let guard = take(world.mutex("job")).await;
-    let (deadline, left) = (guard.deadline(), world.left("job"));
+    let guard = take(sim.mutex("job")).await;
+    let (deadline, left) = (guard.deadline(), sim.left("job"));
     for ttl in [Duration::ZERO, Duration::from_nanos(1), Duration::MAX] {
         assert!(guard.renew(ttl).await.unwrap_err().is_config());
-        let lease = world.client.lease(guard.names().clone(), fencelock::store::rt::fresh_token());
+        let lease = sim.client.lease(guard.names().clone(), fencelock::store::rt::fresh_token());
         assert!(lease.renew(ttl).await.unwrap_err().is_config());
     }
-    assert_eq!(world.faulty.calls(Verb::Renew), 0);
-    assert_eq!((guard.deadline(), world.left("job")), (deadline, left));
+    assert_eq!(sim.faulty.calls(Verb::Renew), 0);
+    assert_eq!((guard.deadline(), sim.left("job")), (deadline, left));
 }
 
 #[tokio::test]
 async fn the_store_never_gets_less_than_asked_and_the_holder_counts_on_less() {
-    let world = World::new();
+    let sim = Simulation::new();
     for (ttl, kept) in [
         (millis(10), millis(10)),
         (Duration::from_micros(10_500), millis(11)),
@@ -51,8 +51,8 @@ async fn the_store_never_gets_less_than_asked_and_the_holder_counts_on_less() {
         (Duration::from_micros(1_000_100), millis(1_001)),
         (secs(86_400), secs(86_400)),
     ] {
-        let guard = take(world.mutex("job").ttl(ttl)).await;
-        assert_eq!(world.left("job"), kept);
+        let guard = take(sim.mutex("job").ttl(ttl)).await;
+        assert_eq!(sim.left("job"), kept);
         assert!(guard.validity_left() < ttl && guard.validity_left() > ttl / 2, "{ttl:?}");
         assert_eq!(guard.release().await, Released::Held);
     }
@@ -60,33 +60,33 @@ async fn the_store_never_gets_less_than_asked_and_the_holder_counts_on_less() {
 
 #[tokio::test]
 async fn waits_of_any_length_are_counted_without_overflow() {
-    let world = World::new();
+    let sim = Simulation::new();
     for wait in
         [Duration::ZERO, Duration::from_nanos(1), Duration::from_micros(1_500), Duration::MAX]
     {
-        let guard = world.mutex("job").wait(wait).lock().await.unwrap();
+        let guard = sim.mutex("job").wait(wait).lock().await.unwrap();
         assert_eq!(guard.release().await, Released::Held);
     }
-    world.taken_by_another("job");
-    let mutex = world.mutex("job").wait(Duration::ZERO);
+    sim.taken_by_another("job");
+    let mutex = sim.mutex("job").wait(Duration::ZERO);
     assert!(mutex.lock().await.unwrap_err().is_wait_expired(), "zero is one try");
-    assert!(matches!(world.mutex("job").try_lock().await, Ok(Attempt::Busy(_))));
+    assert!(matches!(sim.mutex("job").try_lock().await, Ok(Attempt::Busy(_))));
 }
 
 #[tokio::test]
 async fn a_wait_may_be_longer_than_the_ttl() {
-    let world = World::new();
-    let holder = take(world.other().mutex("job").ttl(millis(500))).await;
-    let mutex = world.mutex("job").ttl(millis(500)).wait(secs(3));
+    let sim = Simulation::new();
+    let holder = take(sim.other().mutex("job").ttl(millis(500))).await;
+    let mutex = sim.mutex("job").ttl(millis(500)).wait(secs(3));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     for _ in 0..12 {
         let before = holder.deadline();
-        world.clock.advance(millis(170));
-        crate::support::world::until("the holder is renewed", || holder.deadline() > before).await;
+        sim.clock.advance(millis(170));
+        until("the holder is renewed", || holder.deadline() > before).await;
     }
     assert!(!waiter.is_finished());
     assert_eq!(holder.release().await, Released::Held);
-    world.pass_until(millis(600), "the waiter has it", || waiter.is_finished()).await;
+    sim.pass_until(millis(600), "the waiter has it", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
 

@@ -3,45 +3,29 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, Guard, ManualClock, MemoryStore, Released, Store,
-    store::{Fault, FaultyStore, Verb},
+    Client, Guard, Released,
+    store::{Fault, Verb},
 };
 use fencelock_testkit::RedisServer;
 use tokio::task::JoinSet;
 
-use crate::support::{PATIENCE, started, until};
+use crate::support::{LONG_TIMEOUT, Simulation, started, until_async};
 
 const INITIAL_WINDOW: u64 = 128;
 const MIN_WINDOW: u64 = 8;
 const TASKS: u64 = 2_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Fixture {
-    clock: ManualClock,
-    store: FaultyStore<MemoryStore>,
-    client: Client,
-}
-
-impl Fixture {
-    async fn new() -> Self {
-        let clock = ManualClock::new();
-        let store = FaultyStore::new(MemoryStore::manual(clock.clone()));
-        let client = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);
-        client.connect_now().await.unwrap();
-        Self { clock, store, client }
+/// Starts a task for each of many names, while the store holds back the first `held` acquires.
+async fn overload(sim: &Simulation, held: u64) -> JoinSet<Guard> {
+    (0..held).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::HoldRequest));
+    let mut tasks = JoinSet::new();
+    for index in 0..TASKS {
+        let mutex = sim.client.mutex(format!("job:{index}"));
+        tasks.spawn(started(async move { mutex.lock().await.unwrap() }).await);
     }
-
-    /// Starts a task for each of many names, while the store holds back the first `held` acquires.
-    async fn overload(&self, held: u64) -> JoinSet<Guard> {
-        (0..held).for_each(|_| self.store.plan(Verb::Acquire, Fault::HoldRequest));
-        let mut tasks = JoinSet::new();
-        for index in 0..TASKS {
-            let mutex = self.client.mutex(format!("job:{index}"));
-            tasks.spawn(started(async move { mutex.lock().await.unwrap() }).await);
-        }
-        settle().await;
-        tasks
-    }
+    settle().await;
+    tasks
 }
 
 /// Lets the other tasks of this single-threaded runtime run.
@@ -53,85 +37,85 @@ async fn settle() {
 
 #[tokio::test]
 async fn acquires_beyond_the_window_wait_locally_in_order() {
-    let it = Fixture::new().await;
-    let tasks = it.overload(INITIAL_WINDOW).await;
-    assert_eq!(it.store.calls(Verb::Acquire), INITIAL_WINDOW);
-    it.store.let_go();
+    let sim = Simulation::connected().await;
+    let tasks = overload(&sim, INITIAL_WINDOW).await;
+    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW);
+    sim.faulty.let_go();
     let names: Vec<_> = tasks.join_all().await.iter().map(|it| it.name().to_string()).collect();
     assert_eq!(names, (0..TASKS).map(|index| format!("job:{index}")).collect::<Vec<_>>());
-    assert_eq!(it.store.calls(Verb::Acquire), TASKS);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS);
 }
 
 #[tokio::test]
 async fn a_silent_store_receives_less_and_local_waiting_costs_no_validity() {
-    let it = Fixture::new().await;
-    let tasks = it.overload(INITIAL_WINDOW + MIN_WINDOW).await;
-    it.clock.advance(REQUEST_TIMEOUT);
+    let sim = Simulation::connected().await;
+    let tasks = overload(&sim, INITIAL_WINDOW + MIN_WINDOW).await;
+    sim.clock.advance(REQUEST_TIMEOUT);
     settle().await;
     // The requests that timed out keep their slots during a pause of at most 10 ms.
-    it.clock.advance(Duration::from_millis(10));
+    sim.clock.advance(Duration::from_millis(10));
     settle().await;
-    assert_eq!(it.store.calls(Verb::Acquire), INITIAL_WINDOW + MIN_WINDOW);
-    it.store.let_go();
+    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW + MIN_WINDOW);
+    sim.faulty.let_go();
     for guard in tasks.join_all().await {
         assert!(guard.validity_left() > Duration::from_millis(29_500), "{guard:?}");
     }
-    assert_eq!(it.store.calls(Verb::Acquire), TASKS + INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS + INITIAL_WINDOW);
 }
 
 #[tokio::test]
 async fn releases_and_renewals_bypass_waiting_acquires() {
-    let it = Fixture::new().await;
-    let guard = it.client.mutex("held").lock().await.unwrap();
-    let _tasks = it.overload(INITIAL_WINDOW).await;
+    let sim = Simulation::connected().await;
+    let guard = sim.client.mutex("held").lock().await.unwrap();
+    let _tasks = overload(&sim, INITIAL_WINDOW).await;
     guard.renew(Duration::from_secs(30)).await.unwrap();
     assert_eq!(guard.release().await, Released::Held);
-    assert_eq!(it.store.calls(Verb::Acquire), 1 + INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), 1 + INITIAL_WINDOW);
 }
 
 #[tokio::test]
 async fn releases_are_limited_too_and_go_before_acquires() {
-    let it = Fixture::new().await;
+    let sim = Simulation::connected().await;
     let mut guards = Vec::new();
     for index in 0..TASKS {
-        guards.push(it.client.mutex(format!("job:{index}")).lock().await.unwrap());
+        guards.push(sim.client.mutex(format!("job:{index}")).lock().await.unwrap());
     }
-    (0..INITIAL_WINDOW).for_each(|_| it.store.plan(Verb::Release, Fault::HoldRequest));
+    (0..INITIAL_WINDOW).for_each(|_| sim.faulty.plan(Verb::Release, Fault::HoldRequest));
     let releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
     settle().await;
-    assert_eq!(it.store.calls(Verb::Release), INITIAL_WINDOW);
-    let mutex = it.client.mutex("free");
+    assert_eq!(sim.faulty.calls(Verb::Release), INITIAL_WINDOW);
+    let mutex = sim.client.mutex("free");
     let acquire = started(mutex.lock()).await;
-    assert_eq!(it.store.calls(Verb::Acquire), TASKS);
-    it.store.let_go();
+    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS);
+    sim.faulty.let_go();
     let _guard = acquire.await.unwrap();
     assert!(releases.join_all().await.iter().all(|released| *released == Released::Held));
 }
 
 #[tokio::test]
 async fn closing_sends_the_releases_that_wait_locally() {
-    let it = Fixture::new().await;
+    let sim = Simulation::connected().await;
     let mut guards = Vec::new();
     for index in 0..=2 * INITIAL_WINDOW {
-        guards.push(it.client.mutex(format!("job:{index}")).lock().await.unwrap());
+        guards.push(sim.client.mutex(format!("job:{index}")).lock().await.unwrap());
     }
     // Closing waits for this lease's release, as it would for a round trip to a real store.
     let _held = guards.pop();
-    it.store.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
     let _releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
     settle().await;
-    assert_eq!(it.store.calls(Verb::Release), INITIAL_WINDOW);
-    it.client.clone().close().await;
-    assert!(it.store.calls(Verb::Release) >= 2 * INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Verb::Release), INITIAL_WINDOW);
+    sim.client.clone().close().await;
+    assert!(sim.faulty.calls(Verb::Release) >= 2 * INITIAL_WINDOW);
 }
 
 #[tokio::test]
 async fn bounded_calls_end_on_time_and_name_the_overload() {
-    let it = Fixture::new().await;
-    let _tasks = it.overload(TASKS).await;
-    let mutex = it.client.mutex("free").wait(REQUEST_TIMEOUT);
+    let sim = Simulation::connected().await;
+    let _tasks = overload(&sim, TASKS).await;
+    let mutex = sim.client.mutex("free").wait(REQUEST_TIMEOUT);
     let (trying, waiting) = (started(mutex.try_lock()).await, started(mutex.lock()).await);
-    it.clock.advance(REQUEST_TIMEOUT);
+    sim.clock.advance(REQUEST_TIMEOUT);
     for error in [trying.await.unwrap_err(), waiting.await.unwrap_err()] {
         assert!(error.is_unavailable() && error.to_string().contains("overloaded"), "{error}");
     }
@@ -139,31 +123,31 @@ async fn bounded_calls_end_on_time_and_name_the_overload() {
 
 #[tokio::test]
 async fn cancelled_local_waiters_send_nothing() {
-    let it = Fixture::new().await;
-    let mut tasks = it.overload(INITIAL_WINDOW).await;
+    let sim = Simulation::connected().await;
+    let mut tasks = overload(&sim, INITIAL_WINDOW).await;
     // The clean-up of a cancelled request keeps its slot until the store replies.
-    it.store.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
     tasks.shutdown().await;
-    assert_eq!(it.store.calls(Verb::Acquire), INITIAL_WINDOW);
-    it.store.plan_for_all(None);
-    it.store.let_go();
-    it.client.mutex("job:0").lock().await.unwrap().release().await;
+    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW);
+    sim.faulty.plan_for_all(None);
+    sim.faulty.let_go();
+    sim.client.mutex("job:0").lock().await.unwrap().release().await;
 }
 
 #[tokio::test]
 async fn closing_ends_local_waits() {
-    let it = Fixture::new().await;
-    let _tasks = it.overload(INITIAL_WINDOW).await;
-    let mutex = it.client.mutex("free");
+    let sim = Simulation::connected().await;
+    let _tasks = overload(&sim, INITIAL_WINDOW).await;
+    let mutex = sim.client.mutex("free");
     let waiter = tokio::spawn(started(async move { mutex.lock().await }).await);
-    it.client.clone().close().await;
+    sim.client.clone().close().await;
     assert!(waiter.await.unwrap().unwrap_err().is_closed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_recovers_from_a_frozen_server() {
     let server = RedisServer::start();
-    let client = Client::builder(server.url()).connect_timeout(PATIENCE).build().unwrap();
+    let client = Client::builder(server.url()).connect_timeout(LONG_TIMEOUT).build().unwrap();
     client.connect_now().await.unwrap();
     server.stop_signal();
     let failures = Arc::new(std::sync::atomic::AtomicU64::new(0));
@@ -177,23 +161,24 @@ async fn a_burst_recovers_from_a_frozen_server() {
             async move { mutex.run(|_| async {}).await }
         })
         .collect();
-    until("a second round of requests times out", async || count() > INITIAL_WINDOW).await;
+    until_async("a second round of requests times out", async || count() > INITIAL_WINDOW).await;
     server.cont();
-    let results = tokio::time::timeout(PATIENCE, tasks.join_all()).await.expect("the burst ends");
+    let results =
+        tokio::time::timeout(LONG_TIMEOUT, tasks.join_all()).await.expect("the burst ends");
     results.into_iter().collect::<Result<(), _>>().unwrap();
     assert!(count() < 2_500, "{} requests were resent", count());
 }
 
 #[tokio::test]
 async fn a_reentry_and_a_latch_step_overtake_waiting_acquires() {
-    let it = Fixture::new().await;
-    let (lock, latch) = (it.client.reentrant("held", "owner"), it.client.latch("latch", 2));
+    let sim = Simulation::connected().await;
+    let (lock, latch) = (sim.client.reentrant("held", "owner"), sim.client.latch("latch", 2));
     let _outer = lock.lock().await.unwrap();
-    let _tasks = it.overload(INITIAL_WINDOW).await;
+    let _tasks = overload(&sim, INITIAL_WINDOW).await;
     let (inner, step) = (started(lock.lock()).await, started(latch.count_down()).await);
-    it.store.let_go();
-    let before = it.store.calls(Verb::Acquire);
+    sim.faulty.let_go();
+    let before = sim.faulty.calls(Verb::Acquire);
     let (inner, step) = tokio::join!(inner, step);
-    let sent = it.store.calls(Verb::Acquire) - before;
+    let sent = sim.faulty.calls(Verb::Acquire) - before;
     assert!(inner.is_ok() && step.is_ok() && sent < TASKS / 2, "after {sent} requests");
 }

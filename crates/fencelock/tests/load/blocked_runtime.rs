@@ -1,14 +1,14 @@
 //! A request that times out because the caller's own thread was blocked does not end the call.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock::{
-    Client, ManualClock, MemoryStore, Store,
-    store::{Fault, FaultyStore, Verb},
+    Client,
+    store::{Fault, Verb},
 };
 use fencelock_testkit::RedisServer;
 
-use crate::support::started;
+use crate::support::{Simulation, started};
 
 #[tokio::test]
 async fn the_first_call_makes_one_real_attempt() {
@@ -38,9 +38,7 @@ async fn the_first_call_makes_one_real_attempt() {
 
 #[tokio::test]
 async fn a_second_delay_is_named_as_the_cause() {
-    let clock = ManualClock::new();
-    let store = FaultyStore::new(MemoryStore::manual(clock.clone()));
-    let client = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);
+    let Simulation { clock, faulty: store, client, .. } = Simulation::new();
     (0..2).for_each(|_| store.plan(Verb::Acquire, Fault::LostRequest));
     let mutex = client.mutex("job").wait(Duration::from_secs(1));
     let call = tokio::spawn(started(async move { mutex.lock().await }).await);

@@ -11,7 +11,7 @@ use std::{
 use fencelock::{Client, Error};
 use tokio::task::JoinSet;
 
-use crate::support::{PATIENCE, TestStore};
+use crate::support::{LONG_TIMEOUT, TestStore};
 
 const PERMITS: u32 = 20;
 const OWNERS: u64 = 100;
@@ -53,7 +53,7 @@ async fn task(client: Client, work: Work, index: u64, inside: Arc<AtomicU64>) ->
 
 /// Starts `tasks` at once on two clients, and checks that each costs at most `scripts_per_task`.
 async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64) {
-    let clients = [store.client(), store.client()];
+    let clients = [store.tolerant_client(), store.tolerant_client()];
     let bystander = clients[0].mutex("bystander").ttl(Duration::from_secs(6));
     // A dialect for permits has no mutexes.
     let bystander = match store {
@@ -65,7 +65,8 @@ async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64)
         .zip(clients.iter().cycle())
         .map(|(index, client)| task(client.clone(), work, index, Arc::clone(&inside)))
         .collect();
-    let results = tokio::time::timeout(2 * PATIENCE, all.join_all()).await.expect("the burst ends");
+    let results =
+        tokio::time::timeout(2 * LONG_TIMEOUT, all.join_all()).await.expect("the burst ends");
     results.into_iter().collect::<Result<(), _>>().unwrap();
     let scripts = store.scripts() - before;
     assert!(scripts <= tasks * scripts_per_task, "{work:?}: {scripts} scripts for {tasks} tasks");

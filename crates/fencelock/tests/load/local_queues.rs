@@ -8,7 +8,7 @@ use std::{
 use fencelock::{ChosenToken, Client, Renew};
 use tokio::task::JoinSet;
 
-use crate::support::{PATIENCE, TestStore, started, until, waiting};
+use crate::support::{LONG_TIMEOUT, TestStore, started, until_async, waiting};
 
 const AT_THE_STORE: u32 = 16;
 
@@ -28,13 +28,14 @@ async fn queue_up(client: &Client, ids: std::ops::Range<u32>, order: &Order) -> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_client_is_fifo_and_clients_take_turns() {
     for store in TestStore::with_queue() {
-        let (first, second, order) = (store.client(), store.client(), Order::default());
+        let (first, second, order) =
+            (store.tolerant_client(), store.tolerant_client(), Order::default());
         let permit = first.semaphore("job", 1).acquire().await.unwrap();
         second.connect_now().await.unwrap();
         let early = queue_up(&first, 0..200, &order).await;
-        until("a few wait", async || waiting(&first, "job").await == AT_THE_STORE).await;
+        until_async("a few wait", async || waiting(&first, "job").await == AT_THE_STORE).await;
         let late = queue_up(&second, 1_000..1_200, &order).await;
-        until("both wait", async || waiting(&first, "job").await == 2 * AT_THE_STORE).await;
+        until_async("both wait", async || waiting(&first, "job").await == 2 * AT_THE_STORE).await;
         permit.release().await;
         tokio::join!(early.join_all(), late.join_all());
         let order = order.lock().unwrap().clone();
@@ -47,10 +48,10 @@ async fn each_client_is_fifo_and_clients_take_turns() {
 #[tokio::test]
 async fn a_local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
     for store in TestStore::with_queue() {
-        let client = store.client();
+        let client = store.tolerant_client();
         let _permit = client.semaphore("job", 1).acquire().await.unwrap();
         let _tasks = queue_up(&client, 0..100, &Order::default()).await;
-        until("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
+        until_async("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
         let brief = client.semaphore("job", 1).wait(Duration::from_millis(600));
         let error = brief.acquire().await.unwrap_err();
         assert!(error.is_wait_expired() && error.holder().is_some(), "{error}");
@@ -61,9 +62,9 @@ async fn a_local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
 #[tokio::test]
 async fn a_writer_does_not_overtake_readers_that_wait_locally() {
     for store in TestStore::with_queue() {
-        let (client, order) = (store.client(), Order::default());
+        let (client, order) = (store.tolerant_client(), Order::default());
         client.connect_now().await.unwrap();
-        let holder = store.client();
+        let holder = store.tolerant_client();
         let writer = holder.rwlock("job").write().await.unwrap();
         let mut tasks = JoinSet::new();
         for id in 0..=100 {
@@ -77,7 +78,7 @@ async fn a_writer_does_not_overtake_readers_that_wait_locally() {
             };
             tasks.spawn(started(task).await);
         }
-        until("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
+        until_async("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
         writer.release().await;
         tasks.join_all().await;
         assert_eq!(order.lock().unwrap().last(), Some(&100));
@@ -86,16 +87,16 @@ async fn a_writer_does_not_overtake_readers_that_wait_locally() {
 
 #[tokio::test]
 async fn an_owner_reenters_past_a_full_local_queue() {
-    let [redis, sqlite] = TestStore::with_queue();
-    for store in [redis, sqlite, TestStore::redis("redisson"), TestStore::quorum().await] {
-        let (client, elsewhere) = (store.client(), store.client());
-        let outer = elsewhere.reentrant("job", "owner").ttl(PATIENCE).lock().await.unwrap();
+    let others = [TestStore::redis("redisson"), TestStore::quorum().await];
+    for store in TestStore::with_queue().into_iter().chain(others) {
+        let (client, elsewhere) = (store.tolerant_client(), store.tolerant_client());
+        let outer = elsewhere.reentrant("job", "owner").ttl(LONG_TIMEOUT).lock().await.unwrap();
         let mut others = JoinSet::new();
         for index in 0..100 {
             let other = client.reentrant("job", format!("other-{index}"));
             others.spawn(started(async move { other.run(|_| async {}).await.unwrap() }).await);
         }
-        let inner = client.reentrant("job", "owner").wait(PATIENCE / 2).lock().await.unwrap();
+        let inner = client.reentrant("job", "owner").wait(LONG_TIMEOUT / 2).lock().await.unwrap();
         assert!(others.try_join_next().is_none());
         inner.release().await;
         outer.release().await;
@@ -105,9 +106,10 @@ async fn an_owner_reenters_past_a_full_local_queue() {
 
 #[tokio::test]
 async fn a_waiter_retakes_the_lock_from_a_predecessor_with_its_token() {
-    let [redis, sqlite] = TestStore::with_queue();
-    for store in [redis, sqlite, TestStore::redis("redislock"), TestStore::quorum().await] {
-        let mutex = || store.client().mutex("job").ttl(PATIENCE).renewal(Renew::Manual);
+    let others = [TestStore::redis("redislock"), TestStore::quorum().await];
+    for store in TestStore::with_queue().into_iter().chain(others) {
+        let mutex =
+            || store.tolerant_client().mutex("job").ttl(LONG_TIMEOUT).renewal(Renew::Manual);
         let first = mutex();
         let holder = first.lock().await.unwrap();
         let (busy, mut is_busy) = tokio::sync::mpsc::unbounded_channel();
@@ -115,7 +117,7 @@ async fn a_waiter_retakes_the_lock_from_a_predecessor_with_its_token() {
         for _ in 0..2 {
             let busy = busy.clone();
             let waiter =
-                mutex().chosen_token(ChosenToken::new("worker-1").unwrap()).wait(PATIENCE / 2);
+                mutex().chosen_token(ChosenToken::new("worker-1").unwrap()).wait(LONG_TIMEOUT / 2);
             let waiter = waiter.on_busy(move |_| _ = busy.send(()));
             waiters.spawn(async move { waiter.lock().await.unwrap() });
             is_busy.recv().await;

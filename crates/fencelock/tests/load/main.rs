@@ -7,4 +7,5 @@ mod blocked_runtime;
 mod bursts;
 mod local_queues;
 mod stalled_tasks;
+#[path = "../support/mod.rs"]
 mod support;

@@ -6,7 +6,7 @@ use std::{cell::Cell, sync::mpsc, thread, time::Duration};
 
 use fencelock::{Client, Registry, RegistrySettings, Renew, store::rt};
 
-use crate::support::{PATIENCE, TestStore, started, until, waiting};
+use crate::support::{LONG_TIMEOUT, TestStore, started, until_async, waiting};
 
 const WAIT: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(600);
@@ -15,7 +15,7 @@ const CLAIM: Duration = Duration::from_secs(2);
 #[tokio::test]
 async fn a_blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
     for store in TestStore::with_queue() {
-        let (client, holder) = (store.client(), store.client());
+        let (client, holder) = (store.tolerant_client(), store.tolerant_client());
         let guard = holder.mutex("job").lock().await.unwrap();
         let mutex = client.mutex("job").ttl(TTL).claim(CLAIM);
         let ((blocked, is_blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
@@ -25,7 +25,7 @@ async fn a_blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
                 for mutex in vec![stalled; 500] {
                     tokio::spawn(async move { mutex.run(|_| async {}).await });
                 }
-                until("the head waits", async || waiting(&client, "job").await == 1).await;
+                until_async("the head waits", async || waiting(&client, "job").await == 1).await;
                 blocked.send(()).unwrap();
                 let _ = resumed.recv();
             });
@@ -41,7 +41,7 @@ async fn a_blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
 #[tokio::test]
 async fn unpolled_followers_are_skipped_and_served_when_polled_again() {
     for store in TestStore::with_queue() {
-        let mutex = store.client().mutex("job").ttl(TTL);
+        let mutex = store.tolerant_client().mutex("job").ttl(TTL);
         let guard = mutex.lock().await.unwrap();
         let mut parked = Vec::new();
         for _ in 0..500 {
@@ -60,7 +60,7 @@ async fn unpolled_followers_are_skipped_and_served_when_polled_again() {
 #[tokio::test]
 async fn unpolled_requests_do_not_fill_the_window_or_a_local_queue() {
     let store = TestStore::redis("native");
-    let client = store.client();
+    let client = store.tolerant_client();
     client.connect_now().await.unwrap();
     let mut parked = Vec::new();
     for index in 0..2_000 {
@@ -76,11 +76,11 @@ async fn unpolled_requests_do_not_fill_the_window_or_a_local_queue() {
 async fn a_force_released_guard_does_not_block_its_client() {
     for store in TestStore::with_queue() {
         for renewal in [Renew::Auto, Renew::Manual] {
-            let mutex = store.client().mutex("job").ttl(TTL).renewal(renewal);
+            let mutex = store.tolerant_client().mutex("job").ttl(TTL).renewal(renewal);
             let _hung = mutex.lock().await.unwrap();
             let next = mutex.clone().wait(WAIT);
             let waiter = started(next.lock()).await;
-            store.client().danger().force_release("job").await.unwrap();
+            store.tolerant_client().danger().force_release("job").await.unwrap();
             waiter.await.unwrap().release().await;
         }
     }
@@ -90,10 +90,10 @@ async fn a_force_released_guard_does_not_block_its_client() {
 async fn a_registry_passes_a_force_released_guard_and_an_unpolled_head() {
     for store in [TestStore::redis("native"), TestStore::redis("plain"), TestStore::sqlite()] {
         let settings = RegistrySettings::default().expire_after(TTL);
-        let lock = Registry::new(store.client(), "orders", settings).obtain("42");
+        let lock = Registry::new(store.tolerant_client(), "orders", settings).obtain("42");
         let _hung = lock.lock().await.unwrap();
-        let _parked = started(lock.lock_within(PATIENCE)).await;
-        store.client().danger().force_release("orders:42").await.unwrap();
+        let _parked = started(lock.lock_within(LONG_TIMEOUT)).await;
+        store.tolerant_client().danger().force_release("orders:42").await.unwrap();
         let runs = (0..10).map(|_| lock.run_within(WAIT, |_| async {}));
         for result in futures_util::future::join_all(runs).await {
             result.unwrap();
@@ -104,7 +104,7 @@ async fn a_registry_passes_a_force_released_guard_and_an_unpolled_head() {
 #[tokio::test]
 async fn an_error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() {
     let store = TestStore::redis("native");
-    let mutex = store.client().mutex("job").ttl(TTL).renewal(Renew::Manual);
+    let mutex = store.tolerant_client().mutex("job").ttl(TTL).renewal(Renew::Manual);
     let _hung = mutex.lock().await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let error = mutex.clone().wait(Duration::from_millis(10)).lock().await.unwrap_err();
@@ -115,14 +115,15 @@ async fn an_error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() 
 async fn stalled_waiters_are_withdrawn_from_the_store_and_served_later() {
     for store in TestStore::with_queue() {
         // One claim of this length would outlast the wait.
-        let semaphore = |client: Client| client.semaphore("job", 1).ttl(TTL).claim(PATIENCE);
-        let (stalled, other) = (semaphore(store.client()), semaphore(store.client()));
+        let semaphore = |client: Client| client.semaphore("job", 1).ttl(TTL).claim(LONG_TIMEOUT);
+        let (stalled, other) =
+            (semaphore(store.tolerant_client()), semaphore(store.tolerant_client()));
         let permit = other.acquire().await.unwrap();
         let runs = Cell::new(0);
         let run = |_| stalled.run(|_| async { runs.set(runs.get() + 1) });
         let mut parked = futures_util::future::join_all((0..20).map(run));
-        let observer = store.client();
-        let queued = until("they wait", async || waiting(&observer, "job").await == 16);
+        let observer = store.tolerant_client();
+        let queued = until_async("they wait", async || waiting(&observer, "job").await == 16);
         assert!(rt::first(&mut parked, queued).await.is_none());
         permit.release().await;
         let permit = other.clone().wait(WAIT).acquire().await.unwrap();

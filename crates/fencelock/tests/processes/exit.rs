@@ -14,17 +14,14 @@ use fencelock_testkit::{Process, Proxy, RedisServer};
 const STORE: &str = "FENCELOCK_TEST_EXIT_STORE";
 /// No lease expires during a test.
 const TTL: Duration = Duration::from_secs(600);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn connect(urls: &str) -> blocking::Client {
     if !urls.contains(' ') {
-        return fencelock::Client::builder(urls)
-            .request_timeout(PATIENCE)
-            .build_blocking()
-            .unwrap();
+        return fencelock::Client::builder(urls).request_timeout(TIMEOUT).build_blocking().unwrap();
     }
     let quorum = fencelock::Client::quorum_builder(urls.split(' ')).max_ttl(TTL);
-    let quorum = quorum.node_timeout(PATIENCE).request_timeout(PATIENCE);
+    let quorum = quorum.node_timeout(TIMEOUT).request_timeout(TIMEOUT);
     blocking::Client::new(quorum.build().unwrap()).unwrap()
 }
 
@@ -38,7 +35,7 @@ fn holder() -> Option<&'static blocking::Client> {
 fn run_holder(urls: &str) {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", thread::current().name().unwrap()]).env(STORE, urls);
-    let finished = Process::spawn(command).wait_within(PATIENCE);
+    let finished = Process::spawn(command).wait_within(TIMEOUT);
     assert!(finished.status.success(), "{finished:?}");
 }
 

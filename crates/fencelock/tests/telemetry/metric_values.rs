@@ -10,10 +10,7 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 
 use crate::{
     scrape::{self, lines_of, value},
-    support::{
-        skewed_store::SkewedStore,
-        world::{World, millis, now, secs, take, until},
-    },
+    support::{Simulation, SkewedStore, millis, poll_once, secs, take, until},
 };
 
 const STORE: (&str, &str) = ("store", "other"); // A store with faults is none of the known kinds.
@@ -41,8 +38,8 @@ fn held(class: &str) -> (f64, f64) {
 #[tokio::test]
 async fn each_acquire_is_measured_once_by_how_it_ended() {
     scrape::install();
-    let world = World::reached().await;
-    let mutex = || world.mutex("outcomes").class("outcomes").ttl(secs(60));
+    let sim = Simulation::connected().await;
+    let mutex = || sim.mutex("outcomes").class("outcomes").ttl(secs(60));
     let guard = take(mutex()).await;
     assert_eq!(acquired("outcomes", "granted"), 1.0);
     assert!(mutex().try_lock().await.unwrap().granted().is_none());
@@ -51,16 +48,16 @@ async fn each_acquire_is_measured_once_by_how_it_ended() {
     assert!(error.is_wait_expired(), "{error}");
     assert_eq!(acquired("outcomes", "expired"), 1.0);
     let waits = mutex();
-    assert!(now(waits.lock()).is_none(), "it waits, and is dropped");
+    assert!(poll_once(waits.lock()).is_none(), "it waits, and is dropped");
     assert_eq!(acquired("outcomes", "dropped"), 1.0);
     assert_eq!(contended("outcomes"), 3.0);
     // Else the release would hand it to the place that was just given up.
-    until("its place is given up", || world.waiting("outcomes") == 0).await;
+    until("its place is given up", || sim.waiting("outcomes") == 0).await;
     guard.release().await;
-    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
     assert!(mutex().try_lock().await.is_err());
     assert_eq!(acquired("outcomes", "unavailable"), 1.0);
-    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
     assert!(mutex().lock().await.is_err());
     assert_eq!(acquired("outcomes", "refused"), 1.0);
     assert_eq!(mutex().run(|_| async { 7 }).await.unwrap(), 7);
@@ -72,12 +69,12 @@ async fn each_acquire_is_measured_once_by_how_it_ended() {
 #[tokio::test]
 async fn the_wait_is_what_an_acquire_takes() {
     scrape::install();
-    let world = World::reached().await;
-    let guard = take(world.mutex("waits").ttl(secs(3_600))).await;
-    let mutex = world.mutex("waits").class("waits").ttl(secs(3_600));
+    let sim = Simulation::connected().await;
+    let guard = take(sim.mutex("waits").ttl(secs(3_600))).await;
+    let mutex = sim.mutex("waits").class("waits").ttl(secs(3_600));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("it waits", || waiters("waits") == 1.0).await;
-    world.clock.advance(secs(9));
+    sim.clock.advance(secs(9));
     guard.release().await;
     waiter.await.unwrap().unwrap().release().await;
     let labels = [("class", "waits"), STORE, ("outcome", "granted")];
@@ -91,8 +88,8 @@ async fn the_wait_is_what_an_acquire_takes() {
 #[tokio::test]
 async fn waiters_are_counted_until_they_are_granted_or_dropped() {
     scrape::install();
-    let world = World::reached().await;
-    let mutex = || world.mutex("crowd").class("crowd").ttl(secs(3_600));
+    let sim = Simulation::connected().await;
+    let mutex = || sim.mutex("crowd").class("crowd").ttl(secs(3_600));
     let guard = take(mutex()).await;
     let forms: [fn(Mutex) -> Mutex; 4] =
         [|it| it, |it| it, Mutex::strict_fifo, |it| it.retry(RetryStrategy::default())];
@@ -104,7 +101,7 @@ async fn waiters_are_counted_until_they_are_granted_or_dropped() {
     }
     let mut place = mutex().enqueue().await.unwrap();
     assert_eq!(waiters("crowd"), 5.0);
-    assert!(now(place.granted()).is_none(), "the wait is dropped, the place is not");
+    assert!(poll_once(place.granted()).is_none(), "the wait is dropped, the place is not");
     assert_eq!(waiters("crowd"), 5.0);
     drop(place);
     assert_eq!(waiters("crowd"), 4.0);
@@ -126,17 +123,17 @@ async fn waiters_are_counted_until_they_are_granted_or_dropped() {
 #[tokio::test]
 async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
     scrape::install();
-    let world = World::reached().await;
-    let mutex = |class| world.mutex("passed").class(class).ttl(secs(3_600));
+    let sim = Simulation::connected().await;
+    let mutex = |class| sim.mutex("passed").class(class).ttl(secs(3_600));
     let first = mutex("passed-first").lock().await.unwrap();
     let next = mutex("passed-next");
     let waiter = tokio::spawn(async move { next.lock().await });
     until("it waits", || waiters("passed-next") == 1.0).await;
-    world.clock.advance(secs(3));
+    sim.clock.advance(secs(3));
     first.release().await;
     let second = waiter.await.unwrap().unwrap();
     assert_eq!(held("passed-first"), (1.0, 3.0));
-    world.clock.advance(secs(5));
+    sim.clock.advance(secs(5));
     drop(second);
     assert_eq!(held("passed-next"), (1.0, 5.0));
     assert_eq!(held("passed-first"), (1.0, 3.0));
@@ -145,8 +142,8 @@ async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
 #[tokio::test]
 async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_hold() {
     scrape::install();
-    let world = World::reached().await;
-    let client = &world.client;
+    let sim = Simulation::connected().await;
+    let client = &sim.client;
     drop(client.rwlock("kinds-rw").class("readers").read().await.unwrap());
     drop(client.semaphore("kinds-s", 2).class("permits").acquire().await.unwrap());
     drop(client.reentrant("kinds-r", "me").class("owned").lock().await.unwrap());
@@ -162,14 +159,14 @@ async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_ho
 #[tokio::test]
 async fn a_loss_has_its_reason_and_ends_the_hold() {
     scrape::install();
-    let world = World::reached().await;
-    let guard = take(world.mutex("lost").class("lost").ttl(secs(60))).await;
-    world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
-    world.clock.advance(secs(20));
+    let sim = Simulation::connected().await;
+    let guard = take(sim.mutex("lost").class("lost").ttl(secs(60))).await;
+    sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+    sim.clock.advance(secs(20));
     let failures = || value("fencelock_renew_failures_total", &[("class", "lost"), STORE]);
     until("a renewal failed", || failures() == 1.0).await;
-    world.delete("lost");
-    world.clock.advance(secs(6));
+    sim.delete("lost");
+    sim.clock.advance(secs(6));
     guard.lost().await;
     let labels = [("class", "lost"), STORE, ("reason", "disappeared")];
     until("the loss is told", || value("fencelock_lease_lost_total", &labels) == 1.0).await;
@@ -182,8 +179,8 @@ async fn a_loss_has_its_reason_and_ends_the_hold() {
 #[tokio::test]
 async fn a_step_of_the_stores_clock_is_counted() {
     scrape::install();
-    let world = World::new();
-    let skewed = SkewedStore::new(world.memory.clone());
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone());
     let client = Client::with_store(Arc::new(skewed.clone()) as Arc<dyn Store>);
     client.inspect("stepped").await.unwrap();
     skewed.step_forward(secs(31));
@@ -195,10 +192,10 @@ async fn a_step_of_the_stores_clock_is_counted() {
 #[tokio::test]
 async fn more_names_are_not_more_series() {
     scrape::install();
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let mut lines = Vec::new();
     for number in 0..50 {
-        let mutex = world.mutex(&format!("many:{number}")).class("many");
+        let mutex = sim.mutex(&format!("many:{number}")).class("many");
         take(mutex).await.release().await;
         if number == 0 {
             lines = lines_of("many");
@@ -233,11 +230,11 @@ impl Recorder for Broken {
 #[tokio::test]
 async fn a_recorder_that_panics_takes_no_lock_with_it() {
     let _broken = metrics::set_default_local_recorder(&Broken);
-    let world = World::reached().await;
-    let guard = take(world.mutex("broken").ttl(secs(60))).await;
-    assert!(world.mutex("broken").try_lock().await.unwrap().granted().is_none());
-    assert!(now(world.mutex("broken").wait(millis(5)).lock()).is_none());
-    until("its place is given up", || world.waiting("broken") == 0).await;
+    let sim = Simulation::connected().await;
+    let guard = take(sim.mutex("broken").ttl(secs(60))).await;
+    assert!(sim.mutex("broken").try_lock().await.unwrap().granted().is_none());
+    assert!(poll_once(sim.mutex("broken").wait(millis(5)).lock()).is_none());
+    until("its place is given up", || sim.waiting("broken") == 0).await;
     assert_eq!(guard.release().await, fencelock::Released::Held);
-    assert!(!world.is_held("broken"));
+    assert!(!sim.is_held("broken"));
 }

@@ -5,7 +5,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::{
     capture::{install, text},
-    support::world::{millis, secs, until},
+    support::{millis, secs, until},
 };
 
 const PASSWORD: &str = "o9f2-not-to-be-seen-4411";

@@ -4,7 +4,7 @@ use fencelock::store::{Fault, StoreErrorKind, Verb};
 
 use crate::{
     capture::{ClosedSpan, install, spans_of},
-    support::world::{World, now, secs, take},
+    support::{Simulation, poll_once, secs, take, until},
 };
 
 fn only(lock: &str, name: &str) -> ClosedSpan {
@@ -21,8 +21,8 @@ fn field<'a>(span: &'a ClosedSpan, name: &str) -> &'a str {
 #[tokio::test]
 async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
     install();
-    let world = World::reached().await;
-    let guard = world.mutex("span:granted").lock().await.unwrap();
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("span:granted").lock().await.unwrap();
     let span = only("span:granted", "fencelock.acquire");
     assert_eq!(field(&span, "store"), "faulty(memory:)");
     assert_eq!(field(&span, "attempt"), "1");
@@ -34,16 +34,16 @@ async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
 #[tokio::test]
 async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
     install();
-    let world = World::reached().await;
-    let guard = take(world.mutex("span:held").ttl(secs(60))).await;
-    let others = || world.mutex("span:held").ttl(secs(60));
+    let sim = Simulation::connected().await;
+    let guard = take(sim.mutex("span:held").ttl(secs(60))).await;
+    let others = || sim.mutex("span:held").ttl(secs(60));
     others().try_lock().await.unwrap().granted().ok_or(()).unwrap_err();
     others().wait(fencelock::Wait::Never).lock().await.unwrap_err();
     {
         let waits = others();
-        assert!(now(waits.lock()).is_none());
+        assert!(poll_once(waits.lock()).is_none());
     }
-    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
     others().try_lock().await.unwrap_err();
     let spans = spans_of("span:held");
     let outcomes: Vec<&str> = spans.iter().map(|span| field(span, "outcome")).collect();
@@ -56,8 +56,8 @@ async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
 #[tokio::test]
 async fn a_run_has_its_acquire_and_its_work_inside() {
     install();
-    let world = World::reached().await;
-    let mutex = world.mutex("span:run");
+    let sim = Simulation::connected().await;
+    let mutex = sim.mutex("span:run");
     let inside =
         mutex.run(|_| async { tracing::Span::current().metadata().map(|span| span.name()) });
     assert_eq!(inside.await.unwrap(), Some("fencelock.run"));
@@ -71,8 +71,8 @@ async fn a_run_has_its_acquire_and_its_work_inside() {
 #[tokio::test]
 async fn a_run_of_every_primitive_is_a_span_and_only_a_right_to_write_is_a_fencing_token() {
     install();
-    let world = World::reached().await;
-    let client = &world.client;
+    let sim = Simulation::connected().await;
+    let client = &sim.client;
     client.rwlock("span:read").run_read(|_| async {}).await.unwrap();
     client.rwlock("span:write").run_write(|_| async {}).await.unwrap();
     client.semaphore("span:permit", 2).run(|_| async {}).await.unwrap();
@@ -114,17 +114,17 @@ fn a_run_by_a_thread_is_one_span_around_its_acquire_and_its_work() {
 #[tokio::test]
 async fn a_run_that_is_lost_or_dropped_says_so() {
     install();
-    let world = World::reached().await;
-    let endless = world.mutex("span:lost").max_hold(secs(1)).ttl(secs(9));
+    let sim = Simulation::connected().await;
+    let endless = sim.mutex("span:lost").max_hold(secs(1)).ttl(secs(9));
     let work = tokio::spawn(async move { endless.run(|_| std::future::pending::<()>()).await });
-    crate::support::world::until("it is held", || world.is_held("span:lost")).await;
-    world.clock.advance(secs(1));
+    until("it is held", || sim.is_held("span:lost")).await;
+    sim.clock.advance(secs(1));
     assert!(work.await.unwrap().unwrap_err().is_lost());
     assert_eq!(field(&only("span:lost", "fencelock.run"), "outcome"), "lost");
 
     {
-        let endless = world.mutex("span:dropped");
-        assert!(now(endless.run(|_| std::future::pending::<()>())).is_none());
+        let endless = sim.mutex("span:dropped");
+        assert!(poll_once(endless.run(|_| std::future::pending::<()>())).is_none());
     }
     assert_eq!(field(&only("span:dropped", "fencelock.run"), "outcome"), "dropped");
 }
@@ -132,8 +132,8 @@ async fn a_run_that_is_lost_or_dropped_says_so() {
 #[tokio::test]
 async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
     install();
-    let world = World::reached().await;
-    let set = world.client.mutexes(["span:b", "span:a"]).across_slots();
+    let sim = Simulation::connected().await;
+    let set = sim.client.mutexes(["span:b", "span:a"]).across_slots();
     set.run(|held| async move { assert!(held.is_valid()) }).await.unwrap();
     let lock = set_of("span:a", "span:b");
     let run = only(&lock, "fencelock.run");
@@ -146,12 +146,12 @@ async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
 #[tokio::test]
 async fn a_run_of_a_composite_is_one_span_around_its_parts() {
     install();
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let parts = || {
-        let mutex = fencelock::Part::from(world.mutex("span:part b"));
-        [mutex, fencelock::Part::read(&world.client.rwlock("span:part a"))]
+        let mutex = fencelock::Part::from(sim.mutex("span:part b"));
+        [mutex, fencelock::Part::read(&sim.client.rwlock("span:part a"))]
     };
-    world.client.all_of(parts()).run(|held| async move { held.is_valid() }).await.unwrap();
+    sim.client.all_of(parts()).run(|held| async move { held.is_valid() }).await.unwrap();
     let run = only(&set_of("span:part a", "span:part b"), "fencelock.run");
     assert_eq!((field(&run, "outcome"), field(&run, "fencing")), ("done", ""));
     assert!(field(&run, "store").contains("memory"), "{run:?}");

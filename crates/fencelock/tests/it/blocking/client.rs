@@ -13,7 +13,10 @@ use fencelock::{
     Renew, Revoked, Store, blocking,
 };
 
-use crate::scoped::apis::{PATIENCE, Stores, TTL, until};
+use crate::{
+    scoped::apis::{TIMEOUT, TTL},
+    support::{BlockingPair, runtime, until_blocking},
+};
 
 fn threads(client: Client) -> blocking::Client {
     blocking::Client::new(client).expect("the system gives a thread")
@@ -28,8 +31,7 @@ fn manual() -> (blocking::Client, ManualClock) {
 
 #[test]
 fn every_verb_works_without_a_runtime_on_every_store() {
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         let (own, other) = (&pair.own, &pair.other);
         let guard = own.mutex("job").ttl(TTL).label("nightly").lock().unwrap();
         assert!(guard.is_valid() && guard.name().to_string() == "job");
@@ -42,7 +44,7 @@ fn every_verb_works_without_a_runtime_on_every_store() {
         let listed = other.list("j").unwrap();
         assert!(matches!(listed[..], [(_, Inspection::Held(_))]));
         assert!(matches!(other.revoke("job"), Ok(Revoked::Requested(_))));
-        assert!(guard.revoked_within(PATIENCE) && guard.is_revoked());
+        assert!(guard.revoked_within(TIMEOUT) && guard.is_revoked());
         assert_eq!(guard.lost_within(Duration::ZERO), None);
 
         let ticket = guard.detach().unwrap();
@@ -52,7 +54,7 @@ fn every_verb_works_without_a_runtime_on_every_store() {
         assert_eq!(lease.release().unwrap(), Released::Taken);
         assert!(own.danger().force_release("job").unwrap().is_some());
         assert!(adopted.renew(TTL).unwrap_err().is_lost());
-        assert!(adopted.lost_within(PATIENCE).is_some());
+        assert!(adopted.lost_within(TIMEOUT).is_some());
         drop(adopted);
 
         let mut queued = other.mutex("job").enqueue().unwrap();
@@ -64,7 +66,7 @@ fn every_verb_works_without_a_runtime_on_every_store() {
         assert_eq!(guard.release(), Released::Held);
 
         drop(own.mutex("job").ttl(TTL).lock().unwrap());
-        until("the keeper gives it back", || pair.is_free("job"));
+        until_blocking("the keeper gives it back", || pair.is_free("job"));
         own.clone().close();
         assert!(own.inspect("job").unwrap_err().is_closed());
     }
@@ -75,8 +77,7 @@ fn every_verb_works_without_a_runtime_on_every_store() {
 /// used up before.
 #[tokio::test]
 async fn calls_are_made_inside_tasks_of_other_runtimes_on_every_store() {
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         for _ in 0..200 {
             // Each costs a little of the budget that a task has for one poll.
             tokio::task::coop::consume_budget().await;
@@ -97,8 +98,7 @@ async fn calls_are_made_inside_tasks_of_other_runtimes_on_every_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tasks_of_a_runtime_with_threads_hold_locks_by_blocking_on_every_store() {
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         let inside = Arc::new(AtomicU32::new(0));
         let tasks: Vec<_> = (0..8)
             .map(|number| {
@@ -130,11 +130,11 @@ fn work_that_blocks_sees_the_loss_and_is_no_success() {
         std::thread::scope(|scope| {
             // A thread beside the work hears of it, though the work does not look.
             scope.spawn(|| {
-                assert!(held.lost_within(PATIENCE).is_some());
+                assert!(held.lost_within(TIMEOUT).is_some());
                 seen.store(true, Ordering::SeqCst);
             });
             other.danger().force_release("job").unwrap();
-            until("it is noticed", || {
+            until_blocking("it is noticed", || {
                 clock.advance(Duration::from_secs(1));
                 !held.is_valid()
             });
@@ -180,7 +180,7 @@ fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropp
     assert_eq!(items.next().unwrap().unwrap(), 1);
     drop(items);
     assert!(gone.load(Ordering::SeqCst));
-    until("it is free", is_free);
+    until_blocking("it is free", is_free);
 }
 
 /// Sets a flag when dropped.
@@ -227,17 +227,17 @@ fn a_guard_outlives_its_client_and_is_given_back_by_its_drop() {
     assert!(guard.deadline_changed(before) > before, "it is renewed");
     drop(guard);
     let observer = threads(observer);
-    until("it is free", || matches!(observer.inspect("job"), Ok(Inspection::Free { .. })));
+    until_blocking("it is free", || matches!(observer.inspect("job"), Ok(Inspection::Free { .. })));
 }
 
 #[test]
 fn async_code_and_threads_share_a_client() {
     let (client, _clock) = manual();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     let held = runtime.block_on(client.as_async().mutex("job").ttl(TTL).lock()).unwrap();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| client.mutex("job").ttl(TTL).lock().unwrap());
-        until("it waits", || format!("{client:?}").contains("queues: 1"));
+        until_blocking("it waits", || format!("{client:?}").contains("queues: 1"));
         assert_eq!(runtime.block_on(held.release()), Released::Held);
         let guard = fencelock::Guard::from(waiting.join().unwrap());
         assert_eq!(runtime.block_on(guard.release()), Released::Held);

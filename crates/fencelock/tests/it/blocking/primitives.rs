@@ -2,12 +2,14 @@
 
 use fencelock::{Attempt, ErrorKind, LossReason, Part, blocking};
 
-use crate::scoped::apis::{Outcome, Stores, TTL};
+use crate::{
+    scoped::apis::{Outcome, TTL},
+    support::BlockingPair,
+};
 
 #[test]
 fn threads_use_every_primitive_without_a_runtime_on_every_store() {
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         let (own, other) = (&pair.own, &pair.other);
         let lock = own.rwlock("shared").ttl(TTL);
         let writer = lock.write().unwrap();
@@ -83,8 +85,7 @@ fn threads_lead_and_observe_on_every_store() {
 
     use fencelock::Observed;
 
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         let (own, other) = (pair.own.election("boss").ttl(TTL), pair.other.election("boss"));
         let mut changes = other.observe().every(std::time::Duration::from_millis(50));
         assert_eq!(changes.next().unwrap().unwrap(), Observed::Vacant);

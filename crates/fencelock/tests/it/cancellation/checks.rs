@@ -1,4 +1,7 @@
-//! Store fixtures, and assertions that a cancelled operation left nothing behind.
+//! Checks that a cancelled operation on a real store left nothing behind.
+//!
+//! The timeout is far below the one-minute TTL and the ten-second heartbeat, so neither can hide a
+//! missing cleanup.
 
 use std::{
     pin::Pin,
@@ -7,59 +10,14 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, Client, Guard, Inspection, Mutex, Released};
-use fencelock_testkit::RedisServer;
-use tokio::{runtime::Runtime, sync::Notify};
+use fencelock::{Client, Inspection, Released};
+use tokio::sync::Notify;
 
 pub(crate) const TTL: Duration = Duration::from_secs(60);
 pub(crate) const SOON: Duration = Duration::from_secs(5);
 /// A future that is not woken within this time is assumed to be blocked on another client.
 pub(crate) const QUIET: Duration = Duration::from_millis(25);
 pub(crate) const MOST_POLLS: usize = 14;
-
-/// Two clients for each kind of store, standing in for two processes.
-pub(crate) struct Stores {
-    pub(crate) server: RedisServer,
-    _folder: tempfile::TempDir,
-    pub(crate) pairs: Vec<(Client, Client)>,
-}
-
-impl Stores {
-    pub(crate) fn new() -> Self {
-        let server = RedisServer::start();
-        let folder = tempfile::tempdir().unwrap();
-        let file = format!("sqlite:{}", folder.path().join("locks.db").display());
-        let client = |url: &str| Client::builder(url).build().expect("the url is right");
-        let memory = fencelock::MemoryStore::new();
-        let second = memory.another_client();
-        let pairs = vec![
-            (client(&server.url()), client(&server.url())),
-            (client(&file), client(&file)),
-            (Client::with_store(Arc::new(memory)), Client::with_store(Arc::new(second))),
-        ];
-        // A first question whose answer nobody saw may arrive at any time, since nothing is known yet
-        // of the store's clock: the keeper looks after it until the ttl is over.
-        let connect = || {
-            runtime().block_on(async {
-                for client in pairs.iter().flat_map(|(own, other)| [own, other]) {
-                    client.connect_now().await.expect("the store works");
-                }
-            });
-        };
-        std::thread::scope(|scope| scope.spawn(connect).join().unwrap());
-        Self { server, _folder: folder, pairs }
-    }
-
-    /// Counts the clients' connections. The testkit's own have another user.
-    pub(crate) fn connections(&self) -> usize {
-        let list = format!("{:?}", self.server.cli(&["CLIENT", "LIST"]));
-        list.matches(" user=default ").count()
-    }
-
-    pub(crate) fn channels(&self) -> String {
-        format!("{:?}", self.server.cli(&["PUBSUB", "CHANNELS"]))
-    }
-}
 
 /// A waker that signals a `Notify`.
 pub(crate) struct Woken(pub(crate) Notify);
@@ -95,13 +53,6 @@ pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     tokio::time::timeout(SOON, future).await.unwrap_or_else(|_| panic!("{what}, within {SOON:?}"))
 }
 
-pub(crate) async fn take(mutex: Mutex) -> Guard {
-    match mutex.ttl(TTL).try_lock().await.expect("the store works") {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("nobody holds it: {busy:?}"),
-    }
-}
-
 /// Waits until a held lock has `count` waiters.
 pub(crate) async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
     let waiting = async {
@@ -116,7 +67,7 @@ pub(crate) async fn until_waiting(client: &Client, name: &str, count: u32, what:
 }
 
 /// Asserts that `other` can acquire `names` promptly and that `own` is drained.
-pub(crate) async fn is_free(own: &Client, other: &Client, names: &[&str], what: &str) {
+pub(crate) async fn assert_free(own: &Client, other: &Client, names: &[&str], what: &str) {
     for name in names {
         let mutex = other.mutex(*name).ttl(TTL);
         let guard = soon(&format!("it is free: {what}"), mutex.lock()).await.unwrap();
@@ -140,12 +91,4 @@ pub(crate) async fn until_drained(client: &Client, what: &str) {
         }
     };
     soon(&format!("nothing is left: {what}: {client:?}"), done).await;
-}
-
-pub(crate) fn runtime() -> Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
-}
-
-pub(crate) fn background() -> Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }

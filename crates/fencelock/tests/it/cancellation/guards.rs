@@ -7,7 +7,7 @@ use fencelock::{
     store::{Fault, Verb},
 };
 
-use crate::support::world::{World, millis, secs, take, until};
+use crate::support::{Simulation, millis, name, secs, take, until};
 
 fn runtime(threads: usize) -> tokio::runtime::Runtime {
     let mut builder = match threads {
@@ -23,8 +23,8 @@ fn runtime(threads: usize) -> tokio::runtime::Runtime {
 #[test]
 fn a_dropped_guard_is_given_back_wherever_it_is_dropped() {
     for place in ["multi", "current", "outside", "after shutdown", "unwinding", "other thread"] {
-        let world = World::new();
-        let client = world.client.clone();
+        let sim = Simulation::new();
+        let client = sim.client.clone();
         let home = runtime(usize::from(place == "multi"));
         let guard = home.block_on(take(client.mutex("job")));
         let started = Instant::now();
@@ -48,83 +48,83 @@ fn a_dropped_guard_is_given_back_wherever_it_is_dropped() {
             _ => std::thread::spawn(move || drop(guard)).join().unwrap(),
         }
         assert!(started.elapsed() < secs(5), "{place}");
-        runtime(0).block_on(until(place, || !world.is_held("job") && world.keeper() == (0, 0)));
+        runtime(0).block_on(until(place, || !sim.is_held("job") && sim.keeper() == (0, 0)));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_is_cancelled_in_any_way_gives_its_lock_back() {
     for how in ["timeout", "select", "abort", "panic"] {
-        let world = World::new();
-        let mutex = world.mutex("job");
+        let sim = Simulation::new();
+        let mutex = sim.mutex("job");
         let work = async move { mutex.run(|_held| std::future::pending::<()>()).await };
         match how {
             "timeout" => assert!(tokio::time::timeout(millis(20), work).await.is_err()),
             "select" => tokio::select! {
                 _ = work => unreachable!("it never ends"),
-                () = until("it is held", || world.is_held("job")) => {}
+                () = until("it is held", || sim.is_held("job")) => {}
             },
             "abort" => {
                 let task = tokio::spawn(work);
-                until("it is held", || world.is_held("job")).await;
+                until("it is held", || sim.is_held("job")).await;
                 task.abort();
                 assert!(task.await.unwrap_err().is_cancelled());
             }
             _ => {
-                let mutex = world.mutex("job");
+                let mutex = sim.mutex("job");
                 let work = async move { mutex.run(|_held| async { panic!("of the test") }).await };
                 let ended: Result<Result<(), _>, _> = tokio::spawn(work).await;
                 assert!(ended.unwrap_err().is_panic());
             }
         }
-        until(how, || !world.is_held("job") && world.keeper() == (0, 0)).await;
+        until(how, || !sim.is_held("job") && sim.keeper() == (0, 0)).await;
     }
 }
 
 #[tokio::test]
 async fn a_cancelled_waiter_is_gone_at_once_and_leaves_nothing() {
-    let world = World::new();
-    let token = world.taken_by_another("job");
+    let sim = Simulation::new();
+    let token = sim.taken_by_another("job");
     for _ in 0..200 {
-        let mutex = world.mutex("job");
+        let mutex = sim.mutex("job");
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
         tokio::task::yield_now().await;
         waiter.abort();
         assert!(waiter.await.unwrap_err().is_cancelled());
     }
-    until("all places are given up", || world.keeper() == (0, 0)).await;
-    assert_eq!(world.waiting("job"), 0);
-    assert_eq!(world.holder_token("job"), Some(token.to_hex().to_vec()));
-    world.delete("job");
-    drop(take(world.mutex("job")).await);
+    until("all places are given up", || sim.keeper() == (0, 0)).await;
+    assert_eq!(sim.waiting("job"), 0);
+    assert_eq!(sim.holder_token("job"), Some(token.to_hex().to_vec()));
+    sim.delete("job");
+    drop(take(sim.mutex("job")).await);
 }
 
 #[tokio::test]
 async fn several_names_are_taken_all_or_nothing_also_when_cancelled() {
-    let world = World::new();
-    world.taken_by_another("k7");
+    let sim = Simulation::new();
+    sim.taken_by_another("k7");
     let names: Vec<String> = (1..=10).map(|n| format!("k{n}")).collect();
-    let mutex = world.client.mutexes(names);
+    let mutex = sim.client.mutexes(names);
     let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
-    until("it has tried", || world.faulty.calls(Verb::Acquire) > 0).await;
+    until("it has tried", || sim.faulty.calls(Verb::Acquire) > 0).await;
     waiter.abort();
     assert!(waiter.await.unwrap_err().is_cancelled());
     for n in (1..=10).filter(|&n| n != 7) {
-        assert!(!world.is_held(&format!("k{n}")));
+        assert!(!sim.is_held(&format!("k{n}")));
     }
-    until("its place is given up", || world.keeper() == (0, 0)).await;
-    assert_eq!(world.waiting("k7"), 0);
+    until("its place is given up", || sim.keeper() == (0, 0)).await;
+    assert_eq!(sim.waiting("k7"), 0);
 }
 
 #[tokio::test]
 async fn the_last_client_flushes_what_is_pending_and_waits_for_no_store() {
-    let world = World::new();
-    let guard = take(world.mutex("job")).await;
-    let World { faulty, client, memory, clock } = world;
+    let sim = Simulation::new();
+    let guard = take(sim.mutex("job")).await;
+    let Simulation { faulty, client, memory, clock, .. } = sim;
     drop(guard);
     drop(client);
     let now = memory.store_now();
-    let request = fencelock::store::core::InspectRequest::new(crate::support::world::name("job"));
+    let request = fencelock::store::core::InspectRequest::new(name("job"));
     let seen = memory.with_table(|table| table.inspect(&request, now));
     assert!(matches!(seen, fencelock::store::core::Inspection::Free { .. }), "{seen:?}");
 
@@ -149,8 +149,8 @@ async fn the_last_client_flushes_what_is_pending_and_waits_for_no_store() {
 
 #[tokio::test]
 async fn a_guard_outlives_its_client_and_is_renewed() {
-    let world = World::new();
-    let World { faulty, client, memory, clock } = world;
+    let sim = Simulation::new();
+    let Simulation { faulty, client, memory, clock, .. } = sim;
     let guard = take(client.mutex("job").ttl(secs(9))).await;
     drop(client);
     for _ in 0..3 {
@@ -178,26 +178,26 @@ fn a_store_in_memory_works_from_two_runtimes_and_after_one_has_ended() {
 async fn any_number_of_releases_is_given_back_few_at_a_time() {
     const MANY: u64 = 1_000;
     const AT_ONCE: u64 = 128;
-    let world = World::new();
+    let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..MANY {
-        guards.push(take(world.mutex(&format!("job:{n}")).ttl(secs(3_600))).await);
+        guards.push(take(sim.mutex(&format!("job:{n}")).ttl(secs(3_600))).await);
     }
-    world.faulty.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
     drop(guards);
-    until("all places are taken", || world.faulty.calls(Verb::Release) >= AT_ONCE).await;
+    until("all places are taken", || sim.faulty.calls(Verb::Release) >= AT_ONCE).await;
     // They fail when their time is over; others follow, and no more at once than before.
-    assert_eq!(world.faulty.calls(Verb::Release), AT_ONCE);
-    assert_eq!(world.keeper().1, MANY);
-    world.clock.advance(secs(1));
-    until("the next are tried", || world.faulty.calls(Verb::Release) >= 2 * AT_ONCE).await;
-    assert_eq!(world.faulty.calls(Verb::Release), 2 * AT_ONCE);
-    world.faulty.plan_for_all(None);
-    world.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Verb::Release), AT_ONCE);
+    assert_eq!(sim.keeper().1, MANY);
+    sim.clock.advance(secs(1));
+    until("the next are tried", || sim.faulty.calls(Verb::Release) >= 2 * AT_ONCE).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), 2 * AT_ONCE);
+    sim.faulty.plan_for_all(None);
+    sim.faulty.let_go();
     until("all are given back", || {
-        world.clock.advance(millis(10));
-        world.keeper().1 == 0
+        sim.clock.advance(millis(10));
+        sim.keeper().1 == 0
     })
     .await;
-    assert!((0..MANY).all(|n| !world.is_held(&format!("job:{n}"))));
+    assert!((0..MANY).all(|n| !sim.is_held(&format!("job:{n}"))));
 }

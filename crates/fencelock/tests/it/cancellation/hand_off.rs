@@ -12,7 +12,10 @@ use std::{sync::Arc, time::Instant};
 use fencelock::{Client, Released};
 use tokio::sync::Notify;
 
-use crate::cancellation::checks::{Stores, TTL, soon, take, until_drained};
+use crate::{
+    cancellation::checks::{TTL, soon, until_drained},
+    support::{TestStore, take},
+};
 
 /// Names on which it happens at the same time.
 const LANES: u64 = 20;
@@ -28,8 +31,8 @@ const FURTHEST: u64 = 100_000;
 async fn a_cancel_and_a_release_that_cross_leave_no_orphan_on_every_store() {
     let is_soak = std::env::var_os("FENCELOCK_SOAK").is_some();
     let all = if is_soak { 10_000 } else { 2_000 };
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let (start, what) = (Instant::now(), own.store_display());
         let (mut random, mut aim, mut served) = (Random(0x9E37_79B9_7F4A_7C15), 16, 0);
         for round in 0..all / LANES {
@@ -50,7 +53,7 @@ async fn a_cancel_and_a_release_that_cross_leave_no_orphan_on_every_store() {
             served += early;
             until_drained(own, &what).await;
             for lane in 0..LANES {
-                let next = take(other.mutex(name(lane))).await;
+                let next = take(other.mutex(name(lane)).ttl(TTL)).await;
                 assert_eq!(next.release().await, Released::Held, "{what}");
             }
         }
@@ -69,7 +72,7 @@ fn name(lane: u64) -> String {
 /// Releases the lock after some yields, and lets the waiter go after some others. Whether it had the
 /// lock by then.
 async fn cross(own: &Client, other: &Client, lane: u64, before: u64, after: u64) -> bool {
-    let holder = take(other.mutex(name(lane))).await;
+    let holder = take(other.mutex(name(lane)).ttl(TTL)).await;
     let placed = Arc::new(Notify::new());
     let tell = Arc::clone(&placed);
     let mutex = own.mutex(name(lane)).ttl(TTL).on_busy(move |busy| {

@@ -12,7 +12,7 @@ use fencelock::{
     store::{Fault, FaultyStore, StoreErrorKind, Verb},
 };
 
-use crate::support::world::{World, millis, secs, take, until};
+use crate::support::{Simulation, millis, runtime, secs, take, until};
 
 type Boxed<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
@@ -31,7 +31,7 @@ const FAULTS: [Fault; 7] = [
 
 /// Polls a future `polls` times, lets held calls go and time pass in between, and drops it.
 /// True when it ended by itself.
-fn poll_then_drop(world: &World, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
+fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     for _ in 0..polls {
@@ -39,9 +39,9 @@ fn poll_then_drop(world: &World, polls: usize, let_go: bool, future: Boxed<'_>) 
             return true;
         }
         if let_go {
-            world.faulty.let_go();
+            sim.faulty.let_go();
         }
-        world.clock.advance(millis(300));
+        sim.clock.advance(millis(300));
     }
     false
 }
@@ -49,37 +49,35 @@ fn poll_then_drop(world: &World, polls: usize, let_go: bool, future: Boxed<'_>) 
 /// Runs one verb under all faults, dropped after every number of polls.
 async fn at_every_await<F>(verb: Verb, faults_in_a_row: usize, verb_of: F)
 where
-    F: for<'a> Fn(&'a World, Vec<fencelock::Guard>) -> Boxed<'a>,
+    F: for<'a> Fn(&'a Simulation, Vec<fencelock::Guard>) -> Boxed<'a>,
 {
     for fault in &FAULTS {
         for let_go in [true, false] {
             for polls in 0..=MOST_POLLS {
-                let world = World::reached().await;
+                let sim = Simulation::connected().await;
                 let guards = match verb {
                     Verb::Acquire => Vec::new(),
-                    _ => vec![take(world.mutex("job").ttl(secs(3_600))).await],
+                    _ => vec![take(sim.mutex("job").ttl(secs(3_600))).await],
                 };
                 for _ in 0..faults_in_a_row {
-                    world.faulty.plan(verb, fault.clone());
+                    sim.faulty.plan(verb, fault.clone());
                 }
-                let future = verb_of(&world, guards);
-                let ended = poll_then_drop(&world, polls, let_go, future);
+                let future = verb_of(&sim, guards);
+                let ended = poll_then_drop(&sim, polls, let_go, future);
                 // What has not begun when it is dropped has no guard to give back.
                 let what = format!("{verb:?} {fault:?} polls {polls} ended {ended}: it is free");
-                world
-                    .pass_by(secs(1), secs(60), &what, || {
-                        world.faulty.let_go();
-                        !world.is_held("job")
-                    })
-                    .await;
-                world
-                    .pass_by(secs(1), secs(60), "the keeper is done", || {
-                        world.faulty.let_go();
-                        world.keeper() == (0, 0)
-                    })
-                    .await;
+                sim.pass_by(secs(1), secs(60), &what, || {
+                    sim.faulty.let_go();
+                    !sim.is_held("job")
+                })
+                .await;
+                sim.pass_by(secs(1), secs(60), "the keeper is done", || {
+                    sim.faulty.let_go();
+                    sim.keeper() == (0, 0)
+                })
+                .await;
                 assert_eq!(
-                    world.faulty.calls(Verb::Renew).min(1),
+                    sim.faulty.calls(Verb::Renew).min(1),
                     u64::from(verb == Verb::Renew && polls > 0)
                 );
                 if ended {
@@ -92,8 +90,8 @@ where
 
 #[tokio::test]
 async fn a_dropped_try_leaves_nothing() {
-    at_every_await(Verb::Acquire, 1, |world, _| {
-        let mutex = world.mutex("job").ttl(secs(3_600));
+    at_every_await(Verb::Acquire, 1, |sim, _| {
+        let mutex = sim.mutex("job").ttl(secs(3_600));
         Box::pin(async move { drop(mutex.try_lock().await) })
     })
     .await;
@@ -101,8 +99,8 @@ async fn a_dropped_try_leaves_nothing() {
 
 #[tokio::test]
 async fn a_dropped_wait_leaves_nothing() {
-    at_every_await(Verb::Acquire, 3, |world, _| {
-        let mutex = world.mutex("job").ttl(secs(3_600)).wait(secs(20));
+    at_every_await(Verb::Acquire, 3, |sim, _| {
+        let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
@@ -110,8 +108,8 @@ async fn a_dropped_wait_leaves_nothing() {
 
 #[tokio::test]
 async fn a_dropped_run_leaves_nothing() {
-    at_every_await(Verb::Acquire, 1, |world, _| {
-        let mutex = world.mutex("job").ttl(secs(3_600)).wait(secs(20));
+    at_every_await(Verb::Acquire, 1, |sim, _| {
+        let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
         })
@@ -150,21 +148,20 @@ async fn a_dropped_renewal_leaves_nothing() {
 async fn a_dropped_adoption_leaves_nothing_of_its_own() {
     for fault in &FAULTS {
         for polls in 0..=MOST_POLLS {
-            let world = World::reached().await;
-            let ticket = take(world.mutex("job").ttl(secs(3_600))).await.leak().await.unwrap();
-            world.faulty.plan(Verb::ExchangeToken, fault.clone());
-            let (client, adopted) = (world.client.clone(), ticket.clone());
+            let sim = Simulation::connected().await;
+            let ticket = take(sim.mutex("job").ttl(secs(3_600))).await.leak().await.unwrap();
+            sim.faulty.plan(Verb::ExchangeToken, fault.clone());
+            let (client, adopted) = (sim.client.clone(), ticket.clone());
             let future: Boxed<'_> = Box::pin(async move { drop(client.adopt(adopted).await) });
-            let ended = poll_then_drop(&world, polls, true, future);
-            world
-                .pass_by(secs(1), secs(60), "the keeper is done", || {
-                    world.faulty.let_go();
-                    world.keeper() == (0, 0)
-                })
-                .await;
-            let lease = world.client.lease(ticket.names().clone(), ticket.token());
+            let ended = poll_then_drop(&sim, polls, true, future);
+            sim.pass_by(secs(1), secs(60), "the keeper is done", || {
+                sim.faulty.let_go();
+                sim.keeper() == (0, 0)
+            })
+            .await;
+            let lease = sim.client.lease(ticket.names().clone(), ticket.token());
             let _released = lease.release().await.unwrap();
-            until(&format!("{fault:?} {polls}"), || !world.is_held("job")).await;
+            until(&format!("{fault:?} {polls}"), || !sim.is_held("job")).await;
             if ended {
                 break;
             }
@@ -174,16 +171,16 @@ async fn a_dropped_adoption_leaves_nothing_of_its_own() {
 
 #[test]
 fn a_future_that_is_dropped_outside_of_every_runtime_is_cleaned_up_by_the_keeper() {
-    let world = World::new();
-    world.faulty.plan(Verb::Acquire, Fault::HoldReply);
-    let store: FaultyStore<_> = world.faulty.clone();
+    let sim = Simulation::new();
+    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    let store: FaultyStore<_> = sim.faulty.clone();
     let client = Client::with_store(Arc::new(store) as Arc<dyn Store>);
     let mutex = client.mutex("job").ttl(secs(3_600));
     let mut future = Box::pin(async move { drop(mutex.try_lock().await) });
     let mut context = Context::from_waker(Waker::noop());
     assert!(future.as_mut().poll(&mut context).is_pending());
-    assert!(world.is_held("job"));
+    assert!(sim.is_held("job"));
     drop(future);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(until("it is free", || !world.is_held("job")));
+    let runtime = runtime();
+    runtime.block_on(until("it is free", || !sim.is_held("job")));
 }

@@ -3,8 +3,9 @@
 use fencelock::{Client, Guard, Mutex, Released, Revoked};
 use tokio::task::JoinHandle;
 
-use crate::cancellation::checks::{
-    MOST_POLLS, Stores, TTL, is_free, poll_then_drop, soon, take, until_waiting,
+use crate::{
+    cancellation::checks::{MOST_POLLS, TTL, assert_free, poll_then_drop, soon, until_waiting},
+    support::{TestStore, take},
 };
 
 /// Somebody else, who waits until a test lets the guard go.
@@ -38,8 +39,8 @@ fn ordered(mutex: Mutex, order: &str) -> Mutex {
 /// while the lock is held, or released before one of them.
 #[tokio::test]
 async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for order in ORDERS {
             for release_at in [usize::MAX, 1, 3] {
                 for polls in 0..=LINE_POLLS {
@@ -47,7 +48,7 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
                         "{} {order} release {release_at} polls {polls}",
                         own.store_display()
                     );
-                    let mut holder = Some(take(other.mutex("job")).await);
+                    let mut holder = Some(take(other.mutex("job").ttl(TTL)).await);
                     let before = waits(other);
                     until_waiting(other, "job", 1, &what).await;
                     let mut behind = None;
@@ -79,7 +80,7 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
                         };
                         soon(&what, served).await;
                     }
-                    is_free(own, other, &["job"], &what).await;
+                    assert_free(own, other, &["job"], &what).await;
                     assert!(!ended, "{what}: the one before it still held the lock");
                 }
             }
@@ -93,12 +94,12 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
 /// Method: `granted` is dropped after every number of polls, and called again.
 #[tokio::test]
 async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for release_at in [usize::MAX, 0, 1, 2] {
             for polls in 0..MOST_POLLS {
                 let what = format!("{} release {release_at} polls {polls}", own.store_display());
-                let mut holder = Some(take(other.mutex("job")).await);
+                let mut holder = Some(take(other.mutex("job").ttl(TTL)).await);
                 let mut queued = own.mutex("job").ttl(TTL).enqueue().await.unwrap();
                 let behind = waits(other);
                 until_waiting(other, "job", 2, &what).await;
@@ -125,7 +126,7 @@ async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
                 drop(queued);
                 let behind = soon(&what, behind).await.unwrap();
                 assert_eq!(behind.release().await, Released::Held, "{what}");
-                is_free(own, other, &["job"], &what).await;
+                assert_free(own, other, &["job"], &what).await;
                 if ended || (polls > 5 && release_at == usize::MAX) {
                     break;
                 }
@@ -137,17 +138,17 @@ async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
 /// Goal: an `enqueue` that is dropped leaves no place.
 #[tokio::test]
 async fn a_dropped_enqueue_leaves_no_place_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for polls in 0..MOST_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
-            let holder = take(other.mutex("job")).await;
+            let holder = take(other.mutex("job").ttl(TTL)).await;
             let mutex = own.mutex("job").ttl(TTL);
             let subject = Box::pin(async { drop(mutex.enqueue().await.unwrap()) });
             let ended = poll_then_drop(subject, polls, async |_| {}).await;
             until_waiting(other, "job", 0, &what).await;
             assert_eq!(holder.release().await, Released::Held, "{what}");
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
             if ended {
                 break;
             }
@@ -160,12 +161,12 @@ async fn a_dropped_enqueue_leaves_no_place_on_every_store() {
 /// of them, or afterwards.
 #[tokio::test]
 async fn a_dropped_wait_for_a_revocation_changes_nothing_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for revoke_at in [usize::MAX, 0, 1, 2] {
             for polls in 0..MOST_POLLS {
                 let what = format!("{} revoke {revoke_at} polls {polls}", own.store_display());
-                let guard = take(own.mutex("job")).await;
+                let guard = take(own.mutex("job").ttl(TTL)).await;
                 let ask = async || match other.revoke("job").await.unwrap() {
                     Revoked::Requested(holder) => assert!(!holder.unattended, "{what}"),
                     answer => panic!("{what}: {answer:?}"),
@@ -185,7 +186,7 @@ async fn a_dropped_wait_for_a_revocation_changes_nothing_on_every_store() {
                 soon(&what, guard.revoked()).await;
                 assert!(guard.is_revoked() && guard.is_valid(), "{what}");
                 assert_eq!(guard.release().await, Released::Held, "{what}");
-                is_free(own, other, &["job"], &what).await;
+                assert_free(own, other, &["job"], &what).await;
                 if ended || (polls > 5 && revoke_at == usize::MAX) {
                     break;
                 }

@@ -9,19 +9,21 @@ use std::{
 use fencelock::{Client, Guard, Released};
 use tokio::sync::Notify;
 
-use crate::cancellation::checks::{
-    MOST_POLLS, QUIET, Stores, Subject, TTL, Woken, is_free, poll_then_drop, runtime, soon, take,
-    until_waiting,
+use crate::{
+    cancellation::checks::{
+        MOST_POLLS, QUIET, Subject, TTL, Woken, assert_free, poll_then_drop, soon, until_waiting,
+    },
+    support::{TestStore, runtime, subscriptions, take},
 };
 
 /// Drops a wait after every number of polls; the lock is released before each of them, or after all.
 async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subject<'_>) {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for release_at in (0..6).chain([usize::MAX]) {
             for polls in 0..MOST_POLLS {
                 let what = format!("{} release {release_at} polls {polls}", own.store_display());
-                let mut holder = Some(take(other.mutex(names[0])).await);
+                let mut holder = Some(take(other.mutex(names[0]).ttl(TTL)).await);
                 let ended = poll_then_drop(subject_of(own), polls, async |poll| {
                     if poll == release_at {
                         holder.take().unwrap().release().await;
@@ -32,24 +34,24 @@ async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subje
                     until_waiting(other, names[0], 0, &what).await;
                     assert_eq!(guard.release().await, Released::Held, "{what}");
                 }
-                is_free(own, other, names, &what).await;
+                assert_free(own, other, names, &what).await;
                 if ended || (polls > 8 && release_at == usize::MAX) {
                     break;
                 }
             }
             // Both clients connect from this runtime, and from their keepers once those have work.
-            let connections = stores.connections();
+            let connections = store.connections();
             assert!(connections <= 4, "{connections} connections are open");
         }
         own.clone().close().await;
         other.clone().close().await;
+        let gone = async {
+            while store.redis_servers().iter().any(|server| subscriptions(server) > 0) {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        soon("no subscription is left", gone).await;
     }
-    let gone = async {
-        while !stores.channels().contains("[]") {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    soon("nobody listens", gone).await;
 }
 
 #[tokio::test]
@@ -100,13 +102,13 @@ async fn uses_are_dropped<F>(use_of: F)
 where
     F: for<'a> Fn(&'a Client, Guard) -> Subject<'a>,
 {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for polls in 0..MOST_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
-            let guard = take(own.mutex("job")).await;
+            let guard = take(own.mutex("job").ttl(TTL)).await;
             let ended = poll_then_drop(use_of(own, guard), polls, async |_| {}).await;
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
             if ended {
                 break;
             }
@@ -138,11 +140,11 @@ async fn a_dropped_renewal_gives_back_on_every_store() {
 /// above; the ticket's lease, if there is one, is released by its token.
 #[tokio::test]
 async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         for polls in 0..MOST_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
-            let guard = take(own.mutex("job")).await;
+            let guard = take(own.mutex("job").ttl(TTL)).await;
             let mut ticket = None;
             let detached = async { ticket = guard.detach().await.ok() };
             let ended = poll_then_drop(Box::pin(detached), polls, async |_| {}).await;
@@ -151,20 +153,20 @@ async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
                 let lease = other.lease(ticket.names().clone(), ticket.token());
                 assert_eq!(lease.release().await.unwrap(), Released::Held, "{what}");
             }
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
             if ended {
                 break;
             }
         }
         for polls in 0..MOST_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
-            let ticket = take(own.mutex("job")).await.leak().await.unwrap();
+            let ticket = take(own.mutex("job").ttl(TTL)).await.leak().await.unwrap();
             let lease = other.lease(ticket.names().clone(), ticket.token());
             let adopted = async { drop(own.adopt(ticket).await) };
             let ended = poll_then_drop(Box::pin(adopted), polls, async |_| {}).await;
             // Either it was not adopted, and this ends it; or what was adopted is given back.
             let _released = lease.release().await.unwrap();
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
             if ended {
                 break;
             }
@@ -175,13 +177,13 @@ async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
 /// A future may be moved out of its runtime and be dropped anywhere.
 #[test]
 fn a_wait_that_is_dropped_outside_of_every_runtime_leaves_nothing_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
         let main = runtime();
         for strict in [false, true] {
             for polls in 1..8 {
-                let guard = main.block_on(take(other.mutex("job")));
+                let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
                 let mutex = own.mutex("job").ttl(TTL);
                 let mutex = if strict { mutex.strict_fifo() } else { mutex };
                 let mut wait = Box::pin(mutex.lock());
@@ -196,7 +198,7 @@ fn a_wait_that_is_dropped_outside_of_every_runtime_leaves_nothing_on_every_store
                 });
                 drop(wait);
                 drop(guard);
-                main.block_on(is_free(own, other, &["job"], &what));
+                main.block_on(assert_free(own, other, &["job"], &what));
             }
         }
     }

@@ -11,8 +11,9 @@ use std::{
 use fencelock::{Error, Mutex, Released};
 use tokio::{runtime::Runtime, sync::Notify, task::JoinHandle};
 
-use crate::cancellation::checks::{
-    QUIET, SOON, Stores, TTL, background, is_free, runtime, soon, take, until_waiting,
+use crate::{
+    cancellation::checks::{QUIET, SOON, TTL, assert_free, soon, until_waiting},
+    support::{TestStore, background_runtime, runtime, take},
 };
 
 /// Waits for the lock, and gives it back.
@@ -35,11 +36,11 @@ fn waits(runtime: &Runtime, mutex: Mutex) -> JoinHandle<Result<Released, Error>>
 /// the lock comes free before the store knows where the place is heard now.
 #[test]
 fn a_runtime_that_ends_leaves_its_place_to_another_one_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
-        let (first, second, main) = (background(), background(), runtime());
-        let guard = main.block_on(take(other.mutex("job")));
+        let (first, second, main) = (background_runtime(), background_runtime(), runtime());
+        let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
         let waiting = waits(&first, own.mutex("job"));
         main.block_on(until_waiting(other, "job", 1, &what));
         let next = waits(&second, own.mutex("job"));
@@ -53,7 +54,7 @@ fn a_runtime_that_ends_leaves_its_place_to_another_one_on_every_store() {
             for waiter in [next, elsewhere] {
                 soon(&what, waiter).await.unwrap().unwrap();
             }
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
         });
     }
 }
@@ -62,11 +63,11 @@ fn a_runtime_that_ends_leaves_its_place_to_another_one_on_every_store() {
 /// nothing runs in it any more: what is told there nobody reads.
 #[test]
 fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
-        let (first, second, main) = (runtime(), background(), runtime());
-        let guard = main.block_on(take(other.mutex("job")));
+        let (first, second, main) = (runtime(), background_runtime(), runtime());
+        let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
         let mut wait = {
             let mutex = own.mutex("job").ttl(TTL);
             Box::pin(async move { mutex.lock().await })
@@ -87,16 +88,16 @@ fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() 
             assert_eq!(soon(&what, next).await.unwrap().unwrap(), Released::Held, "{what}");
         });
         drop(first);
-        main.block_on(is_free(own, other, &["job"], &what));
+        main.block_on(assert_free(own, other, &["job"], &what));
     }
 }
 
 #[test]
 fn a_runtime_that_ends_while_it_holds_passes_the_lease_to_another_one_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
-        let (first, second, main) = (background(), background(), runtime());
+        let (first, second, main) = (background_runtime(), background_runtime(), runtime());
         let mutex = own.mutex("job").ttl(TTL);
         let holding = first.spawn(async move {
             let _guard = mutex.lock().await.unwrap();
@@ -110,18 +111,18 @@ fn a_runtime_that_ends_while_it_holds_passes_the_lease_to_another_one_on_every_s
             assert!(holding.await.unwrap_err().is_cancelled());
             drop(queued);
             assert_eq!(soon(&what, next).await.unwrap().unwrap(), Released::Held, "{what}");
-            is_free(own, other, &["job", "other"], &what).await;
+            assert_free(own, other, &["job", "other"], &what).await;
         });
     }
 }
 
 #[test]
 fn a_runtime_that_ends_takes_its_places_along_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
-        let (first, main) = (background(), runtime());
-        let guard = main.block_on(take(other.mutex("job")));
+        let (first, main) = (background_runtime(), runtime());
+        let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
         let places: Vec<_> =
             (0..4).map(|_| waits(&first, own.mutex("job").strict_fifo())).collect();
         main.block_on(until_waiting(other, "job", 4, &what));
@@ -130,15 +131,15 @@ fn a_runtime_that_ends_takes_its_places_along_on_every_store() {
         main.block_on(async {
             until_waiting(other, "job", 0, &what).await;
             assert_eq!(guard.release().await, Released::Held, "{what}");
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
         });
     }
 }
 
 #[tokio::test]
 async fn work_that_panics_leaves_its_lock_to_those_behind_it_on_every_store() {
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
         let go = Arc::new(Notify::new());
         let (mutex, begin) = (own.mutex("job").ttl(TTL), Arc::clone(&go));
@@ -160,18 +161,18 @@ async fn work_that_panics_leaves_its_lock_to_those_behind_it_on_every_store() {
         assert!(soon(&what, work).await.unwrap_err().is_panic());
         assert_eq!(soon(&what, behind).await.unwrap().unwrap(), 7);
         assert_eq!(soon(&what, elsewhere).await.unwrap().unwrap(), 8);
-        is_free(own, other, &["job"], &what).await;
+        assert_free(own, other, &["job"], &what).await;
     }
 }
 
 #[test]
 fn runtimes_of_one_process_take_turns_on_every_store() {
     const ROUNDS: u64 = 200;
-    let stores = Stores::new();
-    for (own, other) in &stores.pairs {
+    for store in TestStore::all() {
+        let (own, other) = &store.pair();
         let what = own.store_display();
-        let (runtimes, main) = ([background(), background()], runtime());
-        let guard = main.block_on(take(other.mutex("job")));
+        let (runtimes, main) = ([background_runtime(), background_runtime()], runtime());
+        let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
         let inside = Arc::new(AtomicU64::new(0));
         let tasks: Vec<_> = (0..4)
             .map(|n| {
@@ -196,7 +197,7 @@ fn runtimes_of_one_process_take_turns_on_every_store() {
             for task in tasks {
                 tokio::time::timeout(4 * SOON, task).await.expect("it ends").unwrap();
             }
-            is_free(own, other, &["job"], &what).await;
+            assert_free(own, other, &["job"], &what).await;
         });
     }
 }

@@ -14,7 +14,10 @@ use std::{
 use fencelock::{Error, Released, blocking};
 use futures_util::{Stream, StreamExt as _, stream};
 
-use crate::scoped::apis::{PATIENCE, Pair, Stores, TTL, until};
+use crate::{
+    scoped::apis::{TIMEOUT, TTL},
+    support::{BlockingPair, until_blocking},
+};
 
 /// When nothing has woken a stream for so long, it waits for somebody else.
 const QUIET: Duration = Duration::from_millis(25);
@@ -59,10 +62,10 @@ fn poll_then_drop<T>(
 }
 
 /// The other client has the lock at once, and nothing is left of the first.
-fn is_free(pair: &Pair, what: &str) {
-    let guard = pair.other.mutex("job").ttl(TTL).wait(PATIENCE).lock();
+fn is_free(pair: &BlockingPair, what: &str) {
+    let guard = pair.other.mutex("job").ttl(TTL).wait(TIMEOUT).lock();
     assert_eq!(guard.expect(what).release(), Released::Held, "{what}");
-    until(&format!("nothing is left: {what}: {:?}", pair.own), || {
+    until_blocking(&format!("nothing is left: {what}: {:?}", pair.own), || {
         let shown = format!("{:?}", pair.own);
         ["leases: 0", "pending: 0", "queues: 0", "routes: 0"]
             .iter()
@@ -87,12 +90,12 @@ fn items(gone: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
 
 #[test]
 fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
-    let stores = Stores::with_request_timeout(Duration::from_secs(1));
+    let pairs = BlockingPair::all_with_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.unwrap();
     let _inside = runtime.enter();
-    for pair in &stores.pairs {
+    for pair in &pairs {
         let mutex = pair.own.as_async().mutex("job").ttl(TTL);
         for polls in 0..MOST_POLLS {
             let what = format!("{} polls {polls}", pair.own.store_display());
@@ -113,12 +116,12 @@ fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
 
 #[test]
 fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
-    let stores = Stores::with_request_timeout(Duration::from_secs(1));
+    let pairs = BlockingPair::all_with_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.unwrap();
     let _inside = runtime.enter();
-    for pair in &stores.pairs {
+    for pair in &pairs {
         let mutex = pair.own.as_async().mutex("job").ttl(TTL);
         for release_at in [0, 1, 3, usize::MAX] {
             for polls in 0..7 {
@@ -133,7 +136,7 @@ fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
                 });
                 assert_eq!(came, Progress::Dropped, "{what}");
                 if let Some(guard) = holder {
-                    until("no place is left", || pair.waiting("job") == 0);
+                    until_blocking("no place is left", || pair.waiting("job") == 0);
                     assert_eq!(guard.release(), Released::Held, "{what}");
                 }
                 is_free(pair, &what);

@@ -8,7 +8,10 @@ use std::{
 
 use fencelock::{Clock, Guard, Moment};
 
-use crate::cancellation::checks::{SOON, Stores, TTL, is_free};
+use crate::{
+    cancellation::checks::{SOON, TTL, assert_free},
+    support::TestStore,
+};
 
 /// Goal: many threads, many tasks, dropped at random moments: no two hold, nobody is stalled, and
 /// nothing is left. For three seconds; for thirty with `FENCELOCK_SOAK`.
@@ -16,8 +19,8 @@ use crate::cancellation::checks::{SOON, Stores, TTL, is_free};
 fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
     const TASKS: u64 = 24;
     let seconds = if std::env::var_os("FENCELOCK_SOAK").is_some() { 30 } else { 3 };
-    let stores = Stores::new();
-    let (own, other) = stores.pairs.last().unwrap();
+    let store = TestStore::memory();
+    let (own, other) = &store.pair();
     let workers =
         tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -75,7 +78,7 @@ fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
         for task in tasks {
             task.await.unwrap();
         }
-        is_free(own, other, &["job"], "after the stress").await;
+        assert_free(own, other, &["job"], "after the stress").await;
     });
     let grants = holds.check();
     println!("{grants} grants in {seconds} s");

@@ -21,7 +21,7 @@ use fencelock::{
 };
 use tokio::task::JoinHandle;
 
-use crate::support::world::{World, millis, now, secs, take, until};
+use crate::support::{Simulation, millis, poll_once, secs, take, until};
 
 type Subject = Pin<Box<dyn Future<Output = ()>>>;
 type Wait = Pin<Box<dyn Future<Output = Result<Guard, Error>>>>;
@@ -74,32 +74,32 @@ impl Case {
         format!("{what}: {verb:?} {fault:?} let go {let_go}, event {event_at}, polls {polls}")
     }
 
-    fn plan(&self, world: &World) {
+    fn plan(&self, sim: &Simulation) {
         if !self.is_calm() {
             for _ in 0..2 {
-                world.faulty.plan(self.verb, self.fault.clone());
+                sim.faulty.plan(self.verb, self.fault.clone());
             }
         }
     }
 
     /// Waits until something is the case.
-    async fn soon(&self, world: &World, what: &str, done: impl Fn() -> bool) {
+    async fn soon(&self, sim: &Simulation, what: &str, done: impl Fn() -> bool) {
         let what = self.what(what);
         if self.is_calm() {
             until(&what, done).await;
         } else {
             let done = || {
-                world.faulty.let_go();
+                sim.faulty.let_go();
                 done()
             };
-            world.pass_by(millis(200), SOON, &what, done).await;
+            sim.pass_by(millis(200), SOON, &what, done).await;
         }
     }
 
     /// Polls the subject, with the event in between, and drops it.
     async fn poll_then_drop(
         &self,
-        world: &World,
+        sim: &Simulation,
         mut subject: Subject,
         mut before: impl FnMut(usize),
     ) {
@@ -111,10 +111,10 @@ impl Case {
             }
             settle().await;
             if self.let_go {
-                world.faulty.let_go();
+                sim.faulty.let_go();
             }
             // Calls that are lost take a second.
-            world.clock.advance(millis(if self.is_calm() { 20 } else { 300 }));
+            sim.clock.advance(millis(if self.is_calm() { 20 } else { 300 }));
             settle().await;
         }
     }
@@ -164,33 +164,38 @@ fn waits(mutex: &Mutex) -> JoinHandle<Result<(), Error>> {
 }
 
 /// Whoever waits has the lock soon.
-async fn is_served(case: &Case, world: &World, what: &str, waiter: JoinHandle<Result<(), Error>>) {
-    case.soon(world, what, || waiter.is_finished()).await;
+async fn is_served(
+    case: &Case,
+    sim: &Simulation,
+    what: &str,
+    waiter: JoinHandle<Result<(), Error>>,
+) {
+    case.soon(sim, what, || waiter.is_finished()).await;
     waiter.await.expect("it did not panic").expect("it has the lock");
 }
 
 /// Nothing is left of anybody.
-async fn is_clean(case: &Case, world: &World, names: &[&str]) {
-    case.soon(world, "nothing is held", || names.iter().all(|name| !world.is_held(name))).await;
-    let nobody = || names.iter().all(|name| world.waiting(name) == 0);
-    case.soon(world, "nobody is in the store's line", nobody).await;
-    case.soon(world, "the keeper is done", || world.keeper() == (0, 0)).await;
-    case.soon(world, "the process has no line", || world.own_lines() == 0).await;
-    case.soon(world, "no messages are expected", || world.routes() == 0).await;
+async fn is_clean(case: &Case, sim: &Simulation, names: &[&str]) {
+    case.soon(sim, "nothing is held", || names.iter().all(|name| !sim.is_held(name))).await;
+    let nobody = || names.iter().all(|name| sim.waiting(name) == 0);
+    case.soon(sim, "nobody is in the store's line", nobody).await;
+    case.soon(sim, "the keeper is done", || sim.keeper() == (0, 0)).await;
+    case.soon(sim, "the process has no line", || sim.own_lines() == 0).await;
+    case.soon(sim, "no messages are expected", || sim.routes() == 0).await;
 }
 
 /// Another client holds the lock; the subject waits, and another client behind it.
 async fn behind_another_client<F>(names: &[&str], held: &str, subject_of: F)
 where
-    F: Fn(&World) -> Subject,
+    F: Fn(&Simulation) -> Subject,
 {
     in_all_cases(async |case: Case| {
-        let world = World::reached().await;
-        let other = world.other();
+        let sim = Simulation::connected().await;
+        let other = sim.other();
         let mut holder = Some(take(other.mutex(held).ttl(secs(3_600))).await);
-        case.plan(&world);
+        case.plan(&sim);
         let mut rival = None;
-        let subject = subject_of(&world);
+        let subject = subject_of(&sim);
         let before = |poll| {
             if poll == 1 {
                 rival = Some(waits(&other.mutex(held)));
@@ -199,12 +204,12 @@ where
                 drop_at_once(holder.take());
             }
         };
-        case.poll_then_drop(&world, subject, before).await;
+        case.poll_then_drop(&sim, subject, before).await;
         let rival = rival.unwrap_or_else(|| waits(&other.mutex(held)));
         settle().await;
         drop_at_once(holder.take());
-        is_served(&case, &world, "the rival has it", rival).await;
-        is_clean(&case, &world, names).await;
+        is_served(&case, &sim, "the rival has it", rival).await;
+        is_clean(&case, &sim, names).await;
     })
     .await;
 }
@@ -212,19 +217,19 @@ where
 /// Releases in this very moment, which a store in memory can.
 fn drop_at_once(guard: Option<Guard>) {
     if let Some(guard) = guard {
-        let released = now(guard.release());
+        let released = poll_once(guard.release());
         assert_eq!(released, Some(fencelock::Released::Held));
     }
 }
 
-fn patient(world: &World) -> Mutex {
-    world.mutex("job").ttl(secs(3_600))
+fn patient(sim: &Simulation) -> Mutex {
+    sim.mutex("job").ttl(secs(3_600))
 }
 
 #[tokio::test]
 async fn a_wait_in_the_line_of_the_process_that_is_dropped_leaves_nothing() {
-    behind_another_client(&["job"], "job", |world| {
-        let mutex = patient(world);
+    behind_another_client(&["job"], "job", |sim| {
+        let mutex = patient(sim);
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
@@ -232,8 +237,8 @@ async fn a_wait_in_the_line_of_the_process_that_is_dropped_leaves_nothing() {
 
 #[tokio::test]
 async fn a_wait_with_a_place_of_its_own_that_is_dropped_leaves_nothing() {
-    behind_another_client(&["job"], "job", |world| {
-        let mutex = patient(world).strict_fifo();
+    behind_another_client(&["job"], "job", |sim| {
+        let mutex = patient(sim).strict_fifo();
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
@@ -241,8 +246,8 @@ async fn a_wait_with_a_place_of_its_own_that_is_dropped_leaves_nothing() {
 
 #[tokio::test]
 async fn a_barging_wait_that_is_dropped_leaves_nothing() {
-    behind_another_client(&["job"], "job", |world| {
-        let mutex = patient(world).barging();
+    behind_another_client(&["job"], "job", |sim| {
+        let mutex = patient(sim).barging();
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
@@ -250,8 +255,8 @@ async fn a_barging_wait_that_is_dropped_leaves_nothing() {
 
 #[tokio::test]
 async fn a_wait_for_a_lease_that_nobody_renews_leaves_nothing() {
-    behind_another_client(&["job"], "job", |world| {
-        let mutex = patient(world).renewal(Renew::Manual);
+    behind_another_client(&["job"], "job", |sim| {
+        let mutex = patient(sim).renewal(Renew::Manual);
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
@@ -260,8 +265,8 @@ async fn a_wait_for_a_lease_that_nobody_renews_leaves_nothing() {
 #[tokio::test]
 async fn a_waiting_set_that_is_dropped_keeps_no_name_reserved() {
     for held in ["job", "zeta"] {
-        behind_another_client(&["job", "zeta"], held, |world| {
-            let mutex = world.client.mutexes(["zeta", "job"]).ttl(secs(3_600));
+        behind_another_client(&["job", "zeta"], held, |sim| {
+            let mutex = sim.client.mutexes(["zeta", "job"]).ttl(secs(3_600));
             Box::pin(async move { drop(mutex.lock().await) })
         })
         .await;
@@ -271,8 +276,8 @@ async fn a_waiting_set_that_is_dropped_keeps_no_name_reserved() {
 #[tokio::test]
 async fn a_wait_that_ends_and_is_dropped_at_any_point_leaves_nothing() {
     for wait in [10, 50, 700] {
-        behind_another_client(&["job"], "job", |world| {
-            let mutex = patient(world).wait(millis(wait));
+        behind_another_client(&["job"], "job", |sim| {
+            let mutex = patient(sim).wait(millis(wait));
             Box::pin(async move { drop(mutex.lock().await) })
         })
         .await;
@@ -282,8 +287,8 @@ async fn a_wait_that_ends_and_is_dropped_at_any_point_leaves_nothing() {
 #[tokio::test]
 async fn an_enqueued_place_that_is_dropped_leaves_nothing() {
     for renewal in [Renew::Auto, Renew::Manual] {
-        behind_another_client(&["job"], "job", |world| {
-            let mutex = patient(world).renewal(renewal);
+        behind_another_client(&["job"], "job", |sim| {
+            let mutex = patient(sim).renewal(renewal);
             Box::pin(async move {
                 let Ok(mut queued) = mutex.enqueue().await else { return };
                 // Each poll of this future is a wait of its own, dropped in the end.
@@ -298,8 +303,8 @@ async fn an_enqueued_place_that_is_dropped_leaves_nothing() {
 
 #[tokio::test]
 async fn a_run_that_is_dropped_leaves_nothing() {
-    behind_another_client(&["job"], "job", |world| {
-        let mutex = patient(world);
+    behind_another_client(&["job"], "job", |sim| {
+        let mutex = patient(sim);
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
         })
@@ -327,27 +332,27 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
             // It does not know yet that it lost it.
             return;
         }
-        let world = World::reached().await;
-        let other = world.other();
+        let sim = Simulation::connected().await;
+        let other = sim.other();
         let mut blocker = None;
         let mut first: Option<Wait> = None;
         let mut own = None;
         if let Ahead::Goes = ahead {
             blocker = Some(take(other.mutex("job").ttl(secs(3_600))).await);
-            let mutex = patient(&world);
+            let mutex = patient(&sim);
             let mut waits: Wait = Box::pin(async move { mutex.lock().await });
             for _ in 0..3 {
-                assert!(now(waits.as_mut()).is_none());
+                assert!(poll_once(waits.as_mut()).is_none());
                 settle().await;
             }
             first = Some(waits);
         } else {
-            own = now(Box::pin(async { patient(&world).lock().await.unwrap() }));
+            own = poll_once(Box::pin(async { patient(&sim).lock().await.unwrap() }));
             assert!(own.is_some());
         }
-        case.plan(&world);
+        case.plan(&sim);
         let (mut third, mut rival, mut lost) = (None, None, None);
-        let mutex = patient(&world);
+        let mutex = patient(&sim);
         let subject = Box::pin(async move { drop(mutex.lock().await) });
         let mut event = || {
             if let (Some(guard), Ahead::GivesBack) = (&own, ahead) {
@@ -356,15 +361,15 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
             match ahead {
                 Ahead::Releases | Ahead::GivesBack => {
                     // Dropped before it is answered, perhaps.
-                    let _released = own.take().map(|guard| now(guard.release()));
+                    let _released = own.take().map(|guard| poll_once(guard.release()));
                 }
                 Ahead::Drops => drop(own.take()),
                 Ahead::Goes => drop(first.take()),
                 Ahead::Loses => {
                     if let Some(guard) = own.take() {
                         let lease = other.lease(guard.names().clone(), guard.token());
-                        let _released = now(lease.release());
-                        let _lost = now(guard.renew(secs(3_600)));
+                        let _released = poll_once(lease.release());
+                        let _lost = poll_once(guard.renew(secs(3_600)));
                         lost = Some(guard);
                     }
                 }
@@ -372,15 +377,15 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
         };
         let before = |poll| {
             if poll == 1 {
-                third = Some(waits(&patient(&world)));
+                third = Some(waits(&patient(&sim)));
                 rival = Some(waits(&other.mutex("job")));
             }
             if poll == case.event_at {
                 event();
             }
         };
-        case.poll_then_drop(&world, subject, before).await;
-        let third = third.unwrap_or_else(|| waits(&patient(&world)));
+        case.poll_then_drop(&sim, subject, before).await;
+        let third = third.unwrap_or_else(|| waits(&patient(&sim)));
         settle().await;
         let rival = rival.unwrap_or_else(|| waits(&other.mutex("job")));
         settle().await;
@@ -388,11 +393,11 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
         if let Some(guard) = blocker {
             drop_at_once(Some(guard));
         }
-        is_served(&case, &world, "the third has it", third).await;
-        is_served(&case, &world, "the rival has it", rival).await;
+        is_served(&case, &sim, "the third has it", third).await;
+        is_served(&case, &sim, "the rival has it", rival).await;
         // All were served before it is dropped; only its route for messages lives as long.
         drop(lost);
-        is_clean(&case, &world, &["job"]).await;
+        is_clean(&case, &sim, &["job"]).await;
     })
     .await;
 }
@@ -426,29 +431,29 @@ async fn a_lost_guard_that_is_kept_keeps_nobody_waiting() {
 /// they are given it. Method: somebody else enqueues behind; the last task is still before it.
 #[tokio::test]
 async fn a_place_is_kept_through_any_number_of_dropped_tasks() {
-    let world = World::reached().await;
-    let other = world.other();
+    let sim = Simulation::connected().await;
+    let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
     let mut waits = Vec::new();
     for _ in 0..5 {
-        let mutex = patient(&world);
+        let mutex = patient(&sim);
         let mut wait = Box::pin(async move { mutex.lock().await });
         for _ in 0..3 {
-            assert!(now(wait.as_mut()).is_none());
+            assert!(poll_once(wait.as_mut()).is_none());
             settle().await;
         }
         waits.push(wait);
     }
-    assert_eq!(world.waiting("job"), 1);
+    assert_eq!(sim.waiting("job"), 1);
     let mut behind = other.mutex("job").enqueue().await.unwrap();
     let mut last = waits.pop().unwrap();
     // Each drop gives the turn to the next, which is dropped without a poll.
     drop(waits);
-    assert_eq!(world.waiting("job"), 2);
-    assert!(now(last.as_mut()).is_none());
+    assert_eq!(sim.waiting("job"), 2);
+    assert!(poll_once(last.as_mut()).is_none());
     drop_at_once(Some(guard));
-    assert!(now(Box::pin(behind.granted()).as_mut()).is_none());
-    now(last.as_mut()).expect("it has the lock").unwrap().release().await;
+    assert!(poll_once(Box::pin(behind.granted()).as_mut()).is_none());
+    poll_once(last.as_mut()).expect("it has the lock").unwrap().release().await;
     behind.granted().await.unwrap().release().await;
 }
 
@@ -456,18 +461,18 @@ async fn a_place_is_kept_through_any_number_of_dropped_tasks() {
 /// answer to that is held; the next call has the same lease.
 #[tokio::test]
 async fn a_lease_that_is_being_prolonged_is_kept_by_a_dropped_wait() {
-    let world = World::reached().await;
-    let other = world.other();
+    let sim = Simulation::connected().await;
+    let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
-    let mut queued = patient(&world).renewal(Renew::Manual).enqueue().await.unwrap();
+    let mut queued = patient(&sim).renewal(Renew::Manual).enqueue().await.unwrap();
     let mut behind = other.mutex("job").enqueue().await.unwrap();
-    assert!(now(Box::pin(queued.granted()).as_mut()).is_none());
-    world.faulty.plan(Verb::Renew, Fault::HoldReply);
+    assert!(poll_once(Box::pin(queued.granted()).as_mut()).is_none());
+    sim.faulty.plan(Verb::Renew, Fault::HoldReply);
     drop_at_once(Some(guard));
-    assert!(now(Box::pin(queued.granted()).as_mut()).is_none(), "it is being prolonged");
+    assert!(poll_once(Box::pin(queued.granted()).as_mut()).is_none(), "it is being prolonged");
     let granted = queued.granted().await.unwrap();
     assert!(granted.validity_left() > secs(3_500), "{granted:?}");
-    assert!(now(Box::pin(behind.granted()).as_mut()).is_none());
+    assert!(poll_once(Box::pin(behind.granted()).as_mut()).is_none());
     granted.release().await;
     behind.granted().await.unwrap().release().await;
 }
@@ -477,26 +482,26 @@ async fn a_lease_that_is_being_prolonged_is_kept_by_a_dropped_wait() {
 #[test]
 fn a_range_whose_fetching_ended_with_its_runtime_is_fetched_again() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let world = runtime().block_on(World::reached());
+    let sim = runtime().block_on(Simulation::connected());
     let (first, second) = (runtime(), runtime());
     let guard = first.block_on(async {
-        let guard = patient(&world).lock().await.unwrap();
-        world.faulty.plan(Verb::Renew, Fault::HoldReply);
+        let guard = patient(&sim).lock().await.unwrap();
+        sim.faulty.plan(Verb::Renew, Fault::HoldReply);
         // Whoever joins the line has a range fetched.
-        let waiter = waits(&patient(&world));
-        until("it is being fetched", || world.faulty.calls(Verb::Renew) == 1).await;
+        let waiter = waits(&patient(&sim));
+        until("it is being fetched", || sim.faulty.calls(Verb::Renew) == 1).await;
         waiter.abort();
         guard
     });
     drop(first);
     second.block_on(async {
-        let waiter = waits(&patient(&world));
-        until("it is fetched again", || world.faulty.calls(Verb::Renew) == 2).await;
+        let waiter = waits(&patient(&sim));
+        until("it is fetched again", || sim.faulty.calls(Verb::Renew) == 2).await;
         settle().await;
-        let acquires = world.faulty.calls(Verb::Acquire);
+        let acquires = sim.faulty.calls(Verb::Acquire);
         guard.release().await;
         waiter.await.unwrap().unwrap();
-        assert_eq!(world.faulty.calls(Verb::Acquire), acquires, "it was passed on");
+        assert_eq!(sim.faulty.calls(Verb::Acquire), acquires, "it was passed on");
     });
 }
 
@@ -504,28 +509,28 @@ fn a_range_whose_fetching_ended_with_its_runtime_is_fetched_again() {
 /// that are behind it in its own process; their `wait` bounds that, and other processes go on.
 #[tokio::test]
 async fn a_forgotten_wait_stalls_nobody_but_its_own_line() {
-    let world = World::reached().await;
-    let other = world.other();
+    let sim = Simulation::connected().await;
+    let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
-    let mutex = patient(&world).claim(millis(500));
+    let mutex = patient(&sim).claim(millis(500));
     let mut wait = Box::pin(async move { mutex.lock().await });
-    assert!(now(wait.as_mut()).is_none());
+    assert!(poll_once(wait.as_mut()).is_none());
     // In the middle of its subscription, even.
     std::mem::forget(wait);
-    let mutex = world.mutex("job").wait(secs(1));
+    let mutex = sim.mutex("job").wait(secs(1));
     let behind = tokio::spawn(async move { mutex.lock().await });
     let elsewhere = waits(&other.mutex("job"));
-    let another_name = world.mutex("other");
+    let another_name = sim.mutex("other");
     let blocker = take(other.mutex("other")).await;
     let another = waits(&another_name);
-    until("another name is waited for", || world.waiting("other") == 1).await;
+    until("another name is waited for", || sim.waiting("other") == 1).await;
     blocker.release().await;
     until("the subscription is of use", || another.is_finished()).await;
     another.await.unwrap().unwrap();
     guard.release().await;
-    world.pass_by(millis(100), secs(5), "its wait is over", || behind.is_finished()).await;
+    sim.pass_by(millis(100), secs(5), "its wait is over", || behind.is_finished()).await;
     assert!(behind.await.unwrap().unwrap_err().is_wait_expired());
     // The claim of the forgotten one has run out meanwhile.
-    world.pass_by(millis(50), secs(5), "others have it", || elsewhere.is_finished()).await;
+    sim.pass_by(millis(50), secs(5), "others have it", || elsewhere.is_finished()).await;
     elsewhere.await.unwrap().unwrap();
 }

@@ -17,7 +17,7 @@ use fencelock::{
 };
 use tokio::sync::mpsc;
 
-use crate::support::world::{World, millis, name, now, secs, until};
+use crate::support::{Simulation, millis, name, poll_once, secs, until};
 
 /// Work that says its term and goes on for ever.
 async fn work(leading: Leading, terms: mpsc::UnboundedSender<FencingToken>, inside: Inside) {
@@ -38,8 +38,8 @@ struct Ends {
 struct Inside(Ends);
 
 impl Ends {
-    fn of(world: &World) -> Self {
-        Self { memory: world.memory.clone(), all: Arc::default(), late: Arc::default() }
+    fn of(sim: &Simulation) -> Self {
+        Self { memory: sim.memory.clone(), all: Arc::default(), late: Arc::default() }
     }
 
     fn all(&self) -> usize {
@@ -65,24 +65,24 @@ impl Drop for Inside {
 
 #[tokio::test]
 async fn work_that_breaks_ends_the_loop_and_resigns() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let result = election.lead("a", |leading| async move {
         assert!(leading.is_leader() && leading.info() == "a");
         Break(leading.term())
     });
     assert!(result.await.unwrap().is_some());
-    assert!(!world.is_held("job"));
+    assert!(!sim.is_held("job"));
 }
 
 #[tokio::test]
 async fn work_that_continues_lets_others_lead_and_comes_again() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let (sent, mut terms) = mpsc::unbounded_channel();
     let mut tasks = Vec::new();
     for candidate in ["a", "b"] {
-        let (election, sent) = (world.client.election("job"), sent.clone());
-        let memory = world.memory.clone();
+        let (election, sent) = (sim.client.election("job"), sent.clone());
+        let memory = sim.memory.clone();
         let mut left = 3;
         tasks.push(tokio::spawn(async move {
             election
@@ -103,7 +103,7 @@ async fn work_that_continues_lets_others_lead_and_comes_again() {
         }));
         // Once "b" has joined, all terms can pass between two polls, so wait only for "a".
         if candidate == "a" {
-            until("the first candidate leads", || world.is_held("job")).await;
+            until("the first candidate leads", || sim.is_held("job")).await;
         }
     }
     for task in tasks {
@@ -117,10 +117,10 @@ async fn work_that_continues_lets_others_lead_and_comes_again() {
 
 #[tokio::test]
 async fn a_loss_drops_the_work_and_the_next_term_comes_by_itself() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let (sent, mut terms) = mpsc::unbounded_channel();
-    let ends = Ends::of(&world);
-    let (election, inside) = (world.client.election("job").ttl(secs(9)), ends.clone());
+    let ends = Ends::of(&sim);
+    let (election, inside) = (sim.client.election("job").ttl(secs(9)), ends.clone());
     let leading = tokio::spawn(async move {
         let lead = election.lead("a", |leading| {
             let work = work(leading, sent.clone(), Inside(inside.clone()));
@@ -134,30 +134,30 @@ async fn a_loss_drops_the_work_and_the_next_term_comes_by_itself() {
     let first = terms.recv().await.unwrap();
     assert_eq!(ends.all(), 0);
     // Nobody answers until the lease is over: then the store comes back.
-    world.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    world.pass_until(secs(10), "the work is dropped", || ends.all() == 1).await;
+    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.pass_until(secs(10), "the work is dropped", || ends.all() == 1).await;
     assert_eq!(ends.late(), 0, "the work ended before its lease did");
-    world.faulty.plan_for_all(None);
-    world.pass_until(secs(30), "it leads again", || !terms.is_empty()).await;
+    sim.faulty.plan_for_all(None);
+    sim.pass_until(secs(30), "it leads again", || !terms.is_empty()).await;
     let second = terms.recv().await.unwrap();
     assert!(second > first);
     // An operator takes it away: the loss is noticed by a renewal.
-    world.delete("job");
-    world.pass_until(secs(30), "it leads once more", || !terms.is_empty()).await;
+    sim.delete("job");
+    sim.pass_until(secs(30), "it leads once more", || !terms.is_empty()).await;
     assert!(terms.recv().await.unwrap() > second);
     assert_eq!(ends.all(), 2);
     leading.abort();
-    until("nobody leads", || !world.is_held("job")).await;
+    until("nobody leads", || !sim.is_held("job")).await;
     assert_eq!(ends.all(), 3);
 }
 
 #[tokio::test]
 async fn dropping_the_loop_drops_the_work_before_it_resigns() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let (sent, mut terms) = mpsc::unbounded_channel();
-    let ends = Ends::of(&world);
+    let ends = Ends::of(&sim);
     {
-        let election = world.client.election("job");
+        let election = sim.client.election("job");
         let lead = election.lead("a", |leading| {
             let work = work(leading, sent.clone(), Inside(ends.clone()));
             async move {
@@ -170,17 +170,17 @@ async fn dropping_the_loop_drops_the_work_before_it_resigns() {
             _ = &mut lead => unreachable!("the work has no end"),
             _ = terms.recv() => {}
         }
-        assert!(world.is_held("job"));
+        assert!(sim.is_held("job"));
     }
     assert_eq!((ends.all(), ends.late()), (1, 0));
-    until("nobody leads", || !world.is_held("job")).await;
+    until("nobody leads", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
 async fn a_loss_in_the_very_step_in_which_the_work_breaks_is_told() {
-    let world = World::reached().await;
-    let clock = world.clock.clone();
-    let election = world.client.election("job").ttl(secs(9));
+    let sim = Simulation::connected().await;
+    let clock = sim.clock.clone();
+    let election = sim.client.election("job").ttl(secs(9));
     let result = election.lead("a", |_| {
         let clock = clock.clone();
         async move {
@@ -194,20 +194,20 @@ async fn a_loss_in_the_very_step_in_which_the_work_breaks_is_told() {
 
 #[tokio::test]
 async fn a_panic_of_the_work_resigns() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let task = tokio::spawn(async move {
         let lead = election.lead("a", |_| async { panic!("as the test wants it") });
         lead.await.map(|(): ()| ())
     });
     assert!(task.await.unwrap_err().is_panic());
-    until("nobody leads", || !world.is_held("job")).await;
+    until("nobody leads", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
 async fn work_that_campaigns_for_its_own_name_is_told_that_it_leads_already() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let result =
         election.lead("a", |_| async { Break(election.campaign("b").await.unwrap_err().kind()) });
     assert_eq!(result.await.unwrap(), ErrorKind::AlreadyHeld);
@@ -215,46 +215,45 @@ async fn work_that_campaigns_for_its_own_name_is_told_that_it_leads_already() {
 
 #[tokio::test]
 async fn what_may_pass_is_waited_out_and_what_can_not_is_told() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let faults = [StoreErrorKind::NotAcknowledged, StoreErrorKind::Full];
     for kind in faults {
-        world.faulty.plan_for_all(Some(Fault::Fail(kind)));
-        let election = world.client.election("job");
+        sim.faulty.plan_for_all(Some(Fault::Fail(kind)));
+        let election = sim.client.election("job");
         let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
         // The mutex alone gives up after two seconds of this.
-        let end = world.clock.now().saturating_add(secs(8));
-        world
-            .pass_by(millis(200), secs(9), "it goes on", || {
-                assert!(!task.is_finished(), "{kind:?} ended it");
-                world.clock.now() >= end
-            })
-            .await;
-        world.faulty.plan_for_all(None);
-        world.pass_until(secs(12), "it has led", || task.is_finished()).await;
+        let end = sim.clock.now().saturating_add(secs(8));
+        sim.pass_by(millis(200), secs(9), "it goes on", || {
+            assert!(!task.is_finished(), "{kind:?} ended it");
+            sim.clock.now() >= end
+        })
+        .await;
+        sim.faulty.plan_for_all(None);
+        sim.pass_until(secs(12), "it has led", || task.is_finished()).await;
         task.await.unwrap().unwrap();
     }
-    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
-    let election = world.client.election("job");
+    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    let election = sim.client.election("job");
     let error = election.lead("a", |_| async { Break(()) }).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied);
 }
 
 #[tokio::test]
 async fn a_store_that_was_never_reached_ends_it() {
-    let world = World::new();
-    world.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    let election = world.client.election("job");
+    let sim = Simulation::new();
+    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    let election = sim.client.election("job");
     let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
-    world.pass_by(millis(100), secs(4), "it ends", || task.is_finished()).await;
+    sim.pass_by(millis(100), secs(4), "it ends", || task.is_finished()).await;
     assert!(task.await.unwrap().unwrap_err().is_unavailable());
 }
 
 #[tokio::test]
 async fn leading_ends_for_whoever_kept_the_view() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let kept = election.lead("a", |leading| async move { Break(leading) }).await.unwrap();
     assert!(!kept.is_leader());
     assert_eq!(kept.validity_left(), secs(0));
-    assert!(now(kept.lost()).is_none(), "it was resigned, not lost");
+    assert!(poll_once(kept.lost()).is_none(), "it was resigned, not lost");
 }

@@ -10,7 +10,7 @@ use std::{
 use fencelock::{Leading, blocking, store::Verb};
 use tokio::sync::oneshot;
 
-use crate::support::world::{World, now, secs, take, until};
+use crate::support::{Simulation, poll_once, secs, take, until};
 
 async fn forbidden(_: Leading) -> ControlFlow<()> {
     panic!("the work started after the shutdown")
@@ -18,40 +18,40 @@ async fn forbidden(_: Leading) -> ControlFlow<()> {
 
 #[tokio::test]
 async fn earlier_shutdown_sends_no_request() {
-    let world = World::new();
-    let election = world.client.election("job");
+    let sim = Simulation::new();
+    let election = sim.client.election("job");
     assert_eq!(election.lead_until(ready(()), "", forbidden).await.unwrap(), None);
-    let election = blocking::Client::new(world.client.clone()).unwrap().election("job");
+    let election = blocking::Client::new(sim.client.clone()).unwrap().election("job");
     assert_eq!(election.lead_until(|| true, "", |_| Break(())).unwrap(), None);
-    assert_eq!(world.faulty.calls(Verb::Acquire), 0);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
 }
 
 #[tokio::test]
 async fn standby_returns_and_leaves_the_queue() {
-    let world = World::reached().await;
-    let leader = take(world.other().mutex("job")).await;
+    let sim = Simulation::connected().await;
+    let leader = take(sim.other().mutex("job")).await;
     let (stop, shutdown) = oneshot::channel();
-    let election = world.client.election("job");
+    let election = sim.client.election("job");
     let standby = tokio::spawn(async move { election.lead_until(shutdown, "", forbidden).await });
-    until("the standby is queued", || world.waiting("job") == 1).await;
+    until("the standby is queued", || sim.waiting("job") == 1).await;
     stop.send(()).unwrap();
     assert_eq!(standby.await.unwrap().unwrap(), None);
-    until("the queue is empty", || world.waiting("job") == 0).await;
+    until("the queue is empty", || sim.waiting("job") == 0).await;
     assert!(leader.is_valid());
 }
 
 #[tokio::test]
 async fn grant_that_arrives_with_the_shutdown_is_released_unused() {
-    let world = World::reached().await;
-    let shutdown = poll_fn(|_| if world.is_held("job") { Poll::Ready(()) } else { Poll::Pending });
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let shutdown = poll_fn(|_| if sim.is_held("job") { Poll::Ready(()) } else { Poll::Pending });
+    let election = sim.client.election("job");
     assert_eq!(election.lead_until(shutdown, "", forbidden).await.unwrap(), None);
-    until("the lock is released", || !world.is_held("job")).await;
+    until("the lock is released", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
 async fn leader_is_told_and_renewed_until_it_has_finished() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let (stop, shutdown) = oneshot::channel();
     let mut stop = Some(stop);
     let work = async |leading: Leading| {
@@ -59,20 +59,20 @@ async fn leader_is_told_and_renewed_until_it_has_finished() {
         stop.take().expect("one term").send(()).unwrap();
         leading.revoked().await;
         for _ in 0..4 {
-            world.clock.advance(secs(4));
+            sim.clock.advance(secs(4));
             until("the lease is renewed", || leading.validity_left() > secs(8)).await;
         }
         Continue::<()>(())
     };
-    let election = world.client.election("job").ttl(secs(9));
+    let election = sim.client.election("job").ttl(secs(9));
     assert_eq!(election.lead_until(shutdown, "", work).await.unwrap(), None);
-    assert!(!world.is_held("job"));
+    assert!(!sim.is_held("job"));
 }
 
 #[tokio::test]
 async fn work_borrows_state_across_terms() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let mut terms = Vec::new();
     let lead = election.lead_until(pending::<()>(), "", async |leading| {
         tokio::task::yield_now().await;
@@ -85,8 +85,8 @@ async fn work_borrows_state_across_terms() {
 
 #[tokio::test]
 async fn work_that_owns_its_state_can_be_spawned() {
-    let world = World::reached().await;
-    let election = world.client.election("job");
+    let sim = Simulation::connected().await;
+    let election = sim.client.election("job");
     let mut terms = Vec::new();
     let work = async move |leading: Leading| {
         tokio::task::yield_now().await;
@@ -99,35 +99,35 @@ async fn work_that_owns_its_state_can_be_spawned() {
 
 #[tokio::test]
 async fn loss_after_the_shutdown_cancels_the_work_and_is_reported() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let (stop, shutdown) = oneshot::channel();
-    let election = world.client.election("job").ttl(secs(9));
+    let election = sim.client.election("job").ttl(secs(9));
     let mut lead = Box::pin(election.lead_until(shutdown, "", |_| pending::<ControlFlow<()>>()));
-    while !world.is_held("job") {
-        assert!(now(&mut lead).is_none());
+    while !sim.is_held("job") {
+        assert!(poll_once(&mut lead).is_none());
     }
     stop.send(()).unwrap();
-    world.delete("job");
-    world.clock.advance(secs(4));
+    sim.delete("job");
+    sim.clock.advance(secs(4));
     assert!(lead.await.unwrap_err().is_lost());
-    assert_eq!(world.faulty.calls(Verb::Acquire), 1);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), 1);
 }
 
 #[tokio::test]
 async fn blocking_standby_returns_and_leaves_the_queue() {
-    let world = World::reached().await;
-    let _leader = take(world.other().mutex("job")).await;
-    let election = blocking::Client::new(world.client.clone()).unwrap().election("job");
-    let result = election.lead_until(|| world.waiting("job") == 1, "", |_| Break(()));
+    let sim = Simulation::connected().await;
+    let _leader = take(sim.other().mutex("job")).await;
+    let election = blocking::Client::new(sim.client.clone()).unwrap().election("job");
+    let result = election.lead_until(|| sim.waiting("job") == 1, "", |_| Break(()));
     assert_eq!(result.unwrap(), None);
-    until("the queue is empty", || world.waiting("job") == 0).await;
+    until("the queue is empty", || sim.waiting("job") == 0).await;
 }
 
 #[test]
 fn blocking_leader_is_told_and_resigns_when_it_has_finished() {
     for flow in [Continue(()), Break(7)] {
-        let world = World::new();
-        let election = blocking::Client::new(world.client.clone()).unwrap().election("job");
+        let sim = Simulation::new();
+        let election = blocking::Client::new(sim.client.clone()).unwrap().election("job");
         let stop = AtomicBool::new(false);
         let work = |leading: blocking::Leading| {
             assert!(!leading.is_revoked());
@@ -138,6 +138,6 @@ fn blocking_leader_is_told_and_resigns_when_it_has_finished() {
         // The condition holds only once, like a message on a channel.
         let result = election.lead_until(|| stop.swap(false, SeqCst), "", work);
         assert_eq!(result.unwrap(), flow.break_value());
-        assert!(!world.is_held("job"));
+        assert!(!sim.is_held("job"));
     }
 }

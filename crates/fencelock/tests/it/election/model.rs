@@ -9,7 +9,7 @@ use fencelock::{Leadership, Observed, Released};
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
 
-use crate::support::world::{World, secs, until};
+use crate::support::{Simulation, runtime, secs, until};
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
@@ -27,7 +27,7 @@ enum Op {
 
 /// The state of one history. The first remaining candidate is the leader.
 struct History {
-    world: World,
+    sim: Simulation,
     candidates: VecDeque<Candidate>,
     came: usize,
     last_term: u64,
@@ -58,7 +58,7 @@ impl History {
                     Op::Resign => assert_eq!(leadership.resign().await, Released::Held),
                     Op::Drop => drop(leadership),
                     _ => {
-                        let forced = self.world.other().danger().force_release("job").await;
+                        let forced = self.sim.other().danger().force_release("job").await;
                         assert!(forced.unwrap().is_some(), "it was held");
                         assert_ne!(leadership.resign().await, Released::Held);
                     }
@@ -71,7 +71,7 @@ impl History {
     async fn campaign(&mut self) {
         self.came += 1;
         let info = format!("candidate {}", self.came);
-        let election = self.world.client.election("job").ttl(secs(3_600));
+        let election = self.sim.client.election("job").ttl(secs(3_600));
         let campaign = tokio::spawn({
             let info = info.clone();
             async move { election.campaign(info).await.unwrap() }
@@ -82,7 +82,7 @@ impl History {
 
     /// Waits until everything is as the list says.
     async fn settle(&mut self) {
-        let Self { world, candidates, last_term, .. } = self;
+        let Self { sim, candidates, last_term, .. } = self;
         if let Some(first) = candidates.front_mut()
             && let Some(campaign) = first.campaign.take()
         {
@@ -93,14 +93,14 @@ impl History {
             first.leadership = Some(leadership);
         }
         let waiting = candidates.len().saturating_sub(1);
-        until("all others wait", || world.waiting("job") as usize == waiting).await;
+        until("all others wait", || sim.waiting("job") as usize == waiting).await;
         for (place, candidate) in candidates.iter().enumerate() {
             assert_eq!(candidate.campaign.is_none(), place == 0, "only the first leads");
             let campaign = candidate.campaign.as_ref();
             assert!(campaign.is_none_or(|campaign| !campaign.is_finished()));
         }
-        until("nobody else holds it", || world.is_held("job") != candidates.is_empty()).await;
-        let seen = world.other().election("job").observe().next().await.expect("a first item");
+        until("nobody else holds it", || sim.is_held("job") != candidates.is_empty()).await;
+        let seen = sim.other().election("job").observe().next().await.expect("a first item");
         match (seen.unwrap(), candidates.front()) {
             (Observed::Leader(leader), Some(first)) => {
                 assert_eq!((leader.info, leader.term), {
@@ -123,11 +123,11 @@ proptest! {
         5 => Just(Op::Campaign), 1 => any::<usize>().prop_map(Op::GiveUp),
         2 => Just(Op::Resign), 1 => Just(Op::Drop), 1 => Just(Op::Lose),
     ], 1..24)) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime();
         runtime.block_on(async {
-            let world = World::reached().await;
+            let sim = Simulation::connected().await;
             let candidates = VecDeque::new();
-            let mut play = History { world, candidates, came: 0, last_term: 0 };
+            let mut play = History { sim, candidates, came: 0, last_term: 0 };
             for op in ops {
                 play.step(op).await;
             }

@@ -10,17 +10,17 @@ use fencelock::{Client, ErrorKind, FencingToken, Inspection, Observed, connect_q
 use fencelock_testkit::RedisServer;
 use tokio::sync::{mpsc, watch};
 
-use crate::support::world::secs;
+use crate::support::secs;
 
 /// Longer than anything takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 2;
 
 /// A term as somebody knows it.
 type Term = (Option<FencingToken>, String);
 
 async fn within<F: Future>(what: &str, future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what} has no end"))
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what} has no end"))
 }
 
 /// Goal: an observer sees every leader, in the order of the terms, with what it said of itself.

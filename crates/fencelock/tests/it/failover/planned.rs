@@ -17,7 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Shorter than the time for which a deposed primary stays writable.
 const TTL: Duration = Duration::from_secs(6);
 /// So long that no scheduled renewal happens during a test.
@@ -28,7 +28,7 @@ fn rounds() -> usize {
 }
 
 fn client(url: &str) -> Client {
-    Client::builder(url).request_timeout(PATIENCE).connect_timeout(PATIENCE).build().unwrap()
+    Client::builder(url).request_timeout(TIMEOUT).connect_timeout(TIMEOUT).build().unwrap()
 }
 
 fn reports(server: &RedisServer, line: &str) -> bool {
@@ -51,14 +51,14 @@ fn service(sentinels: usize) -> Replicated {
 fn await_replica(primary: &RedisServer, replica: &RedisServer) {
     let count = primary.cli(&["INCR", "probe"]);
     let count: u64 = redis::from_redis_value(count).unwrap();
-    eventually(PATIENCE, "the replica is in step", || {
+    eventually(TIMEOUT, "the replica is in step", || {
         replica.cli(&["GET", "probe"]) == redis::Value::BulkString(count.to_string().into())
     });
 }
 
 fn fail_over(service: &Replicated, leader: usize) {
     let old = service.primary().port();
-    eventually(PATIENCE, "the Sentinel accepts the failover", || {
+    eventually(TIMEOUT, "the Sentinel accepts the failover", || {
         service.sentinels()[leader].try_cli(&["SENTINEL", "FAILOVER", "fencelock"]).is_ok()
     });
     service.await_failover_from(old);
@@ -98,7 +98,7 @@ impl Section {
     fn await_progress(&self) {
         for grants in &self.grants {
             let goal = grants.load(SeqCst) + 3;
-            eventually(PATIENCE, "every kind of client gets the lock", || {
+            eventually(TIMEOUT, "every kind of client gets the lock", || {
                 grants.load(SeqCst) >= goal
             });
         }
@@ -135,12 +135,12 @@ async fn survives(url: String, fail_over: impl Fn(usize)) {
         assert!(held.is_valid() && !rival.is_finished(), "round {round}: {held:?}");
     }
     section.is_stopped.store(true, SeqCst);
-    timeout(PATIENCE, tasks.join_all()).await.unwrap();
+    timeout(TIMEOUT, tasks.join_all()).await.unwrap();
     println!("{} failovers: {section:?}", rounds());
     let faults = [&section.overlaps, &section.stale_tokens, &section.losses];
     assert_eq!(faults.map(|count| count.load(SeqCst)), [0; 3], "{section:?}");
     assert_eq!(held.try_release().await.unwrap(), Released::Held);
-    drop(timeout(PATIENCE, rival).await.unwrap().unwrap().unwrap());
+    drop(timeout(TIMEOUT, rival).await.unwrap().unwrap().unwrap());
 }
 
 async fn survives_sentinel_failovers(sentinels: usize) {
@@ -172,16 +172,16 @@ async fn locks_survive_cluster_failover() {
     }
     let pair = [&cluster.servers()[0], &cluster.servers()[3]];
     // Every client gets its first slot map from the replica that is later promoted.
-    eventually(PATIENCE, "the replica is connected", || reports(pair[1], "link_status:up"));
+    eventually(TIMEOUT, "the replica is connected", || reports(pair[1], "link_status:up"));
     survives(format!("redis+cluster://{}/", pair[1].addr()), |round| {
         let (old, new) = (pair[round % 2], pair[(round + 1) % 2]);
-        eventually(PATIENCE, "the replica is connected", || reports(new, "link_status:up"));
+        eventually(TIMEOUT, "the replica is connected", || reports(new, "link_status:up"));
         if round > 0 {
             // Primaries refuse to vote on the same node again within two node timeouts.
             std::thread::sleep(TTL);
         }
         new.cli(&["CLUSTER", "FAILOVER"]);
-        eventually(PATIENCE, "the roles are swapped", || reports(old, "link_status:up"));
+        eventually(TIMEOUT, "the roles are swapped", || reports(old, "link_status:up"));
     })
     .await;
 }
@@ -209,15 +209,15 @@ async fn an_idle_holder_learns_of_its_loss(sentinels: usize, permissions: &str) 
     let kept = locks.mutex("kept").ttl(HOUR).lock().await.unwrap();
     let guard = unreplicated(&service, &locks).await;
     fail_over(&service, sentinels - 1);
-    eventually(PATIENCE, "the holder is notified", || !guard.is_valid());
+    eventually(TIMEOUT, "the holder is notified", || !guard.is_valid());
     assert_eq!(guard.lost().await, LossReason::Disappeared);
     assert_eq!(kept.release().await, Released::Held);
     for sentinel in service.sentinels() {
         let is_watched = || format!("{:?}", sentinel.cli(&["CLIENT", "LIST"])).contains("user=app");
-        eventually(PATIENCE, "every Sentinel is watched", is_watched);
+        eventually(TIMEOUT, "every Sentinel is watched", is_watched);
     }
     locks.close().await;
-    eventually(PATIENCE, "closing the client stops the watcher", || {
+    eventually(TIMEOUT, "closing the client stops the watcher", || {
         !format!("{:?}", service.sentinels()[0].cli(&["CLIENT", "LIST"])).contains("user=app")
     });
 }

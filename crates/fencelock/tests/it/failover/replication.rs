@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, ErrorKind, Guard, Inspection, LossReason, Released};
+use fencelock::{Client, ErrorKind, Inspection, LossReason, Released};
 use fencelock_testkit::{RedisServer, Replicated};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::{client_at, secs, take};
 
-fn secs(n: u64) -> Duration {
-    Duration::from_secs(n)
-}
-
-fn client(url: impl AsRef<str>) -> Client {
-    Client::builder(url).build().expect("the url is right")
-}
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client whose grants count when the replica has them.
 fn acknowledged(server: &RedisServer, within: &str) -> Client {
@@ -22,15 +16,8 @@ fn acknowledged(server: &RedisServer, within: &str) -> Client {
     Client::builder(url).request_timeout(secs(20)).build().expect("the url is right")
 }
 
-async fn take(client: &Client, name: &str, ttl: Duration) -> Guard {
-    match client.mutex(name).ttl(ttl).try_lock().await.expect("the store works") {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("nobody holds it: {busy:?}"),
-    }
-}
-
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("it ends")
+    tokio::time::timeout(TIMEOUT, future).await.expect("it ends")
 }
 
 /// Goal: a lease that a fail-over forgot is reported as lost at the first answered renewal and never
@@ -41,11 +28,11 @@ async fn within<F: Future>(future: F) -> F::Output {
 async fn a_lease_that_was_not_replicated_is_lost_and_never_comes_back() {
     let service = Replicated::start(1);
     let (old, replica) = (service.primary(), service.replicas()[0]);
-    let (first, second) = (client(service.url()), client(service.url()));
+    let (first, second) = (client_at(service.url()), client_at(service.url()));
     replica.cli(&["CONFIG", "SET", "masteruser", "nobody"]);
     replica.cli(&["CONFIG", "SET", "masterauth", "wrong"]);
     old.cli(&["CLIENT", "KILL", "TYPE", "replica"]);
-    let guard = take(&first, "job", secs(12)).await;
+    let guard = take(first.mutex("job").ttl(secs(12))).await;
     let fenced = guard.fencing_token().expect("a native lock has one");
     old.kill();
     tokio::task::block_in_place(|| service.await_failover_from(old.port()));
@@ -75,7 +62,7 @@ async fn without_its_replica_a_lock_is_not_granted_and_the_wait_for_it_ends() {
     // Also without a limit: replicas that are gone do not come back by being waited for.
     let error = within(locks.mutex("job").lock()).await.expect_err("nobody acknowledges it");
     assert_eq!(error.kind(), ErrorKind::NotAcknowledged, "{error}");
-    let free = client(primary.url()).inspect("job").await;
+    let free = client_at(primary.url()).inspect("job").await;
     assert!(matches!(free, Ok(Inspection::Free { .. })), "{free:?}");
     replica.cont();
     let guard = within(acknowledged(primary, "20s").mutex("job").lock()).await;
@@ -90,7 +77,7 @@ async fn a_guard_lives_as_long_as_what_its_replica_has() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
     let locks = acknowledged(primary, "20s");
-    let guard = take(&locks, "job", secs(4)).await;
+    let guard = take(locks.mutex("job").ttl(secs(4))).await;
     // Beyond the first lease: there was at least one renewal that counted.
     tokio::time::sleep(secs(5)).await;
     assert!(guard.is_valid());

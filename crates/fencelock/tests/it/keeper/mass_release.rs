@@ -5,48 +5,48 @@ use fencelock::{
     store::{Fault, Verb},
 };
 
-use crate::support::world::{World, secs, take, until};
+use crate::support::{Simulation, secs, take, until};
 
 const LEASES: u64 = 5_000;
 /// The most releases that the keeper sends at once.
 const IN_FLIGHT_MAX: u64 = 128;
 
 /// Acquires many locks, whose first releases the store will not answer.
-async fn stalling_guards(world: &World) -> Vec<Guard> {
+async fn stalling_guards(sim: &Simulation) -> Vec<Guard> {
     let mut guards = Vec::new();
     for number in 0..LEASES {
-        guards.push(take(world.mutex(&format!("job:{number}")).ttl(secs(3_600))).await);
+        guards.push(take(sim.mutex(&format!("job:{number}")).ttl(secs(3_600))).await);
     }
-    (0..IN_FLIGHT_MAX).for_each(|_| world.faulty.plan(Verb::Release, Fault::HoldRequest));
+    (0..IN_FLIGHT_MAX).for_each(|_| sim.faulty.plan(Verb::Release, Fault::HoldRequest));
     guards
 }
 
 #[tokio::test]
 async fn renewal_overtakes_the_releases_of_dropped_guards() {
-    let world = World::reached().await;
-    let bystander = take(world.mutex("bystander").ttl(secs(2))).await;
-    drop(stalling_guards(&world).await);
-    until("the releases stall", || world.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
+    let sim = Simulation::connected().await;
+    let bystander = take(sim.mutex("bystander").ttl(secs(2))).await;
+    drop(stalling_guards(&sim).await);
+    until("the releases stall", || sim.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
     let deadline = bystander.deadline();
     // The renewal is due, and no release has timed out.
-    world.clock.advance(secs(2) * 2 / 5);
+    sim.clock.advance(secs(2) * 2 / 5);
     until("the bystander is renewed", || bystander.deadline() > deadline).await;
-    assert_eq!(world.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
-    world.faulty.let_go();
-    until("all are released", || world.keeper() == (1, 0)).await;
-    assert_eq!(world.faulty.calls(Verb::Release), LEASES);
+    assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
+    sim.faulty.let_go();
+    until("all are released", || sim.keeper() == (1, 0)).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
 }
 
 #[tokio::test]
 async fn releases_that_outlast_close_stay_bounded_and_are_completed() {
-    let world = World::reached().await;
-    let _guards = stalling_guards(&world).await;
-    let unreleased = world.client.clone().try_close().await.unwrap_err();
+    let sim = Simulation::connected().await;
+    let _guards = stalling_guards(&sim).await;
+    let unreleased = sim.client.clone().try_close().await.unwrap_err();
     assert_eq!(u64::try_from(unreleased.len()), Ok(LEASES));
-    until("the releases stall", || world.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
-    assert_eq!(world.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
-    world.faulty.let_go();
-    until("all are released", || world.keeper() == (0, 0)).await;
-    assert_eq!(world.faulty.calls(Verb::Release), LEASES);
-    assert!((0..LEASES).all(|number| !world.is_held(&format!("job:{number}"))));
+    until("the releases stall", || sim.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
+    sim.faulty.let_go();
+    until("all are released", || sim.keeper() == (0, 0)).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
+    assert!((0..LEASES).all(|number| !sim.is_held(&format!("job:{number}"))));
 }

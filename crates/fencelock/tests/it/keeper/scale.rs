@@ -8,15 +8,11 @@ use fencelock::{
 };
 use fencelock_testkit::RedisServer;
 
-use crate::support::{
-    loss_log,
-    skewed_store::SkewedStore,
-    world::{World, millis, now, secs, take, until},
-};
+use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs, take, until};
 
 /// A client whose renewals are seen batch by batch.
 struct Watched {
-    world: World,
+    sim: Simulation,
     skewed: SkewedStore,
     faulty: FaultyStore<SkewedStore>,
     client: Client,
@@ -24,11 +20,11 @@ struct Watched {
 
 impl Watched {
     fn new() -> Self {
-        let world = World::new();
-        let skewed = SkewedStore::new(world.memory.clone());
+        let sim = Simulation::new();
+        let skewed = SkewedStore::new(sim.memory.clone());
         let faulty = FaultyStore::new(skewed.clone());
         let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
-        Self { world, skewed, faulty, client }
+        Self { sim, skewed, faulty, client }
     }
 
     async fn take(&self, prefix: &str, count: usize, ttl: Duration) -> Vec<Guard> {
@@ -56,7 +52,7 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     const LATEST: Duration = millis(10_000 + 2_500 + 100);
 
     let watched = Watched::new();
-    let clock = &watched.world.clock;
+    let clock = &watched.sim.clock;
     let validity = millis(29_698);
     let in_time = |guard: &Guard| guard.validity_left() + LATEST >= validity;
     let mut guards: Vec<Guard> = Vec::with_capacity(LEASES);
@@ -109,17 +105,17 @@ async fn a_slow_store_gets_few_batches_at_once() {
     let long = watched.take("long", 2_000, secs(30)).await;
     let sent = || watched.faulty.calls(Verb::Renew);
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
-    watched.world.clock.advance(secs(10));
+    watched.sim.clock.advance(secs(10));
     until("four batches are sent", || sent() == 4).await;
     // Further time brings no more, as long as none of them has ended.
-    watched.world.clock.advance(millis(900));
+    watched.sim.clock.advance(millis(900));
     tokio::time::sleep(millis(20)).await;
     assert_eq!(sent(), 4);
 
     watched.faulty.plan_for_all(None);
     watched.faulty.let_go();
     watched
-        .world
+        .sim
         .pass_until(secs(3), "all are renewed", all(&long, |g| g.validity_left() > secs(26)))
         .await;
     assert_eq!(sent(), 10);
@@ -132,11 +128,11 @@ async fn a_short_lease_does_not_wait_for_the_calls_of_long_ones() {
     for _ in 0..4 {
         watched.faulty.plan(Verb::Renew, Fault::HoldReply);
     }
-    watched.world.clock.advance(secs(10));
+    watched.sim.clock.advance(secs(10));
     until("four batches are sent", || watched.faulty.calls(Verb::Renew) == 4).await;
     let short = take(watched.client.mutex("short").ttl(millis(900))).await;
     let before = short.deadline();
-    watched.world.clock.advance(millis(300));
+    watched.sim.clock.advance(millis(300));
     until("it is renewed", || short.deadline() > before).await;
     drop(long);
 }
@@ -148,8 +144,8 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
     let watched = Watched::new();
     let mut guards = watched.take("going", 400, secs(9)).await;
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
-    watched.world.clock.advance(secs(3));
-    until("both batches are carried out", || watched.world.left("going:399") == secs(9)).await;
+    watched.sim.clock.advance(secs(3));
+    until("both batches are carried out", || watched.sim.left("going:399") == secs(9)).await;
     watched.faulty.plan_for_all(None);
     let others = guards.split_off(200);
     for (number, guard) in guards.into_iter().enumerate() {
@@ -161,9 +157,9 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
     }
     watched.faulty.let_go();
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
-    until("the rest is given back", || watched.world.keeper_of(&watched.client) == (200, 0)).await;
+    until("the rest is given back", || watched.sim.keeper_of(&watched.client) == (200, 0)).await;
     watched.skewed.renewals();
-    watched.world.clock.advance(secs(3));
+    watched.sim.clock.advance(secs(3));
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
     let renewed = watched.skewed.renewals();
     let names: Vec<String> =
@@ -180,7 +176,7 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
 async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
     loss_log::install();
     let watched = Watched::new();
-    let clock = &watched.world.clock;
+    let clock = &watched.sim.clock;
     let guards = watched.take("storm", 1_000, secs(30)).await;
     for kind in [StoreErrorKind::Unavailable, StoreErrorKind::Protocol] {
         watched.faulty.plan_for_all(Some(Fault::Fail(kind)));
@@ -190,17 +186,17 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
             let long = clock.now() >= start.saturating_add(secs(14));
             long && guards.iter().all(|guard| guard.state() == LeaseState::Suspect)
         };
-        watched.world.pass_by(millis(100), secs(15), "all have failed", stormy).await;
+        watched.sim.pass_by(millis(100), secs(15), "all have failed", stormy).await;
         let failed = watched.faulty.calls(Verb::Renew) - calls;
         // Five seconds of tries, at least 2.25 s apart, in five batches or a few parts more.
         assert!(failed <= 5 * 3 * 2, "{failed} calls");
         watched.faulty.plan_for_all(None);
         let back = || guards.iter().all(|guard| guard.state() == LeaseState::Held);
-        watched.world.pass_by(millis(100), secs(4), "all are held again", back).await;
+        watched.sim.pass_by(millis(100), secs(4), "all are held again", back).await;
     }
     watched.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    let lost = || guards.iter().all(|guard| now(guard.lost()).is_some());
-    watched.world.pass_by(millis(200), secs(31), "all are lost", lost).await;
+    let lost = || guards.iter().all(|guard| poll_once(guard.lost()).is_some());
+    watched.sim.pass_by(millis(200), secs(31), "all are lost", lost).await;
     for guard in &guards {
         assert_eq!(guard.state(), LeaseState::Lost(LossReason::Expired));
         let name = guard.name().to_string();
@@ -209,9 +205,9 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
     watched.faulty.plan_for_all(None);
     drop(guards);
     watched
-        .world
+        .sim
         .pass_until(secs(30), "the keeper is done", || {
-            watched.world.keeper_of(&watched.client) == (0, 0)
+            watched.sim.keeper_of(&watched.client) == (0, 0)
         })
         .await;
     for number in 0..1_000 {
@@ -224,7 +220,7 @@ async fn leases_without_an_answer_are_tried_again_and_the_others_are_not() {
     let watched = Watched::new();
     let guards = watched.take("job", 100, secs(30)).await;
     watched.skewed.truncate_next_reply(40);
-    watched.world.clock.advance(secs(10));
+    watched.sim.clock.advance(secs(10));
     // Three seconds after the first answers, and twenty after the grant.
     let renewed = |guard: &&Guard| guard.validity_left() > secs(22);
     let count = || guards.iter().filter(renewed).count();
@@ -233,7 +229,7 @@ async fn leases_without_an_answer_are_tried_again_and_the_others_are_not() {
         guards.iter().filter(|guard| guard.state() == LeaseState::Suspect).count() == 60
     })
     .await;
-    watched.world.pass_by(millis(100), secs(4), "the others follow", || count() == 100).await;
+    watched.sim.pass_by(millis(100), secs(4), "the others follow", || count() == 100).await;
     let sizes: Vec<_> = watched.skewed.renewals().iter().map(|batch| batch.names.len()).collect();
     assert_eq!(sizes, [100, 60]);
 }
@@ -247,9 +243,9 @@ async fn sets_of_names_share_the_keys_of_a_batch() {
         let names: Vec<String> = (0..60).map(|name| format!("{set}:{name}")).collect();
         guards.push(take(watched.client.mutexes(names).ttl(secs(30))).await);
     }
-    watched.world.clock.advance(secs(10));
+    watched.sim.clock.advance(secs(10));
     watched
-        .world
+        .sim
         .pass_until(secs(2), "all are renewed", all(&guards, |g| g.validity_left() > secs(27)))
         .await;
     for batch in watched.skewed.renewals() {
@@ -262,7 +258,7 @@ async fn sets_of_names_share_the_keys_of_a_batch() {
 #[tokio::test]
 async fn the_ends_of_many_leases_are_told_at_their_moments() {
     let watched = Watched::new();
-    let clock = &watched.world.clock;
+    let clock = &watched.sim.clock;
     let mut guards = Vec::new();
     for number in 0..100 {
         let mutex = watched.client.mutex(format!("job:{number}")).ttl(secs(30));
@@ -275,7 +271,7 @@ async fn the_ends_of_many_leases_are_told_at_their_moments() {
         assert!(guards[number].is_valid());
         clock.advance(Duration::from_nanos(1));
         assert_eq!(guards[number].lost().await, LossReason::Expired);
-        assert!(guards[number + 1..].iter().all(|guard| now(guard.lost()).is_none()));
+        assert!(guards[number + 1..].iter().all(|guard| poll_once(guard.lost()).is_none()));
     }
 }
 

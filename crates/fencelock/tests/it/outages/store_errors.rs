@@ -10,17 +10,17 @@ use fencelock::{
 use fencelock_quorum::QuorumStore;
 use tokio::task::JoinHandle;
 
-use crate::support::world::{World, millis, name, secs, take, until};
+use crate::support::{Simulation, millis, name, secs, take, until};
 
 fn start(mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
     tokio::spawn(async move { mutex.lock().await })
 }
 
 /// Queues `mutex` behind another client, which then releases.
-async fn hand_off(world: &World, mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
-    let holder = take(world.other().mutex("job")).await;
+async fn hand_off(sim: &Simulation, mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
+    let holder = take(sim.other().mutex("job")).await;
     let waiter = start(mutex);
-    until("the waiter subscribes", || world.listens("job")).await;
+    until("the waiter subscribes", || sim.listens("job")).await;
     holder.release().await;
     waiter
 }
@@ -31,11 +31,11 @@ async fn an_explicit_wait_outlasts_rejected_grants() {
         (Wait::For(secs(60)), StoreErrorKind::NotAcknowledged),
         (Wait::Forever, StoreErrorKind::Full),
     ] {
-        let world = World::new();
+        let sim = Simulation::new();
         // The pauses add up to more than the connect timeout.
-        (0..16).for_each(|_| world.faulty.plan(Verb::Acquire, Fault::Fail(kind)));
-        let waiter = start(world.mutex("job").wait(wait));
-        world.pass_by(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
+        (0..16).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::Fail(kind)));
+        let waiter = start(sim.mutex("job").wait(wait));
+        sim.pass_by(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
         assert!(waiter.await.unwrap().unwrap().is_valid());
     }
 }
@@ -44,18 +44,18 @@ async fn an_explicit_wait_outlasts_rejected_grants() {
 async fn an_expired_wait_reports_repeatedly_missed_turns() {
     for (missed, advice) in [(1, "wait longer"), (2, "use a longer ttl")] {
         for polls in [false, true] {
-            let world = World::reached().await;
-            (0..missed).for_each(|_| world.faulty.plan(Verb::Acquire, Fault::HoldReply));
-            let mutex = world.mutex("job").ttl(secs(1)).wait(secs(5));
+            let sim = Simulation::connected().await;
+            (0..missed).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::HoldReply));
+            let mutex = sim.mutex("job").ttl(secs(1)).wait(secs(5));
             let waiter = start(if polls { mutex.retry(RetryStrategy::default()) } else { mutex });
             for _ in 0..missed {
-                world.pass_by(millis(5), secs(1), "it is granted", || world.is_held("job")).await;
-                world.clock.advance(millis(900));
-                world.faulty.let_go();
-                until("the late grant is released", || !world.is_held("job")).await;
+                sim.pass_by(millis(5), secs(1), "it is granted", || sim.is_held("job")).await;
+                sim.clock.advance(millis(900));
+                sim.faulty.let_go();
+                until("the late grant is released", || !sim.is_held("job")).await;
             }
-            let _holder = take(world.other().mutex("job")).await;
-            world.pass_by(millis(250), secs(9), "the wait ends", || waiter.is_finished()).await;
+            let _holder = take(sim.other().mutex("job")).await;
+            sim.pass_by(millis(250), secs(9), "the wait ends", || waiter.is_finished()).await;
             let error = waiter.await.unwrap().unwrap_err();
             assert!(error.is_wait_expired() && error.to_string().contains(advice), "{error}");
         }
@@ -83,12 +83,12 @@ async fn a_quorum_wait_ends_on_time_while_another_waiter_subscribes() {
 
 #[tokio::test]
 async fn local_waiters_and_cut_off_requests_report_the_last_refusal() {
-    let world = World::reached().await;
-    world.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
-    (0..3).for_each(|_| world.faulty.plan(Verb::Acquire, Fault::LostRequest));
-    let waiters = [600, 300, 600].map(|wait| start(world.mutex("job").wait(millis(wait))));
+    let sim = Simulation::connected().await;
+    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    (0..3).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::LostRequest));
+    let waiters = [600, 300, 600].map(|wait| start(sim.mutex("job").wait(millis(wait))));
     for waiter in waiters {
-        world.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+        sim.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
         assert_eq!(waiter.await.unwrap().unwrap_err().kind(), ErrorKind::Full);
     }
 }
@@ -103,29 +103,29 @@ async fn the_claim_scales_with_the_ttl_unless_it_is_set() {
         (30, Some(1), 1),
         (30, Some(90), 30),
     ] {
-        let world = World::reached().await;
-        world.faulty.plan(Verb::Renew, Fault::LostRequest);
-        let mut mutex = world.mutex("job").ttl(secs(ttl));
+        let sim = Simulation::connected().await;
+        sim.faulty.plan(Verb::Renew, Fault::LostRequest);
+        let mut mutex = sim.mutex("job").ttl(secs(ttl));
         if let Some(claim) = claim {
             mutex = mutex.claim(secs(claim));
         }
-        let _guard = hand_off(&world, mutex).await.await.unwrap().unwrap();
-        assert_eq!(world.left("job"), secs(expected), "{ttl} {claim:?}");
+        let _guard = hand_off(&sim, mutex).await.await.unwrap().unwrap();
+        assert_eq!(sim.left("job"), secs(expected), "{ttl} {claim:?}");
     }
-    assert!(World::new().mutex("job").claim(millis(99)).lock().await.unwrap_err().is_config());
+    assert!(Simulation::new().mutex("job").claim(millis(99)).lock().await.unwrap_err().is_config());
 }
 
 #[tokio::test]
 async fn the_default_claim_survives_a_two_second_stall() {
     for renewal in [Renew::Auto, Renew::Manual] {
-        let world = World::reached().await;
-        world.faulty.plan(Verb::Renew, Fault::LostRequest);
-        let waiter = hand_off(&world, world.mutex("job").renewal(renewal)).await;
-        until("the claim is accepted", || world.keeper().0 == 1).await;
-        world.clock.advance(millis(60));
-        until("a renewal is sent", || world.faulty.calls(Verb::Renew) == 1).await;
-        world.clock.advance(secs(2));
-        world.pass_by(millis(5), millis(200), "the wait ends", || waiter.is_finished()).await;
+        let sim = Simulation::connected().await;
+        sim.faulty.plan(Verb::Renew, Fault::LostRequest);
+        let waiter = hand_off(&sim, sim.mutex("job").renewal(renewal)).await;
+        until("the claim is accepted", || sim.keeper().0 == 1).await;
+        sim.clock.advance(millis(60));
+        until("a renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
+        sim.clock.advance(secs(2));
+        sim.pass_by(millis(5), millis(200), "the wait ends", || waiter.is_finished()).await;
         let guard = waiter.await.unwrap().unwrap();
         until("the claim is extended", || guard.validity_left() > secs(20)).await;
     }
@@ -133,28 +133,28 @@ async fn the_default_claim_survives_a_two_second_stall() {
 
 #[tokio::test]
 async fn a_loss_names_the_failed_renewal() {
-    let world = World::reached().await;
-    let guard = take(world.mutex("job").renewal(Renew::Manual)).await;
+    let sim = Simulation::connected().await;
+    let guard = take(sim.mutex("job").renewal(Renew::Manual)).await;
     for fault in
         [Fault::Fail(StoreErrorKind::Full), Fault::Pass, Fault::Fail(StoreErrorKind::Denied)]
     {
-        world.faulty.plan(Verb::Renew, fault);
+        sim.faulty.plan(Verb::Renew, fault);
         let failed = guard.renew(secs(30)).await.err().map(|error| error.kind());
         assert_eq!(guard.renewal_error().map(|error| error.kind()), failed);
     }
-    world.clock.advance(secs(31));
+    sim.clock.advance(secs(31));
     let error = guard.renew(secs(30)).await.unwrap_err();
     assert!(error.is_lost() && error.to_string().contains("last renewal failed"), "{error}");
 }
 
 #[tokio::test]
 async fn finished_work_keeps_its_result_after_a_loss() {
-    let world = World::reached().await;
-    let mutex = world.mutex("job").wait(Wait::Never);
+    let sim = Simulation::connected().await;
+    let mutex = sim.mutex("job").wait(Wait::Never);
     assert_eq!(mutex.run_recoverable(|_| async { 7 }).await.unwrap(), 7);
     let work = |_| async {
-        world.delete("job");
-        world.taken_by_another("job");
+        sim.delete("job");
+        sim.taken_by_another("job");
         "receipt"
     };
     let lost = mutex.run_recoverable(work).await.unwrap_err();
@@ -169,10 +169,10 @@ async fn finished_work_keeps_its_result_after_a_loss() {
 #[cfg(feature = "blocking")]
 #[test]
 fn blocking_work_keeps_its_result_after_a_loss() {
-    let world = World::new();
-    let client = fencelock::blocking::Client::new(world.other()).unwrap();
+    let sim = Simulation::new();
+    let client = fencelock::blocking::Client::new(sim.other()).unwrap();
     let work = |_| {
-        world.delete("job");
+        sim.delete("job");
         "receipt"
     };
     let lost = client.semaphore("job", 3).run_many_recoverable(2, work).unwrap_err();
@@ -182,17 +182,17 @@ fn blocking_work_keeps_its_result_after_a_loss() {
 
 #[tokio::test]
 async fn release_and_close_report_locks_that_stay_held() {
-    let world = World::reached().await;
-    let (first, _second) = (take(world.mutex("a")).await, take(world.mutex("b")).await);
-    world.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
+    let sim = Simulation::connected().await;
+    let (first, _second) = (take(sim.mutex("a")).await, take(sim.mutex("b")).await);
+    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     assert_eq!(first.try_release().await.unwrap_err().kind(), ErrorKind::Denied);
-    let errors = world.client.clone().try_close().await.unwrap_err();
+    let errors = sim.client.clone().try_close().await.unwrap_err();
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Denied), "{errors:?}");
     let mut names: Vec<_> =
         errors.iter().map(|error| error.names().unwrap().first().to_string()).collect();
     names.sort();
     assert_eq!(names, ["a", "b"]);
-    assert!(world.client.clone().try_close().await.unwrap_err()[0].is_closed());
+    assert!(sim.client.clone().try_close().await.unwrap_err()[0].is_closed());
 }
 
 #[tokio::test]
@@ -203,16 +203,16 @@ async fn the_last_check_reports_a_refusal_but_not_a_slow_reply() {
         (Fault::LostRequest, ErrorKind::WaitExpired),
     ] {
         for is_follower in [false, true] {
-            let world = World::reached().await;
-            world.taken_by_another("job");
-            let _head = is_follower.then(|| start(world.mutex("job")));
-            let waiter = start(world.mutex("job").wait(secs(1)));
-            until("the head subscribes", || world.listens("job")).await;
-            let sent = world.faulty.calls(Verb::Acquire);
-            (0..8).for_each(|_| world.faulty.plan(Verb::Acquire, fault.clone()));
-            world.clock.advance(millis(750));
-            until("the last check", || world.faulty.calls(Verb::Acquire) > sent).await;
-            world.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+            let sim = Simulation::connected().await;
+            sim.taken_by_another("job");
+            let _head = is_follower.then(|| start(sim.mutex("job")));
+            let waiter = start(sim.mutex("job").wait(secs(1)));
+            until("the head subscribes", || sim.listens("job")).await;
+            let sent = sim.faulty.calls(Verb::Acquire);
+            (0..8).for_each(|_| sim.faulty.plan(Verb::Acquire, fault.clone()));
+            sim.clock.advance(millis(750));
+            until("the last check", || sim.faulty.calls(Verb::Acquire) > sent).await;
+            sim.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
             assert_eq!(waiter.await.unwrap().unwrap_err().kind(), expected, "{is_follower}");
         }
     }
@@ -220,29 +220,29 @@ async fn the_last_check_reports_a_refusal_but_not_a_slow_reply() {
 
 #[tokio::test]
 async fn a_foreign_value_found_at_release_is_not_another_holder() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     let work = |_| async {
-        world.memory.with_table(|table| table.plant_foreign(name("job"), ForeignKind::String));
+        sim.memory.with_table(|table| table.plant_foreign(name("job"), ForeignKind::String));
     };
-    let error = world.mutex("job").run(work).await.unwrap_err();
+    let error = sim.mutex("job").run(work).await.unwrap_err();
     assert_eq!(error.loss(), Some(LossReason::Foreign));
 }
 
 #[tokio::test]
 async fn every_guard_reports_a_refused_release() {
-    let world = World::reached().await;
-    let across = world.mutex("a").across_slots().lock().await.unwrap();
-    let both = |a, b| world.client.all_of([world.mutex(a).into(), world.other().mutex(b).into()]);
+    let sim = Simulation::connected().await;
+    let across = sim.mutex("a").across_slots().lock().await.unwrap();
+    let both = |a, b| sim.client.all_of([sim.mutex(a).into(), sim.other().mutex(b).into()]);
     let (intact, lost) =
         (both("b", "c").lock().await.unwrap(), both("d", "e").lock().await.unwrap());
-    let leader = world.client.election("f").campaign("me").await.unwrap();
-    world.delete("e");
-    world.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
+    let leader = sim.client.election("f").campaign("me").await.unwrap();
+    sim.delete("e");
+    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     for result in
         [across.try_release().await, intact.try_release().await, leader.try_resign().await]
     {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::Denied);
     }
-    assert!(!world.is_held("c"));
+    assert!(!sim.is_held("c"));
     assert_eq!(lost.try_release().await.unwrap(), Released::Expired);
 }

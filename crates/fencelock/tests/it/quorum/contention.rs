@@ -1,17 +1,14 @@
 //! Tests that all contending clients acquire the lock and none hangs.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU32, AtomicU64, Ordering::SeqCst},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, AtomicU64, Ordering::SeqCst},
 };
 
 use fencelock::{Client, MemoryStore, Released, Store};
 use fencelock_quorum::QuorumStore;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::support::TIMEOUT;
 
 /// Clients in one process of the same nodes in memory.
 fn clients(nodes: usize, count: usize) -> Vec<Client> {
@@ -30,7 +27,7 @@ async fn all<T: Send + 'static>(tasks: Vec<tokio::task::JoinHandle<T>>) {
             task.await.expect("no task panics");
         }
     };
-    tokio::time::timeout(PATIENCE, all).await.expect("each has its turn");
+    tokio::time::timeout(TIMEOUT, all).await.expect("each has its turn");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -41,7 +38,7 @@ async fn of_many_contenders_one_is_inside_and_fencing_tokens_grow() {
             let (inside, highest) = (Arc::clone(&inside), Arc::clone(&highest));
             tokio::spawn(async move {
                 for _ in 0..10 {
-                    let guard = client.mutex("job").wait(PATIENCE).lock().await.expect("its turn");
+                    let guard = client.mutex("job").wait(TIMEOUT).lock().await.expect("its turn");
                     assert_eq!(inside.fetch_add(1, SeqCst), 0, "two are inside");
                     let fence = u64::from(guard.fencing_token().expect("nodes have such"));
                     assert!(highest.swap(fence, SeqCst) < fence, "a token that is not larger");
@@ -62,7 +59,7 @@ async fn sets_in_different_orders_do_not_block_each_other() {
     let tasks = clients(3, 3).into_iter().zip(orders).map(|(client, names)| {
         tokio::spawn(async move {
             for _ in 0..20 {
-                let set = client.mutexes(names.clone()).wait(PATIENCE);
+                let set = client.mutexes(names.clone()).wait(TIMEOUT);
                 let guard = set.lock().await.expect("its turn comes");
                 assert_eq!(guard.release().await, Released::Held);
             }

@@ -13,7 +13,7 @@ use fencelock::{
 use fencelock_redis::RedisStore;
 use fencelock_testkit::RedisServer;
 
-use crate::support::quorum::{PATIENCE, builder, servers};
+use crate::support::{TIMEOUT, quorum_builder, quorum_servers};
 
 const TTL: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ fn name() -> LockName {
 }
 
 fn by() -> Moment {
-    rt::boottime_now().saturating_add(PATIENCE)
+    rt::boottime_now().saturating_add(TIMEOUT)
 }
 
 fn term(number: u64) -> FencingToken {
@@ -37,11 +37,12 @@ fn term(number: u64) -> FencingToken {
 
 impl Nodes {
     async fn start() -> Self {
-        let servers = servers(TTL).await;
+        let servers = quorum_servers(TTL).await;
         let store =
             |server: &RedisServer| RedisStore::builder(server.url().parse().unwrap()).build();
         let stores = servers.each_ref().map(|server| store(server).unwrap());
-        let observer = builder(&servers).node_timeout(Duration::from_secs(5)).build().unwrap();
+        let observer =
+            quorum_builder(&servers).node_timeout(Duration::from_secs(5)).build().unwrap();
         Self { servers, stores, observer }
     }
 

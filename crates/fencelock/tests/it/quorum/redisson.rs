@@ -12,10 +12,10 @@ use fencelock_store::{Store, WakeupSink, rt};
 use fencelock_testkit::RedisServer;
 use tokio::sync::mpsc;
 
-use crate::support::quorum::{PATIENCE, builder};
+use crate::support::{TIMEOUT, quorum_builder};
 
 fn client(servers: &[RedisServer]) -> Client {
-    builder(servers).dialect("redisson").build().unwrap()
+    quorum_builder(servers).dialect("redisson").build().unwrap()
 }
 
 /// Writes the record that Redisson's `RLock.lock` creates.
@@ -47,25 +47,25 @@ async fn a_release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws(
             RedisStore::builder(server.url().parse().unwrap()).dialect("redisson".parse().unwrap());
         Arc::new(node.build().unwrap()) as Arc<dyn Store>
     });
-    let store = QuorumStore::builder(nodes).node_timeout(PATIENCE).build().unwrap();
-    let by = store.clock().now().saturating_add(PATIENCE);
+    let store = QuorumStore::builder(nodes).node_timeout(TIMEOUT).build().unwrap();
+    let by = store.clock().now().saturating_add(TIMEOUT);
     let (sender, mut wakeups) = mpsc::unbounded_channel();
     let subscription = store.listen(Arc::new(Sink(sender)), by).await.unwrap();
     servers[..2].iter().for_each(hold_as_redisson);
 
-    let (name, ttl) = (LockName::new("n").unwrap(), Ttl::new(PATIENCE).unwrap());
+    let (name, ttl) = (LockName::new("n").unwrap(), Ttl::new(TIMEOUT).unwrap());
     let tokens = [rt::fresh_token(), rt::fresh_token()];
     servers[2].kill();
     for token in tokens {
         let mut request = AcquireRequest::new(name.clone(), token, ttl);
-        request.place = Some(PlaceRequest::new(ttl, PATIENCE));
+        request.place = Some(PlaceRequest::new(ttl, TIMEOUT));
         (request.listener, request.barging) = (Some(subscription.listener), true);
         let reply = store.acquire(&request, by).await.unwrap().answer;
         assert!(matches!(reply, Acquired::Queued(_)), "{reply:?}");
     }
     servers[0].cli(&["PUBLISH", "redisson_lock__channel:{n}", "0"]);
     for token in tokens {
-        let wakeup = tokio::time::timeout(PATIENCE, wakeups.recv()).await.unwrap();
+        let wakeup = tokio::time::timeout(TIMEOUT, wakeups.recv()).await.unwrap();
         assert_eq!(wakeup, Some(Wakeup::Turn(token)));
         let _ = store.release(&ReleaseRequest::new(name.clone(), token), by).await.unwrap();
     }

@@ -7,14 +7,14 @@ use fencelock_store::{ManualClock, MemoryStore};
 use fencelock_testkit::RedisServer;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
-use crate::support::quorum::{PATIENCE, builder, servers, until};
+use crate::support::{TIMEOUT, quorum_builder, quorum_servers, until_async};
 
 const DIALECTS: [&str; 2] = ["native", "redisson"];
 
 async fn until_holds(server: &RedisServer, dialect: &str, count: u32) {
     let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
     let lock = client.reentrant("n", "a");
-    until(&format!("{dialect}: {count} holds"), async || {
+    until_async(&format!("{dialect}: {count} holds"), async || {
         lock.hold_count().await.ok() == Some(count)
     })
     .await;
@@ -26,15 +26,15 @@ async fn waiter(client: &Client, owner: &str) -> JoinHandle<ReentrantGuard> {
     let notify = Arc::clone(&busy);
     let lock = client.reentrant("n", owner).on_busy(move |_| notify.notify_one());
     let task = tokio::spawn(async move { lock.lock().await.unwrap() });
-    timeout(PATIENCE, busy.notified()).await.unwrap();
+    timeout(TIMEOUT, busy.notified()).await.unwrap();
     task
 }
 
 #[tokio::test]
 async fn holds_survive_data_loss_on_each_server_in_turn() {
     for dialect in DIALECTS {
-        let servers = servers(QuorumBuilder::MAX_TTL).await;
-        let client = builder(&servers).dialect(dialect).build().unwrap();
+        let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
+        let client = quorum_builder(&servers).dialect(dialect).build().unwrap();
         let (lock, rival) = (client.reentrant("n", "a"), client.reentrant("n", "b"));
         let mut holds = vec![lock.lock().await.unwrap(), lock.lock().await.unwrap()];
         for server in &servers {
@@ -43,7 +43,7 @@ async fn holds_survive_data_loss_on_each_server_in_turn() {
         for server in &servers {
             server.cli(&["FLUSHALL"]);
             for hold in &holds {
-                hold.renew(PATIENCE).await.unwrap();
+                hold.renew(TIMEOUT).await.unwrap();
             }
             until_holds(server, dialect, 2).await;
         }
@@ -64,8 +64,8 @@ async fn holds_survive_data_loss_on_each_server_in_turn() {
 #[tokio::test]
 async fn a_failed_re_entry_leaves_the_outer_hold_on_every_server() {
     for dialect in DIALECTS {
-        let servers = servers(QuorumBuilder::MAX_TTL).await;
-        let client = builder(&servers).dialect(dialect).build().unwrap();
+        let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
+        let client = quorum_builder(&servers).dialect(dialect).build().unwrap();
         let lock = client.reentrant("n", "a");
         let outer = lock.lock().await.unwrap();
         // A full server refuses the new hold, but would carry out a release.
@@ -85,13 +85,13 @@ async fn a_failed_re_entry_leaves_the_outer_hold_on_every_server() {
 #[tokio::test]
 async fn waiters_with_one_owner_enter_together() {
     for dialect in DIALECTS {
-        let servers = servers(QuorumBuilder::MAX_TTL).await;
-        let client = builder(&servers).dialect(dialect).build().unwrap();
+        let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
+        let client = quorum_builder(&servers).dialect(dialect).build().unwrap();
         let holder = client.mutex("n").lock().await.unwrap();
         let (first, second) = (waiter(&client, "a").await, waiter(&client, "a").await);
         assert_eq!(holder.release().await, Released::Held);
         let both = async { tokio::try_join!(first, second).unwrap() };
-        let (first, second) = timeout(PATIENCE, both).await.unwrap();
+        let (first, second) = timeout(TIMEOUT, both).await.unwrap();
         assert_eq!(first.fencing_token(), second.fencing_token());
     }
 }
@@ -106,6 +106,6 @@ async fn a_waiter_enters_with_its_owner_although_another_owner_is_queued_before_
     let last = waiter(&client, "a").await;
     assert_eq!(holder.release().await, Released::Held);
     let both = async { tokio::try_join!(first, last).unwrap() };
-    let _holds = timeout(PATIENCE, both).await.unwrap();
+    let _holds = timeout(TIMEOUT, both).await.unwrap();
     assert!(!other.is_finished());
 }

@@ -6,7 +6,7 @@ use fencelock::{Client, ErrorKind, QuorumBuilder, Released, RestartGuard};
 use fencelock_testkit::{Proxy, RedisServer};
 use tokio::time::sleep;
 
-use crate::support::quorum::{builder, builder_at, servers};
+use crate::support::{quorum_builder, quorum_builder_at, quorum_servers};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -20,7 +20,7 @@ async fn a_client_whose_clock_is_ahead_can_lock() {
     servers.iter().for_each(|server| server.clock().step_back(HOUR));
     let mut last = None;
     for _ in 0..2 {
-        let client = builder(&servers).restart_guard(RestartGuard::Off).build().unwrap();
+        let client = quorum_builder(&servers).restart_guard(RestartGuard::Off).build().unwrap();
         let guard = client.mutex("n").lock().await.unwrap();
         assert!(guard.fencing_token() > last, "the token follows the servers' clocks");
         last = guard.fencing_token();
@@ -31,9 +31,9 @@ async fn a_client_whose_clock_is_ahead_can_lock() {
 
 #[tokio::test]
 async fn one_server_whose_clock_is_ahead_is_outvoted() {
-    let servers = servers(QuorumBuilder::MAX_TTL).await;
+    let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
     servers[0].clock().advance(HOUR);
-    let client = builder(&servers).build().unwrap();
+    let client = quorum_builder(&servers).build().unwrap();
     let mutex = client.mutex("m").lock().await.unwrap();
     let lock = client.reentrant("n", "a");
     let (outer, inner) = (lock.lock().await.unwrap(), lock.lock().await.unwrap());
@@ -43,12 +43,13 @@ async fn one_server_whose_clock_is_ahead_is_outvoted() {
 
 #[tokio::test]
 async fn a_server_that_is_still_connecting_can_complete_the_majority_for_a_fencing_token() {
-    let servers = servers(QuorumBuilder::MAX_TTL).await;
+    let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
     // The first two servers grant the lock, but cannot agree on a token without the third.
     servers[0].clock().advance(HOUR);
     let slow = Proxy::before(&servers[2]);
     slow.delay_replies(Duration::from_millis(300));
-    let client = builder_at([servers[0].url(), servers[1].url(), slow.url()]).build().unwrap();
+    let client =
+        quorum_builder_at([servers[0].url(), servers[1].url(), slow.url()]).build().unwrap();
     assert!(is_granted(&client).await);
 }
 
@@ -56,8 +57,9 @@ async fn a_server_that_is_still_connecting_can_complete_the_majority_for_a_fenci
 async fn uptime_is_credited_only_to_a_server_that_started_after_its_predecessors_last_reply() {
     const TTL: Duration = Duration::from_secs(2);
     let case = async |dialect: &str, is_older: bool| {
-        let servers = servers(TTL).await;
-        let client = builder(&servers).dialect(dialect).max_ttl(TTL).quorum(3).build().unwrap();
+        let servers = quorum_servers(TTL).await;
+        let client =
+            quorum_builder(&servers).dialect(dialect).max_ttl(TTL).quorum(3).build().unwrap();
         client.inspect("n").await.unwrap();
         // Start times are known to a second.
         sleep(Duration::from_millis(1_100)).await;
@@ -77,22 +79,22 @@ async fn uptime_is_credited_only_to_a_server_that_started_after_its_predecessors
 
 #[tokio::test]
 async fn a_client_with_a_smaller_maximum_keeps_a_restarted_server_out_for_the_recorded_one() {
-    let servers = servers(HOUR).await;
-    let long = builder(&servers).max_ttl(HOUR).quorum(3).build().unwrap();
+    let servers = quorum_servers(HOUR).await;
+    let long = quorum_builder(&servers).max_ttl(HOUR).quorum(3).build().unwrap();
     let _guard = long.mutex("n").ttl(HOUR).lock().await.unwrap();
     // The lease now rests on servers 0 and 1, and server 1 loses it.
     let third = Client::builder(servers[2].url()).build().unwrap();
     let _ = third.danger().force_release("n").await.unwrap();
     servers[1].restart();
     servers[1].clock().advance(HOUR / 2);
-    let default = builder(&servers).build().unwrap();
+    let default = quorum_builder(&servers).build().unwrap();
     assert!(!is_granted(&default).await);
     assert!(default.mutex("other").try_lock().await.unwrap().granted().is_some());
 
     servers[0].kill();
     servers[1].clock().advance(HOUR);
     servers[2].clock().advance(HOUR + HOUR / 2);
-    let later = builder(&servers).build().unwrap();
+    let later = quorum_builder(&servers).build().unwrap();
     assert!(later.mutex("new").try_lock().await.unwrap().granted().is_some());
 }
 
@@ -104,9 +106,10 @@ fn nodes_behind_sentinel_get_a_usable_guard_with_and_without_tls() {
 
 #[tokio::test]
 async fn a_verified_maximum_must_match_the_recorded_one() {
-    let servers = servers(HOUR).await;
+    let servers = quorum_servers(HOUR).await;
     servers[0].restart();
-    let client = |max_ttl| builder(&servers).max_ttl(max_ttl).verify_max_ttl().build().unwrap();
+    let client =
+        |max_ttl| quorum_builder(&servers).max_ttl(max_ttl).verify_max_ttl().build().unwrap();
     for wrong in [HOUR / 2, HOUR * 2] {
         let error = client(wrong).mutex("n").lock().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config, "{error}");

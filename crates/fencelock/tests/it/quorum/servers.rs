@@ -5,13 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock::{Attempt, Client, ErrorKind, Guard, IfUsed, Initialised, Inspection, Released};
 use fencelock_testkit::{Proxy, RedisServer};
 
-use crate::support::quorum;
-
-const PATIENCE: Duration = Duration::from_secs(20);
-
-fn millis(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
+use crate::support::{TIMEOUT, millis, quorum_builder, take, until_async, within};
 
 struct Fixture {
     servers: Vec<RedisServer>,
@@ -49,24 +43,13 @@ fn connect(servers: &[RedisServer]) -> Client {
         .expect("the urls are right")
 }
 
-async fn take(client: &Client, ttl: Duration) -> Guard {
-    match client.mutex("job").ttl(ttl).try_lock().await.expect("a majority answers") {
-        Attempt::Granted(guard) => guard,
-        Attempt::Busy(busy) => panic!("nobody holds it: {busy:?}"),
-    }
-}
-
-async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("it ends")
-}
-
 #[tokio::test]
 async fn two_of_five_servers_may_die_before_during_and_after() {
     let fixture = Fixture::start().await;
     // Every remaining server must reply, so these clients use a long node timeout.
-    let [client, other] = [(); 2].map(|()| quorum::builder(&fixture.servers).build().unwrap());
+    let [client, other] = [(); 2].map(|()| quorum_builder(&fixture.servers).build().unwrap());
     fixture.kill([0]);
-    let guard = within(take(&client, millis(900))).await;
+    let guard = within(take(client.mutex("job").ttl(millis(900)))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
     fixture.kill([3]);
     // Past its ttl: the keeper renews it on the three that are left.
@@ -79,7 +62,7 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
     let busy = within(other.mutex("job").try_lock()).await.expect("a majority answers");
     assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
     assert_eq!(within(guard.release()).await, Released::Held);
-    let next = within(take(&other, millis(900))).await;
+    let next = within(take(other.mutex("job").ttl(millis(900)))).await;
     assert!(next.fencing_token() > Some(fence));
     assert_eq!(within(next.release()).await, Released::Held);
 }
@@ -87,7 +70,7 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
 #[tokio::test]
 async fn without_a_majority_the_error_names_each_server_in_bounded_time() {
     let fixture = Fixture::start().await;
-    let guard = within(take(&fixture.client, millis(900))).await;
+    let guard = within(take(fixture.client.mutex("job").ttl(millis(900)))).await;
     fixture.kill([0, 2]);
     // A server that is there and says nothing is the worst case.
     fixture.servers[4].stop_signal();
@@ -104,7 +87,7 @@ async fn without_a_majority_the_error_names_each_server_in_bounded_time() {
     assert!(!guard.is_valid());
     fixture.servers[4].cont();
     // Nothing is left on those that live.
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     for server in [1, 3, 4] {
         let one = Client::builder(fixture.servers[server].url()).build().expect("the url is right");
         while !matches!(one.inspect("other").await, Ok(Inspection::Free { .. })) {
@@ -121,7 +104,7 @@ async fn two_contenders_on_two_nodes_never_hang() {
     let servers = servers(2).await;
     let rounds = |client: Client| async move {
         for _ in 0..20 {
-            let guard = client.mutex("job").wait(PATIENCE).lock().await.expect("its turn comes");
+            let guard = client.mutex("job").wait(TIMEOUT).lock().await.expect("its turn comes");
             assert_eq!(guard.release().await, Released::Held);
         }
     };
@@ -151,7 +134,7 @@ async fn a_black_hole_costs_nothing_where_the_others_decide() {
     // What the black hole may have swallowed comes to nothing.
     proxy.heal();
     let behind = Client::builder(servers[0].url()).build().expect("the url is right");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
         assert!(Instant::now() < end, "it is free in time");
         tokio::time::sleep(millis(5)).await;
@@ -171,7 +154,7 @@ async fn a_grant_whose_answer_was_lost_is_gone_when_the_ballot_is() {
     let mut held = Vec::new();
     for server in &servers[..2] {
         let one = Client::builder(server.url()).build().expect("the url is right");
-        held.push(within(take(&one, Duration::from_secs(30))).await);
+        held.push(within(take(one.mutex("job").ttl(Duration::from_secs(30)))).await);
     }
     proxy.drop_replies();
     let attempt = within(client.mutex("job").try_lock()).await.expect("four answer");
@@ -192,11 +175,11 @@ async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
     within(client.connect_now()).await.expect("all answer");
-    let guard = within(take(client, millis(1_500))).await;
+    let guard = within(take(client.mutex("job").ttl(millis(1_500)))).await;
     fixture.servers[0].kill();
     fixture.servers[0].restart();
     let one = Client::builder(fixture.servers[0].url()).build().expect("the url is right");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         if let Ok(Inspection::Held(holder)) = one.inspect("job").await {
             assert_eq!(holder.fencing_token, guard.fencing_token());
@@ -235,14 +218,6 @@ async fn queue_entries(servers: &[RedisServer]) -> u32 {
     queue_entries
 }
 
-async fn until(what: &str, mut so: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !so().await {
-        assert!(Instant::now() < end, "it comes about that {what}");
-        tokio::time::sleep(millis(5)).await;
-    }
-}
-
 /// Goal: a waiter whose subscriptions broke listens again, and is served. Method: they are killed,
 /// at one server and at all, and once more around the release. (A server that takes too long at
 /// that moment is not listened to: a majority is enough.)
@@ -251,15 +226,15 @@ async fn a_waiter_is_served_after_its_subscriptions_were_killed() {
     let servers = servers(3).await;
     let (holder, waiter) = (connect(&servers), connect(&servers));
     let ttl = Duration::from_secs(60);
-    let guard = within(take(&holder, ttl)).await;
+    let guard = within(take(holder.mutex("job").ttl(ttl))).await;
     let mutex = waiter.mutex("job").ttl(ttl);
     let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
     let kill = |server: &RedisServer| drop(server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]));
-    until("it listens", async || subscribed_servers(&servers) >= 2).await;
+    until_async("it listens", async || subscribed_servers(&servers) >= 2).await;
     kill(&servers[1]);
-    until("it listens again", async || subscribed_servers(&servers) >= 2).await;
+    until_async("it listens again", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
-    until("it listens once more", async || subscribed_servers(&servers) >= 2).await;
+    until_async("it listens once more", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
     assert_eq!(within(guard.release()).await, Released::Held);
     servers.iter().for_each(kill);
@@ -272,15 +247,15 @@ async fn a_waiter_is_told_though_a_server_dies_and_leaves_no_place() {
     let servers = servers(3).await;
     let (holder, waiter) = (connect(&servers), connect(&servers));
     let ttl = Duration::from_secs(60);
-    let guard = within(take(&holder, ttl)).await;
+    let guard = within(take(holder.mutex("job").ttl(ttl))).await;
     let mutex = waiter.mutex("job").ttl(ttl);
     let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
-    until("it has places", async || within(queue_entries(&servers)).await >= 2).await;
+    until_async("it has places", async || within(queue_entries(&servers)).await >= 2).await;
     servers[0].kill();
     let left = &servers[1..];
-    until("it listens to those that are left", async || subscribed_servers(left) == 2).await;
+    until_async("it listens to those that are left", async || subscribed_servers(left) == 2).await;
     assert_eq!(within(guard.release()).await, Released::Held);
     let guard = within(waiting).await.expect("no panic");
-    until("its places are gone", async || within(queue_entries(left)).await == 0).await;
+    until_async("its places are gone", async || within(queue_entries(left)).await == 0).await;
     assert_eq!(within(guard.release()).await, Released::Held);
 }

@@ -1,20 +1,18 @@
-//! Runs a step under a mutex through each locking API, and provides the store fixtures.
+//! Runs a step under a mutex through each locking API.
 
 use std::{
-    sync::{Arc, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    sync::{MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use fencelock::{
-    Client, Error, ErrorKind, Inspection, LossReason, MemoryStore, Mutex, Released, Renew, blocking,
-};
-use fencelock_testkit::RedisServer;
+use fencelock::{Client, Error, ErrorKind, LossReason, Mutex, Released, Renew, blocking};
 use futures_util::{StreamExt as _, stream};
-use tokio::runtime::Runtime;
+
+use crate::support::{BlockingPair, runtime};
 
 pub(crate) const TTL: Duration = Duration::from_secs(60);
 /// The timeout for conditions that only need other threads to run.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An API for holding a mutex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +85,7 @@ pub(crate) struct LockSpec {
 
 impl LockSpec {
     pub(crate) fn of(name: &'static str) -> Self {
-        Self { name, ttl: TTL, wait: PATIENCE, renewal: Renew::Auto }
+        Self { name, ttl: TTL, wait: TIMEOUT, renewal: Renew::Auto }
     }
 
     fn mutex(self, client: &Client) -> Mutex {
@@ -150,10 +148,6 @@ impl Form {
     }
 }
 
-pub(crate) fn runtime() -> Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
-}
-
 /// Yields three numbers, running `step` to produce the second.
 pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<Item = u32> + 'a {
     (1..=3).inspect(move |number| {
@@ -184,84 +178,6 @@ fn guarded(mutex: &blocking::Mutex, step: impl FnOnce()) -> Outcome {
     }
 }
 
-/// Two clients of one store, standing in for two processes.
-pub(crate) struct Pair {
-    pub(crate) own: blocking::Client,
-    pub(crate) other: blocking::Client,
-}
-
-impl Pair {
-    fn of(own: Client, other: Client) -> Self {
-        let threads = |client| blocking::Client::new(client).expect("the system gives a thread");
-        Self { own: threads(own), other: threads(other) }
-    }
-
-    pub(crate) fn is_free(&self, name: &str) -> bool {
-        matches!(self.other.inspect(name), Ok(Inspection::Free { .. }))
-    }
-
-    /// Returns the number of waiters for `name`.
-    pub(crate) fn waiting(&self, name: &str) -> u32 {
-        match self.other.inspect(name) {
-            Ok(Inspection::Held(holder)) => holder.waiting,
-            _ => 0,
-        }
-    }
-
-    /// Acquires a free lock with the other client.
-    pub(crate) fn taken_by_other(&self, name: &str) -> blocking::Guard {
-        let answer = on_another_thread(|| self.other.mutex(name).ttl(TTL).try_lock());
-        answer.expect("the store works").granted().expect("nobody holds it")
-    }
-}
-
-/// One store of each kind, with the server and directory behind them.
-pub(crate) struct Stores {
-    _server: RedisServer,
-    _folder: tempfile::TempDir,
-    pub(crate) pairs: Vec<Pair>,
-}
-
-impl Stores {
-    /// Creates the stores with a request timeout sized for a loaded machine.
-    pub(crate) fn new() -> Self {
-        Self::with_request_timeout(PATIENCE)
-    }
-
-    /// Creates the stores with `request_timeout`, which also bounds how long the keeper tracks an
-    /// unanswered request.
-    pub(crate) fn with_request_timeout(request_timeout: Duration) -> Self {
-        let server = RedisServer::start();
-        let folder = memory_folder();
-        let file = format!("sqlite:{}", folder.path().join("locks.db").display());
-        let client = |url: &str| {
-            Client::builder(url).request_timeout(request_timeout).build().expect("the url is right")
-        };
-        let memory = MemoryStore::new();
-        let second = memory.another_client();
-        let pairs = vec![
-            Pair::of(Client::with_store(Arc::new(memory)), Client::with_store(Arc::new(second))),
-            Pair::of(client(&file), client(&file)),
-            Pair::of(client(&server.url()), client(&server.url())),
-        ];
-        for pair in &pairs {
-            pair.own.connect_now().expect("the store works");
-            pair.other.connect_now().expect("the store works");
-        }
-        Self { _server: server, _folder: folder, pairs }
-    }
-
-    /// Runs a scenario in every form on every store.
-    pub(crate) fn each(&self, scenario: impl Fn(Form, &Pair)) {
-        for pair in &self.pairs {
-            for form in FORMS {
-                eprintln!("{form:?} on {}", pair.own.store_display());
-                scenario(form, pair);
-            }
-        }
-    }
-}
-
 /// Serialises tests that start many threads, and tests whose waits would time out in the middle of
 /// a request under that load.
 pub(crate) fn serial() -> MutexGuard<'static, ()> {
@@ -269,23 +185,12 @@ pub(crate) fn serial() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until `done` returns `true`. Panics after [`PATIENCE`].
-pub(crate) fn until(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !done() {
-        assert!(Instant::now() < end, "{what}, within {PATIENCE:?}");
-        std::thread::sleep(Duration::from_millis(1));
+/// Runs a scenario through every API on every store.
+pub(crate) fn for_each_api(scenario: impl Fn(Form, &BlockingPair)) {
+    for pair in &BlockingPair::all() {
+        for form in FORMS {
+            eprintln!("{form:?} on {}", pair.own.store_display());
+            scenario(form, pair);
+        }
     }
-}
-
-/// Runs `work` on another thread, outside any lock scope. Nesting detection would otherwise treat
-/// the two clients of a store as one caller.
-pub(crate) fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(work).join().expect("it does not panic"))
-}
-
-/// Creates a temporary directory, in memory if possible. A stalled disk would turn an expected wait
-/// timeout into a store error.
-fn memory_folder() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder")
 }

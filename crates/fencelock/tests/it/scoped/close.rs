@@ -9,14 +9,17 @@ use std::{
 };
 
 use fencelock::{
-    Client, IfUsed, LossReason, ManualClock, MemoryStore, Store, blocking,
+    Client, IfUsed, LossReason, ManualClock, MemoryStore, blocking,
     store::{FaultyStore, Verb},
 };
 use fencelock_testkit::RedisServer;
 
-use crate::scoped::{
-    apis::{LockSpec, Outcome, PATIENCE, TTL, on_another_thread, runtime, serial, until},
-    lock_types::{APIS, KINDS, hold},
+use crate::{
+    scoped::{
+        apis::{LockSpec, Outcome, TIMEOUT, TTL, serial},
+        lock_types::{APIS, KINDS, hold},
+    },
+    support::{Simulation, on_another_thread, runtime, until_blocking},
 };
 
 fn blocking(client: Client) -> blocking::Client {
@@ -24,7 +27,7 @@ fn blocking(client: Client) -> blocking::Client {
 }
 
 fn connect(url: &str) -> blocking::Client {
-    Client::builder(url).request_timeout(PATIENCE).build_blocking().unwrap()
+    Client::builder(url).request_timeout(TIMEOUT).build_blocking().unwrap()
 }
 
 /// Returns `true` if the keeper's `Debug` output shows this field with this value.
@@ -43,14 +46,14 @@ fn close_during_step(
     let ended = hold(&|| {
         let client = own.clone();
         closing.send(thread::spawn(|| client.close())).unwrap();
-        until("the leases are lost", || keeper_shows(own, "leases: 0"));
+        until_blocking("the leases are lost", || keeper_shows(own, "leases: 0"));
         // A release that was wrongly queued has this long to arrive.
         thread::sleep(Duration::from_millis(15));
         assert!(on_another_thread(|| other.is_locked(name).unwrap()), "released during the step");
     });
     assert_eq!(ended, Outcome::Lost(LossReason::Closed));
     closer.recv().unwrap().join().unwrap();
-    until("the lock is released", || !other.is_locked(name).unwrap());
+    until_blocking("the lock is released", || !other.is_locked(name).unwrap());
 }
 
 fn close_during_lead(connect: &impl Fn() -> blocking::Client, other: &blocking::Client) {
@@ -113,7 +116,7 @@ fn quorum_lock_is_released_after_the_step() {
     }
     let connect = || {
         let quorum = Client::quorum_builder(servers.iter().map(RedisServer::url));
-        blocking(quorum.node_timeout(PATIENCE).request_timeout(PATIENCE).build().unwrap())
+        blocking(quorum.node_timeout(TIMEOUT).request_timeout(TIMEOUT).build().unwrap())
     };
     close_during_lead(&connect, &connect());
 }
@@ -129,8 +132,8 @@ fn work_that_outlasts_close_is_reported_and_released_when_it_ends() {
         assert!(!held.is_valid() && other.is_locked("job").unwrap());
     });
     assert_eq!(Outcome::from(ended), Outcome::Lost(LossReason::Closed));
-    until("the lock is released", || !other.is_locked("job").unwrap());
-    until("the connections are closed", || proxy.live_connections() == 0);
+    until_blocking("the lock is released", || !other.is_locked("job").unwrap());
+    until_blocking("the connections are closed", || proxy.live_connections() == 0);
 }
 
 #[tokio::test]
@@ -149,9 +152,8 @@ async fn close_cancels_idle_work_and_releases_its_lock() {
 }
 
 fn manual() -> (blocking::Client, FaultyStore<MemoryStore>, ManualClock) {
-    let clock = ManualClock::new();
-    let store = FaultyStore::new(MemoryStore::manual(clock.clone()));
-    (blocking(Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>)), store, clock)
+    let sim = Simulation::new();
+    (blocking(sim.client), sim.faulty, sim.clock)
 }
 
 #[test]
@@ -163,7 +165,7 @@ fn work_that_outlasts_its_lease_is_neither_renewed_nor_released() {
         let close = std::pin::pin!(own.as_async().clone().close());
         assert!(close.poll(&mut Context::from_waker(Waker::noop())).is_pending());
         clock.advance(TTL * 2);
-        until("the release is discarded", || keeper_shows(&own, "pending: 0"));
+        until_blocking("the release is discarded", || keeper_shows(&own, "pending: 0"));
     });
     assert_eq!(Outcome::from(ended), Outcome::Lost(LossReason::Closed));
     assert!(keeper_shows(&own, "pending: 0"));
@@ -176,12 +178,12 @@ fn max_hold_does_not_release_during_the_step() {
     let limit = Duration::from_secs(10);
     let ended = own.mutex("job").ttl(TTL).max_hold(limit).run(|_| {
         clock.advance(limit);
-        until("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
+        until_blocking("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
         assert!(own.is_locked("job").unwrap());
         assert_eq!(store.calls(Verb::Release), 0);
     });
     assert_eq!(Outcome::from(ended), Outcome::Lost(LossReason::MaxHold));
-    until("the lock is released", || !own.is_locked("job").unwrap());
+    until_blocking("the lock is released", || !own.is_locked("job").unwrap());
 }
 
 #[test]
@@ -190,10 +192,10 @@ fn partly_lost_set_keeps_its_other_names_during_the_step() {
     let ended = own.mutexes(["a", "b"]).ttl(TTL).run(|_| {
         own.danger().force_release("a").unwrap();
         clock.advance(TTL / 2);
-        until("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
+        until_blocking("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
         assert!(own.is_locked("b").unwrap());
         assert_eq!(store.calls(Verb::Release), 0);
     });
     assert!(ended.unwrap_err().is_lost());
-    until("the other name is released", || !own.is_locked("b").unwrap());
+    until_blocking("the other name is released", || !own.is_locked("b").unwrap());
 }

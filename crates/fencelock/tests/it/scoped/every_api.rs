@@ -10,14 +10,14 @@ use std::{
 
 use fencelock::{Attempt, ErrorKind, Inspection, LossReason, Renew};
 
-use crate::scoped::apis::{
-    FORMS, Form, LockSpec, Outcome, Stores, on_another_thread, serial, until,
+use crate::{
+    scoped::apis::{FORMS, Form, LockSpec, Outcome, for_each_api, serial},
+    support::{BlockingPair, on_another_thread, until_blocking},
 };
 
 #[test]
 fn the_step_is_done_once_under_the_lock_which_is_free_after() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let tokens = RefCell::new(Vec::new());
         for _ in 0..2 {
             let steps = Cell::new(0);
@@ -38,15 +38,14 @@ fn the_step_is_done_once_under_the_lock_which_is_free_after() {
 #[test]
 fn a_lock_that_stays_busy_is_a_wait_that_expired_and_the_step_is_not_done() {
     let _serial = serial();
-    let stores = Stores::new();
-    let held: Vec<_> = stores.pairs.iter().map(|pair| pair.taken_by_other("job")).collect();
+    let pairs = BlockingPair::all();
+    let held: Vec<_> = pairs.iter().map(|pair| pair.taken_by_other("job")).collect();
     // None is one try, however long that takes; the other is long enough to connect, subscribe and ask
     // on a machine that is busy with other things, and over before the first heart-beat of a place: a
     // question that the end of the wait cuts off would be unknown.
     for wait in [Duration::ZERO, Duration::from_secs(8)] {
         std::thread::scope(|scope| {
-            for (pair, form) in stores.pairs.iter().flat_map(|pair| FORMS.map(|form| (pair, form)))
-            {
+            for (pair, form) in pairs.iter().flat_map(|pair| FORMS.map(|form| (pair, form))) {
                 scope.spawn(move || {
                     let spec = LockSpec { wait, ..LockSpec::of("job") };
                     let ended = form.hold(&pair.own, spec, || panic!("somebody else has it"));
@@ -63,12 +62,11 @@ fn a_lock_that_stays_busy_is_a_wait_that_expired_and_the_step_is_not_done() {
 
 #[test]
 fn whoever_waits_is_served_when_the_lock_is_given_back() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let held = pair.taken_by_other("job");
         std::thread::scope(|scope| {
             let waiting = scope.spawn(|| form.hold(&pair.own, LockSpec::of("job"), || {}));
-            until("it waits", || pair.waiting("job") == 1);
+            until_blocking("it waits", || pair.waiting("job") == 1);
             assert_eq!(Outcome::from(held.release()), Outcome::Done);
             assert_eq!(waiting.join().unwrap(), Outcome::Done);
         });
@@ -77,8 +75,7 @@ fn whoever_waits_is_served_when_the_lock_is_given_back() {
 
 #[test]
 fn a_lock_that_was_taken_meanwhile_is_no_success_and_stays_with_the_other() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let next = RefCell::new(None);
         let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             pair.other.danger().force_release("job").expect("it is held");
@@ -92,8 +89,7 @@ fn a_lock_that_was_taken_meanwhile_is_no_success_and_stays_with_the_other() {
 
 #[test]
 fn a_lock_that_vanished_meanwhile_is_no_success() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             pair.other.danger().force_release("job").expect("it is held");
         });
@@ -105,8 +101,7 @@ fn a_lock_that_vanished_meanwhile_is_no_success() {
 /// validity.
 #[test]
 fn a_step_that_outlives_the_lease_is_no_success() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let ttl = Duration::from_millis(200);
         let spec = LockSpec { ttl, renewal: Renew::Manual, ..LockSpec::of("job") };
         let ended = loop {
@@ -126,19 +121,17 @@ fn a_step_that_outlives_the_lease_is_no_success() {
 
 #[test]
 fn a_step_that_panics_gives_the_lock_back() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let panics = || form.hold(&pair.own, LockSpec::of("job"), || panic!("on purpose"));
         assert!(catch_unwind(AssertUnwindSafe(panics)).is_err(), "it is not swallowed");
-        until("it is free", || pair.is_free("job"));
+        until_blocking("it is free", || pair.is_free("job"));
         assert_eq!(form.hold(&pair.own, LockSpec::of("job"), || {}), Outcome::Done);
     });
 }
 
 #[test]
 fn a_step_that_asks_for_what_is_held_around_it_is_told_at_once_where_that_is_known() {
-    let stores = Stores::new();
-    stores.each(|form, pair| {
+    for_each_api(|form, pair| {
         let ended = form.hold(&pair.own, LockSpec::of("job"), || {
             // For threads, and for tasks: both look at the same list.
             let nested = pair.own.mutex("job").wait(Duration::ZERO).lock().unwrap_err();
@@ -168,8 +161,7 @@ fn a_step_that_asks_for_what_is_held_around_it_is_told_at_once_where_that_is_kno
 #[test]
 fn all_forms_exclude_each_other() {
     const ROUNDS: u32 = 4;
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         let (read, written) = (std::sync::atomic::AtomicU32::new(0), std::sync::Mutex::new(0));
         let step = || {
             let before = read.load(std::sync::atomic::Ordering::SeqCst);

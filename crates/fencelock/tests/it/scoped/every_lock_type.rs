@@ -13,15 +13,18 @@ use std::{
 
 use fencelock::{Attempt, ErrorKind, Inspection, Renew};
 
-use crate::scoped::{
-    apis::{LockSpec, Outcome, PATIENCE, Pair, Stores, TTL, on_another_thread, serial, until},
-    lock_types::{APIS, Api, KINDS, Kind, each, hold, hold_as},
+use crate::{
+    scoped::{
+        apis::{LockSpec, Outcome, TIMEOUT, TTL, serial},
+        lock_types::{APIS, Api, KINDS, Kind, each, hold, hold_as},
+    },
+    support::{BlockingPair, on_another_thread, until_blocking},
 };
 
-const WISH: LockSpec = LockSpec { name: "", ttl: TTL, wait: PATIENCE, renewal: Renew::Auto };
+const WISH: LockSpec = LockSpec { name: "", ttl: TTL, wait: TIMEOUT, renewal: Renew::Auto };
 
 /// Whether nobody else would be granted what is held beside it: tried once, by another client.
-fn is_kept_from_others(kind: Kind, pair: &Pair) -> bool {
+fn is_kept_from_others(kind: Kind, pair: &BlockingPair) -> bool {
     on_another_thread(|| match kind {
         Kind::Permits => {
             let two = pair.other.semaphore("gpu", 3).try_acquire_many(2).expect("it answers");
@@ -60,7 +63,7 @@ fn a_step_that_panics_gives_every_kind_of_hold_back() {
     each(|kind, api, pair| {
         let panics = || hold(kind, api, &pair.own, WISH, || panic!("on purpose"));
         assert!(catch_unwind(AssertUnwindSafe(panics)).is_err(), "it is not swallowed");
-        until("it is free", || pair.is_free(kind.name()));
+        until_blocking("it is free", || pair.is_free(kind.name()));
         assert_eq!(hold(kind, api, &pair.own, WISH, || {}), Outcome::Done);
     });
 }
@@ -76,7 +79,7 @@ fn a_step_that_asks_for_its_own_name_is_told_by_the_kind_of_hold() {
         let own = &pair.own;
         let ended = hold(kind, api, own, WISH, || match kind {
             Kind::Reader => {
-                let lock = own.rwlock("job").wait(PATIENCE);
+                let lock = own.rwlock("job").wait(TIMEOUT);
                 assert!(lock.read().unwrap_err().is_already_held());
                 assert!(lock.write().unwrap_err().is_already_held());
                 assert!(
@@ -85,19 +88,19 @@ fn a_step_that_asks_for_its_own_name_is_told_by_the_kind_of_hold() {
                 );
             }
             Kind::Writer | Kind::Set | Kind::Across => {
-                let lock = own.rwlock("job").wait(PATIENCE);
+                let lock = own.rwlock("job").wait(TIMEOUT);
                 assert!(lock.read().unwrap_err().is_already_held());
                 assert!(lock.try_write().unwrap_err().is_already_held());
             }
             Kind::Permits => {
-                let permits = own.semaphore("gpu", 3).wait(PATIENCE);
+                let permits = own.semaphore("gpu", 3).wait(TIMEOUT);
                 assert!(permits.acquire().unwrap_err().is_already_held());
                 assert!(matches!(permits.try_acquire(), Ok(Attempt::Granted(_))));
             }
             Kind::Hold => {
-                let lock = own.reentrant("job", "me").wait(PATIENCE);
+                let lock = own.reentrant("job", "me").wait(TIMEOUT);
                 assert_eq!(lock.run(|_held| lock.hold_count()).unwrap().unwrap(), 2);
-                let other = own.reentrant("job", "another").wait(PATIENCE);
+                let other = own.reentrant("job", "another").wait(TIMEOUT);
                 assert!(other.lock().unwrap_err().is_already_held());
             }
         });
@@ -108,20 +111,19 @@ fn a_step_that_asks_for_its_own_name_is_told_by_the_kind_of_hold() {
 #[test]
 fn what_stays_busy_is_a_wait_that_expired_and_the_step_is_not_done() {
     let _serial = serial();
-    let stores = Stores::new();
-    let held: Vec<_> = stores
-        .pairs
+    let pairs = BlockingPair::all();
+    let held: Vec<_> = pairs
         .iter()
         .flat_map(|pair| [Kind::Writer, Kind::Permits].map(|kind| kind.taken_by_other(pair)))
         .collect();
-    let stays_busy = |kind: Kind, api, pair: &Pair, wait| {
+    let stays_busy = |kind: Kind, api, pair: &BlockingPair, wait| {
         let ended =
             hold(kind, api, &pair.own, LockSpec { wait, ..WISH }, || panic!("it is not free"));
         let what = format!("{kind:?} by {api:?} on {}", pair.own.store_display());
         assert_eq!(ended, Outcome::Failed(ErrorKind::WaitExpired), "{what}");
     };
     // One try; a wait that is over is the same for every kind, and in `scenarios.rs`.
-    for (pair, kind) in stores.pairs.iter().flat_map(|pair| KINDS.map(|kind| (pair, kind))) {
+    for (pair, kind) in pairs.iter().flat_map(|pair| KINDS.map(|kind| (pair, kind))) {
         APIS.into_iter().for_each(|api| stays_busy(kind, api, pair, Duration::ZERO));
     }
     for release in held {
@@ -135,7 +137,7 @@ fn whoever_waits_is_served_when_it_is_given_back() {
         let release = kind.taken_by_other(pair);
         std::thread::scope(|scope| {
             let waiting = scope.spawn(|| hold(kind, api, &pair.own, WISH, || {}));
-            until("it waits", || pair.waiting(kind.name()) == 1);
+            until_blocking("it waits", || pair.waiting(kind.name()) == 1);
             assert_eq!(Outcome::from(release()), Outcome::Done);
             assert_eq!(waiting.join().unwrap(), Outcome::Done);
         });
@@ -177,7 +179,7 @@ fn a_step_that_outlives_its_lease_is_no_success_under_any_kind_of_hold() {
             }
         };
         assert!(matches!(ended, Outcome::Lost(_)), "{ended:?}");
-        until("the rest of a set is given back", || pair.is_free("beside"));
+        until_blocking("the rest of a set is given back", || pair.is_free("beside"));
     });
 }
 
@@ -191,11 +193,9 @@ fn kind_against(kind: Kind) -> Kind {
 fn all_ways_of_what_is_alone_exclude_each_other() {
     let _serial = serial();
     const ROUNDS: u32 = 2;
-    let stores = Stores::new();
+    let pairs = BlockingPair::all();
     let alone = KINDS.into_iter().filter(|kind| *kind != Kind::Reader);
-    for (pair, kind) in
-        stores.pairs.iter().flat_map(|pair| alone.clone().map(move |kind| (pair, kind)))
-    {
+    for (pair, kind) in pairs.iter().flat_map(|pair| alone.clone().map(move |kind| (pair, kind))) {
         let (read, written) = (AtomicU32::new(0), Mutex::new(0));
         let step = || {
             let before = read.load(Ordering::SeqCst);

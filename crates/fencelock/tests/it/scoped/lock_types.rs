@@ -3,8 +3,9 @@
 use fencelock::{Error, Part, Released, blocking};
 use futures_util::{StreamExt as _, stream};
 
-use crate::scoped::apis::{
-    LockSpec, Outcome, Pair, Stores, TTL, ended, numbers, on_another_thread, runtime, serial, until,
+use crate::{
+    scoped::apis::{LockSpec, Outcome, TTL, ended, numbers, serial},
+    support::{BlockingPair, on_another_thread, runtime, until_blocking},
 };
 
 /// The type of lock to hold.
@@ -210,7 +211,10 @@ pub(crate) fn hold_as(
 
 impl Kind {
     /// Acquires a conflicting lock with the other client. Returns a closure that releases it.
-    pub(crate) fn taken_by_other(self, pair: &Pair) -> Box<dyn FnOnce() -> Released + Send> {
+    pub(crate) fn taken_by_other(
+        self,
+        pair: &BlockingPair,
+    ) -> Box<dyn FnOnce() -> Released + Send> {
         const FREE: &str = "nobody holds it";
         let other = &pair.other;
         on_another_thread(|| -> Box<dyn FnOnce() -> Released + Send> {
@@ -227,16 +231,15 @@ impl Kind {
 }
 
 /// Runs a scenario with every kind, in every form, on every store.
-pub(crate) fn each(scenario: impl Fn(Kind, Api, &Pair)) {
+pub(crate) fn each(scenario: impl Fn(Kind, Api, &BlockingPair)) {
     let _serial = serial();
-    let stores = Stores::new();
-    for pair in &stores.pairs {
+    for pair in &BlockingPair::all() {
         for kind in KINDS {
             for api in APIS {
                 eprintln!("{kind:?} by {api:?} on {}", pair.own.store_display());
                 scenario(kind, api, pair);
                 // What a panic left is given back by the keeper.
-                until("it is free", || pair.is_free(kind.name()));
+                until_blocking("it is free", || pair.is_free(kind.name()));
             }
         }
     }

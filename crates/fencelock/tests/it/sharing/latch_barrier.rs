@@ -8,7 +8,7 @@ use fencelock::{
 };
 use tokio::task::JoinHandle;
 
-use crate::support::world::{World, millis, secs, until};
+use crate::support::{Simulation, millis, name, poll_once, secs, until};
 
 fn enter(barrier: Barrier) -> JoinHandle<Result<BarrierPass, fencelock::Error>> {
     tokio::spawn(async move { barrier.wait().await })
@@ -16,17 +16,17 @@ fn enter(barrier: Barrier) -> JoinHandle<Result<BarrierPass, fencelock::Error>> 
 
 #[tokio::test]
 async fn a_latch_is_forgotten_after_its_ttl_since_the_last_step() {
-    let world = World::reached().await;
-    let latch = world.client.latch("ready", 3).ttl(secs(60));
+    let sim = Simulation::connected().await;
+    let latch = sim.client.latch("ready", 3).ttl(secs(60));
     latch.count_down_as("a").await.unwrap();
-    world.clock.advance(secs(59));
+    sim.clock.advance(secs(59));
     latch.count_down_as("b").await.unwrap();
-    world.clock.advance(secs(59));
+    sim.clock.advance(secs(59));
     assert_eq!(latch.remaining().await.unwrap(), 1, "the second step prolonged the first");
-    assert_eq!(world.keeper(), (0, 0), "nobody renews it");
-    world.clock.advance(secs(2));
+    assert_eq!(sim.keeper(), (0, 0), "nobody renews it");
+    sim.clock.advance(secs(2));
     assert_eq!(latch.remaining().await.unwrap(), 3);
-    assert!(!world.is_held("ready"));
+    assert!(!sim.is_held("ready"));
     // Another use of the name.
     latch.count_down_as("a").await.unwrap();
     assert_eq!(latch.remaining().await.unwrap(), 2);
@@ -35,88 +35,88 @@ async fn a_latch_is_forgotten_after_its_ttl_since_the_last_step() {
 #[tokio::test]
 async fn a_step_whose_answer_is_lost_counts_once() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
-        let world = World::reached().await;
+        let sim = Simulation::connected().await;
         for _ in 0..2 {
-            world.faulty.plan(Verb::Acquire, fault.clone());
+            sim.faulty.plan(Verb::Acquire, fault.clone());
         }
-        let latch = world.client.latch("ready", 3);
+        let latch = sim.client.latch("ready", 3);
         let step = tokio::spawn(async move { latch.count_down().await });
-        world.pass_by(millis(5), secs(30), "it ends", || step.is_finished()).await;
+        sim.pass_by(millis(5), secs(30), "it ends", || step.is_finished()).await;
         step.await.unwrap().unwrap();
-        assert_eq!(world.client.latch("ready", 3).remaining().await.unwrap(), 2, "{fault:?}");
-        assert_eq!(world.faulty.calls(Verb::Release), 0, "a step is not taken back");
+        assert_eq!(sim.client.latch("ready", 3).remaining().await.unwrap(), 2, "{fault:?}");
+        assert_eq!(sim.faulty.calls(Verb::Release), 0, "a step is not taken back");
     }
 }
 
 #[tokio::test]
 async fn a_step_that_is_dropped_on_the_way_is_not_taken_back() {
-    let world = World::reached().await;
-    world.faulty.plan(Verb::Acquire, Fault::HoldReply);
-    let latch = world.client.latch("ready", 1);
+    let sim = Simulation::connected().await;
+    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    let latch = sim.client.latch("ready", 1);
     {
         let mut step = Box::pin(latch.count_down_as("a"));
-        assert!(crate::support::world::now(step.as_mut()).is_none());
+        assert!(poll_once(step.as_mut()).is_none());
     }
     assert_eq!(latch.remaining().await.unwrap(), 0);
     latch.count_down_as("a").await.unwrap();
     latch.wait().await.unwrap();
-    until("the keeper has nothing to do", || world.keeper() == (0, 0)).await;
+    until("the keeper has nothing to do", || sim.keeper() == (0, 0)).await;
     assert_eq!(latch.remaining().await.unwrap(), 0);
 }
 
 #[tokio::test]
 async fn a_latch_has_one_step_to_as_many_as_can_be_held_together() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     for count in [0, fencelock::Latch::MAX_COUNT + 1] {
-        let error = world.client.latch("ready", count).wait().await.unwrap_err();
+        let error = sim.client.latch("ready", count).wait().await.unwrap_err();
         assert!(error.is_config(), "{error}");
-        let error = world.client.barrier("step", count).wait().await.unwrap_err();
+        let error = sim.client.barrier("step", count).wait().await.unwrap_err();
         assert!(error.is_config(), "{error}");
     }
-    let latch = world.client.latch("ready", fencelock::Latch::MAX_COUNT);
+    let latch = sim.client.latch("ready", fencelock::Latch::MAX_COUNT);
     for step in 0..fencelock::Latch::MAX_COUNT {
         assert_eq!(latch.remaining().await.unwrap(), fencelock::Latch::MAX_COUNT - step);
         latch.count_down().await.unwrap();
     }
     latch.wait().await.unwrap();
-    let pass = world.client.barrier("alone", 1).wait().await.unwrap();
+    let pass = sim.client.barrier("alone", 1).wait().await.unwrap();
     assert!(pass.is_leader());
 }
 
 #[tokio::test]
 async fn a_party_that_gave_up_is_not_counted() {
-    let world = World::reached().await;
-    let barrier = world.client.barrier("step", 2);
+    let sim = Simulation::connected().await;
+    let barrier = sim.client.barrier("step", 2);
     let dropped = enter(barrier.clone());
-    until("it waits", || world.waiting("step") == 1).await;
+    until("it waits", || sim.waiting("step") == 1).await;
     dropped.abort();
-    until("it is gone", || world.waiting("step") == 0).await;
+    until("it is gone", || sim.waiting("step") == 0).await;
     let expired = enter(barrier.clone().wait_limit(secs(2)));
-    until("it waits", || world.waiting("step") == 1).await;
-    world.pass_by(millis(100), secs(10), "it ends", || expired.is_finished()).await;
+    until("it waits", || sim.waiting("step") == 1).await;
+    sim.pass_by(millis(100), secs(10), "it ends", || expired.is_finished()).await;
     let error = expired.await.unwrap().unwrap_err();
     assert!(error.is_wait_expired() && error.to_string().contains("2 parties"), "{error}");
-    until("it is gone", || world.waiting("step") == 0).await;
+    until("it is gone", || sim.waiting("step") == 0).await;
     let alone = barrier.clone().wait_limit(Wait::Never).wait().await.unwrap_err();
     assert!(alone.is_wait_expired(), "{alone}");
     let first = enter(barrier.clone());
-    until("it waits", || world.waiting("step") == 1).await;
+    until("it waits", || sim.waiting("step") == 1).await;
     let last = barrier.wait().await.unwrap();
     let first = first.await.unwrap().unwrap();
     assert!(last.is_leader() && !first.is_leader());
     assert_eq!(first.number(), last.number());
-    let none = || world.keeper() == (0, 0) && !world.is_held("step");
-    world.pass_by(secs(1), secs(60), "nothing is left", none).await;
+    let none = || sim.keeper() == (0, 0) && !sim.is_held("step");
+    sim.pass_by(secs(1), secs(60), "nothing is left", none).await;
 }
 
 #[tokio::test]
 async fn one_of_a_meeting_leads_however_short_its_ttl_is_and_however_late_it_comes() {
-    let world = World::reached().await;
+    let sim = Simulation::connected().await;
     for ttl in [millis(999), secs(10), secs(59), secs(600)] {
-        let barrier = world.client.barrier("step", 2).ttl(ttl);
+        let barrier = sim.client.barrier("step", 2).ttl(ttl);
         let first = enter(barrier.clone());
         // Its place lasts longest once it can be told.
-        until("it waits and listens", || world.listens("step")).await;
+        until("it waits and listens", || sim.listens("step")).await;
         let last = barrier.wait().await.unwrap();
         let first = first.await.unwrap().unwrap();
         assert!(last.is_leader() && !first.is_leader(), "{ttl:?}");
@@ -129,26 +129,25 @@ async fn one_of_a_meeting_leads_however_short_its_ttl_is_and_however_late_it_com
 #[tokio::test]
 async fn a_lost_answer_or_message_keeps_nobody_at_a_barrier() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
-        let world = World::reached().await;
-        let other = world.other();
+        let sim = Simulation::connected().await;
+        let other = sim.other();
         let first = enter(other.barrier("step", 2));
-        until("it waits", || world.waiting("step") == 1).await;
-        world.faulty.plan(Verb::Acquire, fault.clone());
-        let last = enter(world.client.barrier("step", 2));
-        world
-            .pass_by(millis(5), secs(60), "it ends", || last.is_finished() && first.is_finished())
+        until("it waits", || sim.waiting("step") == 1).await;
+        sim.faulty.plan(Verb::Acquire, fault.clone());
+        let last = enter(sim.client.barrier("step", 2));
+        sim.pass_by(millis(5), secs(60), "it ends", || last.is_finished() && first.is_finished())
             .await;
         let (first, last) = (first.await.unwrap().unwrap(), last.await.unwrap().unwrap());
         assert!(last.is_leader() && !first.is_leader(), "{fault:?}");
         assert_eq!(first.number(), last.number(), "{fault:?}");
     }
-    let world = World::reached().await;
-    let first = enter(world.client.barrier("step", 2));
-    until("it waits", || world.waiting("step") == 1).await;
+    let sim = Simulation::connected().await;
+    let first = enter(sim.client.barrier("step", 2));
+    until("it waits", || sim.waiting("step") == 1).await;
     // Somebody whose question the first never hears the outcome of: its messages go elsewhere.
-    let (line, now) = (world.memory.clone(), world.memory.store_now());
+    let (line, now) = (sim.memory.clone(), sim.memory.store_now());
     let token = fencelock::store::rt::fresh_token();
-    let names = fencelock::store::core::Names::one(crate::support::world::name("step"));
+    let names = fencelock::store::core::Names::one(name("step"));
     let ttl = fencelock::Ttl::new(secs(60)).unwrap();
     let mut last = fencelock::store::core::AcquireRequest::new(names, token, ttl);
     last.mode = fencelock::store::core::Mode::Meeting { parties: 2 };
@@ -158,31 +157,31 @@ async fn a_lost_answer_or_message_keeps_nobody_at_a_barrier() {
         answer
     });
     assert!(matches!(answer, fencelock::store::core::Acquired::Granted(_)), "{answer:?}");
-    world.pass_by(millis(500), secs(29), "its heart-beat finds out", || first.is_finished()).await;
+    sim.pass_by(millis(500), secs(29), "its heart-beat finds out", || first.is_finished()).await;
     assert!(!first.await.unwrap().unwrap().is_leader());
 }
 
 #[tokio::test]
 async fn a_waiter_at_a_latch_leaves_nothing_behind() {
-    let world = World::reached().await;
-    let latch = Arc::new(world.client.latch("ready", 1));
+    let sim = Simulation::connected().await;
+    let latch = Arc::new(sim.client.latch("ready", 1));
     let waiting: Vec<_> = (0..20)
         .map(|_| {
             let latch = Arc::clone(&latch);
             tokio::spawn(async move { latch.wait().await })
         })
         .collect();
-    until("all wait", || world.waiting("ready") == 20).await;
+    until("all wait", || sim.waiting("ready") == 20).await;
     waiting[0].abort();
-    until("one is gone", || world.waiting("ready") == 19).await;
+    until("one is gone", || sim.waiting("ready") == 19).await;
     // What was dropped in the middle of a question is given back until that comes too late.
-    world.pass_by(secs(1), secs(60), "it is done with", || world.keeper() == (0, 0)).await;
-    let releases = world.faulty.calls(Verb::Release);
+    sim.pass_by(secs(1), secs(60), "it is done with", || sim.keeper() == (0, 0)).await;
+    let releases = sim.faulty.calls(Verb::Release);
     latch.count_down().await.unwrap();
     for waiting in waiting.into_iter().skip(1) {
         waiting.await.unwrap().unwrap();
     }
-    assert_eq!((world.waiting("ready"), world.routes()), (0, 0));
-    until("the keeper has nothing to do", || world.keeper() == (0, 0)).await;
-    assert_eq!(world.faulty.calls(Verb::Release), releases, "there is nothing to give back");
+    assert_eq!((sim.waiting("ready"), sim.routes()), (0, 0));
+    until("the keeper has nothing to do", || sim.keeper() == (0, 0)).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), releases, "there is nothing to give back");
 }

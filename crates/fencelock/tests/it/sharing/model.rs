@@ -16,7 +16,7 @@ use fencelock::{
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
 
-use crate::support::world::{World, secs, until};
+use crate::support::{Simulation, secs, until};
 
 const TTL: std::time::Duration = secs(10);
 const STEP: std::time::Duration = secs(3);
@@ -117,7 +117,7 @@ struct Hold<T> {
 }
 
 struct History {
-    world: World,
+    sim: Simulation,
     limit: u32,
     holds: Vec<Hold<Grant>>,
     line: VecDeque<(LockMode, JoinHandle<Result<Grant, Error>>)>,
@@ -126,8 +126,8 @@ struct History {
 
 impl History {
     async fn new() -> Self {
-        let world = World::reached().await;
-        Self { world, limit: 4, holds: Vec::new(), line: VecDeque::new(), highest: 0 }
+        let sim = Simulation::connected().await;
+        Self { sim, limit: 4, holds: Vec::new(), line: VecDeque::new(), highest: 0 }
     }
 
     /// The model's rule: what goes beside what.
@@ -150,7 +150,7 @@ impl History {
     }
 
     fn ask(&self, ask: LockMode) -> impl Future<Output = Result<Grant, Error>> + use<> {
-        let client = self.world.client.clone();
+        let client = self.sim.client.clone();
         let limit = self.limit;
         async move {
             Ok(match ask {
@@ -176,7 +176,7 @@ impl History {
     }
 
     async fn try_for(&self, ask: LockMode) -> Option<Grant> {
-        let client = &self.world.client;
+        let client = &self.sim.client;
         let lock = client.rwlock("k").ttl(TTL).renewal(Renew::Manual);
         let answer = match ask {
             LockMode::Alone => {
@@ -211,7 +211,7 @@ impl History {
         }
         assert!(grant.is_valid(), "{ask:?}");
         self.highest = self.highest.max(number);
-        let end = self.world.clock.now().saturating_add(TTL);
+        let end = self.sim.clock.now().saturating_add(TTL);
         self.holds.push(Hold { ask, end, grant });
     }
 
@@ -232,7 +232,7 @@ impl History {
             self.hold(ask, grant);
         }
         let length = u32::try_from(self.line.len()).expect("few");
-        until("the line is as it should be", || self.world.waiting("k") == length).await;
+        until("the line is as it should be", || self.sim.waiting("k") == length).await;
         for (ask, waiting) in &self.line {
             assert!(!waiting.is_finished(), "{ask:?} waits");
         }
@@ -290,12 +290,12 @@ impl History {
             Op::Renew(index) if !self.holds.is_empty() => {
                 let at = index % self.holds.len();
                 self.holds[at].grant.renew().await.expect("it is held");
-                self.holds[at].end = self.world.clock.now().saturating_add(TTL);
+                self.holds[at].end = self.sim.clock.now().saturating_add(TTL);
             }
             Op::SetLimit(limit) => self.set_limit(limit).await,
             Op::Pass if self.line.is_empty() => {
-                self.world.clock.advance(STEP);
-                let now = self.world.clock.now();
+                self.sim.clock.advance(STEP);
+                let now = self.sim.clock.now();
                 let (over, live) = std::mem::take(&mut self.holds)
                     .into_iter()
                     .partition(|hold: &Hold<Grant>| hold.end <= now);
@@ -312,7 +312,7 @@ impl History {
 
     /// Whoever waits with the old limit is told of the new one.
     async fn set_limit(&mut self, limit: u32) {
-        let change = self.world.client.semaphore("k", limit).set_limit(limit).await;
+        let change = self.sim.client.semaphore("k", limit).set_limit(limit).await;
         let is_other = |ask: LockMode| !matches!(ask, LockMode::Permits(_));
         if self
             .holds
@@ -350,16 +350,16 @@ impl History {
         for hold in self.holds.drain(..) {
             let _found = hold.grant.release().await;
         }
-        let world = &self.world;
-        is_done(world, "k").await;
+        let sim = &self.sim;
+        is_done(sim, "k").await;
     }
 }
 
 /// A wait that is dropped in the middle of a question leaves a release that is asked for until that
 /// question comes too late: for a second, on the clock.
-async fn is_done(world: &World, name: &str) {
-    let none = || world.waiting(name) == 0 && world.keeper() == (0, 0);
-    world.pass_by(secs(1), secs(60), "nothing is left", none).await;
+async fn is_done(sim: &Simulation, name: &str) {
+    let none = || sim.waiting(name) == 0 && sim.keeper() == (0, 0);
+    sim.pass_by(secs(1), secs(60), "nothing is left", none).await;
 }
 
 fn in_runtime(future: impl Future<Output = ()>) {
@@ -395,8 +395,8 @@ enum LatchOp {
 const COUNT: u32 = 3;
 
 async fn play_latch(ops: Vec<LatchOp>) {
-    let world = World::reached().await;
-    let latch: Latch = world.client.latch("ready", COUNT).ttl(TTL);
+    let sim = Simulation::connected().await;
+    let latch: Latch = sim.client.latch("ready", COUNT).ttl(TTL);
     let mut model = Steps::default();
     let mut waiting: Vec<JoinHandle<Result<(), Error>>> = Vec::new();
     for op in ops {
@@ -404,7 +404,7 @@ async fn play_latch(ops: Vec<LatchOp>) {
             LatchOp::Step(step) => {
                 latch.count_down_as([step]).await.expect("it counts");
                 if model.taken.len() < COUNT as usize && model.taken.insert(step) {
-                    model.end = Some(world.clock.now().saturating_add(TTL));
+                    model.end = Some(sim.clock.now().saturating_add(TTL));
                 }
             }
             LatchOp::Wait => {
@@ -417,8 +417,8 @@ async fn play_latch(ops: Vec<LatchOp>) {
                 }
             }
             LatchOp::Pass if waiting.is_empty() => {
-                world.clock.advance(STEP);
-                if model.end.is_some_and(|end| end <= world.clock.now()) {
+                sim.clock.advance(STEP);
+                if model.end.is_some_and(|end| end <= sim.clock.now()) {
                     model = Steps::default();
                 }
             }
@@ -431,7 +431,7 @@ async fn play_latch(ops: Vec<LatchOp>) {
             }
         }
         let length = u32::try_from(waiting.len()).expect("few");
-        until("they wait", || world.waiting("ready") == length).await;
+        until("they wait", || sim.waiting("ready") == length).await;
         assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
         let missing = COUNT - u32::try_from(model.taken.len()).expect("few");
         assert_eq!(latch.remaining().await.expect("nothing fails"), missing);
@@ -439,12 +439,12 @@ async fn play_latch(ops: Vec<LatchOp>) {
     for waiting in waiting {
         waiting.abort();
     }
-    is_done(&world, "ready").await;
+    is_done(&sim, "ready").await;
 }
 
 async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
-    let world = World::reached().await;
-    let barrier: Barrier = world.client.barrier("step", parties);
+    let sim = Simulation::connected().await;
+    let barrier: Barrier = sim.client.barrier("step", parties);
     let mut waiting: Vec<JoinHandle<Result<BarrierPass, Error>>> = Vec::new();
     let mut last = None;
     for op in ops {
@@ -471,19 +471,19 @@ async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
             last = passes[0].number();
         }
         let length = u32::try_from(waiting.len()).expect("few");
-        until("they wait", || world.waiting("step") == length).await;
+        until("they wait", || sim.waiting("step") == length).await;
         assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
     }
     for waiting in waiting {
         waiting.abort();
     }
-    is_done(&world, "step").await;
+    is_done(&sim, "step").await;
 }
 
 /// Sets of names as bits: each is tried for as one, and given back.
 async fn play_composite(ops: Vec<(u8, bool)>) {
-    let world = World::reached().await;
-    let client = &world.client;
+    let sim = Simulation::connected().await;
+    let client = &sim.client;
     let mut held: Vec<(u8, fencelock::CompositeGuard)> = Vec::new();
     for (set, gives) in ops {
         if gives && !held.is_empty() {
@@ -514,7 +514,7 @@ async fn play_composite(ops: Vec<(u8, bool)>) {
         }
         for (bit, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
             let is_held = held.iter().any(|(set, _)| set & (1 << bit) != 0);
-            assert_eq!(world.is_held(name), is_held, "{name}: nothing is left of a busy try");
+            assert_eq!(sim.is_held(name), is_held, "{name}: nothing is left of a busy try");
         }
     }
 }

@@ -3,57 +3,20 @@
 //!
 //! A store that lacks a primitive must return `Unsupported` before sending a request.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock::{
     Attempt, Client, Error, ErrorKind, Inspection, Part, Released, Wait, fenced::check_read,
 };
-use fencelock_testkit::RedisServer;
+
+use crate::support::{TIMEOUT, TestStore};
 
 const TTL: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(TIMEOUT, future)
         .await
-        .unwrap_or_else(|_| panic!("{what}, within {PATIENCE:?}"))
-}
-
-/// Two clients of each kind of store.
-struct Stores {
-    _server: RedisServer,
-    _folder: tempfile::TempDir,
-    pairs: Vec<(Client, Client)>,
-}
-
-impl Stores {
-    fn new() -> Self {
-        let server = RedisServer::start();
-        let folder = tempfile::tempdir().unwrap();
-        let file = format!("sqlite:{}", folder.path().join("locks.db").display());
-        let client = |url: &str| Client::builder(url).build().expect("the url is right");
-        let plain = || {
-            Client::builder(server.url_with_db(1))
-                .dialect("plain")
-                .build()
-                .expect("the url is right")
-        };
-        let memory = fencelock::MemoryStore::new();
-        let second = memory.another_client();
-        let pairs = vec![
-            (Client::with_store(Arc::new(memory)), Client::with_store(Arc::new(second))),
-            (client(&server.url()), client(&server.url())),
-            (client(&file), client(&file)),
-            (plain(), plain()),
-        ];
-        Self { _server: server, _folder: folder, pairs }
-    }
-
-    /// Those that can have several at one name.
-    fn sharing(&self) -> impl Iterator<Item = (&Client, &Client, String)> {
-        let can = |pair: &&(Client, Client)| pair.0.capabilities().modes.are_shared();
-        self.pairs.iter().filter(can).map(|(one, other)| (one, other, one.store_display()))
-    }
+        .unwrap_or_else(|_| panic!("{what}, within {TIMEOUT:?}"))
 }
 
 fn granted<G>(attempt: Result<Attempt<G>, Error>, what: &str) -> G {
@@ -82,40 +45,39 @@ async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
 
 #[tokio::test]
 async fn a_store_that_has_no_sharing_says_so_of_every_verb() {
-    let stores = Stores::new();
-    for (client, _) in
-        stores.pairs.iter().filter(|(client, _)| !client.capabilities().modes.are_shared())
-    {
-        let (rwlock, semaphore) = (client.rwlock("k"), client.semaphore("k", 2));
-        let (reentrant, latch) = (client.reentrant("k", "me"), client.latch("k", 1));
-        let part = Part::read(&rwlock);
-        let errors = [
-            rwlock.read().await.map(drop).unwrap_err(),
-            rwlock.write().await.map(drop).unwrap_err(),
-            rwlock.try_read().await.map(drop).unwrap_err(),
-            rwlock.try_write().await.map(drop).unwrap_err(),
-            semaphore.acquire().await.map(drop).unwrap_err(),
-            semaphore.try_acquire_many(2).await.map(drop).unwrap_err(),
-            semaphore.set_limit(3).await.map(drop).unwrap_err(),
-            reentrant.lock().await.map(drop).unwrap_err(),
-            latch.count_down().await.unwrap_err(),
-            latch.wait().await.unwrap_err(),
-            client.barrier("k", 1).wait().await.map(drop).unwrap_err(),
-            client.all_of([part]).lock().await.map(drop).unwrap_err(),
-        ];
-        for error in errors {
-            assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-        }
-        // What needs none works.
-        let guard = client.all_of([Part::from(client.mutex("k"))]).lock().await.unwrap();
-        assert_eq!(guard.release().await, Released::Held);
+    let store = TestStore::redis("plain");
+    let client = store.client();
+    assert!(!client.capabilities().modes.are_shared());
+    let (rwlock, semaphore) = (client.rwlock("k"), client.semaphore("k", 2));
+    let (reentrant, latch) = (client.reentrant("k", "me"), client.latch("k", 1));
+    let part = Part::read(&rwlock);
+    let errors = [
+        rwlock.read().await.map(drop).unwrap_err(),
+        rwlock.write().await.map(drop).unwrap_err(),
+        rwlock.try_read().await.map(drop).unwrap_err(),
+        rwlock.try_write().await.map(drop).unwrap_err(),
+        semaphore.acquire().await.map(drop).unwrap_err(),
+        semaphore.try_acquire_many(2).await.map(drop).unwrap_err(),
+        semaphore.set_limit(3).await.map(drop).unwrap_err(),
+        reentrant.lock().await.map(drop).unwrap_err(),
+        latch.count_down().await.unwrap_err(),
+        latch.wait().await.unwrap_err(),
+        client.barrier("k", 1).wait().await.map(drop).unwrap_err(),
+        client.all_of([part]).lock().await.map(drop).unwrap_err(),
+    ];
+    for error in errors {
+        assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     }
+    // What needs none works.
+    let guard = client.all_of([Part::from(client.mutex("k"))]).lock().await.unwrap();
+    assert_eq!(guard.release().await, Released::Held);
 }
 
 #[tokio::test]
 async fn readers_share_and_the_line_is_served_in_order() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (lock, theirs) = (one.rwlock("k").ttl(TTL), other.rwlock("k").ttl(TTL));
         let first = granted(lock.try_read().await, &what);
         let second = granted(theirs.try_read().await, &what);
@@ -147,8 +109,9 @@ async fn readers_share_and_the_line_is_served_in_order() {
 
 #[tokio::test]
 async fn a_downgrade_lets_readers_in_and_keeps_writers_out() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (lock, theirs) = (one.rwlock("k").ttl(TTL), other.rwlock("k").ttl(TTL));
         let writer = granted(lock.try_write().await, &what);
         let fencing_token = writer.fencing_token().unwrap();
@@ -172,8 +135,9 @@ async fn a_downgrade_lets_readers_in_and_keeps_writers_out() {
 
 #[tokio::test]
 async fn permits_are_counted_and_a_large_request_keeps_its_place() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (own, theirs) = (one.semaphore("gpu", 4).ttl(TTL), other.semaphore("gpu", 4).ttl(TTL));
         let two = granted(own.try_acquire_many(2).await, &what);
         let one_more = granted(theirs.try_acquire().await, &what);
@@ -200,8 +164,9 @@ async fn permits_are_counted_and_a_large_request_keeps_its_place() {
 
 #[tokio::test]
 async fn callers_who_disagree_on_the_limit_are_told_both_and_it_can_be_changed() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (own, theirs) = (one.semaphore("gpu", 2).ttl(TTL), other.semaphore("gpu", 3).ttl(TTL));
         let permit = granted(own.try_acquire().await, &what);
         for error in [theirs.acquire().await.unwrap_err(), theirs.try_acquire().await.unwrap_err()]
@@ -236,8 +201,9 @@ async fn callers_who_disagree_on_the_limit_are_told_both_and_it_can_be_changed()
 
 #[tokio::test]
 async fn an_owner_enters_again_and_frees_with_its_last_hold() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (own, same) = (one.reentrant("k", "job-7").ttl(TTL), other.reentrant("k", "job-7"));
         let outer = granted(own.try_lock().await, &what);
         let foreign = other.reentrant("k", "job-8").ttl(TTL);
@@ -258,7 +224,7 @@ async fn an_owner_enters_again_and_frees_with_its_last_hold() {
         assert!(next.fencing_token() > fencing_token, "{what}");
         assert_eq!(next.release().await, Released::Held, "{what}");
     }
-    let (client, _) = &stores.pairs[0];
+    let client = TestStore::memory().client();
     for owner in [String::new(), "x".repeat(65)] {
         assert!(client.reentrant("k", owner).lock().await.unwrap_err().is_config());
     }
@@ -266,8 +232,9 @@ async fn an_owner_enters_again_and_frees_with_its_last_hold() {
 
 #[tokio::test]
 async fn a_latch_opens_for_all_who_wait_and_a_step_counts_once() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let (own, theirs) = (one.latch("ready", 2), other.latch("ready", 2));
         assert_eq!(own.remaining().await.unwrap(), 2, "{what}");
         let waits = |latch: &fencelock::Latch| {
@@ -298,8 +265,9 @@ async fn a_latch_opens_for_all_who_wait_and_a_step_counts_once() {
 
 #[tokio::test]
 async fn a_barrier_lets_nobody_pass_before_all_are_there_and_has_one_leader() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let mut last = None;
         for round in 0..3 {
             let what = format!("{what}, round {round}");
@@ -324,8 +292,9 @@ async fn a_barrier_lets_nobody_pass_before_all_are_there_and_has_one_leader() {
 
 #[tokio::test]
 async fn a_composite_takes_all_or_nothing() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let parts = |client: &Client| {
             [
                 Part::permits(&client.semaphore("gpu", 2).ttl(TTL), 2),
@@ -371,8 +340,9 @@ async fn a_composite_takes_all_or_nothing() {
 
 #[tokio::test]
 async fn a_place_is_kept_over_several_waits() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let semaphore = one.semaphore("gpu", 3).ttl(TTL);
         let held = granted(other.semaphore("gpu", 3).ttl(TTL).try_acquire_many(3).await, &what);
         let mut place = semaphore.enqueue_many(2).await.unwrap();
@@ -395,8 +365,9 @@ async fn a_place_is_kept_over_several_waits() {
 
 #[tokio::test]
 async fn scoped_work_sees_its_kind_and_gives_back() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let lock = one.rwlock("k").ttl(TTL);
         let number = lock.run_read(|held| async move { held.shared_token() }).await.unwrap();
         assert!(number.is_some(), "{what}");
@@ -426,8 +397,9 @@ async fn scoped_work_sees_its_kind_and_gives_back() {
 
 #[tokio::test]
 async fn a_leaked_share_outlives_its_guard_and_is_known_by_its_token() {
-    let stores = Stores::new();
-    for (one, other, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let (one, other) = &store.pair();
+        let what = one.store_display();
         let reader = granted(one.rwlock("k").ttl(TTL).try_read().await, &what);
         let lease = reader.leak().await.unwrap();
         let writer = other.rwlock("k").ttl(TTL);
@@ -448,8 +420,9 @@ mod semaphore_example;
 
 #[tokio::test]
 async fn the_examples_run() {
-    let stores = Stores::new();
-    for (client, _, what) in stores.sharing() {
+    for store in TestStore::all() {
+        let client = &store.client();
+        let what = client.store_display();
         soon(&what, rwlock_example::example(client)).await.expect("it runs");
         soon(&what, semaphore_example::example(client)).await.expect("it runs");
     }

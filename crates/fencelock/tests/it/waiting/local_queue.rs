@@ -5,65 +5,65 @@ use fencelock::{
     store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::support::world::{World, millis, now, secs, until};
+use crate::support::{Simulation, millis, poll_once, secs, until};
 
 /// Goal: a guard whose lease is over is in nobody's way, as with a holder in another process.
 /// Method: it is kept, while another task of the same client waits.
 #[tokio::test]
 async fn a_lost_guard_that_is_kept_does_not_keep_the_turn() {
-    let world = World::reached().await;
-    let kept = world.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
-    let mutex = world.mutex("job").ttl(secs(9));
+    let sim = Simulation::connected().await;
+    let kept = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
+    let mutex = sim.mutex("job").ttl(secs(9));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     tokio::task::yield_now().await;
-    world.pass_by(secs(1), secs(30), "the next has it", || waiter.is_finished()).await;
+    sim.pass_by(secs(1), secs(30), "the next has it", || waiter.is_finished()).await;
     let next = waiter.await.unwrap().unwrap();
     assert!(next.fencing_token() > kept.fencing_token());
     assert!(!kept.is_valid() && next.is_valid());
     drop(kept);
     assert!(next.is_valid());
     next.release().await;
-    until("nothing is left", || world.keeper() == (0, 0) && !world.is_held("job")).await;
+    until("nothing is left", || sim.keeper() == (0, 0) && !sim.is_held("job")).await;
 }
 
 /// Goal: what was to be left behind is never passed on. Method: the last renewal is carried out and
 /// its answer lost, while another task waits.
 #[tokio::test]
 async fn a_lease_that_could_not_be_leaked_is_not_passed_on() {
-    let world = World::reached().await;
-    let guard = world.mutex("job").ttl(secs(9)).lock().await.unwrap();
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("job").ttl(secs(9)).lock().await.unwrap();
     let token = guard.token_hash();
-    let mutex = world.mutex("job").ttl(secs(9));
+    let mutex = sim.mutex("job").ttl(secs(9));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("the range is there", || world.faulty.calls(Verb::Renew) == 1).await;
+    until("the range is there", || sim.faulty.calls(Verb::Renew) == 1).await;
     tokio::task::yield_now().await;
-    world.faulty.plan(Verb::Renew, Fault::LostReply);
+    sim.faulty.plan(Verb::Renew, Fault::LostReply);
     let leak = tokio::spawn(guard.leak());
-    world.pass_by(millis(100), secs(5), "it failed", || leak.is_finished()).await;
+    sim.pass_by(millis(100), secs(5), "it failed", || leak.is_finished()).await;
     leak.await.unwrap().unwrap_err();
-    world.pass_by(millis(10), secs(5), "the next has it", || waiter.is_finished()).await;
+    sim.pass_by(millis(10), secs(5), "the next has it", || waiter.is_finished()).await;
     let next = waiter.await.unwrap().unwrap();
     assert_ne!(next.token_hash(), token, "it is a lease of its own");
     let before = next.deadline();
     // In small steps: it may have been handed over for a short claim.
-    world.pass_by(millis(20), secs(9), "it is renewed", || next.deadline() > before).await;
+    sim.pass_by(millis(20), secs(9), "it is renewed", || next.deadline() > before).await;
     next.release().await;
 }
 
 /// Goal: that somebody waits here is no reason to prolong a lease that nobody shall renew.
 #[tokio::test]
 async fn who_joins_the_line_renews_no_lease_that_its_holder_renews_itself() {
-    let world = World::reached().await;
-    let guard = world.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
     let before = guard.deadline();
-    world.clock.advance(secs(2));
-    let mutex = world.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
+    sim.clock.advance(secs(2));
+    let mutex = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
     let waiter = tokio::spawn(async move { mutex.lock().await });
     for _ in 0..20 {
         tokio::task::yield_now().await;
     }
     assert_eq!(guard.deadline(), before);
-    assert_eq!(world.faulty.calls(Verb::Renew), 0);
+    assert_eq!(sim.faulty.calls(Verb::Renew), 0);
     waiter.abort();
     guard.release().await;
 }
@@ -71,11 +71,11 @@ async fn who_joins_the_line_renews_no_lease_that_its_holder_renews_itself() {
 /// The same for a holder that got stuck.
 #[tokio::test]
 async fn who_joins_the_line_renews_no_lease_whose_holder_is_stuck() {
-    let world = World::reached().await;
-    let guard = world.mutex("job").ttl(secs(9)).progress_within(secs(1)).lock().await.unwrap();
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("job").ttl(secs(9)).progress_within(secs(1)).lock().await.unwrap();
     let before = guard.deadline();
-    world.clock.advance(secs(2));
-    let mutex = world.mutex("job").ttl(secs(9)).progress_within(secs(1));
+    sim.clock.advance(secs(2));
+    let mutex = sim.mutex("job").ttl(secs(9)).progress_within(secs(1));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     for _ in 0..20 {
         tokio::task::yield_now().await;
@@ -88,14 +88,14 @@ async fn who_joins_the_line_renews_no_lease_whose_holder_is_stuck() {
 /// Goal: whoever takes a lock without renewal has its whole ttl, also from a task of this process.
 #[tokio::test]
 async fn a_lease_that_nobody_renews_is_whole_for_the_next_task_too() {
-    let world = World::reached().await;
-    let guard = world.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
-    let mutex = world.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
+    let sim = Simulation::connected().await;
+    let guard = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
+    let mutex = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
     let waiter = tokio::spawn(async move { mutex.lock().await });
     for _ in 0..20 {
         tokio::task::yield_now().await;
     }
-    world.clock.advance(secs(4));
+    sim.clock.advance(secs(4));
     guard.release().await;
     let next = waiter.await.unwrap().unwrap();
     assert!(next.validity_left() > secs(8), "{next:?}");
@@ -104,17 +104,17 @@ async fn a_lease_that_nobody_renews_is_whole_for_the_next_task_too() {
 
 #[tokio::test]
 async fn local_passes_stop_once_a_reply_shows_that_the_record_is_gone() {
-    let world = World::reached().await;
-    let mut guard = world.mutex("job").lock().await.unwrap();
+    let sim = Simulation::connected().await;
+    let mut guard = sim.mutex("job").lock().await.unwrap();
     let lease = guard.token_hash();
     let wait = || {
-        let mutex = world.mutex("job");
+        let mutex = sim.mutex("job");
         tokio::spawn(async move { mutex.lock().await })
     };
     let mut waiter = wait();
-    until("a range is reserved", || world.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
     tokio::task::yield_now().await;
-    world.delete("job");
+    sim.delete("job");
     let mut passes = 0;
     while guard.token_hash() == lease {
         guard.release().await;
@@ -129,43 +129,43 @@ async fn local_passes_stop_once_a_reply_shows_that_the_record_is_gone() {
 
 #[tokio::test]
 async fn dropped_guards_pass_one_lease_through_the_local_queue() {
-    let world = World::reached().await;
-    let mut guard = world.mutex("job").lock().await.unwrap();
-    let (lease, acquires) = (guard.token_hash(), world.faulty.calls(Verb::Acquire));
+    let sim = Simulation::connected().await;
+    let mut guard = sim.mutex("job").lock().await.unwrap();
+    let (lease, acquires) = (guard.token_hash(), sim.faulty.calls(Verb::Acquire));
     let waiters = [(); 4].map(|()| {
-        let mutex = world.mutex("job");
+        let mutex = sim.mutex("job");
         tokio::spawn(async move { mutex.lock().await })
     });
-    until("a range is reserved", || world.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
     tokio::task::yield_now().await;
     for waiter in waiters {
         drop(guard);
         guard = waiter.await.unwrap().unwrap();
         assert_eq!(guard.token_hash(), lease);
     }
-    assert_eq!(world.faulty.calls(Verb::Acquire), acquires);
+    assert_eq!(sim.faulty.calls(Verb::Acquire), acquires);
 }
 
 /// Returns whether a release passes the lease to a local waiter. `configure` sets the waiter's
 /// options, and `prepare` runs just before the release.
 async fn is_passed(
     configure: fn(Mutex) -> Mutex,
-    prepare: impl AsyncFnOnce(&World, &Guard),
+    prepare: impl AsyncFnOnce(&Simulation, &Guard),
 ) -> bool {
-    let world = World::reached().await;
-    let mutex = world.mutex("job").ttl(secs(30));
+    let sim = Simulation::connected().await;
+    let mutex = sim.mutex("job").ttl(secs(30));
     let guard = mutex.lock().await.unwrap();
     let lease = guard.token_hash();
     // A first waiter with the same options reserves the fencing tokens that a pass needs.
     let mut reserving = Box::pin(mutex.lock());
-    assert!(now(reserving.as_mut()).is_none());
-    until("a range is reserved", || world.faulty.calls(Verb::Renew) == 1).await;
+    assert!(poll_once(reserving.as_mut()).is_none());
+    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
     tokio::task::yield_now().await;
     drop(reserving);
     let next = configure(mutex.clone());
     let mut waiter = Box::pin(next.lock());
-    assert!(now(waiter.as_mut()).is_none());
-    prepare(&world, &guard).await;
+    assert!(poll_once(waiter.as_mut()).is_none());
+    prepare(&sim, &guard).await;
     guard.release().await;
     waiter.await.unwrap().token_hash() == lease
 }
@@ -191,9 +191,9 @@ async fn a_lease_is_not_passed_after_a_refresh() {
 
 #[tokio::test]
 async fn a_suspect_lease_is_not_passed() {
-    let fail_renewal = async |world: &World, guard: &Guard| {
-        world.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
-        world.clock.advance(secs(12));
+    let fail_renewal = async |sim: &Simulation, guard: &Guard| {
+        sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+        sim.clock.advance(secs(12));
         until("the renewal fails", || guard.state() == LeaseState::Suspect).await;
     };
     assert!(!is_passed(|it| it, fail_renewal).await);
@@ -201,8 +201,8 @@ async fn a_suspect_lease_is_not_passed() {
 
 #[tokio::test]
 async fn a_revoked_lease_is_not_passed() {
-    let revoke = async |world: &World, guard: &Guard| {
-        world.other().revoke("job").await.unwrap();
+    let revoke = async |sim: &Simulation, guard: &Guard| {
+        sim.other().revoke("job").await.unwrap();
         guard.renew(secs(30)).await.unwrap();
         assert!(guard.is_revoked());
     };
@@ -212,8 +212,8 @@ async fn a_revoked_lease_is_not_passed() {
 #[tokio::test]
 async fn a_lease_is_passed_only_during_the_first_half_of_its_ttl() {
     for (held, expected) in [(14, true), (15, false)] {
-        let hold = async |world: &World, guard: &Guard| {
-            world.clock.advance(secs(held));
+        let hold = async |sim: &Simulation, guard: &Guard| {
+            sim.clock.advance(secs(held));
             guard.renew(secs(30)).await.unwrap();
         };
         assert_eq!(is_passed(|it| it, hold).await, expected, "after {held} s");

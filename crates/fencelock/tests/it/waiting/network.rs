@@ -11,20 +11,15 @@ use std::{
 use fencelock::{Client, ErrorKind, Guard, Inspection, Released};
 use fencelock_testkit::{Proxy, RedisServer, eventually};
 
-use crate::support::stores::subscriptions;
+use crate::support::{LONG_TIMEOUT, client_at, subscriptions};
 
 const TTL: Duration = Duration::from_secs(60);
 /// No heart-beat comes sooner.
 const HEART_BEAT: Duration = Duration::from_secs(8);
 const NAME: &str = "job";
-const LIMIT: Duration = Duration::from_secs(60);
-
-fn client(url: &str) -> Client {
-    Client::builder(url).build().expect("the url is right")
-}
 
 fn patient_client(url: &str) -> Client {
-    Client::builder(url).request_timeout(LIMIT).build().expect("the url is right")
+    Client::builder(url).request_timeout(LONG_TIMEOUT).build().expect("the url is right")
 }
 
 /// A server behind a proxy. The holder connects directly.
@@ -40,7 +35,7 @@ impl Proxied {
     async fn new() -> Self {
         let server = RedisServer::start();
         let proxy = Proxy::before(&server);
-        let (direct, own) = (client(&server.url()), client(&proxy.url()));
+        let (direct, own) = (client_at(&server.url()), client_at(&proxy.url()));
         for client in [&direct, &own] {
             client.connect_now().await.expect("the server answers");
         }
@@ -62,7 +57,7 @@ impl Proxied {
 
     /// Waits, with a limit, until so many wait.
     async fn until_waiting(&self, count: u32, what: &str) {
-        let end = Instant::now() + LIMIT;
+        let end = Instant::now() + LONG_TIMEOUT;
         while self.waiting().await != count {
             assert!(Instant::now() < end, "{count} wait: {what}");
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -102,7 +97,7 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
         // Whose question for a place is lost, too, does not know that the lock is held.
         let kinds = [ErrorKind::WaitExpired, ErrorKind::Unavailable, ErrorKind::Unknown];
         assert!(kinds.contains(&error.kind()), "{what}: {error}");
-        assert!(took < LIMIT / 2, "{what}: {took:?}");
+        assert!(took < LONG_TIMEOUT / 2, "{what}: {took:?}");
         long.abort();
         assert!(long.await.is_err_and(|error| error.is_cancelled()), "{what}");
         proxied.proxy.heal();
@@ -170,7 +165,7 @@ async fn nobody_is_forgotten_whose_subscription_and_messages_are_late() {
     }
     drop(jitter);
     println!("{waits} waits: each was served within {longest:?} of the release");
-    eventually(LIMIT, "nobody listens", || subscriptions(&server) == 0);
+    eventually(LONG_TIMEOUT, "nobody listens", || subscriptions(&server) == 0);
     let keys: u64 = redis::cmd("DBSIZE").query(&mut server.connect()).expect("a number");
     assert!(keys <= LANES, "{keys} keys");
 }

@@ -9,6 +9,8 @@ use fencelock::Client;
 use fencelock_testkit::RedisServer;
 use tokio::task::JoinSet;
 
+use crate::support::runtime;
+
 /// The largest range of one turn. Not a limit of time: a slow machine is less ahead. What was seen is
 /// none at all, and 9 to 28 ms while each turn got the largest range that was ever needed.
 const MOST_AHEAD_US: i64 = 4096;
@@ -18,7 +20,7 @@ const MOST_AHEAD_US: i64 = 4096;
 #[test]
 fn unused_tokens_do_not_add_up_ahead_of_the_clock() {
     let server = RedisServer::start();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     runtime.block_on(async {
         let client = Client::builder(server.url()).build().unwrap();
         let burst = most_ahead(&client, 64, 100, None).await;

@@ -10,6 +10,8 @@ use fencelock::{
     store::{FaultyStore, Verb},
 };
 
+use crate::support::runtime;
+
 /// What the child found, as its exit code: zero is all well.
 fn child(client: Client, guard: fencelock::Guard, calls: impl Fn() -> u64) -> i32 {
     let before = calls();
@@ -53,7 +55,7 @@ fn the_child_of_a_fork_has_no_lock_and_gives_none_back() {
 fn scenario() {
     let store = FaultyStore::new(MemoryStore::new());
     let client = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     let mutex = client.mutex("job").ttl(Duration::from_millis(600));
     let guard = runtime.block_on(mutex.lock()).unwrap();
     drop(mutex);

@@ -19,6 +19,8 @@ use fencelock::{
 use fencelock_testkit::RedisServer;
 use tokio::runtime::Runtime;
 
+use crate::support::runtime;
+
 const SOON: Duration = Duration::from_secs(5);
 /// Renewed many times while this runs.
 const TTL: Duration = Duration::from_millis(900);
@@ -149,7 +151,7 @@ fn the_child_of_a_fork_gives_up_no_place_and_no_turn() {
 }
 
 fn scenario() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     let memory = MemoryStore::new();
     let store = FaultyStore::new(memory.another_client());
     let own = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);

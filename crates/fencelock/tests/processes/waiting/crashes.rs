@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock_testkit::{RedisServer, eventually};
 
 use crate::{
-    support::stores::{TestStore, subscriptions},
+    support::{TestStore, subscriptions},
     waiting::{
         child::{Child, LIMIT},
         driver::now,
@@ -40,7 +40,7 @@ fn waiter(url: &str, id: &str, position: u64) -> Child {
 
 /// Waits until a server knows of the end of a process.
 fn until_gone(store: &TestStore, left: usize) {
-    if let TestStore::Redis(server) = store {
+    if let TestStore::Redis(server, _) = store {
         eventually(LIMIT, "the server sees the closed socket", || subscriptions(server) == left);
     }
 }
@@ -49,7 +49,7 @@ fn until_gone(store: &TestStore, left: usize) {
 /// frozen first, so that what is left of its lease is known when it is killed.
 #[test]
 fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (holder, mut waiter) = held(&store.url(), TTL);
         holder.freeze();
         let asked = now();
@@ -62,7 +62,7 @@ fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
         println!(
             "{}: killed holder: followed {since_kill:?} after the kill (ttl {TTL:?}), {} us after \
              the end of its lease",
-            store.kind(),
+            store.url(),
             late / 1_000
         );
         assert!(since_kill < TTL + SLACK, "{since_kill:?}");
@@ -83,7 +83,7 @@ fn remaining(child: &mut Child) -> Duration {
 /// where there was one, it came before a claim could have ended.
 #[test]
 fn the_first_in_line_that_is_killed_costs_no_delay() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (mut holder, first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
         let asked = second.requests();
@@ -93,7 +93,7 @@ fn the_first_in_line_that_is_killed_costs_no_delay() {
         assert_eq!(released.rest, "Held");
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
-        println!("{}: killed head of the line: {delay:?} after the release", store.kind());
+        println!("{}: killed head of the line: {delay:?} after the release", store.url());
         let more = second.requests() - asked;
         assert!(more == 0 || delay < CLAIM, "{more} requests, {delay:?}");
         assert!(delay < HEART_BEAT, "{delay:?}");
@@ -104,7 +104,7 @@ fn the_first_in_line_that_is_killed_costs_no_delay() {
 /// Goal: the dead before it in the line do not keep anybody from seeing the end of a lease.
 #[test]
 fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (holder, first) = held(&store.url(), TTL);
         let mut second = waiter(&store.url(), "c", 2);
         holder.freeze();
@@ -114,7 +114,7 @@ fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
         holder.kill();
         let granted = second.granted("c");
         let late = i128::from(granted.at) - i128::from(asked) - left.as_nanos() as i128;
-        println!("{}: both killed: {} us after the end of the lease", store.kind(), late / 1_000);
+        println!("{}: both killed: {} us after the end of the lease", store.url(), late / 1_000);
         assert!(late < SLACK.as_nanos() as i128, "{late} ns");
         second.release("c");
     }
@@ -124,7 +124,7 @@ fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
 /// that it is granted the lock and can do nothing, and then killed.
 #[test]
 fn who_is_killed_when_just_granted_costs_the_claim() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (mut holder, first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
         first.freeze();
@@ -133,7 +133,7 @@ fn who_is_killed_when_just_granted_costs_the_claim() {
         first.kill();
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
-        println!("{}: killed when granted: {delay:?} after the release", store.kind());
+        println!("{}: killed when granted: {delay:?} after the release", store.url());
         assert!(delay < CLAIM + SLACK, "{delay:?}");
         assert!(!store.is_redis() || delay > CLAIM - Duration::from_millis(5), "{delay:?}");
         second.release("c");
@@ -143,7 +143,7 @@ fn who_is_killed_when_just_granted_costs_the_claim() {
 /// Goal: who slept through the end of its lease is told, does nothing, and keeps nobody out.
 #[test]
 fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (mut holder, mut waiter) = held(&store.url(), Duration::from_secs(1));
         let first = holder.granted("a");
         holder.freeze();
@@ -152,7 +152,7 @@ fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
         holder.thaw();
         assert!(!holder.is_valid("a"));
         let lost = holder.wait("lost", "a");
-        println!("{}: thawed holder: lost, {}", store.kind(), lost.rest);
+        println!("{}: thawed holder: lost, {}", store.url(), lost.rest);
         let (_, released) = holder.release("a");
         assert!(["Taken", "Expired"].contains(&released.rest.as_str()), "{released:?}");
         assert!(waiter.is_valid("b"), "the other's lock is its own");
@@ -163,7 +163,7 @@ fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
 /// Goal: who slept through its turn does not believe that it has the lock, and has it later.
 #[test]
 fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let (mut holder, mut first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
         first.freeze();
@@ -172,7 +172,7 @@ fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
             let granted = second.granted("c");
             println!(
                 "{}: frozen waiter: the next {:?} after",
-                store.kind(),
+                store.url(),
                 granted.after(&releasing)
             );
             first.thaw();

@@ -9,7 +9,7 @@ use std::{
 use fencelock_testkit::{Persistence, RedisServer, eventually};
 
 use crate::{
-    support::stores::subscriptions,
+    support::subscriptions,
     waiting::child::{Child, LIMIT},
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock_testkit::{RedisServer, eventually};
 
 use crate::{
-    support::stores::{TestStore, subscriptions},
+    support::{TestStore, subscriptions},
     waiting::{
         child::{Child, Event, LIMIT},
         many_waiters::Counts,
@@ -65,10 +65,10 @@ fn assert_in_order(grants: &[Event]) {
 /// has its place, and writes down when it was granted, by the clock of the machine.
 #[test]
 fn waiters_of_four_processes_are_served_in_the_order_in_which_they_came() {
-    for store in TestStore::both() {
+    for store in TestStore::with_queue() {
         let mut queue = Queue::behind_a_holder(&store.url(), 4, 40);
         let grants = queue.serve(|_| false);
-        assert_eq!(grants.len(), 40, "{}", store.kind());
+        assert_eq!(grants.len(), 40, "{}", store.url());
         assert_in_order(&grants);
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use fencelock_testkit::{Persistence, RedisServer, eventually};
 
 use crate::{
-    support::stores::subscriptions,
+    support::subscriptions,
     waiting::child::{Child, LIMIT},
 };
 

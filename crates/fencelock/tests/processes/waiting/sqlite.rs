@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    support::stores::TestStore,
+    support::TestStore,
     waiting::child::{Child, LIMIT},
 };
 
@@ -17,7 +17,7 @@ const HEART_BEAT: Duration = Duration::from_secs(8);
 /// the requests of each process are counted.
 #[test]
 fn processes_that_wait_for_a_file_look_seldom_and_are_woken() {
-    let store = TestStore::file();
+    let store = TestStore::sqlite();
     let mut holder = Child::start(&store.url());
     holder.lock("first", "job", "default", LIMIT);
     holder.granted("first");

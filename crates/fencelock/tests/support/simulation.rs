@@ -1,56 +1,82 @@
-//! The test fixture: a memory store with a manual clock, fault injection and clients.
+//! The simulated fixture: memory stores with a manual clock and injected faults.
 
-use std::{
-    pin::pin,
-    sync::Arc,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, Guard, LockName, ManualClock, MemoryStore, Mutex, Store, Token,
+    Client, ManualClock, MemoryStore, Mutex, Store, Token,
     store::{
         FaultyStore,
         core::{AcquireRequest, InspectRequest, Inspection, Names, Ttl},
     },
 };
+use fencelock_quorum::QuorumStore;
 
-pub(crate) const fn millis(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
+use crate::support::{millis, name, secs};
 
-pub(crate) const fn secs(n: u64) -> Duration {
-    Duration::from_secs(n)
-}
-
-pub(crate) fn name(text: &str) -> LockName {
-    LockName::new(text).expect("a name")
-}
-
-/// The timeout for conditions that only need other threads to run.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-pub(crate) struct World {
+/// One memory store, or a quorum of them, whose time moves only when the test advances it.
+pub(crate) struct Simulation {
     pub(crate) clock: ManualClock,
+    /// The store without fault injection. In a quorum, this is the first node.
     pub(crate) memory: MemoryStore,
+    /// The same store with fault injection, as `client` sees it.
     pub(crate) faulty: FaultyStore<MemoryStore>,
+    /// Every store, starting with `faulty`.
+    pub(crate) nodes: Vec<FaultyStore<MemoryStore>>,
     pub(crate) client: Client,
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn new() -> Self {
+        Self::with_nodes(1, |nodes| Arc::new(nodes[0].clone()))
+    }
+
+    /// Creates a quorum of `count` nodes with the default node timeout.
+    pub(crate) fn quorum(count: usize) -> Self {
+        Self::with_nodes(count, |nodes| Arc::new(quorum_of(nodes, None)))
+    }
+
+    pub(crate) fn quorum_with_timeout(count: usize, node_timeout: Duration) -> Self {
+        Self::with_nodes(count, |nodes| Arc::new(quorum_of(nodes, Some(node_timeout))))
+    }
+
+    fn with_nodes(
+        count: usize,
+        store_of: impl FnOnce(&[FaultyStore<MemoryStore>]) -> Arc<dyn Store>,
+    ) -> Self {
         let clock = ManualClock::new();
-        let memory = MemoryStore::manual(clock.clone());
-        let faulty = FaultyStore::new(memory.clone());
-        let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
-        Self { clock, memory, faulty, client }
+        let node = |_| FaultyStore::new(MemoryStore::manual(clock.clone()));
+        let nodes: Vec<_> = (0..count).map(node).collect();
+        let client = Client::with_store(store_of(&nodes));
+        Self { clock, memory: nodes[0].inner().clone(), faulty: nodes[0].clone(), nodes, client }
+    }
+
+    /// Creates another quorum store of the same nodes.
+    pub(crate) fn quorum_store(&self) -> QuorumStore {
+        quorum_of(&self.nodes, None)
+    }
+
+    /// Creates another quorum client of the same nodes.
+    pub(crate) fn quorum_client(&self) -> Client {
+        Client::with_store(Arc::new(self.quorum_store()))
+    }
+
+    /// Returns whether the lock is free on one node.
+    pub(crate) fn is_free_on(&self, node: usize, text: &str) -> bool {
+        let memory = self.nodes[node].inner();
+        let (request, now) = (InspectRequest::new(name(text)), memory.store_now());
+        matches!(memory.with_table(|table| table.inspect(&request, now)), Inspection::Free { .. })
+    }
+
+    /// Returns the length of the wait queue on each node.
+    pub(crate) fn queue_lengths(&self, text: &str) -> Vec<u32> {
+        self.nodes.iter().map(|node| queue_length(node.inner(), text)).collect()
     }
 
     /// Creates a fixture whose client has connected and knows the store's clock offset.
-    pub(crate) async fn reached() -> Self {
-        let world = Self::new();
-        world.client.connect_now().await.expect("nothing fails");
-        world
+    pub(crate) async fn connected() -> Self {
+        let sim = Self::new();
+        sim.client.connect_now().await.expect("nothing fails");
+        sim
     }
 
     /// Creates another client of the same store, without fault injection.
@@ -82,7 +108,7 @@ impl World {
 
     /// Returns the length of the store's wait queue.
     pub(crate) fn waiting(&self, text: &str) -> u32 {
-        self.memory.with_table(|table| table.waiting(&name(text)))
+        queue_length(&self.memory, text)
     }
 
     /// Removes a record, as an operator or an eviction would.
@@ -173,24 +199,23 @@ fn shown(client: &Client, field: &str) -> u64 {
     digits.parse().expect("a number")
 }
 
-/// Waits until `done` returns `true`. Panics after [`PATIENCE`].
-pub(crate) async fn until(what: &str, done: impl Fn() -> bool) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while !done() {
-        assert!(std::time::Instant::now() < end, "{what}, within {PATIENCE:?}");
-        tokio::time::sleep(millis(1)).await;
+fn quorum_of(nodes: &[FaultyStore<MemoryStore>], node_timeout: Option<Duration>) -> QuorumStore {
+    let stores = nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>);
+    let mut builder = QuorumStore::builder(stores);
+    if let Some(node_timeout) = node_timeout {
+        builder = builder.node_timeout(node_timeout);
     }
+    builder.build().expect("valid settings")
 }
 
-/// Polls `future` once and returns its output if it is ready.
-pub(crate) fn now<F: Future>(future: F) -> Option<F::Output> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
+/// Returns the length of a memory store's wait queue.
+pub(crate) fn queue_length(store: &MemoryStore, text: &str) -> u32 {
+    store.with_table(|table| table.waiting(&name(text)))
 }
 
-/// Acquires a lock that must be free.
-pub(crate) async fn take(mutex: Mutex) -> Guard {
-    mutex.try_lock().await.expect("the store works").granted().expect("nobody holds it")
+/// Creates a memory store on the real clock, and two clients of it.
+pub(crate) fn memory_clients() -> (MemoryStore, Client, Client) {
+    let store = MemoryStore::new();
+    let client = |store: MemoryStore| Client::with_store(Arc::new(store));
+    (store.clone(), client(store.clone()), client(store.another_client()))
 }
