@@ -15,16 +15,16 @@ use fencelock::{
 use fencelock_testkit::RedisCluster;
 
 /// In three slots, of all three servers.
-const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
+pub(crate) const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
-const SOON: Duration = Duration::from_secs(30);
+pub(crate) const SOON: Duration = Duration::from_secs(30);
 
-async fn client(cluster: &RedisCluster) -> Client {
+pub(crate) async fn client(cluster: &RedisCluster) -> Client {
     fencelock::connect(cluster.url()).await.unwrap()
 }
 
 /// Waits until nobody holds any of the names: drops give back in the background.
-async fn all_free(locks: &Client) {
+pub(crate) async fn all_free(locks: &Client) {
     for name in NAMES {
         let guard = locks.mutex(name).wait(SOON).lock().await.unwrap();
         assert_eq!(guard.release().await, Released::Held);
@@ -88,35 +88,6 @@ async fn a_busy_member_leaves_nothing_behind() {
         assert!(holder.is_valid());
         holder.release().await;
         all_free(&locks).await;
-    }
-}
-
-/// Scenario CANCEL: whatever a set had taken when its future was dropped is given back.
-#[tokio::test]
-async fn members_that_were_taken_are_given_back_when_the_future_is_dropped() {
-    let cluster = RedisCluster::start();
-    let (locks, others) = (client(&cluster).await, client(&cluster).await);
-    for busy in NAMES {
-        let holder = others.mutex(busy).lock().await.unwrap();
-        let waiting = locks.clone();
-        let task =
-            tokio::spawn(
-                async move { waiting.mutexes(NAMES).across_slots().lock().await.map(drop) },
-            );
-        // It is on its way when it waits for the one that is held.
-        let waits = async {
-            loop {
-                match others.inspect(busy).await.unwrap() {
-                    Inspection::Held(holder) if holder.waiting > 0 => return,
-                    _ => tokio::task::yield_now().await,
-                }
-            }
-        };
-        tokio::time::timeout(SOON, waits).await.expect("it comes to wait");
-        task.abort();
-        assert!(task.await.unwrap_err().is_cancelled());
-        holder.release().await;
-        all_free(&others).await;
     }
 }
 

@@ -10,8 +10,9 @@ use fencelock::{
     RetryStrategy, Store, Wait,
     store::{Fault, StoreErrorKind, Verb},
 };
+use fencelock_testkit::RedisServer;
 
-use crate::support::{Simulation, millis, name, secs, take, until};
+use crate::support::{Simulation, client_at, millis, name, secs, take, until};
 
 #[tokio::test]
 async fn the_end_of_a_wait_names_the_lock_the_store_and_the_holder() {
@@ -328,4 +329,15 @@ fn urls_that_are_no_store_are_refused_without_a_runtime() {
     assert!(error.is_config() && !format!("{error} {error:?}").contains("hunter2"));
     assert!(!format!("{:?}", Client::builder("redis://:hunter2@h")).contains("hunter2"));
     assert!(Client::builder("memory:").dialect("plain").build().unwrap_err().is_config());
+}
+
+#[tokio::test]
+async fn a_foreign_value_is_reported_and_left_alone() {
+    let server = RedisServer::start();
+    let client = client_at(server.url());
+    server.cli(&["RPUSH", "fencelock:job", "x"]);
+    let error = client.mutex("job").lock().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ForeignValue, "{error}");
+    assert!(error.to_string().contains("list"), "{error}");
+    assert!(matches!(client.inspect("job").await, Ok(Inspection::Foreign(_))));
 }

@@ -1,11 +1,16 @@
 //! Tests minimum and maximum hold times, and renewal that depends on the holder's progress.
 
+use std::time::Instant;
+
 use fencelock::{
     LeaseState, LossReason, Released, Renew,
     store::{Fault, StoreErrorKind, Verb, core::Inspection},
 };
 
-use crate::support::{Simulation, millis, poll_once, secs, take, until};
+use crate::support::{
+    Simulation, TIMEOUT, TestStore, is_free, millis, poll_once, secs, take, until, until_free,
+    within,
+};
 
 fn is_unattended(sim: &Simulation, name: &str) -> bool {
     match sim.seen(name) {
@@ -325,4 +330,30 @@ async fn a_left_lease_ends_at_its_hold_limit() {
     sim.clock.advance(secs(6));
     guard.leak().await.unwrap();
     assert!(sim.left("job") >= secs(6) && sim.left("job") < millis(6_200));
+}
+
+#[tokio::test]
+async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
+        let what = client.store_display();
+        for ttl in [millis(300), millis(60_000)] {
+            let started = Instant::now();
+            let guard = client.mutex("job").ttl(ttl).min_hold(millis(1_000)).lock().await.unwrap();
+            assert_eq!(guard.release().await, Released::Held, "{what}");
+            assert!(!is_free(client, "job").await, "{what}");
+            until_free(client, "job", TIMEOUT).await;
+            assert!(started.elapsed() >= millis(980), "{what}: {:?}", started.elapsed());
+        }
+        let held = client.mutex("job").ttl(millis(1_500)).max_hold(millis(2_000));
+        let started = Instant::now();
+        let guard = held.lock().await.unwrap();
+        assert_eq!(within(guard.lost()).await, LossReason::MaxHold, "{what}");
+        assert!(started.elapsed() >= millis(2_000), "{what}: {:?}", started.elapsed());
+        until_free(client, "job", TIMEOUT).await;
+        drop(guard);
+        let held = client.mutex("job").ttl(millis(300)).progress_within(millis(200));
+        let guard = held.lock().await.unwrap();
+        assert_eq!(within(guard.lost()).await, LossReason::NoProgress, "{what}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Tests revocation, which asks the holder to release but never ends its lease.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use fencelock::{
     ErrorKind, Released, Renew, Revoked,
@@ -10,7 +10,9 @@ use fencelock::{
     },
 };
 
-use crate::support::{Simulation, millis, name, poll_once, secs, take, until};
+use crate::support::{
+    Simulation, TIMEOUT, TestStore, millis, name, poll_once, secs, take, until, within,
+};
 
 #[tokio::test]
 async fn a_revoked_holder_is_told_and_keeps_the_lock_for_as_long_as_it_wants() {
@@ -190,4 +192,46 @@ async fn a_store_that_is_away_at_the_end_of_the_wait_is_an_error() {
     sim.pass_by(millis(20), secs(4), "it ends", || asking.is_finished()).await;
     let error = asking.await.unwrap().unwrap_err();
     assert!(error.is_unavailable() && error.names().is_some(), "{error}");
+}
+
+#[tokio::test]
+async fn a_holder_is_asked_back_on_every_store_that_can() {
+    for store in TestStore::all_variants() {
+        let client = &store.client();
+        let what = client.store_display();
+        let guard = take(client.mutex("job").ttl(millis(60_000))).await;
+        if client.capabilities().dialect == "plain" {
+            let error = client.revoke("job").await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported, "{what}: {error}");
+            continue;
+        }
+        assert_eq!(client.revoke("other").await.unwrap(), Revoked::WasFree, "{what}");
+        let asked = client.revoke_within("job", TIMEOUT);
+        let giving = async {
+            // By a message: the next renewal is twenty seconds away.
+            within(guard.revoked()).await;
+            assert!(guard.is_valid(), "{what}");
+            guard.release().await
+        };
+        let (asked, given) = tokio::join!(asked, giving);
+        assert_eq!((asked.unwrap(), given), (Revoked::Released, Released::Held), "{what}");
+
+        let guard = take(client.mutex("job").ttl(millis(600))).await;
+        let answer = client.revoke("job").await.unwrap();
+        assert!(
+            matches!(&answer, Revoked::Requested(holder) if holder.revoked),
+            "{what}: {answer:?}"
+        );
+        // Nobody waits for it: the renewals tell.
+        let end = Instant::now() + TIMEOUT;
+        while !guard.is_revoked() {
+            assert!(Instant::now() < end, "{what}");
+            tokio::time::sleep(millis(2)).await;
+        }
+        let ticket = guard.leak().await.unwrap();
+        let answer = client.revoke("job").await.unwrap();
+        assert!(matches!(answer, Revoked::Unattended(_)), "{what}: {answer:?}");
+        let lease = client.lease(ticket.names().clone(), ticket.token());
+        assert_eq!(lease.release().await.unwrap(), Released::Held, "{what}");
+    }
 }

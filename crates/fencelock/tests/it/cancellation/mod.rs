@@ -1,10 +1,12 @@
 //! Tests cancel safety: futures dropped at each poll, aborted tasks, runtime shutdown and panics.
 
 mod checks;
+mod cluster;
 mod guards;
 mod hand_off;
 mod mutex;
 mod queue;
+mod quorum;
 mod real_stores;
 mod runtimes;
 mod sharing;

@@ -7,13 +7,17 @@ use std::{
 };
 
 use fencelock::{Client, Guard, Released};
+use fencelock_testkit::{Proxy, RedisServer};
 use tokio::sync::Notify;
 
 use crate::{
     cancellation::checks::{
         MOST_POLLS, QUIET, Subject, TTL, Woken, assert_free, poll_then_drop, soon, until_waiting,
     },
-    support::{TestStore, runtime, subscriptions, take},
+    support::{
+        TIMEOUT, TestStore, client_at, is_free, millis, runtime, subscriptions, take, until_free,
+        within,
+    },
 };
 
 /// Drops a wait after every number of polls; the lock is released before each of them, or after all.
@@ -201,5 +205,38 @@ fn a_wait_that_is_dropped_outside_of_every_runtime_leaves_nothing_on_every_store
                 main.block_on(assert_free(own, other, &["job"], &what));
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    let direct = client_at(server.url());
+    let through = Client::builder(proxy.url()).request_timeout(millis(300)).build().unwrap();
+    through.connect_now().await.unwrap();
+    for held in ["request", "reply", "cut", "blackhole"] {
+        match held {
+            "request" => proxy.hold_requests(),
+            "reply" => proxy.hold_replies(),
+            "cut" => proxy.cut_after_requests(1),
+            _ => proxy.blackhole(),
+        }
+        let mutex = through.mutex("job").ttl(millis(60_000));
+        let limit = if held == "cut" { TIMEOUT } else { millis(100) };
+        let dropped = tokio::time::timeout(limit, mutex.lock()).await;
+        let granted = matches!(dropped, Ok(Ok(_)));
+        assert_eq!(granted, held == "cut", "only a cut lets the client ask again: {dropped:?}");
+        drop(dropped);
+        proxy.heal();
+        // Well before the ttl.
+        until_free(&direct, "job", Duration::from_secs(15)).await;
+        within(async {
+            while !format!("{through:?}").contains("pending: 0") {
+                tokio::time::sleep(millis(5)).await;
+            }
+        })
+        .await;
+        assert!(is_free(&direct, "job").await, "{held}");
     }
 }

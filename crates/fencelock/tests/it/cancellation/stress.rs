@@ -10,7 +10,7 @@ use fencelock::{Clock, Guard, Moment};
 
 use crate::{
     cancellation::checks::{SOON, TTL, assert_free},
-    support::TestStore,
+    support::{TestStore, memory_clients, queue_length, secs},
 };
 
 /// Goal: many threads, many tasks, dropped at random moments: no two hold, nobody is stalled, and
@@ -135,5 +135,50 @@ impl Inside {
 impl Drop for Inside {
     fn drop(&mut self) {
         drop(self.leave());
+    }
+}
+
+/// Goal: any task of a line may go at any moment, and the others go on. Method: random aborts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_that_are_aborted_at_any_moment_stall_nobody() {
+    let (store, client, other) = memory_clients();
+    for round in 0..300_u64 {
+        let mut tasks = Vec::new();
+        for n in 0..8_u64 {
+            let mutex = if n % 4 == 3 { other.mutex("job") } else { client.mutex("job") };
+            let mutex = if n % 5 == 4 { mutex.strict_fifo() } else { mutex };
+            tasks.push(tokio::spawn(async move {
+                let guard = mutex.lock().await.unwrap();
+                if n % 2 == 0 {
+                    tokio::task::yield_now().await;
+                }
+                drop_or_release(guard, n).await;
+            }));
+        }
+        for (n, task) in tasks.iter().enumerate() {
+            if (round + n as u64).is_multiple_of(3) {
+                task.abort();
+            }
+            if (round + n as u64).is_multiple_of(5) {
+                tokio::task::yield_now().await;
+            }
+        }
+        for task in tasks {
+            match tokio::time::timeout(secs(20), task).await.expect("nobody is stalled") {
+                Ok(()) => {}
+                Err(error) => assert!(error.is_cancelled(), "{error}"),
+            }
+        }
+    }
+    let guard = tokio::time::timeout(secs(20), client.mutex("job").lock()).await.unwrap().unwrap();
+    assert_eq!(queue_length(&store, "job"), 0);
+    guard.release().await;
+}
+
+async fn drop_or_release(guard: Guard, n: u64) {
+    if n.is_multiple_of(3) {
+        drop(guard);
+    } else {
+        guard.release().await;
     }
 }

@@ -1,5 +1,6 @@
 //! Tests the client while its store fails, stalls or loses requests.
 
 mod blocked_caller;
+mod redis;
 mod store_errors;
 mod unknown_outcome;

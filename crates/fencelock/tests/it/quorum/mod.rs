@@ -7,5 +7,5 @@ mod reentrant;
 mod restarts;
 mod servers;
 mod settings;
-mod timing;
-mod wakeups;
+pub(crate) mod timing;
+pub(crate) mod wakeups;

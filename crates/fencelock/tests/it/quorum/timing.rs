@@ -1,4 +1,4 @@
-//! Tests when validity starts, and the cleanup after late grants and dropped futures.
+//! Tests when validity starts, and the cleanup after late grants and losses.
 
 use std::time::Duration;
 
@@ -54,26 +54,6 @@ async fn a_grant_that_comes_too_late_is_released_everywhere() {
     let now = sim.clock.now();
     until_free_on_all_nodes(&sim).await;
     assert!(sim.clock.now().saturating_since(now) < millis(20), "not by the end of the lease");
-}
-
-#[tokio::test]
-async fn a_try_that_is_dropped_while_nodes_are_silent_leaves_nothing() {
-    let sim = Simulation::quorum_with_timeout(5, millis(250));
-    for node in &sim.nodes[2..] {
-        node.plan(Verb::Acquire, Fault::HoldReply);
-    }
-    {
-        let mutex = sim.client.mutex("job").ttl(TTL);
-        let mut attempt = Box::pin(mutex.try_lock());
-        tokio::select! {
-            biased;
-            _ = &mut attempt => panic!("a majority says nothing"),
-            () = std::future::ready(()) => {}
-        }
-        // Before the drop: right after it the keeper gives back.
-        assert!(!sim.is_free_on(2, "job"), "the request was carried out");
-    }
-    until_free_on_all_nodes(&sim).await;
 }
 
 /// The holder knows at once, though some nodes still have its lease.

@@ -1,10 +1,6 @@
 //! Tests that quorum waiters are woken by notifications rather than timers, and clean up on exit.
 
-use std::{
-    pin::Pin,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::time::Duration;
 
 use fencelock::{
     ErrorKind, Guard, Mutex, Released, Store,
@@ -18,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{Simulation, TIMEOUT, millis, name, until, within};
 
-const TTL: Duration = Duration::from_secs(60);
+pub(crate) const TTL: Duration = Duration::from_secs(60);
 
 /// Acquires the lock on all nodes, with a lease that no keeper renews.
 pub(crate) async fn hold(sim: &Simulation) -> Token {
@@ -199,52 +195,4 @@ async fn a_wait_that_is_over_leaves_no_place() {
     assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
     until("its places are gone", || sim.queue_lengths("job") == [0; 3]).await;
     release(&sim, holder).await;
-}
-
-type Waiting = Pin<Box<dyn Future<Output = Result<Guard, fencelock::Error>> + Send>>;
-
-fn waiting(mutex: Mutex) -> Waiting {
-    Box::pin(async move { mutex.ttl(TTL).lock().await })
-}
-
-/// Goal: wherever a wait is dropped, no place and no lease is left at any node. Method: after every
-/// number of polls, before and after a release, by a client that waits for the first time and by
-/// one that has waited before.
-#[tokio::test]
-async fn a_wait_that_is_dropped_at_any_poll_leaves_no_place() {
-    for release_at in [Some(1), Some(3), None] {
-        for polls in 0..12 {
-            let sim = Simulation::quorum(3);
-            let client = sim.quorum_client();
-            for _ in 0..2 {
-                let mut holder = Some(hold(&sim).await);
-                let mut subject = waiting(client.mutex("job"));
-                for poll in 0..polls {
-                    if Some(poll) == release_at
-                        && let Some(token) = holder.take()
-                    {
-                        release(&sim, token).await;
-                    }
-                    let mut context = Context::from_waker(Waker::noop());
-                    if let Poll::Ready(guard) = subject.as_mut().poll(&mut context) {
-                        drop(guard.expect("it was granted"));
-                        // A future that has ended is not polled.
-                        subject = Box::pin(std::future::pending());
-                        break;
-                    }
-                    tokio::task::yield_now().await;
-                }
-                drop(subject);
-                let what = format!("nothing is left after {polls} polls, {release_at:?}");
-                until(&what, || sim.queue_lengths("job") == [0; 3]).await;
-                if let Some(token) = holder.take() {
-                    release(&sim, token).await;
-                }
-                until(&what, || (0..3).all(|node| sim.is_free_on(node, "job"))).await;
-                let shown = || format!("{client:?}");
-                let none = ["leases: 0", "pending: 0", "routes: 0"];
-                until(&what, || none.iter().all(|none| shown().contains(none))).await;
-            }
-        }
-    }
 }

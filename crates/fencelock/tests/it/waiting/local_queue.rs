@@ -1,11 +1,22 @@
 //! Tests when a lease is passed to a local waiter, and how the queue advances otherwise.
 
-use fencelock::{
-    Guard, LeaseState, Mutex, Renew,
-    store::{Fault, StoreErrorKind, Verb},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
 };
 
-use crate::support::{Simulation, millis, poll_once, secs, until};
+use fencelock::{
+    Attempt, Client, Guard, LeaseState, Mutex, Renew,
+    store::{Fault, FaultyStore, StoreErrorKind, Verb},
+};
+
+use crate::support::{
+    Simulation, TIMEOUT, client_at, memory_clients, millis, poll_once, queue_length, secs, take,
+    until, within,
+};
 
 /// Goal: a guard whose lease is over is in nobody's way, as with a holder in another process.
 /// Method: it is kept, while another task of the same client waits.
@@ -217,5 +228,192 @@ async fn a_lease_is_passed_only_during_the_first_half_of_its_ttl() {
             guard.renew(secs(30)).await.unwrap();
         };
         assert_eq!(is_passed(|it| it, hold).await, expected, "after {held} s");
+    }
+}
+
+/// Goal: no exchange whose answer was lost makes two holders. Method: a lease of the file is bound
+/// to its process, so leaking it exchanges its token; another task of the process waits meanwhile.
+#[tokio::test]
+async fn a_leak_without_an_answer_leaves_one_holder() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = fencelock_sqlite::SqliteStore::open(folder.path().join("locks.db")).unwrap();
+    let faulty = FaultyStore::new(file.clone());
+    let one = Client::with_store(Arc::new(faulty.clone()));
+    let other = Client::with_store(Arc::new(file));
+    let guard = one.mutex("job").lock().await.unwrap();
+    let waiter = tokio::spawn({
+        let mutex = one.mutex("job");
+        async move { mutex.lock().await.unwrap() }
+    });
+    let token = guard.token_hash();
+    let end = Instant::now() + TIMEOUT;
+    while faulty.calls(Verb::Renew) == 0 {
+        assert!(Instant::now() < end, "it fetches fencing tokens for whoever waits");
+        tokio::time::sleep(millis(1)).await;
+    }
+    faulty.plan(Verb::ExchangeToken, Fault::LostReply);
+    within(guard.leak()).await.unwrap_err();
+    // What the exchange had taken was given back: nobody can have that lease any more.
+    let next = within(waiter).await.unwrap();
+    assert_ne!(next.token_hash(), token);
+    let attempt = other.mutex("job").try_lock().await.unwrap();
+    assert!(matches!(attempt, Attempt::Busy(_)), "{next:?} beside {attempt:?}");
+}
+
+/// Goal: no lease goes on to a task while it ends with somebody else's process: that one's end
+/// would make a second holder.
+#[tokio::test]
+async fn a_lease_that_ends_with_another_process_is_not_passed_on() {
+    use fencelock::store::core::{Binding, ProcessId};
+    let folder = tempfile::tempdir().unwrap();
+    let client = client_at(format!("sqlite:{}", folder.path().join("locks.db").display()));
+    let stat = std::fs::read_to_string("/proc/1/stat").unwrap();
+    let mut fields = stat.rsplit_once(')').unwrap().1.split_ascii_whitespace();
+    let started = fields.nth(19).unwrap().parse().unwrap();
+    let first = Binding::Processes(vec![ProcessId { pid: 1, started }]);
+    let guard = client.mutex("job").bind(first).lock().await.unwrap();
+    let token = guard.token_hash();
+    let mutex = client.mutex("job");
+    let waiter = tokio::spawn(async move { mutex.lock().await.unwrap() });
+    // Time for what would make it possible: the fencing tokens for whoever waits.
+    tokio::time::sleep(millis(100)).await;
+    guard.release().await;
+    assert_ne!(within(waiter).await.unwrap().token_hash(), token);
+}
+
+/// Goal: in one process the order is that of the calls, one task waits at the store, and every
+/// grant has a larger fencing token.
+#[tokio::test]
+async fn the_tasks_of_a_process_are_served_in_order_and_one_waits_at_the_store() {
+    let (store, client, other) = memory_clients();
+    let guard = take(other.mutex("job")).await;
+    let order = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let mut tasks = Vec::new();
+    for n in 0..50 {
+        let (mutex, order) = (client.mutex("job"), Arc::clone(&order));
+        tasks.push(tokio::spawn(async move {
+            let guard = mutex.lock().await.unwrap();
+            order.lock().unwrap().push((n, guard.fencing_token().unwrap()));
+            guard.release().await
+        }));
+        tokio::task::yield_now().await;
+    }
+    until("it waits", || queue_length(&store, "job") == 1).await;
+    guard.release().await;
+    for task in tasks {
+        assert_eq!(task.await.unwrap(), fencelock::Released::Held);
+    }
+    assert_eq!(queue_length(&store, "job"), 0);
+    let order = order.lock().unwrap();
+    assert!(order.iter().map(|(n, _)| *n).eq(0..50), "{order:?}");
+    assert!(order.windows(2).all(|pair| pair[0].1 < pair[1].1), "{order:?}");
+}
+
+/// Goal: a lease goes around inside a process without a question to the store, and others have
+/// their turn soon after they begin to wait.
+#[tokio::test]
+async fn a_lease_is_passed_on_without_asking_and_given_up_when_others_wait() {
+    let sim = Simulation::connected().await;
+    let rounds = Arc::new(AtomicU64::new(0));
+    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let mut tasks = Vec::new();
+    for _ in 0..4 {
+        let (mutex, rounds, stop) = (sim.mutex("job"), Arc::clone(&rounds), Arc::clone(&stop));
+        tasks.push(tokio::spawn(async move {
+            let mut last = None;
+            while !stop.load(Ordering::Relaxed) {
+                let guard = mutex.lock().await.unwrap();
+                assert!(guard.fencing_token() > last);
+                last = guard.fencing_token();
+                rounds.fetch_add(1, Ordering::Relaxed);
+                tokio::task::yield_now().await;
+                guard.release().await;
+            }
+        }));
+    }
+    until("they go around", || rounds.load(Ordering::Relaxed) > 20_000).await;
+    let asked = sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Release);
+    assert!(asked < 2_000, "{asked} questions for 20,000 grants");
+    let other = sim.other();
+    let waits = tokio::spawn(async move { other.mutex("job").lock().await });
+    // The clock stands still: it is the number of passes that ends the turn.
+    let guard = waits.await.unwrap().unwrap();
+    guard.release().await;
+    stop.store(true, Ordering::Relaxed);
+    for task in tasks {
+        task.await.unwrap();
+    }
+    until("nothing is left", || sim.keeper() == (0, 0) && !sim.is_held("job")).await;
+}
+
+#[tokio::test]
+async fn the_first_of_a_line_that_gives_up_leaves_its_place_to_the_next() {
+    let sim = Simulation::connected().await;
+    let other = sim.other();
+    let guard = take(other.mutex("job")).await;
+    let first = tokio::spawn({
+        let mutex = sim.mutex("job").wait(secs(5));
+        async move { mutex.lock().await.map(drop) }
+    });
+    until("it waits", || sim.waiting("job") == 1).await;
+    let second = tokio::spawn({
+        let mutex = sim.mutex("job");
+        async move { mutex.lock().await }
+    });
+    // Somebody else, who came after the first.
+    let mut third = other.mutex("job").enqueue().await.unwrap();
+    assert_eq!(sim.waiting("job"), 2);
+    sim.pass_by(millis(100), secs(6), "the first gives up", || first.is_finished()).await;
+    assert!(first.await.unwrap().unwrap_err().is_wait_expired());
+    assert_eq!(sim.waiting("job"), 2, "the place was kept");
+    guard.release().await;
+    let next = second.await.unwrap().unwrap();
+    assert!(poll_once(Box::pin(third.granted()).as_mut()).is_none());
+    next.release().await;
+    third.granted().await.unwrap().release().await;
+}
+
+/// A token that got out could be used by anybody: such a lease is not passed on.
+#[tokio::test]
+async fn a_lease_whose_token_was_read_is_given_back_to_the_store() {
+    let sim = Simulation::connected().await;
+    let guard = take_waiting(&sim).await;
+    let token = guard.token();
+    let next = tokio::spawn({
+        let mutex = sim.mutex("job");
+        async move { mutex.lock().await }
+    });
+    tokio::task::yield_now().await;
+    guard.release().await;
+    let next = next.await.unwrap().unwrap();
+    assert_ne!(next.token(), token);
+    next.release().await;
+}
+
+async fn take_waiting(sim: &Simulation) -> Guard {
+    sim.mutex("job").lock().await.unwrap()
+}
+
+/// Goal: what is passed on is over for the holder before, also for handles that outlive the work.
+#[tokio::test]
+async fn a_handle_that_outlives_its_work_is_not_valid() {
+    let (_store, client, _) = memory_clients();
+    let mutex = client.mutex("job");
+    let mut handles = Vec::new();
+    for _ in 0..3 {
+        let work = tokio::spawn({
+            let mutex = mutex.clone();
+            async move { mutex.run(|held| async move { held }).await.unwrap() }
+        });
+        handles.push(work);
+    }
+    let mut held = Vec::new();
+    for handle in handles {
+        held.push(handle.await.unwrap());
+    }
+    for held in held {
+        assert!(!held.is_valid());
+        assert_eq!(held.state(), LeaseState::Released);
+        assert!(poll_once(Box::pin(held.lost()).as_mut()).is_none());
     }
 }

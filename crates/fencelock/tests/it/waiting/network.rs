@@ -35,7 +35,7 @@ impl Proxied {
     async fn new() -> Self {
         let server = RedisServer::start();
         let proxy = Proxy::before(&server);
-        let (direct, own) = (client_at(&server.url()), client_at(&proxy.url()));
+        let (direct, own) = (client_at(server.url()), client_at(proxy.url()));
         for client in [&direct, &own] {
             client.connect_now().await.expect("the server answers");
         }

@@ -1,18 +1,11 @@
-//! Tests waiting: the local queue, the store's queue, hand-off and cancellation.
-
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+//! Tests the store's wait queue: hand-offs, claims and `enqueue`.
 
 use fencelock::{
-    Guard, Renew,
+    Renew,
     store::{Fault, StoreErrorKind, Verb},
 };
 
-use crate::support::{
-    Simulation, memory_clients, millis, poll_once, queue_length, secs, take, until,
-};
+use crate::support::{Simulation, millis, poll_once, secs, take, until};
 
 #[tokio::test]
 async fn a_release_starts_the_next_process_and_asks_nothing_for_it() {
@@ -188,143 +181,6 @@ async fn enqueue_succeeds_if_only_the_registration_of_its_subscription_fails() {
     queued.granted().await.unwrap().release().await;
 }
 
-/// Goal: in one process the order is that of the calls, one task waits at the store, and every
-/// grant has a larger fencing token.
-#[tokio::test]
-async fn the_tasks_of_a_process_are_served_in_order_and_one_waits_at_the_store() {
-    let (store, client, other) = memory_clients();
-    let guard = take(other.mutex("job")).await;
-    let order = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let mut tasks = Vec::new();
-    for n in 0..50 {
-        let (mutex, order) = (client.mutex("job"), Arc::clone(&order));
-        tasks.push(tokio::spawn(async move {
-            let guard = mutex.lock().await.unwrap();
-            order.lock().unwrap().push((n, guard.fencing_token().unwrap()));
-            guard.release().await
-        }));
-        tokio::task::yield_now().await;
-    }
-    until("it waits", || queue_length(&store, "job") == 1).await;
-    guard.release().await;
-    for task in tasks {
-        assert_eq!(task.await.unwrap(), fencelock::Released::Held);
-    }
-    assert_eq!(queue_length(&store, "job"), 0);
-    let order = order.lock().unwrap();
-    assert!(order.iter().map(|(n, _)| *n).eq(0..50), "{order:?}");
-    assert!(order.windows(2).all(|pair| pair[0].1 < pair[1].1), "{order:?}");
-}
-
-/// Goal: a lease goes around inside a process without a question to the store, and others have
-/// their turn soon after they begin to wait.
-#[tokio::test]
-async fn a_lease_is_passed_on_without_asking_and_given_up_when_others_wait() {
-    let sim = Simulation::connected().await;
-    let rounds = Arc::new(AtomicU64::new(0));
-    let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let mut tasks = Vec::new();
-    for _ in 0..4 {
-        let (mutex, rounds, stop) = (sim.mutex("job"), Arc::clone(&rounds), Arc::clone(&stop));
-        tasks.push(tokio::spawn(async move {
-            let mut last = None;
-            while !stop.load(Ordering::Relaxed) {
-                let guard = mutex.lock().await.unwrap();
-                assert!(guard.fencing_token() > last);
-                last = guard.fencing_token();
-                rounds.fetch_add(1, Ordering::Relaxed);
-                tokio::task::yield_now().await;
-                guard.release().await;
-            }
-        }));
-    }
-    until("they go around", || rounds.load(Ordering::Relaxed) > 20_000).await;
-    let asked = sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Release);
-    assert!(asked < 2_000, "{asked} questions for 20,000 grants");
-    let other = sim.other();
-    let waits = tokio::spawn(async move { other.mutex("job").lock().await });
-    // The clock stands still: it is the number of passes that ends the turn.
-    let guard = waits.await.unwrap().unwrap();
-    guard.release().await;
-    stop.store(true, Ordering::Relaxed);
-    for task in tasks {
-        task.await.unwrap();
-    }
-    until("nothing is left", || sim.keeper() == (0, 0) && !sim.is_held("job")).await;
-}
-
-/// Goal: any task of a line may go at any moment, and the others go on. Method: random aborts.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_that_are_aborted_at_any_moment_stall_nobody() {
-    let (store, client, other) = memory_clients();
-    for round in 0..300_u64 {
-        let mut tasks = Vec::new();
-        for n in 0..8_u64 {
-            let mutex = if n % 4 == 3 { other.mutex("job") } else { client.mutex("job") };
-            let mutex = if n % 5 == 4 { mutex.strict_fifo() } else { mutex };
-            tasks.push(tokio::spawn(async move {
-                let guard = mutex.lock().await.unwrap();
-                if n % 2 == 0 {
-                    tokio::task::yield_now().await;
-                }
-                drop_or_release(guard, n).await;
-            }));
-        }
-        for (n, task) in tasks.iter().enumerate() {
-            if (round + n as u64).is_multiple_of(3) {
-                task.abort();
-            }
-            if (round + n as u64).is_multiple_of(5) {
-                tokio::task::yield_now().await;
-            }
-        }
-        for task in tasks {
-            match tokio::time::timeout(secs(20), task).await.expect("nobody is stalled") {
-                Ok(()) => {}
-                Err(error) => assert!(error.is_cancelled(), "{error}"),
-            }
-        }
-    }
-    let guard = tokio::time::timeout(secs(20), client.mutex("job").lock()).await.unwrap().unwrap();
-    assert_eq!(queue_length(&store, "job"), 0);
-    guard.release().await;
-}
-
-async fn drop_or_release(guard: Guard, n: u64) {
-    if n.is_multiple_of(3) {
-        drop(guard);
-    } else {
-        guard.release().await;
-    }
-}
-
-#[tokio::test]
-async fn the_first_of_a_line_that_gives_up_leaves_its_place_to_the_next() {
-    let sim = Simulation::connected().await;
-    let other = sim.other();
-    let guard = take(other.mutex("job")).await;
-    let first = tokio::spawn({
-        let mutex = sim.mutex("job").wait(secs(5));
-        async move { mutex.lock().await.map(drop) }
-    });
-    until("it waits", || sim.waiting("job") == 1).await;
-    let second = tokio::spawn({
-        let mutex = sim.mutex("job");
-        async move { mutex.lock().await }
-    });
-    // Somebody else, who came after the first.
-    let mut third = other.mutex("job").enqueue().await.unwrap();
-    assert_eq!(sim.waiting("job"), 2);
-    sim.pass_by(millis(100), secs(6), "the first gives up", || first.is_finished()).await;
-    assert!(first.await.unwrap().unwrap_err().is_wait_expired());
-    assert_eq!(sim.waiting("job"), 2, "the place was kept");
-    guard.release().await;
-    let next = second.await.unwrap().unwrap();
-    assert!(poll_once(Box::pin(third.granted()).as_mut()).is_none());
-    next.release().await;
-    third.granted().await.unwrap().release().await;
-}
-
 #[tokio::test]
 async fn a_closed_client_ends_every_wait() {
     let sim = Simulation::connected().await;
@@ -341,50 +197,5 @@ async fn a_closed_client_ends_every_wait() {
     for task in tasks {
         let error = task.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), fencelock::ErrorKind::Closed, "{error}");
-    }
-}
-
-/// A token that got out could be used by anybody: such a lease is not passed on.
-#[tokio::test]
-async fn a_lease_whose_token_was_read_is_given_back_to_the_store() {
-    let sim = Simulation::connected().await;
-    let guard = take_waiting(&sim).await;
-    let token = guard.token();
-    let next = tokio::spawn({
-        let mutex = sim.mutex("job");
-        async move { mutex.lock().await }
-    });
-    tokio::task::yield_now().await;
-    guard.release().await;
-    let next = next.await.unwrap().unwrap();
-    assert_ne!(next.token(), token);
-    next.release().await;
-}
-
-async fn take_waiting(sim: &Simulation) -> Guard {
-    sim.mutex("job").lock().await.unwrap()
-}
-
-/// Goal: what is passed on is over for the holder before, also for handles that outlive the work.
-#[tokio::test]
-async fn a_handle_that_outlives_its_work_is_not_valid() {
-    let (_store, client, _) = memory_clients();
-    let mutex = client.mutex("job");
-    let mut handles = Vec::new();
-    for _ in 0..3 {
-        let work = tokio::spawn({
-            let mutex = mutex.clone();
-            async move { mutex.run(|held| async move { held }).await.unwrap() }
-        });
-        handles.push(work);
-    }
-    let mut held = Vec::new();
-    for handle in handles {
-        held.push(handle.await.unwrap());
-    }
-    for held in held {
-        assert!(!held.is_valid());
-        assert_eq!(held.state(), fencelock::LeaseState::Released);
-        assert!(poll_once(Box::pin(held.lost()).as_mut()).is_none());
     }
 }

@@ -1,0 +1,101 @@
+//! Tests a Redis server that is absent, restarts, or loses connections and replies.
+
+use std::time::Instant;
+
+use fencelock::{Client, LeaseState, LossReason, Released, Wait};
+use fencelock_testkit::{Proxy, RedisServer};
+
+use crate::support::{client_at, is_free, millis, take, within};
+
+#[tokio::test]
+async fn an_absent_server_is_told_within_three_seconds_without_the_password() {
+    let port = fencelock_testkit::port::ReservedPort::draw();
+    let address = format!("127.0.0.1:{}", port.port());
+    let client = client_at(format!("redis://:hunter2@{address}/"));
+    let started = Instant::now();
+    let error = client.mutex("job").lock().await.unwrap_err();
+    assert!(error.is_unavailable(), "{error:?}");
+    assert!(started.elapsed() < millis(3_000), "{:?}", started.elapsed());
+    assert_eq!(error.to_string().matches(&address).count(), 1, "{error}");
+    let shown = format!("{error} {error:?} {client:?} {}", client.store_display());
+    assert!(!shown.contains("hunter2"), "{shown}");
+    let started = Instant::now();
+    assert!(client.mutex("job").wait(Wait::Never).lock().await.unwrap_err().is_unavailable());
+    assert!(started.elapsed() < millis(1_500));
+}
+
+#[tokio::test]
+async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    let direct = client_at(server.url());
+    let through = Client::builder(proxy.url()).request_timeout(millis(200)).build().unwrap();
+    through.connect_now().await.unwrap();
+
+    proxy.swallow_next_replies(1);
+    let guard = within(through.mutex("job").ttl(millis(30_000)).lock()).await;
+    // Nothing more comes on that connection until it is closed: the call was given up, and asked
+    // again on a new one.
+    match guard {
+        Ok(guard) => assert_eq!(within(guard.release()).await, Released::Held),
+        Err(error) => panic!("{error}"),
+    }
+    assert!(is_free(&direct, "job").await);
+}
+
+#[tokio::test]
+async fn a_server_without_persistence_that_restarts_is_a_loss_at_the_first_answered_renewal() {
+    let server = RedisServer::start();
+    let client = client_at(server.url());
+    let guard = take(client.mutex("job").ttl(millis(3_000))).await;
+    let first = guard.fencing_token();
+    server.kill();
+    server.restart();
+    let reason = within(guard.lost()).await;
+    assert_eq!(reason, LossReason::Disappeared);
+    let next = within(client.mutex("job").lock()).await.unwrap();
+    assert!(next.fencing_token() > first);
+}
+
+#[tokio::test]
+async fn a_holder_and_a_waiter_ride_out_a_broken_connection() {
+    let server = RedisServer::start();
+    let proxy = Proxy::before(&server);
+    let through = client_at(proxy.url());
+    let direct = client_at(server.url());
+    let guard = take(through.mutex("held").ttl(millis(1_500))).await;
+    let blocker = take(direct.mutex("waited").ttl(millis(30_000))).await;
+    let mutex = through.mutex("waited");
+    let waiter = tokio::spawn(async move { mutex.lock().await });
+    proxy.refuse();
+    proxy.cut();
+    let seen = guard.deadline();
+    within(async {
+        while guard.state() != LeaseState::Suspect {
+            tokio::time::sleep(millis(2)).await;
+        }
+    })
+    .await;
+    proxy.accept();
+    within(guard.deadline_changed(seen)).await;
+    assert_eq!(guard.state(), LeaseState::Held);
+    assert_eq!(blocker.release().await, Released::Held);
+    let waited = within(waiter).await.unwrap().unwrap();
+    assert_eq!(waited.release().await, Released::Held);
+    assert_eq!(guard.release().await, Released::Held);
+}
+
+#[tokio::test]
+async fn a_script_cache_that_is_flushed_disturbs_no_verb() {
+    let server = RedisServer::start();
+    for dialect in ["native", "plain"] {
+        let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+        let flush = || server.cli(&["SCRIPT", "FLUSH"]);
+        flush();
+        let guard = take(client.mutex("job").ttl(millis(30_000))).await;
+        flush();
+        guard.renew(millis(30_000)).await.unwrap();
+        flush();
+        assert_eq!(guard.release().await, Released::Held);
+    }
+}
