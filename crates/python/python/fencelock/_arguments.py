@@ -1,0 +1,129 @@
+"""Checks the types of arguments. The Rust client checks their limits."""
+
+import os
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from numbers import Real
+from typing import NamedTuple
+
+Duration = float | timedelta
+"""A number of seconds, or a `timedelta`."""
+
+_MAX_SECONDS = 100 * 365 * 86_400
+_MAX_COUNT = 2**32 - 1
+
+
+class Settings(NamedTuple):
+    """The arguments of `connect`."""
+
+    urls: tuple[str, ...]
+    dialect: str | None
+    key_prefix: str | None
+    password: str | None
+    label: str | None
+    request_timeout: float | None
+    connect_timeout: float | None
+    max_ttl: float | None
+
+    def __repr__(self) -> str:
+        # Error reporters print local variables, and the URLs may contain passwords too.
+        return "Settings(...)"
+
+
+class Options(NamedTuple):
+    """The options of a lock. `semaphore` is the limit and the number of permits."""
+
+    ttl: float
+    wait: float | None
+    min_hold: float | None
+    max_hold: float | None
+    metadata: dict[str, str]
+    semaphore: tuple[int, int] | None
+
+
+def options(
+    ttl: Duration,
+    wait: Duration | None,
+    min_hold: Duration | None,
+    max_hold: Duration | None,
+    metadata: Mapping[str, str] | None,
+    semaphore: tuple[int, int] | None = None,
+) -> Options:
+    return Options(
+        _seconds("ttl", ttl),
+        optional_seconds("wait", wait),
+        optional_seconds("min_hold", min_hold),
+        optional_seconds("max_hold", max_hold),
+        {} if metadata is None else _metadata(metadata),
+        semaphore,
+    )
+
+
+def optional_seconds(argument: str, value: Duration | None) -> float | None:
+    return None if value is None else _seconds(argument, value)
+
+
+def optional_text(argument: str, value: str | None) -> str | None:
+    return None if value is None else _text(argument, value)
+
+
+def count(argument: str, value: int) -> int:
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise _wrong_type(argument, "int", value)
+    if value < 1:
+        raise ValueError(f"{argument} must be at least 1, not {value}")
+    if value > _MAX_COUNT:
+        raise ValueError(f"{argument} is too large")
+    return value
+
+
+def urls(value: str | Sequence[str]) -> tuple[str, ...]:
+    if isinstance(value, str):
+        return (_text("url", value),)
+    if isinstance(value, bytes) or not isinstance(value, Sequence):
+        raise _wrong_type("url", "str or a list of str", value)
+    if not value:
+        raise ValueError("the list of URLs is empty")
+    return tuple(_text("each URL", url) for url in value)
+
+
+def anchored(url: str) -> str:
+    """Makes a relative SQLite path absolute."""
+    scheme, _, path = url.partition(":")
+    if scheme.lower() != "sqlite" or os.path.isabs(path):
+        return url
+    return f"{scheme}:{os.path.join(os.getcwd(), path)}"
+
+
+def _seconds(argument: str, value: Duration) -> float:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    elif isinstance(value, bool) or not isinstance(value, (int, float, Real)):
+        raise _wrong_type(argument, "a number of seconds or a timedelta", value)
+    if value > _MAX_SECONDS:
+        hint = "" if argument not in ("wait", "max_hold") else "; use None for no limit"
+        raise ValueError(f"{argument} is too large{hint}")
+    if not value >= 0:  # NaN fails every comparison.
+        raise ValueError(f"{argument} must be zero or more seconds, not {value}")
+    return abs(float(value))
+
+
+def _metadata(value: Mapping[str, str]) -> dict[str, str]:
+    if not isinstance(value, Mapping):
+        raise _wrong_type("metadata", "a mapping", value)
+    return {_text("a metadata key", k): _text(f"metadata[{k!r}]", v) for k, v in value.items()}
+
+
+def _text(argument: str, value: str) -> str:
+    if not isinstance(value, str):
+        raise _wrong_type(argument, "str", value)
+    try:
+        value.encode()
+    except UnicodeEncodeError:
+        # The original exception would show the text, which may be a password.
+        raise ValueError(f"{argument} contains a surrogate, so it is not valid Unicode") from None
+    return value
+
+
+def _wrong_type(argument: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{argument} must be {expected}, not {type(value).__name__}")

@@ -1,0 +1,105 @@
+from types import TracebackType
+from typing import Any, Generic, Literal, TypeVar, final, overload
+
+from typing_extensions import Self, disjoint_base
+
+from . import _lock
+from ._arguments import Options, Settings
+
+_T_co = TypeVar("_T_co", covariant=True)
+
+__all__ = [
+    "Client",
+    "Guard",
+    "Lock",
+    "Notifier",
+    "Operation",
+    "__version__",
+    "flush_at_exit",
+    "install",
+]
+__version__: str
+
+def install(**parts: object) -> None: ...
+def flush_at_exit() -> None: ...
+
+@final
+class Notifier:
+    def __new__(cls) -> Self: ...
+    @property
+    def is_inherited(self) -> bool: ...
+    def fileno(self) -> int: ...
+    def take(self) -> list[int]: ...
+
+@final
+class Operation(Generic[_T_co]):
+    def run(self) -> _T_co: ...
+    def start(self, notifier: Notifier, key: int) -> bool: ...
+    def result(self) -> _T_co: ...
+    def cancel(self) -> None: ...
+
+@disjoint_base
+class Client:
+    def __new__(cls, settings: Settings) -> Self: ...
+    def _start_inspect(self, name: str | bytes) -> Operation[dict[str, Any] | None]: ...
+    def _start_close(self) -> Operation[None] | None: ...
+
+@disjoint_base
+class Lock:
+    def __new__(cls, client: Client, name: str | bytes, options: Options) -> Self: ...
+    def acquire(self) -> _lock.Guard:
+        """Waits for the lock and returns its guard. Raises `Busy` if the wait limit expires."""
+
+    def try_acquire(self) -> _lock.Guard | None:
+        """Makes one attempt. Returns the guard, or `None` if the lock is busy."""
+
+    def __enter__(self) -> _lock.Guard: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        /,
+    ) -> None: ...
+    @overload
+    def _start_acquire(self, once: Literal[False], task: int) -> Operation[_lock.Guard]: ...
+    @overload
+    def _start_acquire(self, once: Literal[True], task: int) -> Operation[_lock.Guard | None]: ...
+    def _push(self, guard: _lock.Guard) -> None: ...
+    def _pop(self, task: int) -> _lock.Guard: ...
+
+@disjoint_base
+class Guard:
+    def __new__(cls, grant: object) -> Self: ...
+    @property
+    def fencing_token(self) -> int | None:
+        """The number to send with each protected write, or `None` if the grant has none."""
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the lock is still held. This reads the clock and performs no I/O."""
+
+    @property
+    def validity_left(self) -> float:
+        """The seconds for which the lock stays valid without a renewal."""
+
+    def check(self) -> None:
+        """Raises `Lost` unless the lock is still held."""
+
+    def release(self) -> None:
+        """Releases the lock, and raises `Lost` if it was lost first. A second call does nothing."""
+
+    def __enter__(self) -> Self: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        /,
+    ) -> None: ...
+    @property
+    def _is_active(self) -> bool: ...
+    def _enter(self, task: int) -> None: ...
+    def _start_release(self, is_failing: bool) -> Operation[None] | None: ...
+    def _abandon(self) -> None: ...
+    def _watch(self) -> Operation[None]: ...

@@ -1,0 +1,199 @@
+//! The native half of `fencelock.Client`, which builds one Rust client for each process.
+
+use std::{
+    mem,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use fencelock::{Error, Inspection, LockName, store::rt};
+use pyo3::{
+    exceptions::{PyTypeError, PyValueError},
+    prelude::*,
+    types::{PyBytes, PyString},
+};
+
+use crate::{
+    error,
+    lease::Lease,
+    log,
+    nesting::StoreId,
+    operation::Operation,
+    process::{Local, Process, locked},
+};
+
+/// The fields of `fencelock._arguments.Settings`, which has checked their types.
+#[derive(FromPyObject)]
+struct Settings {
+    urls: Vec<String>,
+    dialect: Option<String>,
+    key_prefix: Option<String>,
+    password: Option<String>,
+    label: Option<String>,
+    request_timeout: Option<f64>,
+    connect_timeout: Option<f64>,
+    max_ttl: Option<f64>,
+}
+
+/// Applies the settings that both builders have.
+macro_rules! configure {
+    ($builder:expr, $settings:expr) => {{
+        let mut builder = $builder;
+        configure!(builder, $settings, String::as_str, dialect, key_prefix, password, label);
+        let seconds = |seconds: &f64| Duration::from_secs_f64(*seconds);
+        configure!(builder, $settings, seconds, request_timeout, connect_timeout);
+        builder
+    }};
+    ($builder:ident, $settings:expr, $convert:expr, $($name:ident),+) => {
+        $(if let Some(value) = $settings.$name.as_ref().map($convert) {
+            $builder = $builder.$name(value);
+        })+
+    };
+}
+
+impl Settings {
+    fn build(&self) -> Result<fencelock::Client, Error> {
+        if let [url] = self.urls.as_slice() {
+            return configure!(fencelock::Client::builder(url), self).build();
+        }
+        let builder = configure!(fencelock::Client::quorum_builder(&self.urls), self);
+        match self.max_ttl {
+            Some(max_ttl) => builder.max_ttl(Duration::from_secs_f64(max_ttl)).verify_max_ttl(),
+            None => builder,
+        }
+        .build()
+    }
+
+    fn namespace(&self) -> String {
+        static MEMORY_STORES: AtomicU64 = AtomicU64::new(0);
+        if self.urls.iter().any(|url| url.to_ascii_lowercase().starts_with("memory:")) {
+            return MEMORY_STORES.fetch_add(1, Ordering::Relaxed).to_string();
+        }
+        format!("{} {:?}", self.dialect.as_deref().unwrap_or("native"), self.key_prefix)
+    }
+}
+
+/// A client in the process that built it.
+pub(crate) struct Session {
+    pub(crate) client: fencelock::Client,
+    leases: Mutex<Vec<Weak<Lease>>>,
+}
+
+impl Session {
+    fn open(py: Python<'_>, settings: &Settings) -> PyResult<Local<Arc<Self>>> {
+        // The process's log must exist first, because building a client can warn.
+        let process = Process::current(py);
+        let client = settings.build().map_err(|failure| error::convert(py, &failure))?;
+        Ok(Local::new(process, Arc::new(Self { client, leases: Mutex::default() })))
+    }
+
+    /// Records a lease for `close`.
+    pub(crate) fn register(&self, lease: &Arc<Lease>) {
+        let mut leases = locked(&self.leases);
+        if leases.len() == leases.capacity() {
+            leases.retain(|lease| lease.strong_count() > 0);
+            let live = leases.len();
+            leases.reserve(live);
+        }
+        leases.push(Arc::downgrade(lease));
+    }
+}
+
+#[pyclass(frozen, subclass, module = "fencelock._native")]
+pub(crate) struct Client {
+    settings: Settings,
+    pub(crate) store: Arc<StoreId>,
+    /// `None` once the client is closed.
+    session: Mutex<Option<Local<Arc<Session>>>>,
+}
+
+impl Client {
+    /// Returns this process's session, which a forked child opens on first use.
+    pub(crate) fn session(&self, py: Python<'_>) -> PyResult<Arc<Session>> {
+        loop {
+            let current = locked(&self.session).as_ref().map(|session| session.get().cloned());
+            match current {
+                Some(Some(session)) => return Ok(session),
+                Some(None) => {
+                    let session = Session::open(py, &self.settings)?;
+                    *locked(&self.session) = Some(session);
+                }
+                None => {
+                    let message = format!("{}: the client is closed", self.store.display);
+                    return Err(error::new(py, "Closed", &message));
+                }
+            }
+        }
+    }
+}
+
+#[pymethods]
+impl Client {
+    #[new]
+    fn new(py: Python<'_>, settings: Settings) -> PyResult<Self> {
+        let session = Session::open(py, &settings)?;
+        let display = session.get().map(|it| it.client.store_display()).unwrap_or_default();
+        let store = Arc::new(StoreId { display, namespace: settings.namespace() });
+        log::flush(py)?;
+        Ok(Self { settings, store, session: Mutex::new(Some(session)) })
+    }
+
+    fn __repr__(&self) -> String {
+        format!("<fencelock.Client of {}>", self.store.display)
+    }
+
+    /// Returns an operation whose result is the holder's fields, or `None` if the lock is free.
+    #[pyo3(name = "_start_inspect")]
+    fn start_inspect(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
+        let (name, session) = (parse_name(name)?, self.session(py)?);
+        let inspect = async move { (session.client.inspect(name.clone()).await, name) };
+        Operation::new(py, inspect, |py, (seen, name)| match seen {
+            Ok(Inspection::Free { .. }) => Ok(py.None()),
+            Ok(Inspection::Held(holder)) => Ok(error::fields(py, &holder)?.into_any().unbind()),
+            Ok(Inspection::Foreign(kind)) => {
+                Err(error::new(py, "Error", &format!("the key of `{name}` contains {kind}")))
+            }
+            Ok(_) => Err(error::new(py, "Error", "unexpected reply from the store")),
+            Err(failure) => Err(error::convert(py, &failure)),
+        })
+    }
+
+    /// Closes the client, and returns the remaining work if this process has any.
+    #[pyo3(name = "_start_close")]
+    fn start_close(&self, py: Python<'_>) -> PyResult<Option<Operation>> {
+        let closed = locked(&self.session).take();
+        let Some(session) = closed.as_ref().and_then(Local::get) else { return Ok(None) };
+        let leases = mem::take(&mut *locked(&session.leases));
+        let runs: Vec<_> = leases.iter().filter_map(|lease| lease.upgrade()?.close()).collect();
+        let client = session.client.clone();
+        let close = async move {
+            let mut closing = std::pin::pin!(client.try_close());
+            // The first poll ends every lease, so that none passes to a local waiter.
+            let early = rt::once(closing.as_mut()).await;
+            drop(runs);
+            let closed = match early {
+                Some(closed) => closed,
+                None => closing.await,
+            };
+            for unreleased in closed.err().into_iter().flatten() {
+                tracing::warn!("{unreleased}");
+            }
+        };
+        Operation::new(py, close, |py, ()| Ok(py.None())).map(Some)
+    }
+}
+
+pub(crate) fn parse_name(name: &Bound<'_, PyAny>) -> PyResult<LockName> {
+    let bytes = match (name.cast::<PyString>(), name.cast::<PyBytes>()) {
+        (Ok(text), _) => text.to_str()?.as_bytes(),
+        (_, Ok(bytes)) => bytes.as_bytes(),
+        _ => {
+            let class = name.get_type().name()?;
+            return Err(PyTypeError::new_err(format!("name must be str or bytes, not {class}")));
+        }
+    };
+    LockName::new(bytes).map_err(|invalid| PyValueError::new_err(invalid.to_string()))
+}

@@ -1,0 +1,262 @@
+//! Runs one future for a Python caller.
+//!
+//! The caller polls the future first, so a request is sent without a thread switch, and a SQLite
+//! transaction usually completes at once. Later polls happen on the runtime's thread and do not
+//! need the GIL. A thread waits for the result on a condition variable, and an event loop waits on
+//! the socket of its [`Notifier`]. No operation has a descriptor of its own.
+
+use std::{
+    io::{Read as _, Write as _},
+    mem,
+    os::{
+        fd::{AsRawFd as _, RawFd},
+        unix::net::UnixStream,
+    },
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::Pin,
+    sync::{
+        Arc, Condvar, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
+};
+
+use pyo3::prelude::*;
+use tokio::runtime::Handle;
+
+use crate::{
+    error, gevent, log,
+    package::Package,
+    process::{Local, Process, locked},
+};
+
+/// How often a waiting thread runs signal handlers and logs warnings.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Converts a future's output to a Python object, on the caller's thread.
+type Output = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+
+struct Task {
+    runtime: &'static Handle,
+    state: Mutex<State>,
+    finished: Condvar,
+    is_scheduled: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    future: Option<Pin<Box<dyn Future<Output = Output> + Send>>>,
+    output: Option<Output>,
+    listener: Option<(Arc<Completions>, usize)>,
+}
+
+impl Task {
+    /// Polls the future, and returns `true` if this completed it.
+    fn poll(self: &Arc<Self>, state: &mut State) -> bool {
+        let Some(future) = &mut state.future else { return false };
+        let waker = Waker::from(Arc::clone(self));
+        let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker)));
+        state.output = Some(match catch_unwind(poll) {
+            Ok(Poll::Pending) => return false,
+            Ok(Poll::Ready(output)) => output,
+            Err(_panic) => Box::new(|py| Err(error::new(py, "Error", "the operation panicked"))),
+        });
+        state.future = None;
+        true
+    }
+
+    /// Polls the future on the calling thread, and returns `true` if it is complete.
+    fn start(self: &Arc<Self>, listener: Option<(Arc<Completions>, usize)>) -> bool {
+        let _entered = self.runtime.enter();
+        let mut state = locked(&self.state);
+        self.poll(&mut state);
+        state.listener = listener;
+        state.future.is_none()
+    }
+
+    /// Waits for one check interval at most, and returns `true` if the future is complete.
+    fn wait(&self) -> bool {
+        let is_pending = |state: &mut State| state.future.is_some();
+        let waited =
+            self.finished.wait_timeout_while(locked(&self.state), CHECK_INTERVAL, is_pending);
+        waited.unwrap_or_else(PoisonError::into_inner).0.future.is_none()
+    }
+
+    fn resume(self: &Arc<Self>) {
+        self.is_scheduled.swap(false, Ordering::AcqRel);
+        let mut state = locked(&self.state);
+        if self.poll(&mut state) {
+            let listener = state.listener.take();
+            drop(state);
+            match listener {
+                Some((completions, key)) => completions.push(key),
+                None => self.finished.notify_all(),
+            }
+        }
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        // Replies arrive on the runtime's thread, where spawning makes no system call.
+        if !self.is_scheduled.swap(true, Ordering::AcqRel) {
+            self.runtime.spawn(async move { self.resume() });
+        }
+    }
+}
+
+/// A future that has not necessarily started. Dropping the operation cancels it.
+#[pyclass(frozen, module = "fencelock._native")]
+pub(crate) struct Operation(Local<Arc<Task>>);
+
+impl Operation {
+    /// Wraps `future`, whose output `convert` turns into the result.
+    pub(crate) fn new<T: Send + 'static>(
+        py: Python<'_>,
+        future: impl Future<Output = T> + Send + 'static,
+        convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,
+    ) -> PyResult<Self> {
+        let process = Process::current(py);
+        let future = Box::pin(async move {
+            let output = future.await;
+            Box::new(move |py: Python<'_>| convert(py, output)) as Output
+        });
+        let runtime = process.runtime(py).map_err(|cause| {
+            error::new(py, "Error", &format!("failed to start the I/O thread: {cause}"))
+        })?;
+        let task = Task {
+            runtime,
+            state: Mutex::new(State { future: Some(future), ..State::default() }),
+            finished: Condvar::new(),
+            is_scheduled: AtomicBool::new(false),
+        };
+        Ok(Self(Local::new(process, Arc::new(task))))
+    }
+
+    /// Runs the operation while other threads and greenlets continue. An exception from a signal
+    /// handler cancels it.
+    pub(crate) fn block(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        Self::run(&Bound::new(py, self)?)
+    }
+
+    fn block_thread(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let task = self.task(py)?;
+        let mut is_complete = py.detach(|| task.start(None) || task.wait());
+        while !is_complete {
+            py.check_signals()?;
+            log::flush(py)?;
+            // A signal handler may have forked.
+            let task = self.task(py)?;
+            is_complete = py.detach(|| task.wait());
+        }
+        self.result(py)
+    }
+
+    fn task(&self, py: Python<'_>) -> PyResult<&Arc<Task>> {
+        let message = "the operation belongs to the parent of this forked process";
+        self.0.get().ok_or_else(|| error::new(py, "Closed", message))
+    }
+}
+
+#[pymethods]
+impl Operation {
+    /// Works like `block`, for callers in Python.
+    fn run(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
+        let py = this.py();
+        let result = match gevent::hub(py)? {
+            Some(hub) => Package::get()?.wait_on_hub.call1(py, (hub, this)),
+            None => this.get().block_thread(py),
+        };
+        // A traceback can keep the operation alive.
+        this.get().cancel();
+        result
+    }
+
+    /// Starts the operation. Returns `True` if it is complete, or else reports `key` when it is.
+    fn start(&self, py: Python<'_>, notifier: &Notifier, key: usize) -> PyResult<bool> {
+        let task = self.task(py)?;
+        let listener = notifier.completions.get().map(|it| (Arc::clone(it), key));
+        Ok(py.detach(|| task.start(listener)))
+    }
+
+    /// Takes the result of a complete operation.
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        log::flush(py)?;
+        let output = locked(&self.task(py)?.state).output.take();
+        output.ok_or_else(|| error::new(py, "Error", "the operation has no result"))?(py)
+    }
+
+    /// Stops the operation, and releases any lock that it acquired but has not returned.
+    fn cancel(&self) {
+        if let Some(task) = self.0.get() {
+            let _entered = task.runtime.enter();
+            let state = mem::take(&mut *locked(&task.state));
+            drop(state);
+        }
+    }
+}
+
+impl Drop for Operation {
+    fn drop(&mut self) {
+        // A pending future keeps its own task alive through the waker.
+        self.cancel();
+    }
+}
+
+/// The keys of completed operations. The socket is readable while there are any.
+struct Completions {
+    keys: Mutex<Vec<usize>>,
+    reader: UnixStream,
+    writer: UnixStream,
+}
+
+impl Completions {
+    fn push(&self, key: usize) {
+        let mut keys = locked(&self.keys);
+        keys.push(key);
+        let is_first = keys.len() == 1;
+        drop(keys);
+        if is_first {
+            // A full socket is already readable.
+            let _written = (&self.writer).write(&[0]);
+        }
+    }
+}
+
+/// Wakes one event loop when its operations complete.
+#[pyclass(frozen, module = "fencelock._native")]
+pub(crate) struct Notifier {
+    completions: Local<Arc<Completions>>,
+    descriptor: RawFd,
+}
+
+#[pymethods]
+impl Notifier {
+    #[new]
+    fn new(py: Python<'_>) -> PyResult<Self> {
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        writer.set_nonblocking(true)?;
+        let descriptor = reader.as_raw_fd();
+        let completions = Completions { keys: Mutex::default(), reader, writer };
+        let completions = Local::new(Process::current(py), Arc::new(completions));
+        Ok(Self { completions, descriptor })
+    }
+
+    fn fileno(&self) -> RawFd {
+        self.descriptor
+    }
+
+    #[getter]
+    fn is_inherited(&self) -> bool {
+        self.completions.get().is_none()
+    }
+
+    /// Returns the keys reported since the last call. A child leaves its parent's socket alone.
+    fn take(&self) -> Vec<usize> {
+        let Some(completions) = self.completions.get() else { return Vec::new() };
+        let _read = (&completions.reader).read(&mut [0; 64]);
+        mem::take(&mut *locked(&completions.keys))
+    }
+}
