@@ -1,0 +1,67 @@
+"""Fixtures that provide stores and clients, and the selection of tests that need PostgreSQL."""
+
+import os
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import fencelock
+from servers import Redis, postgres_programs, postgres_server, redis_server
+from support import LIMIT
+
+
+def lacks_postgres() -> bool:
+    return os.environ.get("CI") != "true" and postgres_programs() is None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if lacks_postgres():
+        unmet = [item for item in items if item.get_closest_marker("needs_postgres")]
+        config.hook.pytest_deselected(items=unmet)
+        items[:] = [item for item in items if item not in unmet]
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if lacks_postgres():
+        terminalreporter.write_line("ignored: needs postgres")
+
+
+@pytest.fixture(scope="session")
+def server() -> Iterator[Redis]:
+    with redis_server() as running:
+        yield running
+
+
+@pytest.fixture(scope="session")
+def postgres_url() -> Iterator[str]:
+    with postgres_server() as url:
+        yield url
+
+
+@pytest.fixture(params=["sqlite", "redis"])
+def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    if request.param == "sqlite":
+        return f"sqlite:{tmp_path}/locks.db"
+    if request.param == "postgres":
+        return request.getfixturevalue("postgres_url")
+    return request.getfixturevalue("server").url
+
+
+@pytest.fixture
+def locks(url: str) -> Iterator[fencelock.Client]:
+    with fencelock.connect(url, request_timeout=LIMIT, connect_timeout=LIMIT) as client:
+        yield client
+
+
+@pytest.fixture
+def other(url: str) -> Iterator[fencelock.Client]:
+    """A second client of the same store."""
+    with fencelock.connect(url, request_timeout=LIMIT, connect_timeout=LIMIT) as client:
+        yield client
+
+
+@pytest.fixture
+def name() -> str:
+    return f"job:{uuid.uuid4().hex}"

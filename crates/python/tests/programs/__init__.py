@@ -1,0 +1,1 @@
+"""Code that the tests run in processes of its own."""

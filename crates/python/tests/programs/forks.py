@@ -1,0 +1,85 @@
+"""Calls of `os.fork` with locks held and in use."""
+
+import asyncio
+import faulthandler
+import gc
+import os
+import sys
+import threading
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+import fencelock
+from programs.holders import connect
+from support import LIMIT, LONG_TTL
+
+
+def join(child: int) -> None:
+    assert os.waitpid(child, 0)[1] == 0
+
+
+def leave_blocks_in_children(url: str, name: str) -> None:
+    """Each child leaves the block, drops a guard, closes the client and exits normally."""
+    locks = connect(url)
+    loose = locks.lock(f"{name}:loose", ttl=LONG_TTL).acquire()
+    for releases in (True, False):
+        with locks.lock(name, ttl=LONG_TTL) as held:
+            if child := os.fork():
+                join(child)
+                assert locks.inspect(name).fencing_token == held.fencing_token
+                assert locks.inspect(f"{name}:loose").fencing_token == loose.fencing_token
+                continue
+            assert not held.is_valid
+            try:
+                held.check()
+            except fencelock.Lost as lost:
+                reason = lost.reason
+            assert reason == "forked"
+            # The child is a contender like any other.
+            assert locks.lock(name).try_acquire() is None
+            assert asyncio.run(locks.lock(name).try_acquire_async()) is None
+        if releases:
+            loose.release()
+            locks.close()
+        loose = held = locks = None
+        gc.collect()
+        sys.exit()
+    loose.release()
+
+
+def fork_under_load(url: str, name: str, forks: int) -> None:
+    """Forks while threads acquire and the keeper renews. Each child takes a lock."""
+    locks, stop = connect(url), threading.Event()
+
+    def load(client: fencelock.Client) -> int:
+        cycles = 0
+        while not stop.wait(0.001):
+            with client.lock(name):
+                cycles += 1
+        return cycles
+
+    def use_in_child(number: int) -> None:
+        status = 1
+        try:
+            faulthandler.dump_traceback_later(LIMIT, exit=True)
+            with locks.lock(f"{name}:{number % 4}", wait=LIMIT):
+                assert locks.lock(f"{name}:parent").try_acquire() is None
+            status = 0
+        except BaseException:
+            traceback.print_exc()
+        finally:
+            os._exit(status)
+
+    with locks.lock(f"{name}:parent", ttl=10), ThreadPoolExecutor(3) as pool:
+        loads = [pool.submit(load, client) for client in (locks, locks, connect(url))]
+        children, finished = [], 0
+        try:
+            for number in range(forks):
+                children.append(os.fork() or use_in_child(number))
+                while len(children) > (3 if number < forks - 1 else 0):
+                    join(children.pop(0))
+                    finished += 1
+        finally:
+            stop.set()
+        assert all(cycles.result() > 0 for cycles in loads)
+    print(finished)

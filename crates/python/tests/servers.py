@@ -1,0 +1,102 @@
+"""Starts private Redis and PostgreSQL servers, on loopback and on a Unix socket."""
+
+import os
+import pwd
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import redis
+
+from support import LIMIT, eventually, run, started
+
+
+def free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
+class Redis:
+    """A running server, and a redis-py client of it."""
+
+    def __init__(self, process: subprocess.Popen[str], port: int, client: redis.Redis) -> None:
+        self.process, self.port, self.client = process, port, client
+        self.url = f"redis://127.0.0.1:{port}/"
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
+
+@contextmanager
+def redis_server(*settings: str, sentinel: bool = False) -> Iterator[Redis]:
+    binary = os.environ.get("FENCELOCK_REDIS_SERVER") or shutil.which("redis-server")
+    # Another process can take the port first, and the server then exits.
+    for _ in range(10):
+        with ExitStack() as stack:
+            folder, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
+            lines = [f"port {port}", "bind 127.0.0.1", "unixsocket socket", "logfile log"]
+            lines += settings if sentinel else ['save ""', *settings]
+            Path(folder, "conf").write_text("\n".join(lines))
+            command = [binary or "valkey-server", "conf", *(["--sentinel"] if sentinel else [])]
+            process = stack.enter_context(started(command, cwd=folder))
+            # The server creates its Unix socket after it has bound its port.
+            path = Path(folder, "socket")
+            eventually(lambda p=process, path=path: p.poll() is not None or path.exists())
+            if process.poll() is None:
+                client = redis.Redis("127.0.0.1", port, socket_timeout=LIMIT)
+                yield Redis(process, port, stack.enter_context(client))
+                return
+            log = Path(folder, "log").read_text()
+    raise RuntimeError(f"the server did not start: {log}")
+
+
+def postgres_programs() -> Path | None:
+    found = shutil.which("initdb") or max(
+        Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None
+    )
+    return Path(found).resolve().parent if found else None
+
+
+@contextmanager
+def postgres_server() -> Iterator[str]:
+    """Yields the URL. PostgreSQL refuses to run as root, so root starts it as `nobody`."""
+    programs = postgres_programs()
+    assert programs, "PostgreSQL is not installed"
+    # The socket needs a short path that the account can reach.
+    with tempfile.TemporaryDirectory(prefix="fencelock-pg-", dir="/tmp") as folder:
+        options: dict[str, object] = {"cwd": folder}
+        if os.geteuid() == 0:
+            account = pwd.getpwnam("nobody")
+            os.chown(folder, account.pw_uid, account.pw_gid)
+            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=[])
+        initdb = [f"{programs}/initdb", "--auth=trust", "--no-sync", "--username=locks"]
+        run([*initdb, "--encoding=UTF8", "--locale=C", "-D", "data"], **options)
+        postgres = [f"{programs}/postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
+        with started(postgres, **options) as server:
+            is_ready = [
+                f"{programs}/pg_isready",
+                "-q",
+                "-h",
+                folder,
+                "-U",
+                "locks",
+                "-d",
+                "postgres",
+            ]
+            try:
+                eventually(lambda: subprocess.run(is_ready, check=False).returncode == 0)
+                yield f"postgres:///postgres?user=locks&host={folder}"
+            finally:
+                server.send_signal(signal.SIGQUIT)
+                server.wait(LIMIT)
