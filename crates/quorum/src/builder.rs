@@ -6,9 +6,10 @@ use fencelock_core::{Drift, Ttl};
 use fencelock_store::{Clock, Outcome, Store, StoreError, StoreErrorKind};
 
 use crate::{
-    max_ttl, notice,
+    notice,
     quorum::{Policy, Quorum},
     store::QuorumStore,
+    voting::max_ttl,
 };
 
 impl QuorumStore {

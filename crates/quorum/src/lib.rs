@@ -15,30 +15,13 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod backoff;
-mod ballot;
 mod builder;
-mod conditional;
-mod doctor;
-mod exchange;
-mod fence;
-mod heal;
-mod in_flight;
-mod inspect;
-mod lease;
-mod listeners;
-mod max_ttl;
-mod merge;
 mod node;
 mod notice;
+mod operations;
 mod quorum;
-mod reentrant;
-mod release;
-mod renew;
-mod round;
+mod requests;
 mod store;
-mod subscriptions;
-mod sweeper;
-mod tally;
+mod voting;
 
 pub use self::{builder::QuorumStoreBuilder, store::QuorumStore};

@@ -16,11 +16,13 @@ use fencelock_store::{
 };
 
 use crate::{
-    in_flight::InFlightRequests,
-    listeners::Listeners,
     node::Node,
-    round::{Late, NodeResult, Round},
-    sweeper::Sweeper,
+    requests::{
+        in_flight::InFlightRequests,
+        listeners::Listeners,
+        round::{Late, NodeResult, Round},
+        sweeper::Sweeper,
+    },
 };
 
 /// How long closing waits for unanswered releases. They only need to be written, and a frozen node

@@ -15,12 +15,12 @@ use fencelock_store::{
 };
 
 use crate::{
-    ballot, conditional, doctor, exchange, heal, inspect, lease,
+    operations::{
+        ballot, conditional, doctor, exchange, heal, inspect, lease, release, renew, subscriptions,
+    },
     quorum::Quorum,
-    release, renew,
-    round::Ignored,
-    subscriptions,
-    tally::{answered, failed, no_quorum},
+    requests::round::Ignored,
+    voting::tally::{answered, failed, no_quorum},
 };
 
 /// A store that holds each lock on a majority of independent nodes.

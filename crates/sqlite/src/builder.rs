@@ -6,8 +6,8 @@ use fencelock_store::{Clock, ManualClock, StoreError};
 
 use crate::{
     boot_identity::Surroundings,
+    file::path,
     options::{Durability, Options},
-    path,
     store::SqliteStore,
 };
 

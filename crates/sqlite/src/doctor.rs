@@ -15,7 +15,7 @@ use fencelock_store::{
 };
 use rustix::{fs::Access, io::Errno};
 
-use crate::{
+use crate::file::{
     ownership,
     path::{self, Present},
 };

@@ -12,43 +12,20 @@
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod backlog;
-mod backoff;
 mod boot_identity;
 mod builder;
-mod checkpoint;
 mod connection;
 mod doctor;
 mod executor;
 mod failure;
-mod hard_links;
-mod list;
-mod lock;
-mod log;
-mod log_guard;
-mod log_watcher;
-mod mode;
+mod file;
 mod operations;
 mod options;
-mod outbox;
-mod ownership;
-mod partial_load;
-mod path;
 mod platform;
 pub mod process;
-mod queue;
-mod queue_entry;
-mod reservation;
-mod row;
-mod scheduler;
-mod schema;
-mod share;
 mod store;
-mod subscriber;
-mod sweep;
-mod tally;
-mod transaction;
-mod wake_folder;
+mod tables;
+mod wakeups;
 
 pub use self::{
     boot_identity::Surroundings, builder::Builder, options::Durability, store::SqliteStore,

@@ -12,7 +12,7 @@ use fencelock_core::{
 use fencelock_store::{Action, Conditional, ConditionalRequest};
 use rusqlite::Result;
 
-use crate::{
+use crate::tables::{
     lock::Rebind,
     partial_load::{self, Purpose},
     queue::WaitQueues,

@@ -26,11 +26,10 @@ use crate::{
     doctor,
     executor::Executor,
     failure::{Failure, shutting_down},
-    hard_links::{self, Search},
+    file::hard_links::{self, Search},
     options::Options,
-    row::MAX_PROCESSES,
-    subscriber,
-    wake_folder::SocketFile,
+    tables::row::MAX_PROCESSES,
+    wakeups::{subscriber, wake_folder::SocketFile},
 };
 
 /// A lock store in a file shared by the processes of one machine. Clones share a connection.
@@ -298,7 +297,7 @@ mod tests {
     use fencelock_core::{ListenerId, LockName, PlaceRequest, Token, Ttl, Wakeup};
 
     use super::*;
-    use crate::transaction::Transaction;
+    use crate::tables::transaction::Transaction;
 
     struct NullSink;
 

@@ -1,0 +1,155 @@
+//! A quorum node: its store, estimated clock offset and restart state.
+
+pub(crate) mod backoff;
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fencelock_core::{Incarnation, Moment, StoreOffset, StoreTime};
+use fencelock_store::{Clock, Reply, RestartState, Store, StoreError, StoreResult};
+
+use crate::node::backoff::Backoff;
+
+/// A member of the quorum.
+pub(crate) struct Node {
+    pub(crate) store: Arc<dyn Store>,
+    /// The node's name for messages.
+    pub(crate) at: String,
+    clock: Clock,
+    quarantine: Duration,
+    known: Mutex<Known>,
+    /// Limits the retries of background releases.
+    pub(crate) backoff: Backoff,
+}
+
+#[derive(Default)]
+struct Known {
+    offset: StoreOffset,
+    incarnation: Option<Incarnation>,
+    /// When the last reply that named an incarnation arrived.
+    last_reply: Moment,
+    /// The restart guard's state, and when it was read.
+    restart_state: Option<(Reply<Option<RestartState>>, Moment)>,
+    /// When the quarantine began.
+    restarted: Option<Moment>,
+    /// The last request failed.
+    is_failing: bool,
+}
+
+impl Node {
+    pub(crate) fn new(store: Arc<dyn Store>, quarantine: Duration) -> Self {
+        let (at, clock) = (store.to_string(), store.clock());
+        Self { store, at, clock, quarantine, known: Mutex::default(), backoff: Backoff::default() }
+    }
+
+    /// Awaits a reply, and updates the node's known state from it.
+    pub(crate) async fn ask<A>(
+        &self,
+        call: impl Future<Output = StoreResult<A>>,
+    ) -> Result<Reply<A>, StoreError> {
+        let sent = self.clock.now();
+        let result = call.await;
+        match &result {
+            Ok(reply) => self.learn(reply, sent),
+            Err(_) => self.known().is_failing = true,
+        }
+        result
+    }
+
+    fn learn<A>(&self, reply: &Reply<A>, sent: Moment) {
+        let now = self.clock.now();
+        let mut known = self.known();
+        known.is_failing = false;
+        if let Some(at) = reply.at
+            && let Some(step) = known.offset.handle_answer(at, sent, now)
+        {
+            tracing::warn!(node = %self.at, ?step, "the clock of a node stepped");
+        }
+        let Some(incarnation) = &reply.incarnation else { return };
+        let previous_reply = std::mem::replace(&mut known.last_reply, now);
+        if known.incarnation.as_ref() == Some(incarnation) {
+            return;
+        }
+        // The first incarnation seen is no evidence of a restart.
+        if known.incarnation.replace(incarnation.clone()).is_some() && !self.quarantine.is_zero() {
+            // A server that was already running while its predecessor replied may have taken over
+            // the address just now, so its uptime proves nothing.
+            let started = reply.started.filter(|started| *started > previous_reply);
+            let since =
+                started.map_or(now, |at| at.saturating_add(Duration::from_secs(1)).min(now));
+            known.restarted = Some(since);
+            let out_for = self.quarantine.saturating_sub(now.saturating_since(since));
+            tracing::warn!(node = %self.at, ?out_for, "a node was restarted");
+        }
+    }
+
+    /// Reads the restart guard's state, unless a recent one of this incarnation is cached.
+    pub(crate) async fn refresh_restart_state(&self, by: Moment) -> Result<(), StoreError> {
+        if !self.needs_restart_state() {
+            return Ok(());
+        }
+        let reply = self.store.restart_state(by).await?;
+        self.known().restart_state = Some((reply, self.clock.now()));
+        Ok(())
+    }
+
+    fn needs_restart_state(&self) -> bool {
+        let known = self.known();
+        // A raised maximum must be seen before the client's own quarantine could end.
+        let is_old = |read| self.clock.now().saturating_since(read) > self.quarantine / 2;
+        !self.quarantine.is_zero()
+            && known.restart_state.as_ref().is_none_or(|(reply, read)| {
+                reply.answer.is_some() && (reply.incarnation != known.incarnation || is_old(*read))
+            })
+    }
+
+    /// Returns the cached state of the restart guard, with the uptime as of now.
+    pub(crate) fn restart_state(&self) -> Option<RestartState> {
+        let known = self.known();
+        let (reply, read) = known.restart_state.as_ref()?;
+        let mut state = reply.answer?;
+        state.uptime = state.uptime.saturating_add(self.clock.now().saturating_since(*read));
+        Some(state)
+    }
+
+    /// Returns whether the last request to this node failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.known().is_failing
+    }
+
+    /// Returns the incarnation in the last reply that had one.
+    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+        self.known().incarnation.clone()
+    }
+
+    /// Returns an upper bound on the node's time at `moment`, if its clock offset is known.
+    pub(crate) fn latest_at(&self, moment: Moment) -> Option<StoreTime> {
+        self.known().offset.latest_at(moment)
+    }
+
+    /// Returns an error if the node may have lost live leases, and so must not grant new ones.
+    pub(crate) fn quarantined(&self, now: Moment) -> Option<StoreError> {
+        let since = now.saturating_since(self.known().restarted?);
+        let left = self.quarantine.checked_sub(since).filter(|left| !left.is_zero())?;
+        Some(StoreError::unavailable(restarted(since, left)).of_a_part())
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        // No critical section can panic partway through an update.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Describes a quarantined node, for an error message.
+pub(crate) fn restarted(ago: Duration, left: Duration) -> String {
+    format!("restarted {} s ago and can grant locks in {} s", ago.as_secs(), left.as_secs() + 1)
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("at", &self.at).finish_non_exhaustive()
+    }
+}

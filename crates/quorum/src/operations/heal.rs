@@ -1,0 +1,192 @@
+//! Restores a lease on a node that lost it, while a majority provably still has it.
+//!
+//! The metadata and fencing token are read from that majority. A healed node counts only from its
+//! next renewal. Healing stops once a release begins, and a concurrent heal is released again.
+
+use std::sync::Arc;
+
+use fencelock_core::{
+    HealRequest, Healed, InspectRequest, Inspection, Moment, NotHeld, Proof, ReleaseRequest,
+    RenewRequest,
+};
+use fencelock_store::{Outcome, Reply, StoreError, StoreResult, rt};
+
+use crate::{
+    operations::{inspect, release::Sweeping},
+    quorum::Quorum,
+    requests::{
+        in_flight::InFlight,
+        round::{Late, NodeResult},
+        sweeper::After,
+    },
+    voting::tally::{answers, count, failed, no_quorum, outcome},
+};
+
+/// Heals one node, in a task of this runtime.
+pub(crate) fn begin(
+    quorum: &Arc<Quorum>,
+    node: usize,
+    renewed: &RenewRequest,
+    open: Arc<InFlight>,
+    sent: Moment,
+) {
+    let healing =
+        Healing { quorum: Arc::clone(quorum), node, renewed: renewed.clone(), open, sent };
+    rt::try_spawn(healing.run());
+}
+
+struct Healing {
+    quorum: Arc<Quorum>,
+    node: usize,
+    renewed: RenewRequest,
+    open: Arc<InFlight>,
+    /// The send time of the renewal that confirmed the majority.
+    sent: Moment,
+}
+
+impl Healing {
+    async fn run(self) {
+        let (quorum, renewed) = (&self.quorum, &self.renewed);
+        // Use half of the majority's lease. The rest allows for clock error and delays.
+        let stands = self.sent.saturating_add(renewed.ttl.as_duration() / 2);
+        let by = quorum.node_by(quorum.clock.now(), stands);
+        let Some(mut request) = self.request(by).await else { return };
+        let node = &quorum.nodes[self.node];
+        if node.store.capabilities().store_time {
+            request.deadline = node.latest_at(stands);
+        }
+        if self.open.is_releasing() || quorum.is_closed() {
+            return;
+        }
+        let by = quorum.node_by(quorum.clock.now(), stands);
+        let healed = node.ask(node.store.heal(&request, by)).await;
+        match &healed {
+            Ok(reply) if reply.answer == Healed::Healed => {
+                tracing::info!(
+                    target: "fencelock_quorum::heal",
+                    lock = %renewed.names,
+                    node = %node.at,
+                    "a node was healed"
+                );
+            }
+            Ok(reply) => {
+                tracing::debug!(node = %node.at, answer = ?reply.answer, "a node was not healed");
+            }
+            Err(error) => tracing::debug!(node = %node.at, %error, "a node was not healed"),
+        }
+        if self.open.is_releasing() {
+            self.roll_back(&healed);
+        }
+    }
+
+    /// Builds the request from the majority's view of the lease.
+    async fn request(&self, by: Moment) -> Option<HealRequest> {
+        let (quorum, renewed) = (&self.quorum, &self.renewed);
+        let first = renewed.names.iter().next()?;
+        let inspect_request = InspectRequest::new(first.clone());
+        let seen = inspect::inspect(quorum, &inspect_request, by).await.ok()?;
+        let Inspection::Held(holder) = seen.answer else { return None };
+        let (owner, others) = holder.sharing.map_or((None, Vec::new()), |it| (it.owner, it.others));
+        let proof = Some(Proof::from(renewed.token));
+        // An inspection does not list every hold of an owner, but the renewal proved this one.
+        if owner.is_none() && holder.proof != proof {
+            return None;
+        }
+        let mut request = HealRequest::new(renewed.names.clone(), renewed.token, renewed.ttl);
+        request.retain = renewed.retain;
+        let own = others.into_iter().find(|hold| hold.proof == proof);
+        request.metadata = own.map_or(holder.metadata, |hold| hold.metadata);
+        // Later holds of an owner inherit this token, so it must be the one that they share.
+        let highest = holder.last_fence.filter(|_| owner.is_none()).max(holder.fencing_token);
+        request.owner = owner;
+        request.fencing_token = highest.filter(|_| quorum.can.fencing);
+        Some(request)
+    }
+
+    fn roll_back(&self, healed: &NodeResult<Healed>) {
+        let after = match healed {
+            Ok(reply) if reply.answer == Healed::Healed => After::Anything,
+            Err(error) if error.outcome() == Outcome::Unknown => After::Stray(None),
+            _ => return,
+        };
+        let (quorum, renewed) = (&self.quorum, &self.renewed);
+        let mut request = ReleaseRequest::new(renewed.names.clone(), renewed.token);
+        request.value.clone_from(&renewed.value);
+        request.retain = renewed.retain;
+        let give_up = quorum.clock.now().saturating_add(renewed.ttl.into());
+        let each = vec![after; quorum.nodes.len()];
+        Sweeping::new(quorum, request, each, give_up).sweep(self.node, after);
+    }
+}
+
+/// Heals the lease on all nodes. If that gives no majority, the restored copies are released.
+pub(crate) async fn heal(
+    quorum: &Arc<Quorum>,
+    request: &HealRequest,
+    by: Moment,
+) -> StoreResult<Healed> {
+    let now = quorum.begin(by)?;
+    quorum.check_ttl(request.ttl)?;
+    if request.deadline.is_some() {
+        return Err(StoreError::unsupported("deadlines are not supported on a quorum"));
+    }
+    if request.fencing_token.is_some() && !quorum.can.fencing {
+        return Err(StoreError::unsupported("not all nodes of the quorum have fencing tokens"));
+    }
+    let mut release = ReleaseRequest::new(request.names.clone(), request.token);
+    release.retain = request.retain;
+    let give_up = quorum.node_by(now, by).saturating_add(request.ttl.into());
+    let after = vec![After::Anything; quorum.nodes.len()];
+    let late = Arc::new(Lost {
+        open: quorum.in_flight.begin(request.token),
+        sweeping: Sweeping::new(quorum, release.clone(), after.clone(), give_up),
+    });
+    let mut round =
+        quorum.ask(request.clone(), by, late, |store, request, by| store.heal(request, by));
+    let healed = |results: &[_]| count(results, |answer| *answer == Healed::Healed);
+    let refused = |results: &[_]| count(results, |answer| *answer != Healed::Healed);
+    round
+        .until(|results| healed(results) >= quorum.needed || refused(results) > quorum.spare())
+        .await;
+    if healed(round.results()) >= quorum.needed {
+        return Ok(Reply::new(Healed::Healed));
+    }
+    if refused(round.results()) <= quorum.spare() {
+        let results = round.results();
+        debug_assert!(failed(results) > 0, "every call has completed");
+        return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
+    }
+    let why = answers(round.results()).find_map(|(_, answer)| match answer {
+        Healed::Healed => None,
+        other => Some(other.clone()),
+    });
+    let _back = quorum.in_flight.begin_release(request.token);
+    let sweeping = Arc::new(Sweeping::new(quorum, release.clone(), after, give_up));
+    round.forward_results();
+    let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
+    quorum
+        .ask(release, by, sweeping, |store, request, by| store.release(request, by))
+        .send_off()
+        .await;
+    why.map(Reply::new).ok_or_else(|| StoreError::unknown("the nodes refused to restore the lease"))
+}
+
+/// Cleans up after a heal that reached no majority.
+struct Lost {
+    open: InFlight,
+    sweeping: Sweeping,
+}
+
+impl Late<Healed> for Lost {
+    fn ended(&self, node: usize, result: &NodeResult<Healed>) {
+        let certain = result.as_ref().is_ok_and(|reply| reply.answer != Healed::Healed);
+        if self.open.is_releasing() && !certain {
+            self.sweeping.sweep(node, After::Anything);
+        }
+    }
+}
+
+/// Returns whether a heal could restore a lease that is not held for this reason.
+pub(crate) fn is_missing(why: &NotHeld) -> bool {
+    matches!(why, NotHeld::Absent | NotHeld::Expired | NotHeld::Taken)
+}

@@ -1,0 +1,156 @@
+//! Releases a lease on all nodes, retrying until each has replied.
+
+use std::sync::Arc;
+
+use fencelock_core::{Moment, ReleaseRequest, Released};
+use fencelock_store::{Outcome, Reply, StoreErrorKind, StoreResult, rt::sync::watch};
+
+use crate::{
+    quorum::Quorum,
+    requests::{
+        in_flight::ReleaseState,
+        round::{Late, NodeResult},
+        sweeper::{After, Sweep},
+    },
+    voting::tally::{answered, count, failed, no_quorum},
+};
+
+/// Retries a release in the background on nodes that did not reply.
+#[derive(Clone)]
+pub(crate) struct Sweeping {
+    quorum: Arc<Quorum>,
+    request: ReleaseRequest,
+    /// Indexed by node.
+    after: Vec<After>,
+    give_up: Moment,
+}
+
+impl Sweeping {
+    pub(crate) fn new(
+        quorum: &Arc<Quorum>,
+        request: ReleaseRequest,
+        after: Vec<After>,
+        give_up: Moment,
+    ) -> Self {
+        debug_assert_eq!(after.len(), quorum.nodes.len(), "one for each node");
+        Self { quorum: Arc::clone(quorum), request, after, give_up }
+    }
+
+    pub(crate) const fn request(&self) -> &ReleaseRequest {
+        &self.request
+    }
+
+    /// Retries the release on one node in the background, until it replies.
+    pub(crate) fn sweep(&self, index: usize, after: After) {
+        if self.quorum.is_closed() {
+            return;
+        }
+        self.quorum.sweeper.push(Sweep {
+            index,
+            node: Arc::clone(&self.quorum.nodes[index]),
+            request: self.request.clone(),
+            after,
+            give_up: self.give_up,
+        });
+    }
+}
+
+impl Late<Released> for Sweeping {
+    fn ended(&self, node: usize, result: &NodeResult<Released>) {
+        let after = self.after[node];
+        match result {
+            Ok(reply) if after.is_over(reply) => {}
+            Err(error) if error.kind() == StoreErrorKind::Closed => {}
+            _ => self.sweep(node, after),
+        }
+    }
+}
+
+/// A release that reports its progress to in-flight requests through [`ReleaseState`].
+pub(crate) struct Releasing {
+    sweeping: Sweeping,
+    back: Option<Arc<ReleaseState>>,
+    _pending: watch::Receiver<()>,
+}
+
+impl Releasing {
+    /// Tracks a release that is being sent to `nodes`.
+    pub(crate) fn new(
+        quorum: &Quorum,
+        sweeping: Sweeping,
+        back: Option<Arc<ReleaseState>>,
+        nodes: impl Iterator<Item = usize>,
+    ) -> Self {
+        if let Some(back) = &back {
+            nodes.for_each(|node| back.ask(node));
+        }
+        Self { sweeping, back, _pending: quorum.pending_releases.subscribe() }
+    }
+}
+
+impl Late<Released> for Releasing {
+    fn ended(&self, node: usize, result: &NodeResult<Released>) {
+        let found = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
+        if self.back.as_ref().is_some_and(|back| back.released(node, found)) {
+            self.sweeping.sweep(node, After::Anything);
+        } else {
+            self.sweeping.ended(node, result);
+        }
+    }
+}
+
+/// Releases a lease. It counts as held if a majority still had it.
+pub(crate) async fn release(
+    quorum: &Arc<Quorum>,
+    request: &ReleaseRequest,
+    by: Moment,
+) -> StoreResult<Released> {
+    let now = quorum.begin(by)?;
+    // Mark the release first, so that the sender of a delayed request sees it.
+    let back = quorum.in_flight.begin_release(request.token);
+    // No client's lease is longer than `max_ttl`.
+    let give_up = now.saturating_add(quorum.max_ttl.into());
+    let after = vec![After::Anything; quorum.nodes.len()];
+    let sweeping = Sweeping::new(quorum, request.clone(), after, give_up);
+    let late = Arc::new(Releasing::new(quorum, sweeping, back, 0..quorum.nodes.len()));
+    let mut round =
+        quorum.ask(request.clone(), by, late, |store, request, by| store.release(request, by));
+    round.forward_results();
+    round.until(|results| verdict(quorum, results).is_some()).await;
+    match verdict(quorum, round.results()) {
+        Some(answer) => Ok(Reply::new(answer)),
+        None => {
+            let results = round.results();
+            let describe = |answer: &Released| match answer {
+                Released::Held => "released",
+                Released::Taken => "held by another client",
+                _ => "not held",
+            };
+            // The sweeper retries on the nodes that did not reply.
+            Err(no_quorum(quorum, results, Outcome::Unknown, describe))
+        }
+    }
+}
+
+fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Released>>]) -> Option<Released> {
+    let of = |kind: Released| count(results, |answer| *answer == kind);
+    let (held, taken) = (of(Released::Held), of(Released::Taken));
+    let silent = quorum.nodes.len() - answered(results);
+    if held >= quorum.needed {
+        return Some(Released::Held);
+    }
+    // The outcome is open while the missing replies could complete a majority.
+    if held + silent >= quorum.needed {
+        return None;
+    }
+    // Pending replies may still show that the lock was taken.
+    let all_said = silent == failed(results);
+    if taken >= quorum.needed || (all_said && taken > 0 && taken + silent >= quorum.needed) {
+        return Some(Released::Taken);
+    }
+    if !all_said {
+        return None;
+    }
+    let withdrawn = of(Released::Withdrawn) >= quorum.needed;
+    Some(if withdrawn { Released::Withdrawn } else { Released::Expired })
+}

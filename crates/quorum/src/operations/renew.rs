@@ -1,0 +1,199 @@
+//! Renews leases. A lease continues if a majority still had it and extended it.
+//!
+//! A node that lost the lease is healed afterwards, and counts from the next renewal. Without a
+//! majority the lease is lost. Its remaining copies are released only if they exclude no other
+//! client, because the holder's work may still be running.
+
+use std::sync::{Arc, OnceLock};
+
+use fencelock_core::{Moment, NotHeld, ReleaseRequest, RenewRequest, Renewed};
+use fencelock_store::{Reply, StoreError, StoreResult};
+
+use crate::{
+    operations::{heal, release::Sweeping},
+    quorum::Quorum,
+    requests::{
+        in_flight::InFlight,
+        round::{Late, NodeResult},
+        sweeper::After,
+    },
+    voting::{
+        max_ttl,
+        tally::{answered, answers, count, majority, most_common, no_quorum, outcome},
+    },
+};
+
+/// A batch of renewals in flight.
+struct Renewal {
+    quorum: Arc<Quorum>,
+    batch: Vec<RenewRequest>,
+    /// One entry per lease, in batch order. Releasing a lease stops its healing.
+    in_flight: Vec<Arc<InFlight>>,
+    sent: Moment,
+    /// Whether each lease is still held. Set when the result is decided.
+    standing: OnceLock<Vec<bool>>,
+}
+
+/// Renews a batch, and returns one result per lease in order.
+///
+/// A request that exceeds the quorum's limit is not sent and does not affect the others. The call
+/// fails if every request exceeds it.
+pub(crate) async fn renew(
+    quorum: &Arc<Quorum>,
+    batch: &[RenewRequest],
+    by: Moment,
+) -> StoreResult<Vec<Renewed>> {
+    quorum.begin(by)?;
+    max_ttl::verify(quorum, by).await?;
+    if batch.len() > RenewRequest::MAX_BATCH {
+        return Err(StoreError::unsupported("too many leases in one renewal batch"));
+    }
+    let is_bearable = |request: &RenewRequest| request.ttl <= quorum.max_ttl;
+    let bearable: Vec<_> = batch.iter().filter(|request| is_bearable(request)).cloned().collect();
+    if let (true, Some(refused)) = (bearable.is_empty(), batch.first()) {
+        quorum.check_ttl(refused.ttl)?;
+    }
+    let is_whole = bearable.len() == batch.len();
+    let reply = ask(quorum, bearable, by).await?;
+    if is_whole {
+        return Ok(reply);
+    }
+    Ok(reply.map(|answers| {
+        let mut answers = answers.into_iter();
+        let mut answer = |request: &RenewRequest| {
+            let asked = is_bearable(request).then(|| answers.next()).flatten();
+            asked.unwrap_or(Renewed::Unknown)
+        };
+        batch.iter().map(&mut answer).collect()
+    }))
+}
+
+async fn ask(
+    quorum: &Arc<Quorum>,
+    mut batch: Vec<RenewRequest>,
+    by: Moment,
+) -> StoreResult<Vec<Renewed>> {
+    let sent = quorum.begin(by)?;
+    for request in &mut batch {
+        (request.listener, request.reserve) = (None, 0);
+    }
+    let in_flight = batch.iter().map(|request| Arc::new(quorum.in_flight.begin(request.token)));
+    let renewal = Arc::new(Renewal {
+        quorum: Arc::clone(quorum),
+        in_flight: in_flight.collect(),
+        batch: batch.clone(),
+        sent,
+        standing: OnceLock::new(),
+    });
+    let late = Arc::clone(&renewal) as Arc<dyn Late<Vec<Renewed>>>;
+    let mut round = quorum.ask(batch, by, late, |store, batch, by| store.renew(batch, by));
+    let count = renewal.batch.len();
+    round
+        .until(|results| {
+            answered(results) >= quorum.needed
+                && (0..count).all(|lease| verdict(quorum, results, lease) != Renewed::Unknown)
+        })
+        .await;
+    let results = round.results();
+    if answered(results) < quorum.needed {
+        let describe = |_: &Vec<Renewed>| "answered";
+        return Err(no_quorum(quorum, results, outcome(results), describe));
+    }
+    let verdicts: Vec<_> = (0..count).map(|lease| verdict(quorum, results, lease)).collect();
+    // A late result does not prove that the lease is still held.
+    let in_time = quorum.clock.now() < by;
+    let stands = |verdict: &Renewed| in_time && matches!(verdict, Renewed::Extended { .. });
+    let _first = renewal.standing.set(verdicts.iter().map(stands).collect());
+    for (lease, verdict) in verdicts.iter().enumerate() {
+        // A second release could overtake the holder's, which would then report a lost lease.
+        if matches!(verdict, Renewed::NotHeld(_))
+            && !renewal.in_flight[lease].is_releasing()
+            && !renewal.remains_exclude(lease, results)
+        {
+            renewal.release_remains(lease, results).await;
+        }
+    }
+    for (node, result) in results.iter().enumerate() {
+        if let Some(result) = result {
+            renewal.ended(node, result);
+        }
+    }
+    Ok(Reply::new(verdicts))
+}
+
+fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Vec<Renewed>>>], lease: usize) -> Renewed {
+    let replies = || answers(results).filter_map(|(_, answers)| answers.get(lease));
+    let durations: Vec<_> = replies().filter_map(Renewed::remaining).collect();
+    if durations.len() >= quorum.needed {
+        let remaining = majority(durations, quorum.needed);
+        let mut extended = Renewed::extended(remaining);
+        if let Renewed::Extended { revoked, .. } = &mut extended {
+            *revoked =
+                replies().any(|reply| matches!(reply, Renewed::Extended { revoked: true, .. }));
+        }
+        return extended;
+    }
+    let not_held = replies().filter_map(|reply| match reply {
+        Renewed::NotHeld(why) => Some(why),
+        _ => None,
+    });
+    if not_held.clone().count() > quorum.spare() {
+        return Renewed::NotHeld(reason(not_held));
+    }
+    Renewed::Unknown
+}
+
+/// Returns the most common reason that the nodes gave for a lost lease.
+pub(crate) fn reason<'a>(replies: impl Iterator<Item = &'a NotHeld> + Clone) -> NotHeld {
+    most_common(replies).cloned().unwrap_or(NotHeld::Absent)
+}
+
+impl Renewal {
+    /// Returns `true` if the copies of a lost lease may still keep another client out: those of a
+    /// set's other names, or those on half of an even number of nodes.
+    fn remains_exclude(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) -> bool {
+        let missing =
+            count(results, |answers| matches!(answers.get(lease), Some(Renewed::NotHeld(_))));
+        self.batch[lease].names.len() > 1 || missing < self.quorum.needed
+    }
+
+    /// Releases the remaining copies of a lost lease.
+    async fn release_remains(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) {
+        let (quorum, renewed) = (&self.quorum, &self.batch[lease]);
+        let _back = quorum.in_flight.begin_release(renewed.token);
+        let suspect = |node: usize| match &results[node] {
+            Some(Ok(reply)) => !matches!(reply.answer.get(lease), Some(Renewed::NotHeld(_))),
+            Some(Err(_)) | None => true,
+        };
+        let mut request = ReleaseRequest::new(renewed.names.clone(), renewed.token);
+        request.value.clone_from(&renewed.value);
+        request.retain = renewed.retain;
+        let give_up = self.sent.saturating_add(quorum.max_ttl.into());
+        let after = vec![After::Anything; quorum.nodes.len()];
+        let sweeping = Arc::new(Sweeping::new(quorum, request.clone(), after, give_up));
+        let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
+        let request = Arc::new(request);
+        let round = quorum.ask_some(
+            &request,
+            by,
+            sweeping,
+            |s, request, by| s.release(request, by),
+            suspect,
+        );
+        round.send_off().await;
+    }
+}
+
+impl Late<Vec<Renewed>> for Renewal {
+    /// Heals the renewed leases that this node lacks.
+    fn ended(&self, node: usize, result: &NodeResult<Vec<Renewed>>) {
+        let (Ok(reply), Some(standing)) = (result, self.standing.get()) else { return };
+        for (lease, answer) in reply.answer.iter().enumerate() {
+            let missing = matches!(answer, Renewed::NotHeld(why) if heal::is_missing(why));
+            if missing && standing.get(lease) == Some(&true) {
+                let open = Arc::clone(&self.in_flight[lease]);
+                heal::begin(&self.quorum, node, &self.batch[lease], open, self.sent);
+            }
+        }
+    }
+}

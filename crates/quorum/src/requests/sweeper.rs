@@ -1,0 +1,328 @@
+//! Retries releases in the background until the node replies or the lease expires.
+//!
+//! A failing node gets one retry at a time (see `backoff`). A release that is pushed while it is
+//! running is repeated afterwards, because a grant may have arrived in between.
+//!
+//! The sweeper has its own thread, since the caller's runtime may end or block. If the thread
+//! cannot start or the backlog is full, the lease is left to expire.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fencelock_core::{Moment, ReleaseRequest, Released, StoreTime, Token};
+use fencelock_store::{Reply, StoreErrorKind, rt};
+
+use crate::node::{Node, backoff::Backoff};
+
+/// One release at one node.
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    pub(crate) index: usize,
+    pub(crate) node: Arc<Node>,
+    pub(crate) request: ReleaseRequest,
+    pub(crate) after: After,
+    /// When the lease expires on its own.
+    pub(crate) give_up: Moment,
+}
+
+impl Sweep {
+    fn key(&self) -> Key {
+        (self.index, self.request.token)
+    }
+
+    /// Queues this release behind the running one. One follow-up covers all earlier pushes.
+    fn follow(self, place: &mut Option<Self>) {
+        *place = Some(match place.take() {
+            Some(other) => Self {
+                after: self.after.and(other.after),
+                give_up: self.give_up.max(other.give_up),
+                ..self
+            },
+            None => self,
+        });
+    }
+}
+
+/// Which reply ends the retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum After {
+    /// Any reply, because no request can follow it.
+    Anything,
+    /// A delayed request may still create the lease. Stop after a reply that freed it, or after
+    /// this time on the node's clock, when the node would refuse that request.
+    Stray(Option<StoreTime>),
+}
+
+impl After {
+    /// Returns a condition that implies both.
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Anything, other) | (other, Self::Anything) => other,
+            (Self::Stray(one), Self::Stray(other)) => {
+                Self::Stray(one.zip(other).map(|(one, other)| one.max(other)))
+            }
+        }
+    }
+
+    /// Returns whether no delayed request can create the lease after this reply.
+    pub(crate) fn is_over(self, reply: &Reply<Released>) -> bool {
+        match self {
+            Self::Anything => true,
+            Self::Stray(deadline) => {
+                let refused = deadline.zip(reply.at).is_some_and(|(deadline, at)| at > deadline);
+                reply.answer == Released::Held || refused
+            }
+        }
+    }
+}
+
+/// The background release thread and its queue.
+#[derive(Debug)]
+pub(crate) struct Sweeper {
+    node_timeout: Duration,
+    state: Arc<State>,
+    queue: Mutex<Option<rt::sync::mpsc::UnboundedSender<Sweep>>>,
+}
+
+/// A node, and the token of the lease.
+type Key = (usize, Token);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The running sweeps, at most one per node and lease, each with its follow-up.
+    waiting: Mutex<HashMap<Key, Option<Sweep>>>,
+    done: rt::sync::Notify,
+}
+
+impl Sweeper {
+    /// A larger backlog means that a node is down. Further leases are left to expire.
+    const MOST: usize = 10_000;
+
+    pub(crate) fn new(node_timeout: Duration) -> Self {
+        Self { node_timeout, state: Arc::default(), queue: Mutex::default() }
+    }
+
+    /// Queues a release for the background thread.
+    pub(crate) fn push(&self, sweep: Sweep) {
+        let key = sweep.key();
+        {
+            let mut waiting = self.state.waiting();
+            let is_full = waiting.len() >= Self::MOST;
+            match waiting.entry(key) {
+                Entry::Occupied(mut running) => return sweep.follow(running.get_mut()),
+                Entry::Vacant(_) if is_full => return,
+                Entry::Vacant(place) => drop(place.insert(None)),
+            }
+        }
+        if self.send(sweep).is_none() {
+            self.state.end(key);
+            tracing::warn!(
+                target: "fencelock_quorum::sweeper",
+                "no thread for releases: what is left on a node ends with its ttl"
+            );
+        }
+    }
+
+    fn send(&self, sweep: Sweep) -> Option<()> {
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        if queue.is_none() {
+            let (sender, receiver) = rt::sync::mpsc::unbounded_channel();
+            let (state, limit) = (Arc::clone(&self.state), self.node_timeout);
+            let work = move || Box::pin(work(receiver, state, limit)) as _;
+            rt::spawn_thread("fencelock-quorum", work).ok()?;
+            *queue = Some(sender);
+        }
+        queue.as_ref()?.send(sweep).ok()
+    }
+
+    /// Waits until the backlog is empty, for at most `timeout`.
+    pub(crate) async fn drain(&self, timeout: Duration) {
+        let _in_time = rt::timeout(timeout, self.state.emptied()).await;
+    }
+
+    /// Returns the number of pending releases.
+    pub(crate) fn len(&self) -> usize {
+        self.state.waiting().len()
+    }
+}
+
+impl State {
+    fn waiting(&self) -> MutexGuard<'_, HashMap<Key, Option<Sweep>>> {
+        // No critical section can panic partway through an update.
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until no release is pending.
+    async fn emptied(&self) {
+        loop {
+            let mut done = std::pin::pin!(self.done.notified());
+            done.as_mut().enable();
+            if self.waiting().is_empty() {
+                return;
+            }
+            done.await;
+        }
+    }
+
+    /// Takes the follow-up of a finished release, or removes the entry if there is none.
+    fn next(&self, key: Key) -> Option<Sweep> {
+        let mut waiting = self.waiting();
+        let next = waiting.get_mut(&key).and_then(Option::take);
+        if next.is_none() {
+            waiting.remove(&key);
+            drop(waiting);
+            self.done.notify_waiters();
+        }
+        next
+    }
+
+    fn end(&self, key: Key) {
+        self.waiting().remove(&key);
+        self.done.notify_waiters();
+    }
+}
+
+/// Spawns a task per release. Ends after the store is dropped and the running releases finish.
+async fn work(
+    mut queue: rt::sync::mpsc::UnboundedReceiver<Sweep>,
+    state: Arc<State>,
+    limit: Duration,
+) {
+    while let Some(sweep) = queue.recv().await {
+        let state = Arc::clone(&state);
+        rt::try_spawn(async move {
+            let mut running = Running { state: Some(state), key: sweep.key() };
+            let mut next = Some(sweep);
+            while let Some(sweep) = next {
+                release(sweep, limit).await;
+                next = running.next();
+            }
+        });
+    }
+    state.emptied().await;
+}
+
+/// Removes a sweep's entry even if the node panics.
+struct Running {
+    state: Option<Arc<State>>,
+    key: Key,
+}
+
+impl Running {
+    /// Takes the follow-up. After `None`, a new push may reuse the key, so drop must not remove it.
+    fn next(&mut self) -> Option<Sweep> {
+        let next = self.state.as_ref()?.next(self.key);
+        if next.is_none() {
+            self.state = None;
+        }
+        next
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(state) = &self.state {
+            state.end(self.key);
+        }
+    }
+}
+
+async fn release(sweep: Sweep, limit: Duration) {
+    let Sweep { node, request, after, give_up, .. } = sweep;
+    let clock = node.store.clock();
+    let mut pause = Backoff::FIRST_PAUSE;
+    loop {
+        let Some(turn) = node.backoff.turn(&clock, give_up).await else { return };
+        let by = clock.now().saturating_add(limit);
+        match node.ask(node.store.release(&request, by)).await {
+            Ok(reply) => {
+                node.backoff.answered();
+                if after.is_over(&reply) {
+                    return;
+                }
+            }
+            Err(error) if error.kind() == StoreErrorKind::Closed => return,
+            Err(_) => {
+                node.backoff.failed(clock.now());
+                if clock.now() >= give_up {
+                    return;
+                }
+                continue;
+            }
+        }
+        drop(turn);
+        // Only this release waits for the delayed request.
+        let now = clock.now();
+        if now >= give_up {
+            return;
+        }
+        let jitter = pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX) / 4.0);
+        clock.sleep_until(now.saturating_add(pause - jitter).min(give_up)).await;
+        pause = pause.saturating_mul(2).min(Backoff::LONGEST_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fencelock_core::{AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Ttl};
+    use fencelock_store::{Fault, FaultyStore, MemoryStore, Store, Verb};
+
+    use super::*;
+
+    /// A release must start after every push. The test delays the first release's reply, creates
+    /// the lease after that release, and pushes again.
+    #[tokio::test]
+    async fn what_is_pushed_while_the_same_is_swept_is_swept_behind_it() {
+        let store = FaultyStore::new(MemoryStore::new());
+        let node = Arc::new(Node::new(Arc::new(store.clone()), Duration::ZERO));
+        let sweeper = Sweeper::new(Duration::from_secs(60));
+        let (name, token) = (LockName::new("job").expect("a name"), rt::fresh_token());
+        let by = store.clock().now().saturating_add(Duration::from_secs(600));
+        let push = || {
+            sweeper.push(Sweep {
+                index: 0,
+                node: Arc::clone(&node),
+                request: ReleaseRequest::new(name.clone(), token),
+                after: After::Anything,
+                give_up: by,
+            });
+        };
+        let free = async || {
+            let inspect_request = InspectRequest::new(name.clone());
+            let seen =
+                store.inner().inspect(&inspect_request, by).await.expect("it answers").answer;
+            matches!(seen, Inspection::Free { .. })
+        };
+        // A call is counted before it runs, so wait for its effect on a lease instead.
+        let late = AcquireRequest::new(name.clone(), token, Ttl::MAX);
+        let _first = store.inner().acquire(&late, by).await.expect("it answers");
+        store.plan(Verb::Release, Fault::HoldReply);
+        push();
+        while !free().await {
+            rt::yield_now().await;
+        }
+        store.inner().with_table(|table| table.delete(&name));
+        let granted = store.inner().acquire(&late, by).await.expect("it answers").answer;
+        assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+        push();
+        push();
+        assert_eq!(sweeper.len(), 1);
+        assert!(!free().await);
+        store.let_go();
+        sweeper.state.emptied().await;
+        assert!(free().await, "the second release found it");
+        assert_eq!(store.calls(Verb::Release), 2, "one for all that was pushed meanwhile");
+    }
+
+    #[test]
+    fn what_satisfies_two_waits_for_the_later_of_them() {
+        let at = |micros| After::Stray(Some(StoreTime::from_micros(micros)));
+        assert_eq!(After::Anything.and(After::Anything), After::Anything);
+        assert_eq!(After::Anything.and(at(1)), at(1));
+        assert_eq!(at(2).and(at(1)), at(2));
+        assert_eq!(at(1).and(After::Stray(None)), After::Stray(None));
+    }
+}

@@ -1,0 +1,212 @@
+//! Agrees on one fencing token across the nodes, higher than all earlier ones.
+//!
+//! Each node keeps the highest token that it accepted for a name, and accepts only a higher one
+//! from the current holder. A token is valid once a majority accepts it. Any two majorities share a
+//! node, so tokens strictly increase without relying on clocks.
+//!
+//! The acquire request proposes the nodes' time as the token, which usually avoids a second round.
+
+use std::sync::Arc;
+
+use fencelock_core::{
+    AcquireRequest, Fence, FencingToken, Moment, Names, RaiseFenceRequest, Raised, Refusal,
+    StoreTime, Token,
+};
+use fencelock_store::{Clock, Outcome, StoreError, rt};
+
+use crate::{
+    quorum::Quorum,
+    requests::round::{Ignored, NodeResult},
+    voting::tally::{answers, count, grants, most_common, no_quorum},
+};
+
+/// The fencing token that a ballot proposes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Proposal {
+    /// `None` if the nodes have no fencing tokens.
+    pub(crate) token: Option<FencingToken>,
+    /// The nodes' clocks were unknown, so the token may have to be raised to their time.
+    is_guess: bool,
+}
+
+/// Why there is no fencing token.
+pub(crate) enum Disagreement {
+    /// The nodes refused it.
+    Refused(Refusal),
+    /// The requests to the nodes failed.
+    Failed(StoreError),
+}
+
+/// The replies show how far to raise a token, so more attempts than this imply a competing client.
+pub(crate) const RAISES_MAX: u32 = 3;
+
+const PLACEHOLDER: StoreTime = StoreTime::from_micros(1);
+
+/// Returns the token to propose, or `None` if the range of tokens is exhausted.
+pub(crate) fn propose(quorum: &Quorum, request: &AcquireRequest, now: Moment) -> Option<Proposal> {
+    if !quorum.can.fencing || !request.mode.is_exclusive() {
+        return Some(Proposal { token: None, is_guess: false });
+    }
+    if request.proposed.is_some() {
+        return Some(Proposal { token: request.proposed, is_guess: false });
+    }
+    let time = time_of_nodes(quorum, now);
+    // Nodes refuse a token that is ahead of their clocks, and this machine's clock may be. If their
+    // replies will carry their time, propose the smallest token and raise it afterwards.
+    let guess = || match nodes_report_time(quorum) {
+        true => PLACEHOLDER,
+        false => rt::wall_now(),
+    };
+    let token = FencingToken::mint(None, request.floor, time.unwrap_or_else(guess))?;
+    Some(Proposal { token: Some(token), is_guess: time.is_none() })
+}
+
+fn nodes_report_time(quorum: &Quorum) -> bool {
+    quorum.nodes.iter().all(|node| node.store.capabilities().store_time)
+}
+
+/// Returns `true` for the token that a new client proposes, and raises before it uses the lock.
+pub(crate) fn is_placeholder(quorum: &Quorum, token: FencingToken) -> bool {
+    let knows_time = matches!(quorum.clock, Clock::Monotonic | Clock::Manual(_));
+    token.as_u64() == PLACEHOLDER.as_micros() && !knows_time && nodes_report_time(quorum)
+}
+
+/// Returns the median of the nodes' clocks, if a majority is known, to outvote a wrong clock.
+fn time_of_nodes(quorum: &Quorum, now: Moment) -> Option<StoreTime> {
+    match &quorum.clock {
+        // The nodes are on this machine and share its wall clock.
+        Clock::Monotonic => Some(rt::wall_now()),
+        // A manual clock is also the nodes' wall clock.
+        Clock::Manual(clock) => Some(StoreTime::from_micros(clock.now().as_nanos() / 1_000)),
+        _ => {
+            let mut known: Vec<_> =
+                quorum.nodes.iter().filter_map(|node| node.latest_at(now)).collect();
+            known.sort_unstable();
+            (known.len() >= quorum.needed).then(|| known[known.len() / 2])
+        }
+    }
+}
+
+/// Determines the fencing token of a won ballot.
+pub(crate) async fn agree(
+    quorum: &Arc<Quorum>,
+    request: &AcquireRequest,
+    proposal: &Proposal,
+    results: &[Option<NodeResult<fencelock_core::Acquired>>],
+    by: Moment,
+) -> Result<Fence, Disagreement> {
+    if !quorum.can.fencing {
+        return Ok(Fence::None);
+    }
+    let fences = grants(results).map(|grant| grant.fence);
+    let highest = fences.clone().filter_map(number).max();
+    let agreed = agreed(quorum, fences);
+    if request.proposed.is_some() {
+        // The caller proposed the token, so the caller must raise it.
+        return Ok(match (agreed, highest) {
+            (Some(agreed), _) => Fence::Token(agreed),
+            (None, Some(highest)) => Fence::Behind(highest),
+            (None, None) => Fence::None,
+        });
+    }
+    // While the request was in flight, the nodes may have granted a higher token and forgotten it,
+    // unless their records outlast that delay.
+    let is_outdated = |time: &StoreTime| {
+        let proposed = proposal.token.map_or(0, FencingToken::as_u64);
+        proposal.is_guess
+            || time.saturating_since(StoreTime::from_micros(proposed))
+                > request.retain.as_duration()
+    };
+    let time = time_of_nodes(quorum, quorum.clock.now()).filter(is_outdated);
+    let too_low =
+        |agreed: FencingToken| time.is_some_and(|time| agreed.as_u64() < time.as_micros());
+    match agreed {
+        Some(agreed) if !too_low(agreed) => Ok(Fence::Token(agreed)),
+        // Raise it to at least the nodes' time: they may have forgotten a higher token.
+        _ => {
+            let out = |node: usize| {
+                let no = results[node].as_ref().is_some_and(|result| {
+                    !matches!(result, Ok(reply) if matches!(reply.answer, fencelock_core::Acquired::Granted(_)))
+                });
+                no || quorum.nodes[node].quarantined(quorum.clock.now()).is_some()
+            };
+            let time = time.unwrap_or(StoreTime::from_micros(1));
+            raise(quorum, &request.names, request.token, highest, time, by, out)
+                .await
+                .map(Fence::Token)
+        }
+    }
+}
+
+/// Returns the fencing token that a majority accepted, if any.
+pub(crate) fn agreed(
+    quorum: &Quorum,
+    fences: impl Iterator<Item = Fence> + Clone,
+) -> Option<FencingToken> {
+    let tokens = fences.filter_map(Fence::token);
+    let common = most_common(tokens.clone())?;
+    (tokens.filter(|token| *token == common).count() >= quorum.needed).then_some(common)
+}
+
+/// Returns the fencing token in a reply, whether or not the proposal was accepted.
+pub(crate) fn number(fence: Fence) -> Option<FencingToken> {
+    match fence {
+        Fence::Token(token) | Fence::Behind(token) => Some(token),
+        _ => None,
+    }
+}
+
+/// Describes a node's reply to a raise, for an error message.
+pub(crate) fn describe(reply: &Raised) -> &'static str {
+    match reply {
+        Raised::Raised => "the fencing token was written",
+        Raised::NotHeld(_) => "the lease ended before its fencing token was written",
+        _ => "the fencing token was not written",
+    }
+}
+
+/// Writes a fencing token above `highest` to the lease on a majority of nodes.
+pub(crate) async fn raise(
+    quorum: &Arc<Quorum>,
+    names: &Names,
+    token: Token,
+    mut highest: Option<FencingToken>,
+    time: StoreTime,
+    by: Moment,
+    out: impl Fn(usize) -> bool,
+) -> Result<FencingToken, Disagreement> {
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        quorum.begin(by).map_err(Disagreement::Failed)?;
+        let ahead = Disagreement::Refused(Refusal::FenceAhead);
+        let number = FencingToken::mint(highest, None, time).ok_or(ahead)?;
+        let request = Arc::new(RaiseFenceRequest::new(names.clone(), token, number));
+        let mut round = quorum.ask_some(
+            &request,
+            by,
+            Arc::new(Ignored),
+            |store, request, by| store.raise_fence(request, by),
+            |node| !out(node),
+        );
+        let raised = |results: &[_]| count(results, |answer| *answer == Raised::Raised);
+        round.until(|results| raised(results) >= quorum.needed).await;
+        let results = round.results();
+        if raised(results) >= quorum.needed {
+            return Ok(number);
+        }
+        let behind = answers(results).filter_map(|(_, answer)| match answer {
+            Raised::Behind(highest) => Some(*highest),
+            _ => None,
+        });
+        let seen = behind.max();
+        if count(results, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {
+            return Err(Disagreement::Refused(Refusal::FenceAhead));
+        }
+        if seen.is_none() || tries == RAISES_MAX {
+            let error = no_quorum(quorum, results, Outcome::NotDone, describe);
+            return Err(Disagreement::Failed(error));
+        }
+        highest = highest.max(seen).max(Some(number));
+    }
+}

@@ -1,0 +1,145 @@
+//! Combines the nodes' views of one lock.
+//!
+//! A lock is free only if enough nodes are free to grant it. If the busy nodes disagree on the
+//! holder, the lock is reported as held by an unidentified holder. That is the normal state of a
+//! `RedissonRedLock`, which writes a different owner to each server.
+//!
+//! An exclusive holder's fencing token is reported only if a majority has it. Until then the holder
+//! has just a `last_fence`. The token counts as inherited unless a majority accepted it from this
+//! holder.
+
+use std::{cmp::Reverse, time::Duration};
+
+use fencelock_core::{Fence, FencingToken, ForeignKind, Holder, Inspection, Owner, Proof};
+
+use crate::{
+    quorum::Quorum,
+    requests::round::NodeResult,
+    voting::{
+        fence,
+        tally::{answered, answers, failed, most_common},
+    },
+};
+
+type Views = [Option<NodeResult<Inspection>>];
+
+/// Returns whether the outstanding replies can no longer change the result.
+pub(crate) fn is_decided(quorum: &Quorum, views: &Views) -> bool {
+    let leading = leading(views);
+    let state = |holder: &Holder| (holds(holder), token(quorum, holder), holder.fence_inherited);
+    let agreeing = |one: &Holder| leading.iter().filter(|it| state(it) == state(one)).count();
+    leading.iter().any(|holder| agreeing(holder) >= quorum.needed)
+        || free(quorum, views) >= quorum.needed
+        || foreign(views).count() > quorum.spare()
+        || failed(views) > quorum.spare()
+}
+
+/// Returns the state of the lock on the quorum as a whole.
+pub(crate) fn merge(quorum: &Quorum, views: &Views) -> Inspection {
+    if free(quorum, views) < quorum.needed {
+        let leading = leading(views);
+        if let Some(kind) = foreign(views).next()
+            && (leading.is_empty() || foreign(views).count() > quorum.spare())
+        {
+            return Inspection::Foreign(kind.clone());
+        }
+        let silent = quorum.nodes.len() - answered(views);
+        match leading.len() {
+            0 => {}
+            votes if votes + silent >= quorum.needed => {
+                return Inspection::Held(identified(quorum, leading));
+            }
+            _ => return Inspection::Held(unidentified(quorum, views)),
+        }
+    }
+    let fences = answers(views).filter_map(|(_, view)| match view {
+        Inspection::Free { fencing_token } => *fencing_token,
+        Inspection::Held(holder) => holder.last_fence.max(holder.fencing_token),
+        _ => None,
+    });
+    Inspection::Free { fencing_token: fences.max() }
+}
+
+/// Counts the nodes that could grant the lock.
+fn free(quorum: &Quorum, views: &Views) -> usize {
+    let now = quorum.clock.now();
+    answers(views)
+        .filter(|(_, view)| matches!(view, Inspection::Free { .. }))
+        .filter(|(node, _)| quorum.nodes[*node].quarantined(now).is_none())
+        .count()
+}
+
+fn holders(views: &Views) -> impl Iterator<Item = &Holder> {
+    answers(views).filter_map(|(_, view)| match view {
+        Inspection::Held(holder) => Some(holder),
+        _ => None,
+    })
+}
+
+fn foreign(views: &Views) -> impl Iterator<Item = &ForeignKind> {
+    answers(views).filter_map(|(_, view)| match view {
+        Inspection::Foreign(kind) => Some(kind),
+        _ => None,
+    })
+}
+
+/// Identifies a holder across nodes. The proof of a re-entrant lock is that of one of its holds,
+/// which may differ between nodes, so the owner is used instead.
+fn identity(holder: &Holder) -> (Option<&Owner>, Option<&Proof>) {
+    let owner = holder.sharing.as_ref().and_then(|sharing| sharing.owner.as_ref());
+    (owner, holder.proof.as_ref().filter(|_| owner.is_none()))
+}
+
+fn holds(holder: &Holder) -> u32 {
+    holder.sharing.as_ref().map_or(1, |sharing| sharing.holders)
+}
+
+/// Returns an exclusive holder's fencing token on one node, unless it is a placeholder.
+fn token(quorum: &Quorum, holder: &Holder) -> Option<FencingToken> {
+    let is_exclusive = holder.sharing.is_none();
+    holder.fencing_token.filter(|&token| is_exclusive && !fence::is_placeholder(quorum, token))
+}
+
+/// Returns the fencing token that a majority of the nodes show.
+fn majority_token(quorum: &Quorum, views: &[&Holder]) -> Option<FencingToken> {
+    fence::agreed(quorum, views.iter().filter_map(|view| token(quorum, view)).map(Fence::Token))
+}
+
+/// Returns every view of the holder that has the most nodes.
+fn leading(views: &Views) -> Vec<&Holder> {
+    let leader = most_common(holders(views).map(identity));
+    holders(views).filter(|holder| Some(identity(holder)) == leader).collect()
+}
+
+/// Combines one or more views of the same holder into the hold count and ttl that a majority has.
+fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
+    let last_needed = quorum.needed.min(views.len()) - 1;
+    views.sort_by_key(|view| Reverse(holds(view)));
+    let mut holder = views[last_needed].clone();
+    views.sort_by_key(|view| Reverse(view.remaining.unwrap_or(Duration::MAX)));
+    holder.remaining = views[last_needed].remaining;
+    if holder.sharing.is_none() && quorum.can.fencing {
+        let accepted: Vec<_> = views.iter().copied().filter(|view| !view.fence_inherited).collect();
+        holder.fencing_token = majority_token(quorum, &views);
+        holder.fence_inherited = holder.fencing_token != majority_token(quorum, &accepted);
+    } else {
+        // On a tie, prefer the larger token: the other node has yet to apply a raise.
+        views.sort_by_key(|view| Reverse(view.fencing_token));
+        holder.fencing_token = most_common(views.iter().map(|view| view.fencing_token)).flatten();
+    }
+    // A healed node must get the highest token that any node has.
+    holder.last_fence =
+        views.iter().filter_map(|view| view.last_fence.max(view.fencing_token)).max();
+    holder.waiting = 0;
+    holder.revoked = views.iter().any(|view| view.revoked);
+    holder.unattended = views.iter().all(|view| view.unattended);
+    holder
+}
+
+/// Returns a holder without an identity that lasts until enough nodes are free.
+fn unidentified(quorum: &Quorum, views: &Views) -> Holder {
+    let mut ends: Vec<_> = holders(views).map(|holder| holder.remaining).collect();
+    ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
+    let last_needed = quorum.needed.saturating_sub(free(quorum, views) + 1);
+    Holder::new(ends.get(last_needed).or(ends.last()).copied().flatten())
+}

@@ -1,0 +1,246 @@
+//! Counts the nodes' replies, and builds the error for a round without a majority.
+
+use std::{error::Error as _, time::Duration};
+
+use fencelock_core::{Acquired, Grant};
+use fencelock_store::{Outcome, StoreError, StoreErrorKind};
+
+use crate::{quorum::Quorum, requests::round::NodeResult};
+
+/// Returns the successful replies, each with the index of its node.
+pub(crate) fn answers<A>(
+    results: &[Option<NodeResult<A>>],
+) -> impl Iterator<Item = (usize, &A)> + Clone {
+    let each = results.iter().enumerate();
+    each.filter_map(|(node, result)| Some((node, &result.as_ref()?.as_ref().ok()?.answer)))
+}
+
+/// Counts the replies that match `kind`.
+pub(crate) fn count<A>(results: &[Option<NodeResult<A>>], kind: impl Fn(&A) -> bool) -> usize {
+    answers(results).filter(|(_, answer)| kind(answer)).count()
+}
+
+/// Counts the nodes that replied.
+pub(crate) fn answered<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    answers(results).count()
+}
+
+/// Counts the nodes whose request failed.
+pub(crate) fn failed<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    results.iter().flatten().filter(|result| result.is_err()).count()
+}
+
+/// Returns whether a node voted to grant the lock.
+pub(crate) fn is_granted(answer: &Acquired) -> bool {
+    matches!(answer, Acquired::Granted(_))
+}
+
+/// Returns the grants among the replies to an acquire.
+pub(crate) fn grants(
+    results: &[Option<NodeResult<Acquired>>],
+) -> impl Iterator<Item = &Grant> + Clone {
+    answers(results).filter_map(|(_, answer)| match answer {
+        Acquired::Granted(grant) => Some(grant),
+        _ => None,
+    })
+}
+
+/// Returns how long at least `needed` of the leases last.
+pub(crate) fn majority(mut durations: Vec<Duration>, needed: usize) -> Duration {
+    durations.sort_unstable_by(|a, b| b.cmp(a));
+    durations.get(needed.saturating_sub(1)).or(durations.last()).copied().unwrap_or_default()
+}
+
+/// Returns the most common value, or the first of them in a tie.
+pub(crate) fn most_common<T: PartialEq>(values: impl Iterator<Item = T>) -> Option<T> {
+    // A linear search is enough, with at most one value per node.
+    let mut counts: Vec<(usize, T)> = Vec::new();
+    for value in values {
+        match counts.iter_mut().find(|(_, known)| *known == value) {
+            Some((count, _)) => *count += 1,
+            None => counts.push((1, value)),
+        }
+    }
+    let most = counts.iter().map(|(count, _)| *count).max()?;
+    counts.into_iter().find(|(count, _)| *count == most).map(|(_, value)| value)
+}
+
+/// Builds the error for a round without a majority, with each node's result.
+pub(crate) fn no_quorum<A>(
+    quorum: &Quorum,
+    results: &[Option<NodeResult<A>>],
+    outcome: Outcome,
+    describe: impl Fn(&A) -> &'static str,
+) -> StoreError {
+    let mut details = Vec::with_capacity(results.len());
+    for (node, result) in quorum.nodes.iter().zip(results) {
+        details.push(match result {
+            // The other replies decided the round.
+            None => format!("{}: not waited for", node.at),
+            Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
+            Some(Err(error)) => {
+                // Some messages begin with the address anyway.
+                let text = error.message().to_owned();
+                let address = node.at.split(' ').next().unwrap_or_default();
+                if text.contains(address) { text } else { format!("{}: {text}", node.at) }
+            }
+        });
+    }
+    let is_silent = |result: &&NodeResult<A>| {
+        result.as_ref().is_err_and(|error| {
+            let has_cause = error.is_answered() || error.is_of_a_part() || error.source().is_some();
+            error.kind() == StoreErrorKind::Unavailable && !has_cause
+        })
+    };
+    if results.iter().flatten().filter(is_silent).count() > quorum.spare() {
+        let limit = quorum.node_timeout;
+        details
+            .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
+    }
+    let (count, needed) = (quorum.nodes.len(), quorum.needed);
+    let answered = answered(results);
+    // A node that was not waited for may be healthy.
+    let answered = match results.iter().filter(|result| result.is_none()).count() {
+        0 => answered.to_string(),
+        pending => format!("at most {}", answered + pending),
+    };
+    let message = format!(
+        "no quorum: {answered} of {count} servers are available ({needed} needed): {}",
+        details.join("; ")
+    );
+    let mut error = StoreError::new(kind(quorum, results), outcome, message);
+    let mut errors = results.iter().flatten().filter_map(|result| result.as_ref().err());
+    if errors.clone().any(StoreError::is_pending) {
+        error = error.pending();
+    }
+    if errors.clone().filter(|error| error.is_login_rejected()).count() > quorum.spare() {
+        error = error.login_rejected();
+    }
+    if let Some(advice) = errors.find_map(StoreError::init_advice) {
+        error = error.with_init_advice(advice);
+    }
+    if results
+        .iter()
+        .flatten()
+        .any(|result| result.as_ref().err().is_none_or(StoreError::is_answered))
+    {
+        error = error.answered();
+    }
+    // A majority is reachable, so the addresses are correct.
+    if reached(results) >= needed { error.of_a_part() } else { error }
+}
+
+/// Counts the nodes that replied, including quarantined ones.
+fn reached<A>(results: &[Option<NodeResult<A>>]) -> usize {
+    let is_there = |result: &&NodeResult<A>| match result {
+        Ok(_) => true,
+        Err(error) => error.is_of_a_part(),
+    };
+    results.iter().flatten().filter(is_there).count()
+}
+
+/// Returns the error kind that alone prevents a majority, or else `NoQuorum`.
+fn kind<A>(quorum: &Quorum, results: &[Option<NodeResult<A>>]) -> StoreErrorKind {
+    let kinds =
+        results.iter().flatten().filter_map(|result| result.as_ref().err()).map(|e| e.kind());
+    let common = most_common(kinds.clone());
+    match common {
+        None | Some(StoreErrorKind::Unavailable) => StoreErrorKind::NoQuorum,
+        Some(kind) if kinds.filter(|other| *other == kind).count() > quorum.spare() => kind,
+        Some(_) => StoreErrorKind::NoQuorum,
+    }
+}
+
+/// Returns whether any node may have executed a request that got too few replies.
+pub(crate) fn outcome<A>(results: &[Option<NodeResult<A>>]) -> Outcome {
+    let untouched = |result: &Option<NodeResult<A>>| {
+        result.as_ref().is_some_and(|result| {
+            result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone)
+        })
+    };
+    if results.iter().all(untouched) { Outcome::NotDone } else { Outcome::Unknown }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use fencelock_core::{Fence, Novelty, Refusal, Ttl};
+    use fencelock_store::{MemoryStore, Reply};
+
+    use super::*;
+
+    fn vote(granted: bool) -> Option<NodeResult<bool>> {
+        Some(Ok(Reply::new(granted)))
+    }
+
+    fn failure(kind: StoreErrorKind) -> Option<NodeResult<bool>> {
+        Some(Err(StoreError::new(kind, Outcome::NotDone, "failed")))
+    }
+
+    fn down() -> Option<NodeResult<bool>> {
+        failure(StoreErrorKind::Unavailable)
+    }
+
+    fn error_of(results: &[Option<NodeResult<bool>>; 3]) -> StoreError {
+        let stores = results.iter().map(|_| Arc::new(MemoryStore::new()) as _).collect();
+        let second = Duration::from_secs(1);
+        let quorum = Quorum::new(stores, 2, second, Ttl::MAX, second, Default::default());
+        no_quorum(&quorum, results, Outcome::Unknown, |_| "voted")
+    }
+
+    #[test]
+    fn failed_and_pending_nodes_do_not_vote() {
+        let results = [None, vote(true), down(), vote(false), down(), vote(true)];
+        assert!(answers(&results).eq([(1, &true), (3, &false), (5, &true)]));
+        assert_eq!(count(&results, |granted| *granted), 2);
+        assert_eq!((answered(&results), failed(&results)), (3, 2));
+    }
+
+    #[test]
+    fn refusals_are_not_grants() {
+        let grant = Grant::new(Fence::None, Duration::from_secs(1), Novelty::Fresh);
+        let votes = [Acquired::Refused(Refusal::FenceAhead), Acquired::Granted(grant.clone())];
+        assert_eq!(votes.each_ref().map(is_granted), [false, true]);
+        assert!(grants(&votes.map(|vote| Some(Ok(Reply::new(vote))))).eq([&grant]));
+    }
+
+    #[test]
+    fn the_outcome_is_unknown_if_any_node_may_have_executed_the_request() {
+        assert_eq!(outcome(&[down(), down()]), Outcome::NotDone);
+        for other in [None, vote(true), Some(Err(StoreError::unknown("timed out")))] {
+            assert_eq!(outcome(&[down(), other]), Outcome::Unknown);
+        }
+    }
+
+    #[test]
+    fn an_error_kind_is_reported_only_if_it_alone_prevents_a_majority() {
+        use StoreErrorKind::{Denied, NoQuorum};
+        assert_eq!(error_of(&[failure(Denied), failure(Denied), down()]).kind(), Denied);
+        assert_eq!(error_of(&[failure(Denied), down(), vote(true)]).kind(), NoQuorum);
+        assert_eq!(error_of(&[down(), down(), vote(true)]).kind(), NoQuorum);
+    }
+
+    #[test]
+    fn a_quarantined_node_counts_as_reachable() {
+        let quarantined = Some(Err(StoreError::unavailable("restarted").of_a_part()));
+        assert!(error_of(&[vote(true), quarantined, down()]).is_of_a_part());
+        assert!(!error_of(&[vote(true), None, down()]).is_of_a_part());
+    }
+
+    #[test]
+    fn a_majority_lasts_as_long_as_the_last_that_it_needs() {
+        let durations: Vec<_> = [5, 1, 9, 7].map(Duration::from_secs).into();
+        assert_eq!(majority(durations.clone(), 1), Duration::from_secs(9));
+        assert_eq!(majority(durations.clone(), 3), Duration::from_secs(5));
+        assert_eq!(majority(durations, 4), Duration::from_secs(1));
+        assert_eq!(majority(Vec::new(), 2), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_most_common_value_wins_and_of_equals_the_first() {
+        assert_eq!(most_common([1, 2, 2].into_iter()), Some(2));
+        assert_eq!(most_common([3, 1, 1, 3].into_iter()), Some(3));
+        assert_eq!(most_common([0u8; 0].into_iter()), None);
+    }
+}

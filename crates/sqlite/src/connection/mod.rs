@@ -1,0 +1,337 @@
+//! Manages a store's connection to its file.
+//!
+//! Each attempt is one transaction that fails immediately if the file is busy. The caller then
+//! waits without blocking a thread.
+
+use std::{
+    cell::{Cell, RefCell},
+    path::Path,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use fencelock_core::{Incarnation, StoreNow, StoreTime};
+use fencelock_store::{Clock, rt, transactional::Call};
+use rusqlite::{Connection as Sql, config::DbConfig, hooks::Wal};
+
+use crate::{
+    boot_identity::Surroundings,
+    failure::{Failure, Phase},
+    file::{
+        log::LogInUse,
+        log_guard::LogGuard,
+        path::{self, FileId, Present},
+        schema,
+    },
+    options::{Durability, Options},
+    tables::transaction::Transaction,
+    wakeups::{outbox::Outbox, wake_folder::WakeFolder},
+};
+
+#[derive(Debug)]
+pub(crate) struct Connection {
+    sql: Sql,
+    /// Declared after `sql`, which must be closed first.
+    log: LogGuard,
+    log_in_use: Arc<LogInUse>,
+    file: FileId,
+    here: Surroundings,
+    incarnation: Incarnation,
+    /// How many frames the log had after our last commit.
+    log_frames: Arc<AtomicU32>,
+    opened_by: u32,
+    folder: WakeFolder,
+    is_capped: bool,
+}
+
+/// The type of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Read-only, and concurrent with a writer.
+    Read,
+    /// Excludes other writers.
+    Write,
+}
+
+impl Access {
+    pub(crate) fn of(call: &Call) -> Self {
+        if matches!(call, Call::Read) { Self::Read } else { Self::Write }
+    }
+}
+
+/// A transaction's result, with the store's time and incarnation.
+#[derive(Debug)]
+pub(crate) struct Done<A> {
+    pub(crate) answer: A,
+    pub(crate) now: StoreNow,
+    pub(crate) incarnation: Incarnation,
+    /// The notifications that the caller must send.
+    pub(crate) outbox: Outbox,
+}
+
+impl Connection {
+    /// The size of 100 frames, the most that a clean close leaves. Reading them takes about 0.1 ms.
+    const SHORT_LOG_BYTES: u64 = 100 * 1_048 + 32;
+
+    /// Opens the file, creating it if needed. Blocks on disk I/O.
+    pub(crate) fn open(path: &Path, options: &Options) -> Result<Self, Failure> {
+        path::check_file_system(path)?;
+        if path::inspect(path)? == Present::Nothing {
+            schema::create(path)?;
+        }
+        match Self::open_existing(path, options) {
+            // The file was removed concurrently.
+            Err(_) if path::inspect(path)? == Present::Nothing => Err(Failure::Busy),
+            other => other,
+        }
+    }
+
+    /// Returns whether the file exists and has a short log. Opening then reads only a few pages,
+    /// and takes no longer than a transaction.
+    pub(crate) fn opens_at_once(path: &Path) -> bool {
+        let log_bytes = path::beside(path, "-wal").metadata().map_or(0, |log| log.len());
+        log_bytes <= Self::SHORT_LOG_BYTES && matches!(path::inspect(path), Ok(Present::File(_)))
+    }
+
+    /// Opens the file without creating it.
+    pub(crate) fn open_existing(path: &Path, options: &Options) -> Result<Self, Failure> {
+        let Present::File(file) = path::inspect(path)? else { return Err(Failure::NotOpen) };
+        schema::remove_second_name(path, file);
+        let here = match &options.surroundings {
+            Some(given) => given.clone(),
+            None => Surroundings::of_this_process().map_err(|error| {
+                let message = "cannot read the machine's boot id; check that /proc is mounted";
+                path::config(message).with_source(error)
+            })?,
+        };
+        let log = LogGuard::new(path, file)?;
+        let mut sql = Sql::open_with_flags(path, schema::open_flags())?;
+        sql.busy_timeout(Duration::ZERO)?;
+        // After a change of journal mode, SQLite opens the log only at the next read.
+        let opened = schema::claim(&sql, path).and_then(|()| {
+            settle(&sql, options)?;
+            Ok(sql.query_row("PRAGMA schema_version", [], |_| Ok(()))?)
+        });
+        // A log that was removed meanwhile makes a sound file look damaged.
+        opened.map_err(|failure| if log.was_replaced() { Failure::Busy } else { failure })?;
+        let log_frames = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&log_frames);
+        sql.wal_hook(Some(move |_: &mut Wal, frames| {
+            counter.store(u32::try_from(frames).unwrap_or(0), Ordering::Relaxed);
+            Ok(())
+        }))?;
+        // The file may have been replaced between the `stat` and the open.
+        if !path::is_still(path, file) {
+            return Err(Failure::Busy);
+        }
+        let log_in_use = Arc::new(log.engage()?);
+        let incarnation = Incarnation::new(&file.incarnation(path));
+        let (opened_by, folder) = (rt::process_id(), WakeFolder::new(path));
+        Ok(Self {
+            sql,
+            log,
+            log_in_use,
+            file,
+            here,
+            incarnation,
+            log_frames,
+            opened_by,
+            folder,
+            is_capped: options.pages_max.is_some(),
+        })
+    }
+
+    /// Returns whether this process opened the connection, and its files are still in place.
+    pub(crate) fn is_usable(&self, path: &Path) -> bool {
+        self.is_usable_for(FileId::at(path))
+    }
+
+    /// Like [`is_usable`](Self::is_usable), given the file that is at the path now.
+    pub(crate) fn is_usable_for(&self, file: Option<FileId>) -> bool {
+        self.opened_by == rt::process_id() && file == Some(self.file) && self.log.is_current()
+    }
+
+    /// Returns a reference to the log that lasts as long as the connection.
+    pub(crate) fn log_in_use(&self) -> Weak<LogInUse> {
+        Arc::downgrade(&self.log_in_use)
+    }
+
+    /// Ensures that closing loses no commit. Returns `false` if that is impossible, and fails with a
+    /// [delay](Failure::delay) if another connection is in the way.
+    pub(crate) fn preserve_commits(&self) -> Result<bool, Failure> {
+        if self.opened_by != rt::process_id() || !self.log.needs_recovery()? {
+            return Ok(self.log_in_use.has_wal());
+        }
+        // Truncating also empties the index, which may outlive this log.
+        if self.move_log("TRUNCATE")?.all { Ok(true) } else { Err(Failure::Busy) }
+    }
+
+    /// Returns the log's length in frames after this connection's last commit, and resets the
+    /// count. It would go stale: other processes restart the log, and a no-op commit does not
+    /// update it.
+    pub(crate) fn take_log_frames(&self) -> u32 {
+        self.log_frames.swap(0, Ordering::Relaxed)
+    }
+
+    /// Installs a busy handler that retries for about a millisecond. That is enough to find a gap
+    /// between writers, without blocking other processes behind a stalled one.
+    pub(crate) fn insist(&mut self) -> rusqlite::Result<()> {
+        const MAX_RETRIES: i32 = 1_000;
+        self.sql.busy_handler(Some(|retries| {
+            std::thread::yield_now();
+            retries < MAX_RETRIES
+        }))
+    }
+
+    /// Runs a checkpoint, and returns whether it copied every frame that it saw. An open
+    /// transaction can stop it early.
+    pub(crate) fn checkpoint(&self, mode: &str) -> rusqlite::Result<bool> {
+        // Pages of a replaced log would overwrite newer ones.
+        if !self.log.is_current() {
+            return Ok(false);
+        }
+        self.move_log(mode).map(|moved| moved.all)
+    }
+
+    fn move_log(&self, mode: &str) -> rusqlite::Result<Moved> {
+        let pragma = format!("PRAGMA wal_checkpoint({mode})");
+        self.sql.query_row(&pragma, [], |row| {
+            let (busy, frames, moved): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
+            Ok(Moved { blocked: busy != 0, all: busy == 0 && frames == moved })
+        })
+    }
+
+    /// Runs `step` in a transaction, and once more after a checkpoint if the disk is full.
+    pub(crate) fn attempt<A>(
+        &self,
+        access: Access,
+        clock: &Clock,
+        step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
+    ) -> Result<Done<A>, Failure> {
+        let first = self.once(access, clock, step);
+        if !first.as_ref().is_err_and(Failure::is_full) {
+            return first;
+        }
+        // A restarted log reuses its space. Unlike PASSIVE, RESTART reports a reader that
+        // prevents the restart.
+        let Ok(moved) = self.move_log("RESTART") else { return first };
+        match self.once(access, clock, step) {
+            // There may be space once the other connection has finished.
+            Err(failure) if failure.is_full() && moved.blocked => Err(Failure::Busy),
+            other => other,
+        }
+    }
+
+    fn once<A>(
+        &self,
+        access: Access,
+        clock: &Clock,
+        step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
+    ) -> Result<Done<A>, Failure> {
+        let now = self.begin(access, clock)?;
+        let transaction = Transaction {
+            sql: &self.sql,
+            here: &self.here,
+            now,
+            is_capped: self.is_capped,
+            made: Cell::new(0),
+            folder: &self.folder,
+            outbox: RefCell::default(),
+        };
+        let result =
+            step(&transaction).map_err(Failure::from).and_then(|answer| match self.run("COMMIT") {
+                Ok(()) => Ok(answer),
+                Err(error) => Err(Failure::sql(error, Phase::Committing)),
+            });
+        if let Err(failure) = &result
+            && !self.sql.is_autocommit()
+        {
+            // Keep the original phase, so that a failed rollback does not hide an uncertain commit.
+            let phase = failure.phase();
+            self.run("ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
+        }
+        let (answer, outbox) = (result?, transaction.outbox.take());
+        Ok(Done { answer, now, incarnation: self.incarnation.clone(), outbox })
+    }
+
+    /// Begins a transaction and reads the clocks inside it, so that timestamps follow the order of
+    /// transactions.
+    fn begin(&self, access: Access, clock: &Clock) -> rusqlite::Result<StoreNow> {
+        match access {
+            Access::Write => self.run("BEGIN IMMEDIATE")?,
+            Access::Read => {
+                self.run("BEGIN")?;
+                // SQLite takes the snapshot at the first read, not at `BEGIN`.
+                let first_read =
+                    || self.sql.prepare_cached("SELECT 1 FROM lock LIMIT 0")?.exists([]);
+                if let Err(error) = first_read() {
+                    self.run("ROLLBACK")?;
+                    return Err(error);
+                }
+            }
+        }
+        Ok(store_now(clock))
+    }
+
+    fn run(&self, statement: &str) -> rusqlite::Result<()> {
+        self.sql.prepare_cached(statement)?.execute([]).map(|_| ())
+    }
+}
+
+impl Drop for Connection {
+    /// Saves the commits of a removed `-wal` file, which disappear with its last descriptor.
+    fn drop(&mut self) {
+        if self.opened_by == rt::process_id() && !matches!(self.log.needs_recovery(), Ok(false)) {
+            let recovered = self.insist().is_ok() && matches!(self.preserve_commits(), Ok(true));
+            tracing::warn!(recovered, "the -wal file of the SQLite store was removed while in use");
+        }
+    }
+}
+
+/// The result of a checkpoint.
+struct Moved {
+    /// Another connection kept the checkpoint from finishing.
+    blocked: bool,
+    /// The whole log is in the database file.
+    all: bool,
+}
+
+/// Configures a new connection.
+fn settle(sql: &Sql, options: &Options) -> rusqlite::Result<()> {
+    // A short-lived command must not checkpoint the whole log when it exits.
+    sql.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    // Otherwise SQLite parses and plans a range query again each time its parameters are bound.
+    sql.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+    sql.set_prepared_statement_cache_capacity(48);
+    // On macOS, only a full sync flushes the disk's cache. Every checkpoint needs one, because it
+    // may move the commits of a client that has asked for `Power`.
+    let durability = match options.durability {
+        Durability::Process => "PRAGMA synchronous = NORMAL; PRAGMA checkpoint_fullfsync = ON",
+        Durability::Power => "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON",
+    };
+    sql.execute_batch(&format!(
+        "{durability}; PRAGMA temp_store = MEMORY; PRAGMA trusted_schema = OFF"
+    ))?;
+    if let Some(pages) = options.pages_max {
+        sql.query_row(&format!("PRAGMA max_page_count = {pages}"), [], |_| Ok(()))?;
+    }
+    Ok(())
+}
+
+/// Reads the store's lease clock and wall clock.
+pub(crate) fn store_now(clock: &Clock) -> StoreNow {
+    match clock {
+        Clock::Manual(manual) => StoreNow::same(micros(manual.now().as_nanos())),
+        _ => StoreNow { lease: micros(rt::monotonic_now().as_nanos()), wall: rt::wall_now() },
+    }
+}
+
+const fn micros(nanos: u64) -> StoreTime {
+    StoreTime::from_micros(nanos / 1_000)
+}
+
+#[cfg(test)]
+mod tests;

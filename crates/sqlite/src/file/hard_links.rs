@@ -1,0 +1,97 @@
+//! Handles a database that has several hard links, each of which can get its own [log](crate::file::log).
+//!
+//! A link made by a backup tool is harmless and must not disturb the original name. Version 0.1.0,
+//! however, takes locks through any link, so its log has to be found after the fact.
+
+use std::{
+    ffi::OsStr,
+    fs,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    path::{Path, PathBuf},
+};
+
+use fencelock_store::StoreError;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+use crate::{
+    file::path::{self, FileId},
+    platform::platform,
+};
+
+/// The extended attribute that identifies the original name. All links share it.
+const ORIGINAL: &str = "user.fencelock.name";
+
+/// Where to look for another link's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Search {
+    /// In the database's folder.
+    Folder,
+    /// Also among the files of the processes that use the database. This takes milliseconds.
+    Processes,
+}
+
+pub(crate) fn exist(database: &Path) -> bool {
+    database.metadata().is_ok_and(|file| file.nlink() > 1)
+}
+
+/// Records the database's name while it has only one, if the file system allows that.
+pub(crate) fn record_original(database: &Path) {
+    if !exist(database)
+        && !is_original(database)
+        && let Some(name) = identify(database)
+    {
+        let _ = setxattr(database, ORIGINAL, &name, XattrFlags::empty());
+    }
+}
+
+/// Returns whether this is the name that [`record_original`] saw last.
+pub(crate) fn is_original(database: &Path) -> bool {
+    let Some(name) = identify(database) else { return false };
+    let mut recorded = vec![0_u8; name.len()];
+    getxattr(database, ORIGINAL, &mut recorded[..]) == Ok(name.len()) && recorded == name
+}
+
+/// Uses the folder's inode, because containers mount one folder at different paths.
+fn identify(database: &Path) -> Option<Vec<u8>> {
+    let folder = FileId::at(path::folder(database))?.inode;
+    Some([format!("{folder}/").as_bytes(), database.file_name()?.as_bytes()].concat())
+}
+
+/// Fails if the database was written through another link. Without links, this costs one `stat`.
+pub(crate) fn check(path: &Path, search: Search) -> Result<(), StoreError> {
+    let Some(link) = written_link(path, search) else { return Ok(()) };
+    Err(path::config(format!(
+        "sqlite:{}: the file was also written through a second name, the hard link {}, whose \
+         locks are separate: use one path, and remove the other link",
+        path.display(),
+        link.display()
+    )))
+}
+
+/// Returns whether leases must count as lost, because another link may have granted them again.
+pub(crate) fn void_leases(path: &Path, search: Search) -> bool {
+    let warn = |error: &StoreError| {
+        tracing::warn!(target: "fencelock_sqlite::hard_links", "{error}");
+    };
+    check(path, search).inspect_err(warn).is_err()
+}
+
+fn written_link(path: &Path, search: Search) -> Option<PathBuf> {
+    if !exist(path) {
+        return None;
+    }
+    let (own, file) = (fs::canonicalize(path).ok()?, FileId::at(path)?);
+    let siblings = fs::read_dir(path::folder(&own)).into_iter().flatten().flatten();
+    let open = match search {
+        Search::Folder => Vec::new(),
+        Search::Processes => platform().files_of_lockers(file.inode),
+    };
+    siblings.map(|entry| entry.path()).chain(open).find_map(|wal| {
+        let link = Path::new(OsStr::from_bytes(wal.as_os_str().as_bytes().strip_suffix(b"-wal")?));
+        let is_written = path::is_still(link, file)
+            && !link.is_symlink()
+            && FileId::at(&wal) != FileId::at(&path::beside(&own, "-wal"))
+            && wal.metadata().is_ok_and(|wal| wal.len() > 0);
+        is_written.then(|| link.to_owned())
+    })
+}

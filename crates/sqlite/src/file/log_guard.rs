@@ -1,0 +1,229 @@
+//! Ensures that all connections to a database use the same [log](crate::file::log).
+//!
+//! Each process read-locks one byte of the database, at an offset derived from its log's inode
+//! numbers. A process that finds a different byte locked refuses to open the database.
+//!
+//! The guard also duplicates the two read locks by which SQLite marks a log as in use. A process
+//! loses SQLite's locks when it closes any descriptor of the file, for example after copying it,
+//! and the next `sqlite3` would then delete the log. On Linux the duplicates survive.
+//!
+//! Closing the guard's own descriptors would have the same effect. They are therefore shared within
+//! the process, and closed only after its last connection.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fs::File,
+    io,
+    ops::Range,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
+    path::Path,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use fencelock_store::StoreError;
+
+use crate::{
+    failure::{Failure, PERMISSION_DENIED},
+    file::{
+        hard_links,
+        log::{LogId, LogInUse, LogPaths},
+        path::{self, FileId},
+    },
+    platform::{RangeLocks, platform},
+};
+
+/// The bytes of the database that SQLite's SHARED lock covers.
+const SQLITE_SHARED: Range<i32> = 0x4000_0002..0x4000_0200;
+/// The byte of the `-shm` file that each of its users locks.
+const SQLITE_SHM_IN_USE: Range<i32> = 128..129;
+/// The bytes of the database that stand for logs. SQLite locks none of them.
+const MARKERS: Range<i32> = 0x5000_0000..0x7000_0000;
+
+static OPEN: Mutex<BTreeMap<FileId, Descriptors>> = Mutex::new(BTreeMap::new());
+
+struct Descriptors {
+    /// The log in use and its `-shm` file. Declared first so that the marker is unlocked last.
+    log: Option<(LogId, File)>,
+    database: File,
+    guards: usize,
+}
+
+/// Must be created before a connection is opened, and dropped after it is closed.
+#[derive(Debug)]
+pub(crate) struct LogGuard {
+    paths: LogPaths,
+    file: FileId,
+    log: Option<LogId>,
+}
+
+impl LogGuard {
+    /// Checks that opening the database at `path` will not start a second log.
+    pub(crate) fn new(path: &Path, file: FileId) -> Result<Self, Failure> {
+        let paths = LogPaths::of(path)?;
+        paths.refuse_alias()?;
+        match descriptors().entry(file) {
+            Entry::Occupied(mut entry) => entry.get_mut().guards += 1,
+            Entry::Vacant(entry) => {
+                entry.insert(Descriptors { log: None, database: open(path, file)?, guards: 1 });
+            }
+        }
+        let mut guard = Self { paths, file, log: None };
+        guard.log = guard.agreed_log()?;
+        Ok(guard)
+    }
+
+    fn agreed_log(&self) -> Result<Option<LogId>, Failure> {
+        let all = descriptors();
+        let own = &all[&self.file];
+        // Read the locks first: a log exists before its marker is locked.
+        let marked = self.find_lock(&own.database, MARKERS)?;
+        let log = self.paths.current();
+        if marked.is_some_and(|byte| Some(byte) != log.map(|log| marker(log).into()))
+            || own.log.as_ref().is_some_and(|(used, _)| Some(*used) != log)
+        {
+            return Err(self.conflict());
+        }
+        if log.is_none() && self.find_lock(&own.database, SQLITE_SHARED)?.is_some() {
+            return Err(if has_wal_mode(&own.database) {
+                Failure::LogMissing
+            } else {
+                Failure::Busy
+            });
+        }
+        Ok(log)
+    }
+
+    /// Announces the log that SQLite has opened. Call this before the first transaction.
+    pub(crate) fn engage(&self) -> Result<LogInUse, Failure> {
+        // SQLite's files are known only if they were in place both before and after it opened them.
+        let log = self.log.filter(|_| self.is_current()).ok_or(Failure::Busy)?;
+        let mut all = descriptors();
+        let own = all.get_mut(&self.file).expect("the entry outlives its guards");
+        let (used, shm) = match &mut own.log {
+            Some(log) => log,
+            none => none.insert((log, open(&self.paths.shm, log.shm)?)),
+        };
+        if *used != log {
+            return Err(self.conflict());
+        }
+        let (database, byte) = (&own.database, marker(log));
+        for (file, bytes) in
+            [(database, SQLITE_SHARED), (&*shm, SQLITE_SHM_IN_USE), (database, byte..byte + 1)]
+        {
+            let locked = platform().range_locks().lock_shared(file, bytes);
+            locked.map_err(|error| self.lock_failure(error))?;
+        }
+        // Each process locks before it checks, so two simultaneous openers cannot both pass.
+        for others in [MARKERS.start..byte, byte + 1..MARKERS.end] {
+            if !others.is_empty() && self.find_lock(database, others)?.is_some() {
+                return Err(self.conflict());
+            }
+        }
+        hard_links::record_original(&self.paths.database);
+        Ok(LogInUse { paths: self.paths.clone(), id: log })
+    }
+
+    /// Returns whether a new connection would use the same log.
+    pub(crate) fn is_current(&self) -> bool {
+        self.paths.current() == self.log
+    }
+
+    /// Returns whether the database had a log when the guard was created, and no longer has that one.
+    pub(crate) fn was_replaced(&self) -> bool {
+        self.log.is_some() && !self.is_current()
+    }
+
+    /// Returns whether the `-wal` file was removed and nothing has been written to another log since.
+    /// Only then is it both necessary and safe to copy its commits into the database.
+    ///
+    /// A client that is opening the database during the removal creates empty files before it can
+    /// notice. They do not count as another log.
+    pub(crate) fn needs_recovery(&self) -> Result<bool, Failure> {
+        let Some(log) = self.log else { return Ok(false) };
+        // With process-owned locks, another log could have come and gone unnoticed.
+        if platform().range_locks() == RangeLocks::Process
+            || !path::is_still(&self.paths.database, self.file)
+        {
+            return Ok(false);
+        }
+        let shares_index = path::is_still(&self.paths.shm, log.shm);
+        if let Ok(wal) = self.paths.wal.metadata() {
+            // A log is also empty after it was copied into the database.
+            let is_new = wal.created().is_ok_and(|born| wal.modified().is_ok_and(|at| at == born));
+            if wal.ino() == log.wal.inode || wal.len() > 0 || !(shares_index || is_new) {
+                return Ok(false);
+            }
+        }
+        // A connection with another index would not notice the copy, and would keep stale pages.
+        if !shares_index
+            && let Ok(shm) = File::open(&self.paths.shm)
+            && self.find_lock(&shm, SQLITE_SHM_IN_USE)?.is_some()
+        {
+            return Err(Failure::LogMissing);
+        }
+        Ok(true)
+    }
+
+    fn find_lock(&self, file: &File, bytes: Range<i32>) -> Result<Option<libc::off_t>, Failure> {
+        platform().range_locks().find(file, bytes).map_err(|error| self.lock_failure(error))
+    }
+
+    fn lock_failure(&self, error: io::Error) -> Failure {
+        match error.kind() {
+            io::ErrorKind::WouldBlock => Failure::Busy,
+            _ => path::io_failure(&self.paths.database, "cannot lock the file", error).into(),
+        }
+    }
+
+    fn conflict(&self) -> Failure {
+        Failure::Store(
+            StoreError::unavailable(format!(
+                "sqlite:{}: another client uses this file with different -wal and -shm files (they \
+             were removed, or the file has a second name): use one path, and retry or restart \
+             that client",
+                self.paths.database.display()
+            ))
+            .answered(),
+        )
+    }
+}
+
+impl Drop for LogGuard {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut entry) = descriptors().entry(self.file) {
+            entry.get_mut().guards -= 1;
+            if entry.get().guards == 0 {
+                entry.remove();
+            }
+        }
+    }
+}
+
+fn descriptors() -> MutexGuard<'static, BTreeMap<FileId, Descriptors>> {
+    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn open(path: &Path, expected: FileId) -> Result<File, Failure> {
+    let file = File::open(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Failure::Busy,
+        io::ErrorKind::PermissionDenied => path::denied(path, PERMISSION_DENIED).into(),
+        _ => path::io_failure(path, "cannot open the file", error).into(),
+    })?;
+    let is_expected = rustix::fs::fstat(&file).is_ok_and(|stat| FileId::of(&stat) == expected);
+    if is_expected { Ok(file) } else { Err(Failure::Busy) }
+}
+
+/// Returns whether the database's header selects WAL mode. A new, empty file has no header.
+fn has_wal_mode(database: &File) -> bool {
+    const WRITE_VERSION_OFFSET: u64 = 18;
+    const WAL: u8 = 2;
+    let mut version = [0];
+    database.read_exact_at(&mut version, WRITE_VERSION_OFFSET).is_ok() && version == [WAL]
+}
+
+/// Hashes a log to a byte in [`MARKERS`]. Every version that shares a file must agree on the result.
+fn marker(log: LogId) -> i32 {
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let hash = (log.wal.inode.wrapping_mul(MULTIPLIER) ^ log.shm.inode).wrapping_mul(MULTIPLIER);
+    MARKERS.start + i32::try_from(hash >> 35).expect("29 bits fit")
+}

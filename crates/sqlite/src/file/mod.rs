@@ -1,0 +1,8 @@
+//! The database and its log on disk: paths, permissions, links and the schema.
+
+pub(crate) mod hard_links;
+pub(crate) mod log;
+pub(crate) mod log_guard;
+pub(crate) mod ownership;
+pub(crate) mod path;
+pub(crate) mod schema;

@@ -1,0 +1,136 @@
+//! Loads only the shares that an operation depends on.
+//!
+//! A full load decodes every share and checks every holder's process, with the file locked. To
+//! acquire, renew or release, the rules need only the caller's share, the shares that expire first
+//! and last, and the newest one. A single stand-in carries the [`Tally`] of the rest.
+//!
+//! The name is loaded in full if a share has expired, or if the caller is the one who has to notice
+//! that a holder's process has exited: the first waiter, or a caller that would otherwise be refused.
+
+use fencelock_core::{AcquireRequest, Acquired, Crowd, Kind, LockName, Mode, Queued, Token};
+use fencelock_store::rt;
+use rusqlite::Result;
+
+use crate::tables::{
+    queue_entry,
+    row::{LockRow, Slot},
+    share,
+    tally::{Tally, Unloaded},
+    transaction::Transaction,
+};
+
+/// From this many shares, the indexes save more than they cost.
+const INDEXED_FROM: u32 = 32;
+
+/// The operation for which a name is loaded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose<'r> {
+    Acquire(&'r AcquireRequest),
+    Renew,
+    Release,
+}
+
+impl Transaction<'_> {
+    /// Loads a name for one operation by `token`.
+    pub(crate) fn load_for(
+        &self,
+        name: &LockName,
+        token: Token,
+        purpose: Purpose<'_>,
+    ) -> Result<Slot> {
+        let mut slot = self.load_row(name)?;
+        if let Slot::Present(lock) = &mut slot
+            && self.load_sample(name, lock, token, purpose)?
+        {
+            return Ok(slot);
+        }
+        self.complete(name, slot)
+    }
+
+    /// Adds the sampled shares to `lock`. Returns `false` if a full load is needed.
+    fn load_sample(
+        &self,
+        name: &LockName,
+        lock: &mut LockRow,
+        token: Token,
+        purpose: Purpose<'_>,
+    ) -> Result<bool> {
+        let (Some(crowd), Some(tally)) = (&lock.record.crowd, lock.tally) else { return Ok(false) };
+        // The steps of a latch share one expiry, so an operation changes them all.
+        if !matches!(lock.record.kind, Kind::Lock | Kind::Semaphore)
+            || tally.shares <= share::MAX_SAMPLE
+        {
+            return Ok(false);
+        }
+        // A file with a size limit gets no index, because renewals must not need space.
+        if matches!(purpose, Purpose::Acquire(_)) && tally.shares >= INDEXED_FROM && !self.is_capped
+        {
+            share::create_indexes(self)?;
+        }
+        if !matches!(purpose, Purpose::Renew) && may_reach_max_shares(crowd, tally, lock.waiting) {
+            return Ok(false);
+        }
+        let Some(mut shares) = share::sample(self, name, token)? else { return Ok(false) };
+        let others = shares.iter().filter(|share| share.token != token);
+        let Some(last_end) = others.map(|share| share.end).max() else { return Ok(false) };
+        let Some(rest) = shares.iter().try_fold(tally, Tally::minus) else { return Ok(false) };
+        if shares.iter().any(|share| share.end <= self.now.lease) {
+            return Ok(false);
+        }
+        if let Purpose::Acquire(request) = purpose
+            && shares.iter().all(|share| share.token != token)
+            && !(lock.waiting == 0 && has_room(crowd, tally, &request.mode))
+            && !self.waits_behind_another(name, lock, request)?
+        {
+            return Ok(false);
+        }
+        let unloaded = Unloaded { stand_in: rt::fresh_token(), tally: rest, end: lock.record.end };
+        shares.push(unloaded.to_share(last_end));
+        lock.unloaded = Some(unloaded);
+        lock.set_shares(shares, self.now);
+        Ok(true)
+    }
+
+    fn waits_behind_another(
+        &self,
+        name: &LockName,
+        lock: &LockRow,
+        request: &AcquireRequest,
+    ) -> Result<bool> {
+        if lock.waiting == 0 || request.place.is_none() {
+            return Ok(false);
+        }
+        let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
+        Ok(head.is_some_and(|head| head.token != request.token && !head.is_lapsed(self.now.lease)))
+    }
+}
+
+/// Corrects the number of holders in a reply, in which the stand-in counts as one.
+pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)]) {
+    if let Acquired::Busy(busy) | Acquired::Queued(Queued { busy, .. }) = answer
+        && let Some(sharing) = &mut busy.holder.sharing
+        && let Some((_, Slot::Present(LockRow { unloaded: Some(unloaded), .. }))) =
+            slots.iter().find(|(name, _)| **name == busy.name)
+    {
+        sharing.holders = (sharing.holders + unloaded.tally.shares).saturating_sub(1);
+    }
+}
+
+/// The rules count shares to enforce the maximum, so they must see all of them near it.
+fn may_reach_max_shares(crowd: &Crowd, tally: Tally, waiting: u32) -> bool {
+    let by_limit = crowd.limit.unwrap_or(u32::MAX).max(tally.shares);
+    let most = tally.shares.saturating_add(waiting).min(by_limit);
+    usize::try_from(most).unwrap_or(usize::MAX) >= Crowd::MAX_SHARES
+}
+
+/// Returns whether the mode fits even if every holder is alive.
+fn has_room(crowd: &Crowd, tally: Tally, mode: &Mode) -> bool {
+    match (mode, crowd.limit) {
+        (Mode::Shared, None) => crowd.owner.is_none(),
+        (Mode::Owned(owner), None) => crowd.owner.as_ref() == Some(owner),
+        (Mode::Permits { permits, .. }, Some(limit)) => {
+            tally.weight.saturating_add(*permits) <= limit
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,298 @@
+//! Converts between lock records and rows, relative to this process's boot and clock.
+//!
+//! In the same boot and time namespace, a lease expires at `end_us`. Otherwise `wall_end_us` is
+//! converted to the local lease clock. A lease whose bound processes have all exited is expired.
+
+use fencelock_core::{
+    Binding, FencingToken, ForeignKind, Kind, ListenerId, Metadata, ProcessId, Record, RecordState,
+    Share, StoreNow, StoreTime, Token,
+};
+use rusqlite::{Row as SqlRow, types::ValueRef};
+
+use crate::{
+    boot_identity::Surroundings,
+    process::Presence,
+    tables::{
+        mode,
+        tally::{Tally, Unloaded},
+    },
+};
+
+/// Encodes the `kind` column. `Kind::Lock` is stored as `mutex`, its original and exclusive mode.
+pub(crate) fn kind_column(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Lock => "mutex",
+        other => other.as_str(),
+    }
+}
+
+/// The columns in the order of [`Stored::read`].
+macro_rules! columns {
+    () => {
+        "kind, held, token, fencing_token, fence_by_token, end_us, wall_end_us, boot_id, \
+         time_namespace, forget_at_us, metadata, processes, pid_namespace, first_fence, listener, \
+         revoked, unattended, waiting, crowd"
+    };
+}
+pub(crate) use columns;
+/// The index of `name` in queries that select it after these columns.
+pub(crate) const NAME: usize = 19;
+
+/// The table's contents for one name.
+// A transaction creates only a few of these.
+#[allow(clippy::large_enum_variant)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Slot {
+    /// No row.
+    Absent,
+    /// A row that this store must not modify.
+    Foreign(ForeignKind),
+    /// A Fencelock record, which may have expired.
+    Present(LockRow),
+}
+
+/// A record with its SQLite-specific fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LockRow {
+    /// The record to pass to the rules.
+    pub(crate) record: Record,
+    /// The processes that the lease is bound to.
+    pub(crate) bound: Option<Bound>,
+    /// Whether the row was written in this process's boot and time namespace.
+    pub(crate) written_here: bool,
+    /// The length of the wait queue.
+    pub(crate) waiting: u32,
+    /// The shares that were loaded, including expired ones.
+    pub(crate) shares: Vec<Share>,
+    /// The totals of all share rows, if the last writer stored them.
+    pub(crate) tally: Option<Tally>,
+    /// The remaining shares after a [partial load](crate::tables::partial_load).
+    pub(crate) unloaded: Option<Unloaded>,
+}
+
+impl LockRow {
+    /// Remembers the loaded shares, and adds the live ones to the record.
+    pub(crate) fn set_shares(&mut self, shares: Vec<Share>, now: StoreNow) {
+        if let Some(crowd) = &mut self.record.crowd {
+            crowd.shares.clone_from(&shares);
+        }
+        self.shares = shares;
+        self.record.refresh(now);
+    }
+}
+
+/// The processes that a lease is bound to, and their pid namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Bound {
+    /// The encoded processes, [`PROCESS_BYTES`] each.
+    pub(crate) processes: Vec<u8>,
+    /// The inode of their pid namespace, where it was known.
+    pub(crate) pid_namespace: Option<i64>,
+}
+
+/// The maximum number of processes per lease. A wrapper and its watchdog need two.
+pub(crate) const MAX_PROCESSES: usize = 16;
+const PROCESS_BYTES: usize = 12;
+
+impl Bound {
+    /// Encodes a binding. An empty list means unbound, not that all processes have exited.
+    pub(crate) fn new(binding: &Binding, here: &Surroundings) -> Option<Self> {
+        let Binding::Processes(processes) = binding else { return None };
+        if processes.is_empty() {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(processes.len() * PROCESS_BYTES);
+        for process in processes {
+            bytes.extend_from_slice(&process.pid.to_be_bytes());
+            bytes.extend_from_slice(&process.started.to_be_bytes());
+        }
+        Some(Self { processes: bytes, pid_namespace: here.pid_namespace.map(to_column) })
+    }
+
+    /// Decodes the binding.
+    pub(crate) fn binding(&self) -> Binding {
+        let (processes, _) = self.processes.as_chunks::<PROCESS_BYTES>();
+        Binding::Processes(processes.iter().map(read_process).collect())
+    }
+
+    /// Whether every process is certainly gone.
+    pub(crate) fn is_gone(&self, here: &Surroundings) -> bool {
+        let comparable =
+            self.pid_namespace.is_some() && self.pid_namespace == here.pid_namespace.map(to_column);
+        let (processes, rest) = self.processes.as_chunks::<PROCESS_BYTES>();
+        comparable
+            && rest.is_empty()
+            && !processes.is_empty()
+            && processes
+                .iter()
+                .all(|process| here.presence(read_process(process)) == Presence::Gone)
+    }
+}
+
+fn read_process(bytes: &[u8; PROCESS_BYTES]) -> ProcessId {
+    let [a, b, c, d, started @ ..] = *bytes;
+    ProcessId { pid: u32::from_be_bytes([a, b, c, d]), started: u64::from_be_bytes(started) }
+}
+
+impl Slot {
+    /// Decodes a row. An unreadable row is foreign.
+    pub(crate) fn of(row: &SqlRow<'_>, here: &Surroundings, now: StoreNow) -> Self {
+        let Some(stored) = Stored::read(row) else {
+            return Self::Foreign(ForeignKind::Unreadable);
+        };
+        let known = Kind::ALL.into_iter().any(|kind| kind_column(kind) == stored.kind);
+        let foreign = (!known).then(|| ForeignKind::Kind(stored.kind.into()));
+        let lock = stored.into_lock_row(here, now);
+        match foreign {
+            // A lock of an unknown kind blocks the name only until it expires.
+            Some(kind) if lock.record.is_live(now) => Self::Foreign(kind),
+            _ => Self::Present(lock),
+        }
+    }
+}
+
+/// A row's values as stored.
+struct Stored<'r> {
+    kind: &'r str,
+    record: Record,
+    wall_end: StoreTime,
+    boot: &'r [u8],
+    time_namespace: i64,
+    bound: Option<Bound>,
+    waiting: u32,
+    tally: Option<Tally>,
+}
+
+impl<'r> Stored<'r> {
+    fn read(row: &'r SqlRow<'_>) -> Option<Self> {
+        let token = match blob(row, 2)? {
+            None => None,
+            Some(bytes) => Some(Token::from_bytes(bytes.try_into().ok()?)),
+        };
+        let state = match integer(row, 1)?? {
+            FREE => RecordState::Free,
+            RESERVED => RecordState::Reserved,
+            SHARED => RecordState::Shared,
+            _ => RecordState::Held,
+        };
+        let kind: &str = row.get_ref(0).ok()?.as_str().ok()?;
+        let (crowd, tally) = match blob(row, 18)? {
+            None => None,
+            Some(bytes) => Some(mode::crowd(bytes)?),
+        }
+        .unzip();
+        let record = Record {
+            kind: Kind::ALL.into_iter().find(|k| kind_column(*k) == kind).unwrap_or_default(),
+            state,
+            token,
+            fencing_token: fencing_token(row, 3)?,
+            fence_by_token: integer(row, 4)?? != 0,
+            first_fence: fencing_token(row, 13)?.filter(|_| state != RecordState::Free),
+            listener: listener(row, 14)?.filter(|_| state != RecordState::Free),
+            revoked: integer(row, 15)?? != 0,
+            unattended: integer(row, 16)?? != 0,
+            end: time(row, 5)?,
+            forget_at: time(row, 9)?,
+            metadata: Metadata::new(blob(row, 10)??).ok()?,
+            // A version without shared locks leaves a stale `crowd` when it writes its own lease.
+            crowd: crowd.filter(|_| !matches!(state, RecordState::Held | RecordState::Reserved)),
+        };
+        Some(Self {
+            kind,
+            record,
+            wall_end: time(row, 6)?,
+            boot: blob(row, 7)??,
+            time_namespace: integer(row, 8)??,
+            bound: bound(row, 11, 12)?,
+            waiting: u32::try_from(integer(row, 17)??).ok()?,
+            tally: tally.flatten(),
+        })
+    }
+
+    fn into_lock_row(self, here: &Surroundings, now: StoreNow) -> LockRow {
+        let Self { mut record, bound, waiting, tally, .. } = self;
+        let written_here = self.boot == here.boot.as_slice()
+            && self.time_namespace == to_column(here.time_namespace);
+        if written_here {
+            // Process start times are relative to the reader's time namespace, so they are
+            // comparable only in this case.
+            let gone = |bound: &Bound| record.is_live(now) && bound.is_gone(here);
+            if bound.as_ref().is_some_and(gone) {
+                record.end = record.end.min(now.lease);
+            }
+        } else {
+            record.end = now.lease.saturating_add(self.wall_end.saturating_since(now.wall));
+        }
+        LockRow { record, bound, written_here, waiting, shares: Vec::new(), tally, unloaded: None }
+    }
+}
+
+/// The values of the `held` column.
+const FREE: i64 = 0;
+const HELD: i64 = 1;
+const RESERVED: i64 = 2;
+const SHARED: i64 = 3;
+
+pub(crate) fn state_column(state: RecordState) -> i64 {
+    match state {
+        RecordState::Free => FREE,
+        RecordState::Held => HELD,
+        RecordState::Reserved => RESERVED,
+        RecordState::Shared => SHARED,
+    }
+}
+
+/// Reads a lease's binding from its two columns.
+pub(crate) fn bound(
+    row: &SqlRow<'_>,
+    processes: usize,
+    pid_namespace: usize,
+) -> Option<Option<Bound>> {
+    let pid_namespace = integer(row, pid_namespace)?;
+    let processes = blob(row, processes)?.map(<[u8]>::to_vec);
+    Some(processes.map(|processes| Bound { processes, pid_namespace }))
+}
+
+/// Reads a nullable fencing token.
+pub(crate) fn fencing_token(row: &SqlRow<'_>, index: usize) -> Option<Option<FencingToken>> {
+    match integer(row, index)? {
+        None => Some(None),
+        Some(number) => Some(Some(FencingToken::new(u64::try_from(number).ok()?).ok()?)),
+    }
+}
+
+/// Reads a nullable listener ID, reinterpreting the signed column as unsigned.
+pub(crate) fn listener(row: &SqlRow<'_>, index: usize) -> Option<Option<ListenerId>> {
+    Some(integer(row, index)?.map(|bits| ListenerId::from_u64(bits.cast_unsigned())))
+}
+
+pub(crate) fn listener_column(listener: ListenerId) -> i64 {
+    listener.as_u64().cast_signed()
+}
+
+/// Reads a nullable blob. The outer `None` means a wrong type, and the inner one means NULL.
+pub(crate) fn blob<'r>(row: &'r SqlRow<'_>, index: usize) -> Option<Option<&'r [u8]>> {
+    match row.get_ref(index).ok()? {
+        ValueRef::Blob(bytes) => Some(Some(bytes)),
+        ValueRef::Null => Some(None),
+        _ => None,
+    }
+}
+
+pub(crate) fn integer(row: &SqlRow<'_>, index: usize) -> Option<Option<i64>> {
+    match row.get_ref(index).ok()? {
+        ValueRef::Integer(number) => Some(Some(number)),
+        ValueRef::Null => Some(None),
+        _ => None,
+    }
+}
+
+pub(crate) fn time(row: &SqlRow<'_>, index: usize) -> Option<StoreTime> {
+    let micros = u64::try_from(integer(row, index)??).ok()?;
+    Some(StoreTime::from_micros(micros))
+}
+
+/// Converts to a SQLite integer, saturating at `i64::MAX`.
+pub(crate) fn to_column(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
