@@ -1,26 +1,13 @@
 //! Tests routing, sets of names, slot migration and failover on a cluster of three primaries.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU16, Ordering},
-    },
-    task::Poll,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::{Arc, Mutex, atomic::{AtomicU16, Ordering}}, task::Poll, time::Duration};
 
-use crate::support::{
-    DIALECTS, Subscriber, acquire, granted, inspect, key_of, name, names, queued_request, release,
-    renew, soon, store_at, take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, Wakeup,
-};
+use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, RedisCluster, RedisServer, Reply, eventually};
+
+use crate::support::{DIALECTS, Subscriber, acquire, connections, granted, inspect, key_of, name, names, queued_request, release, renew, soon, store_at, take, token, ttl};
 
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -440,12 +427,6 @@ fn fail_over(cluster: &RedisCluster, old: &RedisServer) {
     old.await_replication(1);
     replica.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
     eventually(FAILOVER_WITHIN, "the replica is the primary", is_primary);
-}
-
-fn connections(server: &RedisServer) -> u64 {
-    let info: String = redis::from_redis_value(server.cli(&["INFO", "stats"])).expect("text");
-    let line = info.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
-    line.and_then(|count| count.trim().parse().ok()).expect("a count")
 }
 
 /// An acquire and its release are polled in turn before the store has a slot map.

@@ -1,23 +1,13 @@
 //! Tests rotating credentials, and pinned and in-memory certificates.
 
-use std::{
-    fs,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fs, sync::{Arc, Mutex}, time::Duration};
 
-use fencelock_redis::{Credentials, CredentialsProvider, RedisStore, RedisStoreBuilder};
+use fencelock_redis::{Credentials, CredentialsProvider, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
-use fencelock_testkit::{
-    Authority, Certificate, Proxy, RedisCluster, RedisServer, Replicated, eventually,
-};
+use fencelock_testkit::{Authority, Certificate, Proxy, RedisCluster, RedisServer, Replicated, eventually};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
-use crate::support::{acquire, error_chain, renew, soon, take, token, within};
-
-fn builder(url: &str) -> RedisStoreBuilder {
-    RedisStore::builder(url.parse().expect("a URL"))
-}
+use crate::support::{acquire, builder, error_chain, renew, soon, take, token, within};
 
 /// Returns a store and a function that sets its user, whose password is the same word. The
 /// provider fails while the user is empty.

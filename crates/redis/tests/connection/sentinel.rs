@@ -1,22 +1,13 @@
 //! Tests Sentinel discovery, failover and connections to a server that is not the primary.
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU32, Ordering},
-        mpsc,
-    },
-    time::Duration,
-};
+use std::{sync::{Arc, Mutex, atomic::{AtomicU32, Ordering}, mpsc}, time::Duration};
 
-use crate::support::{
-    DIALECTS, Subscriber, acquire, error_chain, granted, inspect, name, release, renew, soon,
-    store_at, take, token, ttl, within,
-};
 use fencelock_core::{Acquired, InspectRequest, Inspection, ListRequest, Released, Renewed};
 use fencelock_redis::Dialect;
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, RedisServer, Replicated, Reply, eventually};
+
+use crate::support::{DIALECTS, Subscriber, acquire, connections, error_chain, granted, inspect, name, release, renew, soon, store_at, take, token, ttl, within};
 
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -164,12 +155,6 @@ async fn reconnecting_to_a_replica_backs_off() {
     }
     let made = connections(replica) - before;
     assert!(made < 40, "{made} connections in a second and a half");
-}
-
-fn connections(server: &RedisServer) -> u64 {
-    let info: String = redis::from_redis_value(server.cli(&["INFO", "stats"])).expect("text");
-    let line = info.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
-    line.and_then(|count| count.trim().parse().ok()).expect("a count")
 }
 
 /// `REPLICAOF` swaps the roles without closing any connection. The client must notice the demotion

@@ -5,20 +5,15 @@
 
 use std::time::Duration;
 
-use fencelock_core::{
-    AcquireRequest, Acquired, ExchangeRequest, FencingToken, Mode, Owner, PlaceRequest,
-    RaiseFenceRequest, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Token,
-};
+use fencelock_core::{AcquireRequest, Acquired, ExchangeRequest, FencingToken, Mode, Owner, PlaceRequest, RaiseFenceRequest, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Token};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store, conformance::differential::call::Request};
 use fencelock_testkit::{Monitor, RedisServer};
 
-use crate::{
-    released_scripts::Release,
-    support::{Subscriber, granted, name, query, release, renew, soon, store_at, token, ttl},
-};
+use crate::{released_scripts::Release, support::{Subscriber, granted, name, query, release, renew, send_acquire, soon, store_at, token, ttl}};
 
 const KEY: &str = "fencelock:k";
+
 /// Long enough that no lease expires on a slow machine.
 const LONG_MS: u64 = 3_600_000;
 
@@ -36,10 +31,6 @@ fn waiter(mode: &Mode) -> AcquireRequest {
     let mut request = request(mode, LONG_MS);
     request.place = Some(PlaceRequest::new(ttl(LONG_MS), Duration::from_millis(LONG_MS)));
     request
-}
-
-async fn send(store: &RedisStore, request: &AcquireRequest) -> Acquired {
-    store.acquire(request, soon(store)).await.expect("a reply").answer
 }
 
 async fn hold(store: &RedisStore, mode: &Mode, count: u32, ttl_ms: u64) -> Vec<Token> {
@@ -93,12 +84,12 @@ async fn work_with_holders(holders: u32, mode: &Mode, blocked: &Mode) -> Vec<(&'
     let reply = store.acquire(&own, soon(store)).await.expect("a reply");
     assert!(matches!(reply.answer, Acquired::Granted(_)));
     record("acquire");
-    assert!(matches!(send(store, &request(blocked, LONG_MS)).await, Acquired::Busy(_)));
+    assert!(matches!(send_acquire(store, &request(blocked, LONG_MS)).await, Acquired::Busy(_)));
     record("busy");
     let waiters = [(); 3].map(|()| waiter(blocked));
     for (waiter, operation) in waiters.iter().cycle().zip(["queue", "queue", "queue", "heartbeat"])
     {
-        assert!(matches!(send(store, waiter).await, Acquired::Queued(_)));
+        assert!(matches!(send_acquire(store, waiter).await, Acquired::Queued(_)));
         record(operation);
     }
     assert_eq!(release(store, "k", waiters[1].token).await.expect("a reply"), Released::Withdrawn);
@@ -165,7 +156,7 @@ async fn hand_off_costs_the_same_with_waiters_of_many_clients() {
         let (subscriber, subscription) = Subscriber::listen(&client).await;
         let mut request = waiter(&permit(50));
         request.listener = Some(subscription.listener);
-        assert!(matches!(send(&client, &request).await, Acquired::Queued(_)));
+        assert!(matches!(send_acquire(&client, &request).await, Acquired::Queued(_)));
         clients.push((subscriber, subscription, client));
     }
     let monitor = server.monitor();
@@ -190,7 +181,7 @@ async fn expired_summary_is_rebuilt_once_even_by_a_refusal() {
         server.clock().advance(Duration::from_millis(LONG_MS / 2));
         let monitor = server.monitor();
         for is_small in [false, true] {
-            assert!(matches!(send(&store, &request(&blocked, LONG_MS)).await, Acquired::Busy(_)));
+            assert!(matches!(send_acquire(&store, &request(&blocked, LONG_MS)).await, Acquired::Busy(_)));
             assert_eq!(Work::since_last(&monitor).is_small(), is_small, "{mode:?}");
         }
     }
@@ -243,7 +234,7 @@ async fn summary_left_by_a_released_renewal_admits_on_time_needs_history() {
 
         // The summary's earliest end has passed, but the share has not expired.
         server.clock().advance(Duration::from_millis(LONG_MS / 3));
-        assert!(matches!(send(&store, &request(&permit(12), LONG_MS)).await, Acquired::Busy(_)));
+        assert!(matches!(send_acquire(&store, &request(&permit(12), LONG_MS)).await, Acquired::Busy(_)));
         server.clock().advance(Duration::from_millis(LONG_MS / 3));
         let _ = hold(&store, &permit(12), 1, LONG_MS).await;
     }

@@ -4,26 +4,19 @@
 
 use std::thread::JoinHandle;
 
-use crate::support::{Subscriber, granted, queued_request, release, soon, store_at};
-use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};
+use fencelock_core::{AcquireRequest, Acquired, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 use redis::Value;
+
+use crate::support::{Subscriber, granted, queued_request, register_waiter, release, soon, store_at};
 
 /// Generous even on an overloaded machine.
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::PythonRedisLock)
-}
-
-/// Requests a busy lock and registers for its release notification.
-async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
-    let request = queued_request(at, Some(listener));
-    let answer = store.acquire(&request, soon(store)).await.expect("a reply").answer;
-    assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
-    request
 }
 
 fn turn(request: &AcquireRequest) -> Wakeup {

@@ -2,24 +2,17 @@
 //!
 //! Raw commands stand in for the libraries. `testing/interop` tests the real ones.
 
-use crate::support::{Subscriber, acquire, granted, queued_request, release, soon, token};
-use fencelock_core::{AcquireRequest, Acquired, ListenerId, Released, Wakeup};
+use fencelock_core::{AcquireRequest, Acquired, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer};
 use redis::Value;
 
+use crate::support::{Subscriber, acquire, granted, queued_request, register_waiter, release, soon, token};
+
 fn store(url: &str) -> RedisStore {
     let builder = RedisStore::builder(url.parse().expect("a URL")).dialect(Dialect::Spring);
     builder.prefix("reg").build().expect("the settings are valid")
-}
-
-/// Requests a busy lock and registers for its release notification.
-async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
-    let request = queued_request(at, Some(listener));
-    let answer = store.acquire(&request, soon(store)).await.expect("a reply").answer;
-    assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
-    request
 }
 
 fn peer_acquire(server: &RedisServer, name: &str) {

@@ -1,27 +1,13 @@
 //! Tests the native wait queue with lost wakeups, broken subscriptions and invalid data.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::{Duration, Instant}};
 
-use crate::support::{
-    Subscriber, acquire, granted, inspect, name, names, queued_request, release, renew, soon,
-    store_at, take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld,
-    Novelty, Queued, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked,
-    ShortenRequest, Shortened, Token, Wakeup,
-};
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld, Novelty, Queued, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked, ShortenRequest, Shortened, Token, Wakeup};
+use fencelock_redis::RedisStore;
 use fencelock_store::{Store, StoreErrorKind, rt};
 use fencelock_testkit::{Persistence, RedisServer, eventually};
 
-fn native(server: &RedisServer) -> RedisStore {
-    store_at(&server.url(), Dialect::Native)
-}
+use crate::support::{Subscriber, acquire, granted, granted_to, inspect, name, names, native, queued_request, release, renew, soon, take, token, ttl};
 
 async fn queue(store: &RedisStore, request: &AcquireRequest) -> Queued {
     match store.acquire(request, soon(store)).await.expect("a reply").answer {
@@ -35,13 +21,6 @@ async fn assert_held(store: &RedisStore, at: &str, token: Token) {
         Inspection::Held(holder) => assert_eq!(holder.proof, Some(token.into()), "{at}"),
         other => panic!("{at} is not held: {other:?}"),
     }
-}
-
-fn granted_to(subscriber: &Subscriber, token: Token) -> bool {
-    subscriber
-        .received()
-        .iter()
-        .any(|wakeup| matches!(wakeup, Wakeup::Granted(g) if g.token == token))
 }
 
 /// Waits until the server has `count` channels, without blocking the runtime.

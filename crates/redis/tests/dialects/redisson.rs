@@ -4,17 +4,13 @@
 
 use std::time::Duration;
 
-use crate::support::{
-    Subscriber, acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Owner,
-    ReleaseRequest, Released, RenewRequest, Renewed, Token,
-};
+use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Owner, ReleaseRequest, Released, RenewRequest, Renewed, Token};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreErrorKind};
 use fencelock_testkit::RedisServer;
 use redis::Value;
+
+use crate::support::{Subscriber, acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
 
 const THREAD: &str = "852f3e2f-104b-4219-9d90-e04a2b71bdeb:7";
 
@@ -211,12 +207,6 @@ fn rw(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonRw)
 }
 
-async fn acquire_shared(store: &RedisStore, token: Token) -> Acquired {
-    let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
-    request.mode = Mode::Shared;
-    store.acquire(&request, soon(store)).await.expect("a reply").answer
-}
-
 /// Acquires a read lock as Redisson's script does.
 fn peer_acquire_shared(server: &RedisServer, ms: u32) {
     server.cli(&["HSET", "n", "mode", "read", THREAD, "1"]);
@@ -232,8 +222,8 @@ async fn hash_expires_with_the_longest_remaining_reader() {
     peer_acquire_shared(&server, 5_000);
     let (first, second) = (token(), token());
     for reader in [first, second] {
-        assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Fresh));
-        assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Repeated));
+        assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Fresh));
+        assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Repeated));
     }
     assert_eq!(query::<i64>(&server, &["HLEN", "n"]), 4);
     let leases: Vec<String> = query(&server, &["KEYS", "{n}:*:rwlock_timeout:1"]);
@@ -264,11 +254,11 @@ async fn writer_release_wakes_all_and_last_reader_release_wakes_one() {
     };
     let (writer, reader) = (token(), token());
     let _ = take(&store, "n", writer).await;
-    assert!(matches!(acquire_shared(&store, reader).await, Acquired::Busy(_)));
+    assert!(matches!(acquire_shared(&store, "n", reader).await, Acquired::Busy(_)));
     let monitor = server.monitor();
     assert_eq!(release(&store, "n", writer).await.expect("a reply"), Released::Held);
     assert_eq!(published(&monitor), [b"redisson_rwlock:{n}1".to_vec()]);
-    assert!(is_granted(&acquire_shared(&store, reader).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Fresh));
     assert_eq!(release(&store, "n", reader).await.expect("a reply"), Released::Held);
     assert_eq!(published(&monitor), [b"redisson_rwlock:{n}0".to_vec()]);
     assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
@@ -286,7 +276,7 @@ async fn downgrade_admits_other_readers() {
         let fencelock_core::Downgraded::Shared { remaining } = answer else { panic!("{answer:?}") };
         assert!(remaining <= Duration::from_secs(30) && remaining > Duration::from_secs(10));
     }
-    assert!(is_granted(&acquire_shared(&store, token()).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, "n", token()).await, Novelty::Fresh));
     let busy = acquire(&store, "n", token()).await.expect("a reply").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
     let batch = [RenewRequest::new(name("n"), holder, ttl(60_000))];
@@ -304,7 +294,7 @@ async fn expired_reader_does_not_block_a_writer() {
     let mut request = AcquireRequest::new(name("n"), dead, ttl(1_000));
     request.mode = Mode::Shared;
     let _ = granted(store.acquire(&request, soon(&store)).await);
-    assert!(is_granted(&acquire_shared(&store, alive).await, Novelty::Fresh));
+    assert!(is_granted(&acquire_shared(&store, "n", alive).await, Novelty::Fresh));
     server.clock().advance(Duration::from_secs(2));
     let batch = [RenewRequest::new(name("n"), dead, ttl(60_000))];
     let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;

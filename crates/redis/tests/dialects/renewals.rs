@@ -3,16 +3,12 @@
 
 use std::time::Duration;
 
-use crate::support::{
-    granted, inspect, name, names, queued_request, soon, store_at, take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, ExchangeRequest, Inspection, LockName, NotHeld, ReleaseRequest, RenewRequest,
-    Renewed, Retain, RevokeRequest, Token,
-};
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_core::{AcquireRequest, ExchangeRequest, Inspection, LockName, NotHeld, ReleaseRequest, RenewRequest, Renewed, Retain, RevokeRequest, Token};
+use fencelock_redis::RedisStore;
 use fencelock_store::{Store, rt};
 use fencelock_testkit::RedisServer;
+
+use crate::support::{granted, inspect, name, names, native, queued_request, soon, take, token, ttl};
 
 const LEASES: usize = 200;
 
@@ -39,10 +35,6 @@ async fn renew(store: &RedisStore, batch: &[RenewRequest]) -> Vec<Renewed> {
     let reply = store.renew(batch, soon(store)).await.expect("a reply");
     assert_eq!(reply.answer.len(), batch.len());
     reply.answer
-}
-
-fn native(server: &RedisServer) -> RedisStore {
-    store_at(&server.url(), Dialect::Native)
 }
 
 fn minute() -> Renewed {

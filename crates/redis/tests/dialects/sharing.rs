@@ -4,25 +4,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::support::{
-    Subscriber, acquire, granted, inspect, name, queued_request, release, renew, soon, store_at,
-    take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet,
-    ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed,
-    RevokeRequest, Revoked, SetLimitRequest, Sharing, Token, Wakeup,
-};
+use fencelock_core::{AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet, ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked, SetLimitRequest, Sharing, Token};
 use fencelock_redis::{Dialect, IfUsed, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, Seen};
 
-const KEY: &str = "fencelock:k";
+use crate::support::{Subscriber, acquire, granted, granted_to, inspect, name, native, queued_request, release, renew, send_acquire, soon, store_at, take, token, ttl};
 
-fn native(server: &RedisServer) -> RedisStore {
-    store_at(&server.url(), Dialect::Native)
-}
+const KEY: &str = "fencelock:k";
 
 fn permits(permits: u32) -> Mode {
     Mode::Permits { permits, limit: 4 }
@@ -32,10 +21,6 @@ fn shared(mode: Mode, token: Token) -> AcquireRequest {
     let mut request = AcquireRequest::new(name("k"), token, ttl(30_000));
     request.mode = mode;
     request
-}
-
-async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
-    store.acquire(request, soon(store)).await.expect("a reply").answer
 }
 
 async fn join(store: &RedisStore, mode: Mode, token: Token) -> Grant {
@@ -163,8 +148,8 @@ async fn full_memory_fails_only_new_shares_and_waiters() {
     for token in tokens {
         assert_eq!(release(&store, "k", token).await.expect("a reply"), Released::Held);
     }
-    subscriber.until("the writer is notified", |sink| is_notified(sink, waiting.token)).await;
-    assert!(is_notified(&subscriber, reader.token));
+    subscriber.until("the writer is notified", |sink| granted_to(sink, waiting.token)).await;
+    assert!(granted_to(&subscriber, reader.token));
     assert_eq!(release(&store, "k", waiting.token).await.expect("a reply"), Released::Held);
     assert_eq!(server.cli(&["EXISTS", "fencelock:free"]), redis::Value::Int(0));
 }
@@ -174,13 +159,6 @@ async fn join_at(store: &RedisStore, at: &str, mode: Mode) -> Token {
     request.names = name(at).into();
     let _ = granted(store.acquire(&request, soon(store)).await);
     request.token
-}
-
-fn is_notified(subscriber: &Subscriber, token: Token) -> bool {
-    let received = subscriber.received();
-    received
-        .iter()
-        .any(|received| matches!(received, Wakeup::Granted(hand_off) if hand_off.token == token))
 }
 
 /// Deletes or overwrites one part of a lock with three shares, with and without a waiter.
@@ -295,7 +273,7 @@ async fn readers_of_one_listener_are_notified_in_one_message() {
     assert!(written < published_at, "{seen:?}");
     subscriber
         .until("all readers are notified", |sink| {
-            readers.iter().all(|token| is_notified(sink, *token))
+            readers.iter().all(|token| granted_to(sink, *token))
         })
         .await;
     for reader in readers {

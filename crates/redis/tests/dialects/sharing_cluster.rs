@@ -1,31 +1,16 @@
 //! Tests wakeups and slot migration for shared locks on a cluster.
 
-use crate::support::{
-    Subscriber, granted, inspect, key_of, name, queued_request, release, renew, soon, store_at,
-    take, token, ttl, within,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released,
-    Renewed, SetLimitRequest, Wakeup,
-};
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_core::{AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released, Renewed, SetLimitRequest};
+use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::RedisCluster;
+
+use crate::support::{Subscriber, granted, granted_to, inspect, key_of, name, queued_request, release, renew, send_acquire, soon, store_at, take, token, ttl, within};
 
 fn shared(at: &str) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(at), token(), ttl(30_000));
     request.mode = Mode::Shared;
     request
-}
-
-async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
-    store.acquire(request, soon(store)).await.expect("a reply").answer
-}
-
-fn is_notified(subscriber: &Subscriber, request: &AcquireRequest) -> bool {
-    let of =
-        |received: &Wakeup| matches!(received, Wakeup::Granted(to) if to.token == request.token);
-    subscriber.received().iter().any(of)
 }
 
 #[tokio::test]
@@ -48,7 +33,7 @@ async fn downgrade_and_set_limit_work_on_every_node() {
         assert!(matches!(down, Downgraded::Shared { .. }), "{at}: {down:?}");
         subscriber
             .until("both readers are notified", |sink| {
-                readers.iter().all(|one| is_notified(sink, one))
+                readers.iter().all(|one| granted_to(sink, one.token))
             })
             .await;
         assert_eq!(release(&store, at, writer).await.ok(), Some(Released::Held), "{at}");

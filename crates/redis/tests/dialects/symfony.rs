@@ -2,27 +2,17 @@
 
 use std::time::Duration;
 
-use crate::support::{
-    acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl,
-};
-use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, Mode, Novelty, Released,
-    RenewRequest, Renewed, Token,
-};
+use fencelock_core::{Acquired, DowngradeRequest, Downgraded, Inspection, Novelty, Released, RenewRequest, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::RedisServer;
+
+use crate::support::{acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
 
 const OTHER: &str = "Y2FuJ3QgYmUgb3VycywgaXQgaGFzIG1vcmUgYnl0ZXM=";
 
 fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Symfony)
-}
-
-async fn acquire_shared(store: &RedisStore, token: Token) -> Acquired {
-    let mut request = AcquireRequest::new(name("n"), token, ttl(30_000));
-    request.mode = Mode::Shared;
-    store.acquire(&request, soon(store)).await.expect("a reply").answer
 }
 
 #[tokio::test]
@@ -53,7 +43,7 @@ async fn peer_writer_excludes_us_and_is_left_unchanged() {
     server.cli(&["PEXPIREAT", "n", &ends]);
     for answer in [
         acquire(&store, "n", token()).await.expect("a reply").answer,
-        acquire_shared(&store, token()).await,
+        acquire_shared(&store, "n", token()).await,
     ] {
         let Acquired::Busy(busy) = answer else { panic!("{answer:?}") };
         assert!(busy.holder.remaining.is_some_and(|left| left <= Duration::from_secs(20)));
@@ -62,7 +52,7 @@ async fn peer_writer_excludes_us_and_is_left_unchanged() {
     assert_eq!(query::<i64>(&server, &["ZCARD", "n"]), 2);
     server.cli(&["ZREM", "n", "__write__"]);
     assert!(
-        matches!(acquire_shared(&store, token()).await, Acquired::Granted(_)),
+        matches!(acquire_shared(&store, "n", token()).await, Acquired::Granted(_)),
         "the peer is now a reader"
     );
     server.clock().advance(Duration::from_secs(21));
@@ -83,7 +73,7 @@ async fn downgraded_writer_expires_independently_of_other_readers() {
         assert!(matches!(answer, Downgraded::Shared { .. }), "{answer:?}");
     }
     for novelty in [Novelty::Fresh, Novelty::Repeated] {
-        let answer = acquire_shared(&store, other).await;
+        let answer = acquire_shared(&store, "n", other).await;
         assert!(
             matches!(&answer, Acquired::Granted(grant) if grant.novelty == novelty),
             "{answer:?}"

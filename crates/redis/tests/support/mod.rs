@@ -9,9 +9,9 @@ use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, Grant,
     InspectRequest, Inspection, ListenerId, LockName, Mode, Moment, Names, PlaceRequest,
     ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, SetLimitRequest,
-    ShortenRequest, Token, Ttl,
+    ShortenRequest, Token, Ttl, Wakeup,
 };
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
 #[allow(unused_imports)]
 pub(crate) use fencelock_store::conformance::Subscriber;
 use fencelock_store::{Store, StoreError, StoreResult, rt};
@@ -22,8 +22,17 @@ pub(crate) const DIALECTS: [Dialect; 2] = [Dialect::Native, Dialect::Plain];
 
 /// Returns a store for a URL.
 pub(crate) fn store_at(url: &str, dialect: Dialect) -> RedisStore {
-    let url = url.parse().unwrap_or_else(|error| panic!("{url}: {error}"));
-    RedisStore::builder(url).dialect(dialect).build().expect("the settings are valid")
+    builder(url).dialect(dialect).build().expect("the settings are valid")
+}
+
+/// Returns a builder for a URL.
+pub(crate) fn builder(url: &str) -> RedisStoreBuilder {
+    RedisStore::builder(url.parse().unwrap_or_else(|error| panic!("{url}: {error}")))
+}
+
+/// Returns a store in the native dialect.
+pub(crate) fn native(server: &RedisServer) -> RedisStore {
+    store_at(&server.url(), Dialect::Native)
 }
 
 /// Returns the key of a name that needs no escaping.
@@ -63,6 +72,13 @@ pub(crate) fn query<T: redis::FromRedisValue>(server: &RedisServer, words: &[&st
         .expect("the command succeeds")
 }
 
+/// Returns how many connections the server has accepted, including the one for this query.
+pub(crate) fn connections(server: &RedisServer) -> u64 {
+    let info: String = redis::from_redis_value(server.cli(&["INFO", "stats"])).expect("text");
+    let line = info.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
+    line.and_then(|count| count.trim().parse().ok()).expect("a count")
+}
+
 pub(crate) fn name(text: impl AsRef<[u8]>) -> LockName {
     LockName::new(text).expect("a name")
 }
@@ -92,6 +108,29 @@ pub(crate) fn soon(store: &impl Store) -> Moment {
 pub(crate) async fn acquire(store: &RedisStore, at: &str, token: Token) -> StoreResult<Acquired> {
     let request = AcquireRequest::new(name(at), token, ttl(30_000));
     store.acquire(&request, soon(store)).await
+}
+
+pub(crate) async fn send_acquire(store: &RedisStore, request: &AcquireRequest) -> Acquired {
+    store.acquire(request, soon(store)).await.expect("a reply").answer
+}
+
+pub(crate) async fn acquire_shared(store: &RedisStore, at: &str, token: Token) -> Acquired {
+    let mut request = AcquireRequest::new(name(at), token, ttl(30_000));
+    request.mode = Mode::Shared;
+    send_acquire(store, &request).await
+}
+
+/// Requests a busy lock and registers for its release notification.
+pub(crate) async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
+    let request = queued_request(at, Some(listener));
+    let answer = send_acquire(store, &request).await;
+    assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
+    request
+}
+
+/// Returns whether the subscriber has received a hand-off for the token.
+pub(crate) fn granted_to(subscriber: &Subscriber, token: Token) -> bool {
+    subscriber.received().iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(to) if to.token == token))
 }
 
 pub(crate) fn granted(result: StoreResult<Acquired>) -> Grant {
