@@ -1,7 +1,7 @@
 //! Runs the conformance suite in the native dialect on a cluster of three primaries, whose clocks
 //! advance together.
 //!
-//! The prefix has a hash tag, so every set of names is in one slot. `connection/cluster.rs` tests
+//! The prefix has a hash tag, so every set of names is in one slot. `connection/cluster` tests
 //! names in different slots.
 
 use std::{

@@ -1,13 +1,12 @@
-//! Tests rotating credentials, and pinned and in-memory certificates.
+//! Tests passwords and rotating credentials.
 
-use std::{fs, sync::{Arc, Mutex}, time::Duration};
+use std::{sync::{Arc, Mutex}, time::{Duration, Instant}};
 
-use fencelock_redis::{Credentials, CredentialsProvider, RedisStore};
-use fencelock_store::{Outcome, Store, StoreErrorKind};
-use fencelock_testkit::{Authority, Certificate, Proxy, RedisCluster, RedisServer, Replicated, eventually};
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+use fencelock_redis::{Credentials, CredentialsProvider, Dialect, RedisStore};
+use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
+use fencelock_testkit::{FakeServer, Proxy, RedisCluster, RedisServer, Replicated, Reply, eventually};
 
-use crate::support::{acquire, builder, error_chain, renew, soon, take, token, within};
+use crate::support::{acquire, builder, error_chain, renew, soon, store_at, take, token, within};
 
 /// Returns a store and a function that sets its user, whose password is the same word. The
 /// provider fails while the user is empty.
@@ -112,43 +111,90 @@ async fn open_connection_is_reauthenticated() {
 }
 
 #[tokio::test]
-async fn pinned_certificate_must_match_and_be_valid() {
-    let self_signed = |host: &str, year| {
-        let mut params = CertificateParams::new([host.to_owned()]).expect("a host name");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = date_time_ymd(year, 1, 1);
-        let key = KeyPair::generate().expect("a key");
-        (params.self_signed(&key).expect("a certificate").pem(), key.serialize_pem())
-    };
-    let other = self_signed("localhost", 3000).0;
-    for (host, year, pin, expected) in [
-        ("localhost", 3000, None, "connected"),
-        ("localhost", 3000, Some(other), "not in the CA file"),
-        ("localhost", 2020, None, "has expired"),
-        ("elsewhere", 3000, None, "not valid for localhost"),
-    ] {
-        let (pem, key) = self_signed(host, year);
-        let folder = tempfile::tempdir().expect("a folder");
-        let files =
-            Certificate { certificate: folder.path().join("c"), key: folder.path().join("k") };
-        fs::write(&files.certificate, &pem).and(fs::write(&files.key, key)).expect("two files");
-        let server = RedisServer::builder().tls(&files, None).start();
-        let store = builder(&server.tls_url()).certificate_authority_pem(pin.unwrap_or(pem));
-        let store = store.build().expect("valid settings");
-        let result = store.connect(soon(&store)).await;
-        let result = result.map_or_else(|error| error.to_string(), |_| "connected".to_owned());
-        assert!(result.contains(expected), "{result}");
+async fn user_password_database_and_unix_socket_are_used() {
+    let server = RedisServer::builder()
+        .password("s3cret")
+        .acl_user("app", "on >p@/:%+ss ~* &* +@all")
+        .start();
+    let socket = server.unix_socket().display().to_string();
+    let urls = [
+        (format!("redis://:s3cret@{}/3", server.addr()), "3"),
+        (format!("redis://app:p%40%2F%3A%25+ss@{}?db=2", server.addr()), "2"),
+        (format!("redis+unix://{socket}?pass=s3cret&db=4"), "4"),
+        (format!("unix://{socket}?user=app&pass=p@/:%25+ss&db=5"), "5"),
+    ];
+    for (url, database) in urls {
+        let store = store_at(&url, Dialect::Native);
+        let _ = take(&store, &format!("in-{database}"), token()).await;
+        let info = format!("{:?}", server.cli(&["INFO", "keyspace"]));
+        assert!(info.contains(&format!("db{database}:keys=1")), "{url}: {info}");
+    }
+    let url = server.addr();
+    let url = format!("redis://app@{url}/6").parse().expect("a URL");
+    let store = RedisStore::builder(url).password("p@/:%+ss").build().expect("a store");
+    let _ = take(&store, "k", token()).await;
+    let wrong = store_at(&format!("redis://:s3cret@{}/99", server.addr()), Dialect::Native);
+    let error = acquire(&wrong, "k", token()).await.expect_err("there are 16 databases");
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
+}
+
+#[tokio::test]
+async fn changed_password_is_denied_after_reconnecting() {
+    let secret = "correct-horse-battery";
+    let server =
+        RedisServer::builder().acl_user("app", &format!("on >{secret} ~* &* +@all")).start();
+    let store = store_at(&server.url_as("app", secret), Dialect::Native);
+    let holder = token();
+    let _ = take(&store, "k", holder).await;
+    server.cli(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
+    server.cli(&["CLIENT", "KILL", "USER", "app"]);
+    rt::sleep(Duration::from_millis(20)).await;
+    let error = renew(&store, "k", holder).await.expect_err("the password is wrong");
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
+    assert!(error.to_string().contains("rejected the username or password"), "{error}");
+    assert!(!error_chain(&error).contains(secret), "{}", error_chain(&error));
+    server.cli(&["ACL", "SETUSER", "app", &format!(">{secret}")]);
+    eventually_renewed(&store, holder).await;
+}
+
+async fn eventually_renewed(store: &RedisStore, holder: fencelock_core::Token) {
+    let end = Instant::now() + Duration::from_secs(10);
+    while renew(store, "k", holder).await.is_err() {
+        assert!(Instant::now() < end, "renewals did not recover");
     }
 }
 
 #[tokio::test]
-async fn client_certificate_is_read_from_memory() {
-    let authority = Authority::new();
-    let files = authority.issue();
-    let server = RedisServer::builder().tls(&files, Some(&authority)).start();
-    let read = |path| fs::read(path).expect("a file");
-    let store = builder(&server.tls_url())
-        .certificate_authority_pem(read(authority.file()))
-        .client_certificate_pem(read(files.certificate), read(files.key));
-    let _ = take(&store.build().expect("valid settings"), "k", token()).await;
+async fn password_appears_in_no_error() {
+    let secret = "hunter2-hunter2";
+    let server = RedisServer::builder().password("another").start();
+    // This stand-in quotes the arguments, as a server does for an unknown command.
+    let quoting = FakeServer::start_unassisted(|args| {
+        let args: Vec<_> = args[1..].iter().map(|arg| String::from_utf8_lossy(arg)).collect();
+        Reply::error(format!(
+            "ERR unknown command 'HELLO', with args beginning with: '{}'",
+            args.join("' '")
+        ))
+    });
+    let urls = [
+        format!("redis://app:{secret}@{}/0", server.addr()),
+        format!("redis://:{secret}@{}/0", server.addr()),
+        format!("redis://:{secret}@{}/0", quoting.addr()),
+        format!("redis://:{secret}@127.0.0.1:1/0"),
+        format!("redis+unix:///nowhere/redis.sock?pass={secret}"),
+    ];
+    for url in urls {
+        let store = store_at(&url, Dialect::Native);
+        let error = acquire(&store, "k", token()).await.expect_err("connecting fails");
+        assert_eq!(error.outcome(), Outcome::NotDone, "{error:?}");
+        let shown = format!(
+            "{} {store} {store:?} {:?}",
+            error_chain(&error),
+            url.parse::<fencelock_redis::RedisUrl>()
+        );
+        assert!(!shown.contains(secret), "{shown}");
+    }
+    let url = server.url().parse::<fencelock_redis::RedisUrl>().expect("a URL");
+    let builder = RedisStore::builder(url).password(secret);
+    assert!(!format!("{builder:?}").contains(secret));
 }

@@ -4,23 +4,17 @@
 mod support;
 
 mod acknowledge;
-mod bundles;
+mod batching;
 mod cluster;
-mod connections;
 mod credentials;
-mod demotion;
-mod hosted;
 mod listing;
 mod managed;
-mod network;
-mod replica_outage;
+mod reconnect;
+mod replica;
 mod replies;
 mod restart_guard;
+mod runtimes;
 mod script_cache;
 mod sentinel;
-mod stalled_failover;
-mod sync_policy;
 mod tls;
-mod tls_topologies;
-mod unnamed_nodes;
 mod unpolled;

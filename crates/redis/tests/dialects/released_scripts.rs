@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command};
 use fencelock_core::{AcquireRequest, Mode, ReleaseRequest, RenewRequest, Retain, StoreTime};
 use fencelock_store::conformance::differential::call::Request;
 
-use crate::layout::encode_mode;
+use crate::differential::layout::encode_mode;
 
 const NO_DEADLINE: &str = "9999999999999999";
 const ZEROS: &str = "0000000000000000";

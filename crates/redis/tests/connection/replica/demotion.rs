@@ -1,20 +1,13 @@
 //! Tests a primary that becomes a replica while its connections stay open.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{
-    AcquireRequest, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, HealRequest,
-    InspectRequest, ListRequest, Mode, Moment, RaiseFenceRequest, RevokeRequest, SetLimitRequest,
-    ShortenRequest,
-};
+use fencelock_core::{AcquireRequest, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, HealRequest, InspectRequest, ListRequest, Mode, Moment, RaiseFenceRequest, Renewed, RevokeRequest, SetLimitRequest, ShortenRequest};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Action, ConditionalRequest, Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, eventually, port::ReservedPort};
 
-use crate::support::{
-    DIALECTS, every_mode, granted, name, queued_request, release, renew, soon, store_at, take,
-    token, ttl,
-};
+use crate::support::{DIALECTS, Subscriber, error_chain, every_mode, granted, name, queued_request, release, renew, soon, store_at, take, token, ttl};
 
 /// Operations that can finish without a write.
 #[derive(Clone, Copy, Debug)]
@@ -229,4 +222,31 @@ async fn acquiring_queueing_and_releasing_skip_the_role_check() {
         let checked = seen.iter().any(|seen| seen.is_from_script() && seen.name() == "INFO");
         assert!(!checked, "{store} {mode:?}");
     }
+}
+
+/// `REPLICAOF` swaps the roles without closing any connection. The client must notice the demotion
+/// within one call, and use the server again after its promotion.
+#[tokio::test]
+async fn demotion_is_detected_on_an_open_connection() {
+    let service = Replicated::without_sentinels(1);
+    let [first, second] = service.servers() else { panic!("two servers") };
+    let (listening, holder) = (store_at(&first.url(), Dialect::Native), token());
+    let subscriber = Arc::new(Subscriber::default());
+    let _ = take(&listening, "k", holder).await;
+    let sink = Arc::clone(&subscriber);
+    let _subscription = listening.listen(sink, soon(&listening)).await.expect("a subscription");
+    first.await_replication(1);
+    second.cli(&["REPLICAOF", "NO", "ONE"]);
+    first.cli(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]);
+    // Syncing changes the replication ID, which would leave the request's outcome unknown.
+    eventually(Duration::from_secs(30), "the demoted server has synced", || {
+        format!("{:?}", first.try_cli(&["INFO", "replication"])).contains("link_status:up")
+    });
+    let error = renew(&listening, "k", holder).await.expect_err("a replica now");
+    let kind = (error.kind(), error.outcome());
+    assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", error_chain(&error));
+    assert_eq!(subscriber.breaks(), 1, "the subscription is reported as broken");
+    first.cli(&["REPLICAOF", "NO", "ONE"]);
+    let renewed = renew(&listening, "k", holder).await.expect("a primary again");
+    assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }

@@ -1,13 +1,16 @@
-//! Tests Sentinel discovery, failover and connections to a server that is not the primary.
+//! Tests Sentinel discovery and failover.
+
+mod sharing;
+mod stalled_failover;
 
 use std::{sync::{Arc, Mutex, atomic::{AtomicU32, Ordering}, mpsc}, time::Duration};
 
-use fencelock_core::{Acquired, InspectRequest, Inspection, ListRequest, Released, Renewed};
+use fencelock_core::{Acquired, Inspection, Released, Renewed};
 use fencelock_redis::Dialect;
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, RedisServer, Replicated, Reply, eventually};
 
-use crate::support::{DIALECTS, Subscriber, acquire, connections, error_chain, granted, inspect, name, release, renew, soon, store_at, take, token, ttl, within};
+use crate::support::{DIALECTS, acquire, error_chain, granted, inspect, name, release, store_at, take, token, ttl, within};
 
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -98,90 +101,6 @@ async fn sentinels_and_primary_have_separate_credentials() {
         acquire(&store_at(&wrong, Dialect::Native), "k", token()).await.expect_err("refused");
     assert_eq!(error.kind(), StoreErrorKind::Denied, "{}", error_chain(&error));
     assert!(!error_chain(&error).contains("hunter2"), "{}", error_chain(&error));
-}
-
-/// The URL leads to a replica that has a copy of a held lock.
-#[tokio::test]
-async fn every_operation_on_a_replica_fails() {
-    let service = Replicated::without_sentinels(1);
-    let [primary, replica] = service.servers() else { panic!("two servers") };
-    for dialect in DIALECTS {
-        let (at, holder) = (dialect.name(), token());
-        let _ = take(&store_at(&primary.url(), dialect), at, holder).await;
-        primary.await_replication(1);
-        // Each operation uses a new store, so that none learns the role from an earlier one.
-        let store = || store_at(&replica.url(), dialect);
-        let busy = acquire(&store(), at, token()).await.expect_err("an acquire");
-        let free = acquire(&store(), "free", token()).await.expect_err("an acquire that writes");
-        let renewed = renew(&store(), at, holder).await.expect_err("a renewal");
-        let released = release(&store(), at, holder).await.expect_err("a release");
-        let reader = store();
-        let seen = reader.inspect(&InspectRequest::new(name(at)), soon(&reader)).await;
-        let reader = store();
-        let listed = reader.list(&ListRequest::new(""), soon(&reader)).await;
-        let reader = store();
-        let connected = reader.connect(soon(&reader)).await;
-        let errors = [
-            busy,
-            free,
-            renewed,
-            released,
-            seen.expect_err("an inspection"),
-            listed.expect_err("a listing"),
-            connected.expect_err("a connection"),
-        ];
-        for error in errors {
-            let kind = (error.kind(), error.outcome());
-            assert_eq!(
-                kind,
-                (StoreErrorKind::Unavailable, Outcome::NotDone),
-                "{}",
-                error_chain(&error)
-            );
-            assert!(error.to_string().contains("replica"), "{error}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn reconnecting_to_a_replica_backs_off() {
-    let service = Replicated::without_sentinels(1);
-    let replica = &service.servers()[1];
-    let store = store_at(&replica.url(), Dialect::Native);
-    let before = connections(replica);
-    let end = std::time::Instant::now() + Duration::from_millis(1_500);
-    while std::time::Instant::now() < end {
-        let _ = acquire(&store, "k", token()).await.expect_err("a replica");
-    }
-    let made = connections(replica) - before;
-    assert!(made < 40, "{made} connections in a second and a half");
-}
-
-/// `REPLICAOF` swaps the roles without closing any connection. The client must notice the demotion
-/// within one call, and use the server again after its promotion.
-#[tokio::test]
-async fn demotion_is_detected_on_an_open_connection() {
-    let service = Replicated::without_sentinels(1);
-    let [first, second] = service.servers() else { panic!("two servers") };
-    let (listening, holder) = (store_at(&first.url(), Dialect::Native), token());
-    let subscriber = Arc::new(Subscriber::default());
-    let _ = take(&listening, "k", holder).await;
-    let sink = Arc::clone(&subscriber);
-    let _subscription = listening.listen(sink, soon(&listening)).await.expect("a subscription");
-    first.await_replication(1);
-    second.cli(&["REPLICAOF", "NO", "ONE"]);
-    first.cli(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]);
-    // Syncing changes the replication ID, which would leave the request's outcome unknown.
-    eventually(Duration::from_secs(30), "the demoted server has synced", || {
-        format!("{:?}", first.try_cli(&["INFO", "replication"])).contains("link_status:up")
-    });
-    let error = renew(&listening, "k", holder).await.expect_err("a replica now");
-    let kind = (error.kind(), error.outcome());
-    assert_eq!(kind, (StoreErrorKind::Unavailable, Outcome::NotDone), "{}", error_chain(&error));
-    assert_eq!(subscriber.breaks(), 1, "the subscription is reported as broken");
-    first.cli(&["REPLICAOF", "NO", "ONE"]);
-    let renewed = renew(&listening, "k", holder).await.expect("a primary again");
-    assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }
 
 /// The new primary renews the replicated lease, and issues larger fencing tokens.

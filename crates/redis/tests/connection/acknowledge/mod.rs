@@ -1,5 +1,7 @@
 //! Tests grants that must be acknowledged by replicas or written to disk.
 
+mod sync_policy;
+
 use std::{
     sync::{Arc, Mutex},
     time::Duration,

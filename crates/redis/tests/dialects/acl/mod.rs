@@ -1,6 +1,10 @@
 //! Tests that the permissions in `docs/operating/acl.md` are sufficient and necessary, and that
 //! errors name the missing one. `partial` tests what a denied operation leaves behind.
 
+mod denials;
+mod other_libraries;
+mod partial;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},

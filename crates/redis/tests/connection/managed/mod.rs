@@ -4,6 +4,8 @@
 //! newer commands and a server that never caches scripts, but shows only what the client sends.
 //! `.ci/run` also runs this module on the newer servers from `testing/servers`.
 
+mod topologies;
+
 use std::{process::Command, time::Duration};
 
 use crate::support::{

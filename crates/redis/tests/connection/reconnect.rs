@@ -1,21 +1,13 @@
 //! Tests broken, unresponsive and idle connections, reconnection and lost replies.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::{Duration, Instant}};
 
-use crate::support::{
-    DIALECTS, acquire, error_chain, granted, inspect, name, release, renew, soon, store_at, take,
-    token, ttl, within,
-};
 use fencelock_core::{Acquired, Novelty, Released, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Clock, Outcome, Store, StoreErrorKind, rt};
+use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, Persistence, Proxy, RedisServer, Reply, eventually};
+
+use crate::support::{DIALECTS, Subscriber, acquire, granted, name, release, renew, soon, store_at, take, token, ttl, within};
 
 /// Tries to acquire `k` with a short deadline.
 async fn try_within(
@@ -25,14 +17,6 @@ async fn try_within(
 ) -> fencelock_store::StoreResult<Acquired> {
     let request = fencelock_core::AcquireRequest::new(name("k"), token, ttl(30_000));
     store.acquire(&request, within(store, millis)).await
-}
-
-#[test]
-fn clock_counts_suspended_time() {
-    let server = RedisServer::start();
-    for dialect in DIALECTS {
-        assert!(matches!(store_at(&server.url(), dialect).clock(), Clock::Boottime));
-    }
 }
 
 #[tokio::test]
@@ -238,155 +222,39 @@ async fn silent_host_fails_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn changed_password_is_denied_after_reconnecting() {
-    let secret = "correct-horse-battery";
-    let server =
-        RedisServer::builder().acl_user("app", &format!("on >{secret} ~* &* +@all")).start();
-    let store = store_at(&server.url_as("app", secret), Dialect::Native);
-    let holder = token();
-    let _ = take(&store, "k", holder).await;
-    server.cli(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
-    server.cli(&["CLIENT", "KILL", "USER", "app"]);
-    rt::sleep(Duration::from_millis(20)).await;
-    let error = renew(&store, "k", holder).await.expect_err("the password is wrong");
-    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
-    assert!(error.to_string().contains("rejected the username or password"), "{error}");
-    assert!(!error_chain(&error).contains(secret), "{}", error_chain(&error));
-    server.cli(&["ACL", "SETUSER", "app", &format!(">{secret}")]);
-    eventually_renewed(&store, holder).await;
-}
-
-async fn eventually_renewed(store: &RedisStore, holder: fencelock_core::Token) {
-    let end = Instant::now() + Duration::from_secs(10);
-    while renew(store, "k", holder).await.is_err() {
-        assert!(Instant::now() < end, "renewals did not recover");
-    }
-}
-
-#[tokio::test]
-async fn password_appears_in_no_error() {
-    let secret = "hunter2-hunter2";
-    let server = RedisServer::builder().password("another").start();
-    // This stand-in quotes the arguments, as a server does for an unknown command.
-    let quoting = FakeServer::start_unassisted(|args| {
-        let args: Vec<_> = args[1..].iter().map(|arg| String::from_utf8_lossy(arg)).collect();
-        Reply::error(format!(
-            "ERR unknown command 'HELLO', with args beginning with: '{}'",
-            args.join("' '")
-        ))
-    });
-    let urls = [
-        format!("redis://app:{secret}@{}/0", server.addr()),
-        format!("redis://:{secret}@{}/0", server.addr()),
-        format!("redis://:{secret}@{}/0", quoting.addr()),
-        format!("redis://:{secret}@127.0.0.1:1/0"),
-        format!("redis+unix:///nowhere/redis.sock?pass={secret}"),
-    ];
-    for url in urls {
-        let store = store_at(&url, Dialect::Native);
-        let error = acquire(&store, "k", token()).await.expect_err("connecting fails");
-        assert_eq!(error.outcome(), Outcome::NotDone, "{error:?}");
-        let shown = format!(
-            "{} {store} {store:?} {:?}",
-            error_chain(&error),
-            url.parse::<fencelock_redis::RedisUrl>()
-        );
-        assert!(!shown.contains(secret), "{shown}");
-    }
-    let url = server.url().parse::<fencelock_redis::RedisUrl>().expect("a URL");
-    let builder = RedisStore::builder(url).password(secret);
-    assert!(!format!("{builder:?}").contains(secret));
-}
-
-#[tokio::test]
-async fn user_password_database_and_unix_socket_are_used() {
-    let server = RedisServer::builder()
-        .password("s3cret")
-        .acl_user("app", "on >p@/:%+ss ~* &* +@all")
-        .start();
-    let socket = server.unix_socket().display().to_string();
-    let urls = [
-        (format!("redis://:s3cret@{}/3", server.addr()), "3"),
-        (format!("redis://app:p%40%2F%3A%25+ss@{}?db=2", server.addr()), "2"),
-        (format!("redis+unix://{socket}?pass=s3cret&db=4"), "4"),
-        (format!("unix://{socket}?user=app&pass=p@/:%25+ss&db=5"), "5"),
-    ];
-    for (url, database) in urls {
-        let store = store_at(&url, Dialect::Native);
-        let _ = take(&store, &format!("in-{database}"), token()).await;
-        let info = format!("{:?}", server.cli(&["INFO", "keyspace"]));
-        assert!(info.contains(&format!("db{database}:keys=1")), "{url}: {info}");
-    }
-    let url = server.addr();
-    let url = format!("redis://app@{url}/6").parse().expect("a URL");
-    let store = RedisStore::builder(url).password("p@/:%+ss").build().expect("a store");
-    let _ = take(&store, "k", token()).await;
-    let wrong = store_at(&format!("redis://:s3cret@{}/99", server.addr()), Dialect::Native);
-    let error = acquire(&wrong, "k", token()).await.expect_err("there are 16 databases");
-    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
-}
-
-#[test]
-fn store_works_on_successive_and_concurrent_runtimes() {
+async fn dropped_idle_connection_is_replaced_before_the_request_is_sent() {
     let server = RedisServer::start();
-    let store = store_at(&server.url(), Dialect::Native);
-    for _ in 0..3 {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
-            let holder = token();
-            let _ = take(&store, "k", holder).await;
-            assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
-        });
-    }
-    let threads: Vec<_> = (0..4)
-        .map(|thread| {
-            let store = store.clone();
-            std::thread::spawn(move || {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                runtime.expect("a runtime").block_on(async {
-                    for _ in 0..50 {
-                        let (at, holder) = (format!("k{thread}"), token());
-                        let _ = take(&store, &at, holder).await;
-                        assert_eq!(
-                            release(&store, &at, holder).await.expect("a reply"),
-                            Released::Held
-                        );
-                    }
-                });
-            })
-        })
-        .collect();
-    for thread in threads {
-        thread.join().expect("no panic");
-    }
-}
-
-#[test]
-fn call_outside_a_runtime_is_a_config_error() {
-    let store = store_at("redis://127.0.0.1:1/", Dialect::Native);
-    let request = fencelock_core::AcquireRequest::new(name("k"), token(), ttl(30_000));
-    let mut future = store.acquire(&request, soon(&store));
-    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    match future.as_mut().poll(&mut context) {
-        std::task::Poll::Ready(Err(error)) => assert_eq!(error.kind(), StoreErrorKind::Config),
-        other => panic!("{other:?}"),
+    for dialect in DIALECTS {
+        let (proxy, holder) = (Proxy::before(&server), token());
+        let store = store_at(&format!("{}?health_check_interval=20ms", proxy.url()), dialect);
+        let _ = take(&store, "k", holder).await;
+        rt::sleep(Duration::from_millis(50)).await;
+        proxy.aim(&["HELLO", "EVAL", "EVALSHA"]);
+        proxy.swallow_next_replies(1);
+        assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
+        assert!(proxy.connections() > 1);
     }
 }
 
 #[tokio::test]
-async fn concurrent_tasks_share_one_connection() {
+async fn black_holed_subscription_is_reported_without_a_request() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
-    let tasks: Vec<_> = (0..50)
-        .map(|task| {
-            let store = store.clone();
-            tokio::spawn(async move { take(&store, &format!("k{task}"), token()).await })
-        })
-        .collect();
-    for task in tasks {
-        let _ = task.await.expect("no panic");
-    }
-    assert_eq!(proxy.connections(), 1);
-    assert!(matches!(inspect(&store, "k7").await, fencelock_core::Inspection::Held(_)));
+    let sink = Arc::new(Subscriber::default());
+    let _subscription = store.listen(sink.clone(), soon(&store)).await.expect("subscribed");
+    proxy.blackhole();
+    sink.until("the subscription breaks", |sink| sink.breaks() == 1).await;
+}
+
+#[tokio::test]
+async fn slow_idle_connection_is_kept_if_new_ones_are_refused() {
+    let server = RedisServer::start();
+    let (proxy, holder) = (Proxy::before(&server), token());
+    let store = store_at(&format!("{}?health_check_interval=20ms", proxy.url()), Dialect::Native);
+    let _ = take(&store, "k", holder).await;
+    rt::sleep(Duration::from_millis(50)).await;
+    proxy.refuse();
+    proxy.delay_replies(Duration::from_millis(400));
+    assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
 }

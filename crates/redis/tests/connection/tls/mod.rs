@@ -1,15 +1,16 @@
 //! Tests which TLS certificates are accepted, and that each rejection names its cause and remedy.
 
+mod topologies;
+
 use std::{fs, path::Path};
 
-use crate::support::{
-    DIALECTS, Subscriber, error_chain, queued_request, release, renew, soon, store_at, take, token,
-    within,
-};
 use fencelock_core::Released;
 use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{Authority, Certificate, RedisServer};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+use crate::support::{DIALECTS, Subscriber, builder, error_chain, queued_request, release, renew, soon, store_at, take, token, within};
 
 /// A password that must not appear in any error.
 const SECRET: &str = "hunter2";
@@ -207,4 +208,46 @@ fn unusable_file_is_rejected_when_building() {
     let plain = RedisStore::builder(server.url().parse().expect("a URL"));
     let error = build_error(plain.certificate_authority(authority.file()));
     assert!(error.to_string().contains("rediss://"), "{error}");
+}
+
+#[tokio::test]
+async fn pinned_certificate_must_match_and_be_valid() {
+    let self_signed = |host: &str, year| {
+        let mut params = CertificateParams::new([host.to_owned()]).expect("a host name");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(year, 1, 1);
+        let key = KeyPair::generate().expect("a key");
+        (params.self_signed(&key).expect("a certificate").pem(), key.serialize_pem())
+    };
+    let other = self_signed("localhost", 3000).0;
+    for (host, year, pin, expected) in [
+        ("localhost", 3000, None, "connected"),
+        ("localhost", 3000, Some(other), "not in the CA file"),
+        ("localhost", 2020, None, "has expired"),
+        ("elsewhere", 3000, None, "not valid for localhost"),
+    ] {
+        let (pem, key) = self_signed(host, year);
+        let folder = tempfile::tempdir().expect("a folder");
+        let files =
+            Certificate { certificate: folder.path().join("c"), key: folder.path().join("k") };
+        fs::write(&files.certificate, &pem).and(fs::write(&files.key, key)).expect("two files");
+        let server = RedisServer::builder().tls(&files, None).start();
+        let store = builder(&server.tls_url()).certificate_authority_pem(pin.unwrap_or(pem));
+        let store = store.build().expect("valid settings");
+        let result = store.connect(soon(&store)).await;
+        let result = result.map_or_else(|error| error.to_string(), |_| "connected".to_owned());
+        assert!(result.contains(expected), "{result}");
+    }
+}
+
+#[tokio::test]
+async fn client_certificate_is_read_from_memory() {
+    let authority = Authority::new();
+    let files = authority.issue();
+    let server = RedisServer::builder().tls(&files, Some(&authority)).start();
+    let read = |path| fs::read(path).expect("a file");
+    let store = builder(&server.tls_url())
+        .certificate_authority_pem(read(authority.file()))
+        .client_certificate_pem(read(files.certificate), read(files.key));
+    let _ = take(&store.build().expect("valid settings"), "k", token()).await;
 }

@@ -14,8 +14,6 @@
 
 use std::time::Duration;
 
-use crate::layout::Stored;
-use crate::support::{Subscriber, name, names, soon, store_at};
 use fencelock_core::{
     LockName, LockTable, Mode, Owner, Place, Record, ReleaseRequest, Released, StoreNow, StoreTime,
     Wakeup,
@@ -28,6 +26,9 @@ use fencelock_store::{
 };
 use fencelock_testkit::RedisServer;
 use proptest::{prelude::*, test_runner::TestRunner};
+
+use super::layout::{self, Stored};
+use crate::support::{Subscriber, name, names, soon, store_at};
 
 /// No request is sent this close to a record's expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(20);
@@ -294,7 +295,7 @@ impl Pair<'_> {
             return Duration::ZERO;
         };
         let found = found.expect("the key existed");
-        crate::layout::compare(
+        layout::compare(
             &format!("{step:?}: {key}"),
             &found,
             record.as_ref(),

@@ -1,5 +1,7 @@
 //! Tests the keys and values of the plain dialects, and mutual exclusion with other libraries.
 
+mod redislock_fenced;
+
 use crate::support::{acquire, granted, inspect, name, query, release, soon, take, ttl};
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, ForceReleaseRequest, Inspection,

@@ -2,6 +2,8 @@
 //!
 //! `differential` and the conformance suite check their ordinary replies.
 
+mod many_holders;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fencelock_core::{AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet, ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked, SetLimitRequest, Sharing, Token};

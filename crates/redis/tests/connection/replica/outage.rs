@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock_core::Renewed;
+use fencelock_core::{InspectRequest, ListRequest, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
-use fencelock_store::{Outcome, StoreErrorKind};
-use fencelock_testkit::{RedisServer, port::ReservedPort};
+use fencelock_store::{Outcome, Store, StoreErrorKind};
+use fencelock_testkit::{RedisServer, Replicated, port::ReservedPort};
 
-use crate::support::{acquire, query, renew, store_at, take, token};
+use crate::support::{DIALECTS, acquire, connections, error_chain, name, query, release, renew, soon, store_at, take, token};
 
 /// Starts a replica whose primary never answers.
 fn replica(primary: &ReservedPort) -> RedisServer {
@@ -75,4 +75,61 @@ async fn repointed_address_is_followed_at_once_by_renewals_and_soon_by_acquires(
         failures += 1;
         assert!(failures < 12, "{error}");
     }
+}
+
+/// The URL leads to a replica that has a copy of a held lock.
+#[tokio::test]
+async fn every_operation_on_a_replica_fails() {
+    let service = Replicated::without_sentinels(1);
+    let [primary, replica] = service.servers() else { panic!("two servers") };
+    for dialect in DIALECTS {
+        let (at, holder) = (dialect.name(), token());
+        let _ = take(&store_at(&primary.url(), dialect), at, holder).await;
+        primary.await_replication(1);
+        // Each operation uses a new store, so that none learns the role from an earlier one.
+        let store = || store_at(&replica.url(), dialect);
+        let busy = acquire(&store(), at, token()).await.expect_err("an acquire");
+        let free = acquire(&store(), "free", token()).await.expect_err("an acquire that writes");
+        let renewed = renew(&store(), at, holder).await.expect_err("a renewal");
+        let released = release(&store(), at, holder).await.expect_err("a release");
+        let reader = store();
+        let seen = reader.inspect(&InspectRequest::new(name(at)), soon(&reader)).await;
+        let reader = store();
+        let listed = reader.list(&ListRequest::new(""), soon(&reader)).await;
+        let reader = store();
+        let connected = reader.connect(soon(&reader)).await;
+        let errors = [
+            busy,
+            free,
+            renewed,
+            released,
+            seen.expect_err("an inspection"),
+            listed.expect_err("a listing"),
+            connected.expect_err("a connection"),
+        ];
+        for error in errors {
+            let kind = (error.kind(), error.outcome());
+            assert_eq!(
+                kind,
+                (StoreErrorKind::Unavailable, Outcome::NotDone),
+                "{}",
+                error_chain(&error)
+            );
+            assert!(error.to_string().contains("replica"), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn reconnecting_to_a_replica_backs_off() {
+    let service = Replicated::without_sentinels(1);
+    let replica = &service.servers()[1];
+    let store = store_at(&replica.url(), Dialect::Native);
+    let before = connections(replica);
+    let end = std::time::Instant::now() + Duration::from_millis(1_500);
+    while std::time::Instant::now() < end {
+        let _ = acquire(&store, "k", token()).await.expect_err("a replica");
+    }
+    let made = connections(replica) - before;
+    assert!(made < 40, "{made} connections in a second and a half");
 }

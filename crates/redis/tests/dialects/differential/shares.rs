@@ -26,8 +26,8 @@ use proptest::{
     test_runner::TestRunner,
 };
 
+use super::layout;
 use crate::{
-    layout,
     released_scripts::Release,
     support::{Subscriber, name, store_at},
 };

@@ -15,7 +15,7 @@ use fencelock_testkit::RedisServer;
 /// Returns a dialect's row in the ACL page: its commands, its keys other than `~n`, and its
 /// channels.
 fn row(dialect: Dialect) -> (Vec<String>, Vec<String>, Vec<String>) {
-    let page = include_str!("../../../../docs/operating/acl.md");
+    let page = include_str!("../../../../../docs/operating/acl.md");
     let named = format!("`{dialect}`");
     let line = page.lines().find(|line| {
         line.starts_with("| `") && line.split('|').nth(1).is_some_and(|cell| cell.contains(&named))

@@ -1,0 +1,111 @@
+//! Tests Redisson's read-write lock.
+
+use std::time::Duration;
+
+use fencelock_core::{AcquireRequest, Acquired, Inspection, Mode, Novelty, Released, RenewRequest, Renewed};
+use fencelock_redis::{Dialect, RedisStore};
+use fencelock_store::Store as _;
+use fencelock_testkit::RedisServer;
+
+use crate::support::{acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
+use super::{THREAD, is_granted};
+
+fn rw(server: &RedisServer) -> RedisStore {
+    store_at(&server.url(), Dialect::RedissonRw)
+}
+
+/// Acquires a read lock as Redisson's script does.
+fn peer_acquire_shared(server: &RedisServer, ms: u32) {
+    server.cli(&["HSET", "n", "mode", "read", THREAD, "1"]);
+    let lease = format!("{{n}}:{THREAD}:rwlock_timeout:1");
+    server.cli(&["SET", &lease, "1", "PX", &ms.to_string()]);
+    server.cli(&["PEXPIRE", "n", &ms.to_string()]);
+}
+
+#[tokio::test]
+async fn hash_expires_with_the_longest_remaining_reader() {
+    let server = RedisServer::start();
+    let store = rw(&server);
+    peer_acquire_shared(&server, 5_000);
+    let (first, second) = (token(), token());
+    for reader in [first, second] {
+        assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Fresh));
+        assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Repeated));
+    }
+    assert_eq!(query::<i64>(&server, &["HLEN", "n"]), 4);
+    let leases: Vec<String> = query(&server, &["KEYS", "{n}:*:rwlock_timeout:1"]);
+    assert_eq!(leases.len(), 3);
+    assert!(query::<i64>(&server, &["PTTL", "n"]) > 5_000);
+    let Inspection::Held(holder) = inspect(&store, "n").await else { panic!("not held") };
+    assert_eq!(holder.sharing.map(|sharing| sharing.holders), Some(3));
+    let busy = acquire(&store, "n", token()).await.expect("a reply").answer;
+    assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
+    for reader in [first, second] {
+        assert_eq!(release(&store, "n", reader).await.expect("a reply"), Released::Held);
+    }
+    // The peer's read lock remains, with its own expiry.
+    let left: i64 = query(&server, &["PTTL", "n"]);
+    assert!((1..=5_000).contains(&left), "{left}");
+    assert_eq!(query::<i64>(&server, &["HGET", "n", THREAD]), 1);
+    assert_ne!(release(&store, "n", first).await.expect("a reply"), Released::Held);
+}
+
+#[tokio::test]
+async fn writer_release_wakes_all_and_last_reader_release_wakes_one() {
+    let server = RedisServer::start();
+    let store = rw(&server);
+    let published = |monitor: &fencelock_testkit::Monitor| {
+        let seen = monitor.take();
+        let published: Vec<_> = seen.into_iter().filter(|seen| seen.name() == "PUBLISH").collect();
+        published.iter().map(|seen| seen.args[1..].concat()).collect::<Vec<_>>()
+    };
+    let (writer, reader) = (token(), token());
+    let _ = take(&store, "n", writer).await;
+    assert!(matches!(acquire_shared(&store, "n", reader).await, Acquired::Busy(_)));
+    let monitor = server.monitor();
+    assert_eq!(release(&store, "n", writer).await.expect("a reply"), Released::Held);
+    assert_eq!(published(&monitor), [b"redisson_rwlock:{n}1".to_vec()]);
+    assert!(is_granted(&acquire_shared(&store, "n", reader).await, Novelty::Fresh));
+    assert_eq!(release(&store, "n", reader).await.expect("a reply"), Released::Held);
+    assert_eq!(published(&monitor), [b"redisson_rwlock:{n}0".to_vec()]);
+    assert_eq!(query::<Vec<String>>(&server, &["KEYS", "*"]), [""; 0]);
+}
+
+#[tokio::test]
+async fn downgrade_admits_other_readers() {
+    let server = RedisServer::start();
+    let store = rw(&server);
+    let holder = token();
+    let _ = take(&store, "n", holder).await;
+    let down = fencelock_core::DowngradeRequest::new(name("n"), holder);
+    for _ in 0..2 {
+        let answer = store.downgrade(&down, soon(&store)).await.expect("a reply").answer;
+        let fencelock_core::Downgraded::Shared { remaining } = answer else { panic!("{answer:?}") };
+        assert!(remaining <= Duration::from_secs(30) && remaining > Duration::from_secs(10));
+    }
+    assert!(is_granted(&acquire_shared(&store, "n", token()).await, Novelty::Fresh));
+    let busy = acquire(&store, "n", token()).await.expect("a reply").answer;
+    assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
+    let batch = [RenewRequest::new(name("n"), holder, ttl(60_000))];
+    let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(renewed[..], [Renewed::Extended { .. }]), "{renewed:?}");
+    assert_eq!(release(&store, "n", holder).await.expect("a reply"), Released::Held);
+}
+
+/// A dead reader blocks writers only for its own lease, not for those of other readers.
+#[tokio::test]
+async fn expired_reader_does_not_block_a_writer() {
+    let server = RedisServer::builder().clock().start();
+    let store = rw(&server);
+    let (dead, alive) = (token(), token());
+    let mut request = AcquireRequest::new(name("n"), dead, ttl(1_000));
+    request.mode = Mode::Shared;
+    let _ = granted(store.acquire(&request, soon(&store)).await);
+    assert!(is_granted(&acquire_shared(&store, "n", alive).await, Novelty::Fresh));
+    server.clock().advance(Duration::from_secs(2));
+    let batch = [RenewRequest::new(name("n"), dead, ttl(60_000))];
+    let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
+    assert!(matches!(renewed[..], [Renewed::NotHeld(_)]), "{renewed:?}");
+    assert_eq!(release(&store, "n", alive).await.expect("a reply"), Released::Held);
+    let _ = take(&store, "n", token()).await;
+}
