@@ -1,4 +1,4 @@
-//! Compares the native scripts with `LockTable` on random sequences of operations.
+//! Compares the native scripts with `LockTable` on all operations, modes and sets of names.
 //!
 //! Each request goes to a server with a controlled clock, and then to the table at the time in the
 //! reply. Replies, wakeups and the stored bytes of records and queues must match after every step.
@@ -18,17 +18,17 @@ use fencelock_core::{
     LockName, LockTable, Mode, Owner, Place, Record, ReleaseRequest, Released, StoreNow, StoreTime,
     Wakeup,
 };
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_redis::RedisStore;
 use fencelock_store::{
     Store,
     conformance::differential::call::{Args, Call, Fixture, Queue, Request},
     rt,
 };
 use fencelock_testkit::RedisServer;
-use proptest::{prelude::*, test_runner::TestRunner};
+use proptest::prelude::*;
 
-use super::layout::{self, Stored};
-use crate::support::{Subscriber, name, names, soon, store_at};
+use super::{Harness, cases, layout::{self, Stored}};
+use crate::support::{Subscriber, name, names, soon};
 
 /// No request is sent this close to a record's expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(20);
@@ -355,30 +355,18 @@ const KEYS: [&str; 3] = ["fencelock:a", "fencelock:b%25", "fencelock:c%0A"];
 
 #[test]
 fn random_operations_match_the_table() {
-    let usual = if std::env::var_os("FENCELOCK_SOAK").is_some() { 4_000 } else { 150 };
-    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(usual);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime");
-    let server = RedisServer::builder().clock().start();
-    let store = store_at(&server.url(), Dialect::Native);
-    let (subscriber, subscription) = runtime.block_on(Subscriber::listen(&store));
+    let (harness, cases) = (Harness::start(), cases(150, 4_000));
+    let Harness { subscription, subscriber, store, server, runtime } = &harness;
     let offset = std::cell::Cell::new(Duration::ZERO);
     let (compared, cut_short) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
-    let mut runner = TestRunner::new(ProptestConfig {
-        cases,
-        source_file: Some(file!()),
-        ..ProptestConfig::default()
-    });
     let sequence = (modes(), prop::collection::vec(step(), 1..40), any::<bool>());
-    let outcome = runner.run(&sequence, |(modes, steps, batched)| {
-        server.cli(&["FLUSHALL"]);
+    harness.run(file!(), cases, &sequence, |(modes, steps, batched)| {
         let tokens = (0..TOKENS).map(|_| rt::fresh_token()).collect();
         let mut table = LockTable::default();
         let gone = rt::fresh_listener();
         table.set_gone(gone);
-        let _ = subscriber.take();
         let mut pair = Pair {
-            server: &server,
+            server,
             store: store.clone(),
             table,
             offset: offset.get(),
@@ -389,7 +377,7 @@ fn random_operations_match_the_table() {
             },
             modes,
             connection: server.connect(),
-            subscriber: &subscriber,
+            subscriber,
             expiries: [None; 3],
             batched,
         };
@@ -402,11 +390,7 @@ fn random_operations_match_the_table() {
             }
             compared.set(compared.get() + 1);
         }
-        Ok(())
     });
-    if let Err(error) = outcome {
-        panic!("{error}");
-    }
     println!("{} replies compared, {} sequences cut short", compared.get(), cut_short.get());
     assert!(
         cut_short.get() <= cases / 10,

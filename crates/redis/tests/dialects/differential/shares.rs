@@ -14,7 +14,7 @@ use std::{cell::Cell, collections::HashMap, time::Duration};
 use fencelock_core::{
     Acquired, Holder, LockTable, Mode, Owner, Released, Renewed, StoreNow, Wakeup,
 };
-use fencelock_redis::{Dialect, RedisStore};
+use fencelock_redis::RedisStore;
 use fencelock_store::{
     conformance::differential::call::{Args, Call, Fixture, Queue, Request, Response},
     rt,
@@ -23,13 +23,12 @@ use fencelock_testkit::RedisServer;
 use proptest::{
     prelude::*,
     sample::{Index, select},
-    test_runner::TestRunner,
 };
 
-use super::layout;
+use super::{Harness, cases, layout};
 use crate::{
     released_scripts::Release,
-    support::{Subscriber, name, store_at},
+    support::{Subscriber, name},
 };
 
 const KEY: &str = "fencelock:k";
@@ -263,26 +262,18 @@ fn codes(response: &Response) -> &'static str {
 
 fn compare_sequences(releases: &[Release]) {
     const FIRST_HOLDERS: usize = 13;
-    let usual = if std::env::var_os("FENCELOCK_SOAK").is_some() { 2_000 } else { 60 };
-    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(usual);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime");
-    let server = RedisServer::builder().clock().start();
-    let store = store_at(&server.url(), Dialect::Native);
-    let (subscriber, subscription) = runtime.block_on(Subscriber::listen(&store));
+    let (harness, cases) = (Harness::start(), cases(60, 2_000));
+    let Harness { subscription, subscriber, store, server, runtime } = &harness;
     // Wakeups from another connection are not ordered with our replies.
     let listeners = if releases.is_empty() { vec![subscription.listener] } else { Vec::new() };
     let summaries = Cell::new(0);
-    let config = ProptestConfig { cases, source_file: Some(file!()), ..ProptestConfig::default() };
     let first = prop::collection::vec(step(Just(Operation::Acquire)), FIRST_HOLDERS);
     let sequence = (modes(), first, prop::collection::vec(step(operation()), 1..100));
-    let outcome = TestRunner::new(config).run(&sequence, |(modes, first, steps)| {
-        server.cli(&["FLUSHALL"]);
-        let _ = subscriber.take();
+    harness.run(file!(), cases, &sequence, |(modes, first, steps)| {
         let mut pair = Pair {
-            server: &server,
-            store: &store,
-            subscriber: &subscriber,
+            server,
+            store,
+            subscriber,
             releases,
             connection: server.connect(),
             table: LockTable::default(),
@@ -297,11 +288,7 @@ fn compare_sequences(releases: &[Release]) {
         for (step, mode) in first.chain(steps.iter().map(|step| (step, step.mode.get(&modes)))) {
             summaries.set(summaries.get() + u32::from(runtime.block_on(pair.run(step, mode))));
         }
-        Ok(())
     });
-    if let Err(error) = outcome {
-        panic!("{error}");
-    }
     assert!(summaries.get() > 5 * cases, "only {} steps left a summary", summaries.get());
 }
 
