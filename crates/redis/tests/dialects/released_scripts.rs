@@ -4,8 +4,9 @@ use std::{fs, path::Path, process::Command};
 
 use fencelock_core::{AcquireRequest, Mode, ReleaseRequest, RenewRequest, Retain, StoreTime};
 use fencelock_store::conformance::differential::call::Request;
+use fencelock_testkit::RedisServer;
 
-use crate::differential::layout::encode_mode;
+use crate::{differential::layout::encode_mode, support::{native, query, take, token}};
 
 const NO_DEADLINE: &str = "9999999999999999";
 const ZEROS: &str = "0000000000000000";
@@ -27,6 +28,20 @@ fn released(argument: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// Returns the files in the first `call` of `source`, with its preludes expanded.
+fn files<'a>(source: &'a str, call: &str, preludes: &'a str) -> Vec<&'a str> {
+    let (_, rest) = source.split_once(call).expect("the source has the call");
+    let (list, _) = rest.split_once(')').expect("the list ends");
+    let expand = |fragment: &'a str| match fragment.strip_prefix('"') {
+        Some(file) => vec![file.trim_end_matches('"')],
+        None => {
+            let (_, rule) = preludes.split_once(&format!("({fragment}) =>")).expect("a prelude");
+            files(rule, "lua!(", preludes)
+        }
+    };
+    list.split(',').map(str::trim).filter(|it| !it.is_empty()).flat_map(expand).collect()
+}
+
 impl Release {
     /// Reads every release from the git history.
     pub(crate) fn all() -> Vec<Self> {
@@ -37,15 +52,14 @@ impl Release {
     fn read(folder: &Path) -> Self {
         let read = |path: &str| fs::read_to_string(folder.join("crates/redis/src").join(path)).ok();
         let envelope = read("scripts/envelope.lua");
+        let preludes = read("protocol/prelude.rs").unwrap_or_default();
         // The first `script!` of an operation's module lists the script's files.
         let script = |operation: &str| {
             let module = read(&format!("dialects/native/{operation}.rs"))
                 .or_else(|| read(&format!("native/{operation}.rs")))
                 .expect("the module exists");
-            let (_, rest) = module.split_once("script!(").expect("the module has a script");
-            let (list, _) = rest.split_once(')').expect("the list ends");
-            let files = list.split('"').skip(1).step_by(2);
-            let body: String = files
+            let body: String = files(&module, "script!(", &preludes)
+                .iter()
                 .map(|file| read(&format!("scripts/{}", file.trim_start_matches("../scripts/"))))
                 .collect::<Option<_>>()
                 .expect("the files exist");
@@ -145,4 +159,14 @@ fn renew_arguments(request: &RenewRequest) -> Vec<String> {
         millis(request.retain).to_string(),
         format!("0000{}", marks(request.unattended)),
     ]
+}
+
+/// The current source becomes the next release, so [`Release::read`] must understand it.
+#[tokio::test]
+async fn script_read_from_the_current_source_is_the_one_sent() {
+    let current = Release::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+    let server = RedisServer::start();
+    let _ = take(&native(&server), "k", token()).await;
+    let cached: Vec<bool> = query(&server, &["SCRIPT", "EXISTS", current.acquire.get_hash()]);
+    assert_eq!(cached, [true]);
 }
