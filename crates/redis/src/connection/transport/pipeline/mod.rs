@@ -3,9 +3,9 @@
 //! Callers append to a shared buffer. A single task writes all pending requests at once, reads all
 //! available replies and matches them to requests in FIFO order.
 //!
-//! A request is submitted when [`Pipeline::send`] returns, even if its reply is never awaited. The task
-//! stops when the stream closes, the runtime shuts down or the pipeline is dropped. Pending requests
-//! then fail with [`Broken`].
+//! A request is submitted when [`Pipeline::send`] returns, even if its reply is never awaited. The
+//! task stops when the stream closes, the runtime shuts down or the pipeline is dropped. Pending
+//! requests then fail with [`Broken`].
 
 mod bundle;
 mod expected;
