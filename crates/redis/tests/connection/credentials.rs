@@ -1,10 +1,15 @@
 //! Tests passwords and rotating credentials.
 
-use std::{sync::{Arc, Mutex}, time::{Duration, Instant}};
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use fencelock_redis::{Credentials, CredentialsProvider, Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
-use fencelock_testkit::{FakeServer, Proxy, RedisCluster, RedisServer, Replicated, Reply, eventually};
+use fencelock_testkit::{
+    FakeServer, Proxy, RedisCluster, RedisServer, Replicated, Reply, eventually,
+};
 
 use crate::support::{acquire, builder, error_chain, renew, soon, store_at, take, token, within};
 

@@ -1,13 +1,22 @@
 //! Tests broken, unresponsive and idle connections, reconnection and lost replies.
 
-use std::{sync::{Arc, atomic::{AtomicBool, Ordering}}, time::{Duration, Instant}};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 use fencelock_core::{Acquired, Novelty, Released, Renewed};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, Persistence, Proxy, RedisServer, Reply, eventually};
 
-use crate::support::{DIALECTS, Subscriber, acquire, granted, name, release, renew, soon, store_at, take, token, ttl, within};
+use crate::support::{
+    DIALECTS, Subscriber, acquire, granted, name, release, renew, soon, store_at, take, token, ttl,
+    within,
+};
 
 /// Tries to acquire `k` with a short deadline.
 async fn try_within(

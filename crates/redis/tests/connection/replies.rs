@@ -2,7 +2,10 @@
 //!
 //! A stand-in plays the faulty proxy or server.
 
-use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use fencelock_core::{AcquireRequest, Released};
 use fencelock_redis::Dialect;
@@ -10,7 +13,9 @@ use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, Reply};
 use futures_util::future::join;
 
-use crate::support::{DIALECTS, Subscriber, acquire, names, release, renew, soon, store_at, token, ttl};
+use crate::support::{
+    DIALECTS, Subscriber, acquire, names, release, renew, soon, store_at, token, ttl,
+};
 
 const GRANT: &str = "1700000000000000g11700000000000000";
 

@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
-use fencelock_core::{Acquired, Drift, ExchangeRequest, ForceReleaseRequest, Forced, HealRequest, Healed, Inspection, NotHeld, Released, RenewRequest, Renewed, Ttl};
+use fencelock_core::{
+    Acquired, Drift, ExchangeRequest, ForceReleaseRequest, Forced, HealRequest, Healed, Inspection,
+    NotHeld, Released, RenewRequest, Renewed, Ttl,
+};
 use fencelock_redis::{Dialect, IfUsed, Initialised, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, rt};
 use fencelock_testkit::{Persistence, Proxy, RedisServer, eventually};
 
-use crate::support::{acquire, builder, granted, inspect, name, queued_request, release, renew, soon, store_at, take, token, ttl, within};
+use crate::support::{
+    acquire, builder, granted, inspect, name, queued_request, release, renew, soon, store_at, take,
+    token, ttl, within,
+};
 
 /// The maximum TTL in these tests. The helpers in `support` acquire for 30 s and renew for 60 s.
 const MAX_TTL: Duration = Duration::from_secs(60);

@@ -1,13 +1,24 @@
 //! Tests the native wait queue with lost wakeups, broken subscriptions and invalid data.
 
-use std::{collections::BTreeMap, sync::Arc, time::{Duration, Instant}};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld, Novelty, Queued, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked, ShortenRequest, Shortened, Token, Wakeup};
+use fencelock_core::{
+    AcquireRequest, Acquired, ForceReleaseRequest, Forced, ForeignKind, Inspection, NotHeld,
+    Novelty, Queued, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked,
+    ShortenRequest, Shortened, Token, Wakeup,
+};
 use fencelock_redis::RedisStore;
 use fencelock_store::{Store, StoreErrorKind, rt};
 use fencelock_testkit::{Persistence, RedisServer, eventually};
 
-use crate::support::{Subscriber, acquire, granted, granted_to, inspect, name, names, native, queued_request, release, renew, soon, take, token, ttl};
+use crate::support::{
+    Subscriber, acquire, granted, granted_to, inspect, name, names, native, queued_request,
+    release, renew, soon, take, token, ttl,
+};
 
 async fn queue(store: &RedisStore, request: &AcquireRequest) -> Queued {
     match store.acquire(request, soon(store)).await.expect("a reply").answer {

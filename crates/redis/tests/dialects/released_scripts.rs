@@ -6,7 +6,10 @@ use fencelock_core::{AcquireRequest, Mode, ReleaseRequest, RenewRequest, Retain,
 use fencelock_store::conformance::differential::call::Request;
 use fencelock_testkit::RedisServer;
 
-use crate::{differential::layout::encode_mode, support::{native, query, take, token}};
+use crate::{
+    differential::layout::encode_mode,
+    support::{native, query, take, token},
+};
 
 const NO_DEADLINE: &str = "9999999999999999";
 const ZEROS: &str = "0000000000000000";

@@ -3,12 +3,17 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, ExchangeRequest, Inspection, LockName, NotHeld, ReleaseRequest, RenewRequest, Renewed, Retain, RevokeRequest, Token};
+use fencelock_core::{
+    AcquireRequest, ExchangeRequest, Inspection, LockName, NotHeld, ReleaseRequest, RenewRequest,
+    Renewed, Retain, RevokeRequest, Token,
+};
 use fencelock_redis::RedisStore;
 use fencelock_store::{Store, rt};
 use fencelock_testkit::RedisServer;
 
-use crate::support::{granted, inspect, name, names, native, queued_request, soon, take, token, ttl};
+use crate::support::{
+    granted, inspect, name, names, native, queued_request, soon, take, token, ttl,
+};
 
 const LEASES: usize = 200;
 

@@ -2,12 +2,20 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, Acquired, ExchangeRequest, FencingToken, ForceReleaseRequest, Forced, ForeignKind, HealRequest, Healed, Inspection, ListRequest, Moment, NotHeld, Novelty, RaiseFenceRequest, Raised, Released, Renewed, RevokeRequest, Revoked, ShortenRequest, Shortened};
+use fencelock_core::{
+    AcquireRequest, Acquired, ExchangeRequest, FencingToken, ForceReleaseRequest, Forced,
+    ForeignKind, HealRequest, Healed, Inspection, ListRequest, Moment, NotHeld, Novelty,
+    RaiseFenceRequest, Raised, Released, Renewed, RevokeRequest, Revoked, ShortenRequest,
+    Shortened,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, RedisServer, Reply};
 
-use crate::support::{DIALECTS, acquire, granted, inspect, name, names, queued_request, release, renew, soon, store_at, take, token, ttl, within};
+use crate::support::{
+    DIALECTS, acquire, granted, inspect, name, names, queued_request, release, renew, soon,
+    store_at, take, token, ttl, within,
+};
 
 /// Runs each operation on one lock, calling `before` ahead of each.
 async fn run_lifecycle(store: &RedisStore, before: impl Fn()) {

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use fencelock_core::{Acquired, DowngradeRequest, Downgraded, Inspection, Novelty, Released, RenewRequest, Renewed};
+use fencelock_core::{
+    Acquired, DowngradeRequest, Downgraded, Inspection, Novelty, Released, RenewRequest, Renewed,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::RedisServer;
 
-use crate::support::{acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
+use crate::support::{
+    acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token,
+    ttl,
+};
 
 const OTHER: &str = "Y2FuJ3QgYmUgb3VycywgaXQgaGFzIG1vcmUgYnl0ZXM=";
 

@@ -121,7 +121,11 @@ pub(crate) async fn acquire_shared(store: &RedisStore, at: &str, token: Token) -
 }
 
 /// Requests a busy lock and registers for its release notification.
-pub(crate) async fn register_waiter(store: &RedisStore, at: &str, listener: ListenerId) -> AcquireRequest {
+pub(crate) async fn register_waiter(
+    store: &RedisStore,
+    at: &str,
+    listener: ListenerId,
+) -> AcquireRequest {
     let request = queued_request(at, Some(listener));
     let answer = send_acquire(store, &request).await;
     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
@@ -130,7 +134,10 @@ pub(crate) async fn register_waiter(store: &RedisStore, at: &str, listener: List
 
 /// Returns whether the subscriber has received a hand-off for the token.
 pub(crate) fn granted_to(subscriber: &Subscriber, token: Token) -> bool {
-    subscriber.received().iter().any(|wakeup| matches!(wakeup, Wakeup::Granted(to) if to.token == token))
+    subscriber
+        .received()
+        .iter()
+        .any(|wakeup| matches!(wakeup, Wakeup::Granted(to) if to.token == token))
 }
 
 pub(crate) fn granted(result: StoreResult<Acquired>) -> Grant {

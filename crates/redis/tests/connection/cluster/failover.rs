@@ -7,8 +7,10 @@ use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 
-use crate::support::{DIALECTS, granted, key_of, name, release, renew, soon, store_at, take, token, ttl};
 use super::{locate, names_on_all_primaries};
+use crate::support::{
+    DIALECTS, granted, key_of, name, release, renew, soon, store_at, take, token, ttl,
+};
 
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);

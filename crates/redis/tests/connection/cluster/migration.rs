@@ -5,8 +5,11 @@ use fencelock_redis::Dialect;
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::RedisCluster;
 
-use crate::support::{DIALECTS, Subscriber, acquire, granted, inspect, names, queued_request, release, renew, soon, store_at, take, token, ttl};
 use super::locate;
+use crate::support::{
+    DIALECTS, Subscriber, acquire, granted, inspect, names, queued_request, release, renew, soon,
+    store_at, take, token, ttl,
+};
 
 #[tokio::test]
 async fn held_lock_follows_its_migrating_slot() {

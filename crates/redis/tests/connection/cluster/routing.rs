@@ -2,13 +2,19 @@
 
 use std::{collections::BTreeSet, task::Poll};
 
-use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, Wakeup};
+use fencelock_core::{
+    AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, ListRequest, Released,
+    RenewRequest, Renewed, RevokeRequest, Revoked, Wakeup,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{RedisCluster, RedisServer};
 
-use crate::support::{DIALECTS, Subscriber, granted, inspect, key_of, name, names, queued_request, release, soon, store_at, take, token, ttl};
 use super::{locate, names_on_all_primaries};
+use crate::support::{
+    DIALECTS, Subscriber, granted, inspect, key_of, name, names, queued_request, release, soon,
+    store_at, take, token, ttl,
+};
 
 #[tokio::test]
 async fn operations_reach_every_primary() {

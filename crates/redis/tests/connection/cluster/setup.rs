@@ -1,14 +1,20 @@
 //! Tests credentials, permissions, URLs of the wrong topology and closing the store.
 
-use std::sync::{Arc, Mutex, atomic::{AtomicU16, Ordering}};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicU16, Ordering},
+};
 
 use fencelock_core::{Acquired, Inspection, ListRequest, Released, Renewed, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{FakeServer, RedisCluster, RedisServer, Reply};
 
-use crate::support::{DIALECTS, Subscriber, acquire, connections, inspect, queued_request, release, renew, soon, store_at, take, token};
 use super::{locate, names_on_all_primaries};
+use crate::support::{
+    DIALECTS, Subscriber, acquire, connections, inspect, queued_request, release, renew, soon,
+    store_at, take, token,
+};
 
 #[tokio::test]
 async fn password_is_sent_to_every_node() {

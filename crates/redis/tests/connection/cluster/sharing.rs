@@ -1,11 +1,17 @@
 //! Tests wakeups and slot migration for shared locks on a cluster.
 
-use fencelock_core::{AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released, Renewed, SetLimitRequest};
+use fencelock_core::{
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, Inspection, LimitSet, Mode, Released,
+    Renewed, SetLimitRequest,
+};
 use fencelock_redis::Dialect;
 use fencelock_store::{Store, StoreErrorKind};
 use fencelock_testkit::RedisCluster;
 
-use crate::support::{Subscriber, granted, granted_to, inspect, key_of, name, queued_request, release, renew, send_acquire, soon, store_at, take, token, ttl, within};
+use crate::support::{
+    Subscriber, granted, granted_to, inspect, key_of, name, queued_request, release, renew,
+    send_acquire, soon, store_at, take, token, ttl, within,
+};
 
 fn shared(at: &str) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(at), token(), ttl(30_000));

@@ -2,12 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, HealRequest, InspectRequest, ListRequest, Mode, Moment, RaiseFenceRequest, Renewed, RevokeRequest, SetLimitRequest, ShortenRequest};
+use fencelock_core::{
+    AcquireRequest, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, HealRequest,
+    InspectRequest, ListRequest, Mode, Moment, RaiseFenceRequest, Renewed, RevokeRequest,
+    SetLimitRequest, ShortenRequest,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Action, ConditionalRequest, Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, eventually, port::ReservedPort};
 
-use crate::support::{DIALECTS, Subscriber, error_chain, every_mode, granted, name, queued_request, release, renew, soon, store_at, take, token, ttl};
+use crate::support::{
+    DIALECTS, Subscriber, error_chain, every_mode, granted, name, queued_request, release, renew,
+    soon, store_at, take, token, ttl,
+};
 
 /// Operations that can finish without a write.
 #[derive(Clone, Copy, Debug)]

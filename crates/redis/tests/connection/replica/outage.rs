@@ -7,7 +7,10 @@ use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, port::ReservedPort};
 
-use crate::support::{DIALECTS, acquire, connections, error_chain, name, query, release, renew, soon, store_at, take, token};
+use crate::support::{
+    DIALECTS, acquire, connections, error_chain, name, query, release, renew, soon, store_at, take,
+    token,
+};
 
 /// Starts a replica whose primary never answers.
 fn replica(primary: &ReservedPort) -> RedisServer {
@@ -126,8 +129,8 @@ async fn reconnecting_to_a_replica_backs_off() {
     let replica = &service.servers()[1];
     let store = store_at(&replica.url(), Dialect::Native);
     let before = connections(replica);
-    let end = std::time::Instant::now() + Duration::from_millis(1_500);
-    while std::time::Instant::now() < end {
+    let end = Instant::now() + Duration::from_millis(1_500);
+    while Instant::now() < end {
         let _ = acquire(&store, "k", token()).await.expect_err("a replica");
     }
     let made = connections(replica) - before;

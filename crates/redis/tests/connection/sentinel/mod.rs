@@ -3,14 +3,24 @@
 mod sharing;
 mod stalled_failover;
 
-use std::{sync::{Arc, Mutex, atomic::{AtomicU32, Ordering}, mpsc}, time::Duration};
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering},
+        mpsc,
+    },
+    time::Duration,
+};
 
 use fencelock_core::{Acquired, Inspection, Released, Renewed};
 use fencelock_redis::Dialect;
 use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 use fencelock_testkit::{FakeServer, RedisServer, Replicated, Reply, eventually};
 
-use crate::support::{DIALECTS, acquire, error_chain, granted, inspect, name, release, store_at, take, token, ttl, within};
+use crate::support::{
+    DIALECTS, acquire, error_chain, granted, inspect, name, release, store_at, take, token, ttl,
+    within,
+};
 
 /// How long a failover may take on an overloaded machine.
 const FAILOVER_WITHIN: Duration = Duration::from_secs(60);

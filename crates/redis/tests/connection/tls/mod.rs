@@ -10,7 +10,10 @@ use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind};
 use fencelock_testkit::{Authority, Certificate, RedisServer};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
-use crate::support::{DIALECTS, Subscriber, builder, error_chain, queued_request, release, renew, soon, store_at, take, token, within};
+use crate::support::{
+    DIALECTS, Subscriber, builder, error_chain, queued_request, release, renew, soon, store_at,
+    take, token, within,
+};
 
 /// A password that must not appear in any error.
 const SECRET: &str = "hunter2";

@@ -34,8 +34,15 @@ impl Harness {
 
     /// Runs `test` on an empty server for each generated sequence. `source_file` locates the saved
     /// regressions.
-    fn run<S: Strategy>(&self, source_file: &'static str, cases: u32, sequences: &S, test: impl Fn(S::Value)) {
-        let config = ProptestConfig { cases, source_file: Some(source_file), ..ProptestConfig::default() };
+    fn run<S: Strategy>(
+        &self,
+        source_file: &'static str,
+        cases: u32,
+        sequences: &S,
+        test: impl Fn(S::Value),
+    ) {
+        let config =
+            ProptestConfig { cases, source_file: Some(source_file), ..ProptestConfig::default() };
         let outcome = TestRunner::new(config).run(sequences, |sequence| {
             self.server.cli(&["FLUSHALL"]);
             let _ = self.subscriber.take();

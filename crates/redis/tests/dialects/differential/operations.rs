@@ -27,7 +27,10 @@ use fencelock_store::{
 use fencelock_testkit::RedisServer;
 use proptest::prelude::*;
 
-use super::{Harness, cases, layout::{self, Stored}};
+use super::{
+    Harness, cases,
+    layout::{self, Stored},
+};
 use crate::support::{Subscriber, name, names, soon};
 
 /// No request is sent this close to a record's expiry.
@@ -295,14 +298,7 @@ impl Pair<'_> {
             return Duration::ZERO;
         };
         let found = found.expect("the key existed");
-        layout::compare(
-            &format!("{step:?}: {key}"),
-            &found,
-            record.as_ref(),
-            &line,
-            gone,
-            now,
-        )
+        layout::compare(&format!("{step:?}: {key}"), &found, record.as_ref(), &line, gone, now)
     }
 
     fn read(&mut self, key: &str) -> Option<Stored> {

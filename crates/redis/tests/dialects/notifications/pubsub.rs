@@ -8,7 +8,9 @@ use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer};
 use redis::Value;
 
-use crate::support::{Subscriber, acquire, granted, queued_request, register_waiter, release, soon, token};
+use crate::support::{
+    Subscriber, acquire, granted, queued_request, register_waiter, release, soon, token,
+};
 
 fn store(url: &str) -> RedisStore {
     let builder = RedisStore::builder(url.parse().expect("a URL")).dialect(Dialect::Spring);

@@ -10,7 +10,9 @@ use fencelock_store::Store as _;
 use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 use redis::Value;
 
-use crate::support::{Subscriber, granted, queued_request, register_waiter, release, soon, store_at};
+use crate::support::{
+    Subscriber, granted, queued_request, register_waiter, release, soon, store_at,
+};
 
 /// Generous even on an overloaded machine.
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);

@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Owner, ReleaseRequest, Released, RenewRequest, Renewed, Token};
+use fencelock_core::{
+    AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Owner,
+    ReleaseRequest, Released, RenewRequest, Renewed, Token,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreErrorKind};
 use fencelock_testkit::RedisServer;
 use redis::Value;
 
-use crate::support::{acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
 use super::{THREAD, is_granted};
+use crate::support::{
+    acquire, granted, inspect, name, query, release, soon, store_at, take, token, ttl,
+};
 
 fn redisson(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::Redisson)

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, Acquired, Inspection, Mode, Novelty, Released, RenewRequest, Renewed};
+use fencelock_core::{
+    AcquireRequest, Acquired, Inspection, Mode, Novelty, Released, RenewRequest, Renewed,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::Store as _;
 use fencelock_testkit::RedisServer;
 
-use crate::support::{acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token, ttl};
 use super::{THREAD, is_granted};
+use crate::support::{
+    acquire, acquire_shared, granted, inspect, name, query, release, soon, store_at, take, token,
+    ttl,
+};
 
 fn rw(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonRw)

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Released, RenewRequest, Renewed, Token};
+use fencelock_core::{
+    AcquireRequest, Acquired, ForceReleaseRequest, Forced, Inspection, Mode, Novelty, Released,
+    RenewRequest, Renewed, Token,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store as _, StoreErrorKind};
 use fencelock_testkit::RedisServer;
 
-use crate::support::{acquire, inspect, name, query, release, soon, store_at, token, ttl};
 use super::is_granted;
+use crate::support::{acquire, inspect, name, query, release, soon, store_at, token, ttl};
 
 fn permits(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::RedissonPermits)

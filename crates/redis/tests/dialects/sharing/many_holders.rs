@@ -5,12 +5,20 @@
 
 use std::time::Duration;
 
-use fencelock_core::{AcquireRequest, Acquired, ExchangeRequest, FencingToken, Mode, Owner, PlaceRequest, RaiseFenceRequest, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Token};
+use fencelock_core::{
+    AcquireRequest, Acquired, ExchangeRequest, FencingToken, Mode, Owner, PlaceRequest,
+    RaiseFenceRequest, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Token,
+};
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Store, conformance::differential::call::Request};
 use fencelock_testkit::{Monitor, RedisServer};
 
-use crate::{released_scripts::Release, support::{Subscriber, granted, name, query, release, renew, send_acquire, soon, store_at, token, ttl}};
+use crate::{
+    released_scripts::Release,
+    support::{
+        Subscriber, granted, name, query, release, renew, send_acquire, soon, store_at, token, ttl,
+    },
+};
 
 const KEY: &str = "fencelock:k";
 
@@ -181,7 +189,10 @@ async fn expired_summary_is_rebuilt_once_even_by_a_refusal() {
         server.clock().advance(Duration::from_millis(LONG_MS / 2));
         let monitor = server.monitor();
         for is_small in [false, true] {
-            assert!(matches!(send_acquire(&store, &request(&blocked, LONG_MS)).await, Acquired::Busy(_)));
+            assert!(matches!(
+                send_acquire(&store, &request(&blocked, LONG_MS)).await,
+                Acquired::Busy(_)
+            ));
             assert_eq!(Work::since_last(&monitor).is_small(), is_small, "{mode:?}");
         }
     }
@@ -234,7 +245,10 @@ async fn summary_left_by_a_released_renewal_admits_on_time_needs_history() {
 
         // The summary's earliest end has passed, but the share has not expired.
         server.clock().advance(Duration::from_millis(LONG_MS / 3));
-        assert!(matches!(send_acquire(&store, &request(&permit(12), LONG_MS)).await, Acquired::Busy(_)));
+        assert!(matches!(
+            send_acquire(&store, &request(&permit(12), LONG_MS)).await,
+            Acquired::Busy(_)
+        ));
         server.clock().advance(Duration::from_millis(LONG_MS / 3));
         let _ = hold(&store, &permit(12), 1, LONG_MS).await;
     }

@@ -6,12 +6,20 @@ mod many_holders;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet, ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest, Revoked, SetLimitRequest, Sharing, Token};
+use fencelock_core::{
+    AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet,
+    ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed,
+    RevokeRequest, Revoked, SetLimitRequest, Sharing, Token,
+};
 use fencelock_redis::{Dialect, IfUsed, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
 use fencelock_testkit::{RedisServer, Replicated, Seen};
 
-use crate::support::{Subscriber, acquire, granted, granted_to, inspect, name, native, queued_request, release, renew, send_acquire, soon, store_at, take, token, ttl};
+use crate::support::{
+    Subscriber, acquire, granted, granted_to, inspect, name, native, queued_request, release,
+    renew, send_acquire, soon, store_at, take, token, ttl,
+};
 
 const KEY: &str = "fencelock:k";
 
