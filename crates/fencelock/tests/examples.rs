@@ -12,9 +12,9 @@
     feature = "tower",
     feature = "tracing"
 ))]
-#![allow(dead_code)] // Their `main`.
+#![allow(dead_code)] // The examples' `main` is not called.
 #![allow(clippy::duplicate_mod)] // They share a module.
-#![allow(clippy::expect_used)] // A test has nothing better to do.
+#![allow(clippy::expect_used)]
 
 use fencelock_testkit::RedisServer;
 
@@ -40,49 +40,51 @@ mod scoped_example;
 mod tower_example;
 
 #[tokio::test]
-async fn the_first_examples_do_what_they_say() {
+async fn introductory_examples_run() {
     let server = RedisServer::start();
-    guard_example::example(&server.url()).await.expect("it is as it shows");
-    scoped_example::example(&server.url()).await.expect("it is as it shows");
+    guard_example::example(&server.url()).await.expect("the example succeeds");
+    scoped_example::example(&server.url()).await.expect("the example succeeds");
     let address = "10.0.0.7:8080".to_owned();
-    election_example::example(&server.url(), address).await.expect("it is as it shows");
-    quorum_example::example(&vec!["memory:".to_owned(); 5]).await.expect("it is as it shows");
+    election_example::example(&server.url(), address).await.expect("the example succeeds");
+    quorum_example::example(&vec!["memory:".to_owned(); 5]).await.expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn the_redlock_example_runs_in_memory_and_on_three_servers() {
-    redlock_example::example(&[]).await.expect("it runs");
+async fn redlock_example_runs_in_memory_and_on_three_servers() {
+    redlock_example::example(&[]).await.expect("the example succeeds");
     let servers = [(); 3].map(|()| RedisServer::start());
-    redlock_example::example(&servers.each_ref().map(RedisServer::url)).await.expect("it runs");
+    redlock_example::example(&servers.each_ref().map(RedisServer::url))
+        .await
+        .expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn axum_answers_under_locks() {
+async fn axum_example_runs() {
     let server = RedisServer::start();
-    axum_example::example(&server.url()).await.expect("it is as it shows");
+    axum_example::example(&server.url()).await.expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn tower_does_one_request_after_the_other() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn tower_example_runs() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let store = format!("sqlite:{}", folder.path().join("locks.db").display());
-    tower_example::example(&store).await.expect("it is as it shows");
+    tower_example::example(&store).await.expect("the example succeeds");
     let server = RedisServer::start();
-    tower_example::example(&server.url()).await.expect("it is as it shows");
+    tower_example::example(&server.url()).await.expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn cron_does_a_job_once_in_a_night() {
-    cron_example::example().await.expect("it is as it shows");
+async fn cron_example_runs() {
+    cron_example::example().await.expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn a_scrape_says_what_locks_do() {
-    metrics_example::example("memory:").await.expect("it is as it shows");
+async fn metrics_example_runs() {
+    metrics_example::example("memory:").await.expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn a_trace_has_the_locks_of_a_request() {
+async fn otel_example_runs() {
     let server = RedisServer::start();
-    otel_example::example(&server.url()).await.expect("it is as it shows");
+    otel_example::example(&server.url()).await.expect("the example succeeds");
 }

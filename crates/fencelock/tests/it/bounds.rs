@@ -10,7 +10,7 @@ fn send_sync<T: Send + Sync>() {}
 fn send<T: Send>(_: T) {}
 
 #[test]
-fn everything_is_send_and_sync() {
+fn types_are_send_and_sync() {
     send_sync::<Client>();
     send_sync::<ClientBuilder>();
     send_sync::<Connect>();

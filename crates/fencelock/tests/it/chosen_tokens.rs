@@ -67,12 +67,12 @@ async fn check_retake(locks: Client) {
 }
 
 #[tokio::test]
-async fn a_retake_replaces_the_holder_its_metadata_and_its_ttl() {
+async fn retake_replaces_the_holder_its_metadata_and_its_ttl() {
     on_every_store(check_retake).await;
 }
 
 #[tokio::test]
-async fn a_retake_works_on_a_cluster() {
+async fn retake_works_on_a_cluster() {
     let cluster = RedisCluster::start();
     for dialect in ["native", "redislock", "redislock-fenced"] {
         check_retake(Client::builder(cluster.url()).dialect(dialect).build().unwrap()).await;
@@ -80,7 +80,7 @@ async fn a_retake_works_on_a_cluster() {
 }
 
 #[tokio::test]
-async fn a_retake_works_with_the_strict_restart_guard() {
+async fn retake_works_with_the_strict_restart_guard() {
     let server = RedisServer::start();
     let _ = Client::builder(server.url()).initialise(HOUR, IfUsed::Refuse).await.unwrap();
     let strict = Client::builder(server.url()).restart_guard(RestartGuard::Strict(HOUR));
@@ -88,7 +88,7 @@ async fn a_retake_works_with_the_strict_restart_guard() {
 }
 
 #[tokio::test]
-async fn a_set_is_retaken_only_if_every_name_carries_the_token() {
+async fn set_is_retaken_only_if_every_name_carries_the_token() {
     on_every_store(async |locks| {
         if locks.capabilities().max_names == 1 {
             return;
@@ -105,7 +105,7 @@ async fn a_set_is_retaken_only_if_every_name_carries_the_token() {
 }
 
 #[tokio::test]
-async fn a_retake_goes_ahead_of_waiters_and_keeps_their_positions() {
+async fn retake_goes_ahead_of_waiters_and_keeps_their_positions() {
     on_every_store(async |locks| {
         if !locks.capabilities().queue {
             return;
@@ -122,7 +122,7 @@ async fn a_retake_goes_ahead_of_waiters_and_keeps_their_positions() {
 }
 
 #[tokio::test]
-async fn a_lock_granted_after_waiting_can_be_retaken() {
+async fn lock_granted_after_waiting_can_be_retaken() {
     on_every_store(async |locks| {
         let holder = std::sync::Mutex::new(try_take(locks.mutex("k")).await);
         let worker =
@@ -136,7 +136,7 @@ async fn a_lock_granted_after_waiting_can_be_retaken() {
 }
 
 #[tokio::test]
-async fn a_ticket_carries_a_lease_with_the_longest_binary_token() {
+async fn ticket_carries_a_lease_with_the_longest_binary_token() {
     on_every_store(async |locks| {
         let token = ChosenToken::new([0xff; ChosenToken::MAX_BYTES]).unwrap();
         let mutex = locks.mutex("k").ttl(HOUR).chosen_token(token).raw_metadata(b"\0\n\xff");
@@ -167,7 +167,7 @@ async fn refresh_shortens_and_then_extends() {
 }
 
 #[tokio::test]
-async fn a_refresh_that_one_quorum_node_has_not_confirmed_caps_later_renewals() {
+async fn refresh_that_one_quorum_node_has_not_confirmed_caps_later_renewals() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let guard = quorum(&servers).build().unwrap().mutex("k").lock().await.unwrap();
     guard.refresh(HOUR).await.unwrap();
@@ -178,7 +178,7 @@ async fn a_refresh_that_one_quorum_node_has_not_confirmed_caps_later_renewals() 
 }
 
 #[tokio::test]
-async fn a_redislock_quorum_compares_whole_values_and_rejects_chosen_tokens() {
+async fn redislock_quorum_compares_whole_values_and_rejects_chosen_tokens() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let mutex = quorum(&servers).quorum(3).dialect("redislock").build().unwrap().mutex("k");
     let guard = mutex.lock().await.unwrap();
@@ -208,7 +208,7 @@ async fn refresh_and_ttl_work_in_other_dialects() {
 }
 
 #[tokio::test]
-async fn an_old_guard_does_not_release_an_identical_value_of_the_same_client() {
+async fn old_guard_does_not_release_an_identical_value_of_the_same_client() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
     let first = mutex.lock().await.unwrap();
@@ -219,7 +219,7 @@ async fn an_old_guard_does_not_release_an_identical_value_of_the_same_client() {
 }
 
 #[tokio::test]
-async fn a_failed_retake_leaves_the_guard_releasable() {
+async fn failed_retake_leaves_the_guard_releasable() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
     for verb in [Verb::Inspect, Verb::Acquire] {
@@ -231,7 +231,7 @@ async fn a_failed_retake_leaves_the_guard_releasable() {
 }
 
 #[tokio::test]
-async fn a_release_during_a_retake_proceeds_if_the_retake_is_cancelled() {
+async fn release_during_a_retake_proceeds_if_the_retake_is_cancelled() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
     let mut release = Box::pin(mutex.lock().await.unwrap().release());
@@ -244,7 +244,7 @@ async fn a_release_during_a_retake_proceeds_if_the_retake_is_cancelled() {
 }
 
 #[tokio::test]
-async fn an_identical_value_is_written_only_after_a_pending_release() {
+async fn identical_value_is_written_only_after_a_pending_release() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
     redis.store.plan(Verb::Release, Fault::HoldRequest);

@@ -14,7 +14,7 @@ use fencelock::{
 };
 use fencelock_testkit::RedisCluster;
 
-/// In three slots, of all three servers.
+/// These names are in three slots, one on each server.
 pub(crate) const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
 pub(crate) const SOON: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ pub(crate) async fn client(cluster: &RedisCluster) -> Client {
     fencelock::connect(cluster.url()).await.unwrap()
 }
 
-/// Waits until nobody holds any of the names: drops give back in the background.
+/// Waits until all names are free. Dropped guards are released in the background.
 pub(crate) async fn all_free(locks: &Client) {
     for name in NAMES {
         let guard = locks.mutex(name).wait(SOON).lock().await.unwrap();
@@ -32,7 +32,7 @@ pub(crate) async fn all_free(locks: &Client) {
 }
 
 #[tokio::test]
-async fn a_set_across_slots_needs_to_be_asked_for() {
+async fn cross_slot_set_requires_across_slots() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     let error = locks.mutexes(NAMES).lock().await.unwrap_err();
@@ -44,10 +44,10 @@ async fn a_set_across_slots_needs_to_be_asked_for() {
 }
 
 #[tokio::test]
-async fn a_set_has_one_fencing_token_which_every_member_knows() {
+async fn set_raises_the_fencing_token_of_every_name() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
-    // Far ahead of the others' clocks, by what one holder had seen.
+    // Raise one name's token far above the other servers' clocks.
     let ahead = {
         let guard = locks.mutex("beta").lock().await.unwrap();
         let token = guard.fencing_token().unwrap();
@@ -75,7 +75,7 @@ async fn a_set_has_one_fencing_token_which_every_member_knows() {
 }
 
 #[tokio::test]
-async fn a_busy_member_leaves_nothing_behind() {
+async fn busy_member_leaves_nothing_behind() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     for busy in NAMES {
@@ -92,7 +92,7 @@ async fn a_busy_member_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_set_is_lost_with_any_of_its_members() {
+async fn set_is_lost_with_any_of_its_members() {
     let cluster = RedisCluster::start();
     let locks = client(&cluster).await;
     for taken in NAMES {
@@ -100,17 +100,16 @@ async fn a_set_is_lost_with_any_of_its_members() {
         let set = set.lock().await.unwrap();
         locks.danger().force_release(taken).await.unwrap();
         let lost = tokio::time::timeout(SOON, set.lost()).await;
-        lost.expect("a renewal tells it");
+        lost.expect("a renewal notices the loss");
         assert!(!set.is_valid() && set.validity_left().is_zero());
         drop(set);
         all_free(&locks).await;
     }
 }
 
-/// Goal: sets that share names never wait for each other in a circle. Method: two clients name the
-/// same three in opposite order, again and again, each counting under the lock.
+/// Two clients repeatedly lock the same three names in opposite order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sets_in_opposite_order_get_on_and_exclude_each_other() {
+async fn sets_in_opposite_order_do_not_deadlock() {
     const ROUNDS: u64 = 15;
     let cluster = RedisCluster::start();
     let (inside, last) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -120,9 +119,9 @@ async fn sets_in_opposite_order_get_on_and_exclude_each_other() {
             for _ in 0..ROUNDS {
                 let set: AcrossGuard =
                     locks.mutexes(names).wait(SOON).across_slots().lock().await.unwrap();
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two are inside");
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holds overlap");
                 let token = set.fencing_token().unwrap().as_u64();
-                assert!(last.swap(token, Ordering::SeqCst) < token, "fencing tokens grow");
+                assert!(last.swap(token, Ordering::SeqCst) < token, "fencing tokens increase");
                 tokio::task::yield_now().await;
                 inside.fetch_sub(1, Ordering::SeqCst);
                 assert_eq!(set.release().await, Released::Held);
@@ -147,14 +146,14 @@ async fn work_under_a_set_is_dropped_when_a_member_is_lost() {
             inside.mutex("beta").lock().await.unwrap_err().is_already_held()
         })
         .await;
-    assert!(nested.unwrap(), "a name of the set is held here");
+    assert!(nested.unwrap(), "nesting is detected for a name of the set");
     all_free(&locks).await;
     let thief = locks.clone();
     let work = set.run(|_| async move {
         thief.danger().force_release("beta").await.unwrap();
         std::future::pending::<()>().await;
     });
-    let result = tokio::time::timeout(SOON, work).await.expect("a renewal tells it");
+    let result = tokio::time::timeout(SOON, work).await.expect("a renewal notices the loss");
     assert!(result.unwrap_err().is_lost());
     all_free(&locks).await;
 }
@@ -168,9 +167,10 @@ async fn across_slots_works_at_once_on_a_sharded_endpoint() {
     fencelock_testkit::eventually(Duration::from_secs(60), "all slots are served", || {
         format!("{:?}", server.cli(&["CLUSTER", "INFO"])).contains("cluster_state:ok")
     });
-    let locks = fencelock::connect(server.url_as("app", "p")).await.expect("a client");
-    let _guard = locks.mutexes(["a", "b"]).across_slots().lock().await.expect("granted");
+    let locks = fencelock::connect(server.url_as("app", "p")).await.expect("the client connects");
+    let _guard =
+        locks.mutexes(["a", "b"]).across_slots().lock().await.expect("the lock is granted");
     for name in ["a", "b"] {
-        assert!(locks.mutex(name).try_lock().await.expect("a reply").granted().is_none());
+        assert!(locks.mutex(name).try_lock().await.expect("the store replies").granted().is_none());
     }
 }

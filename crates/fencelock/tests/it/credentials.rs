@@ -11,7 +11,7 @@ use fencelock_testkit::RedisServer;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_wait_outlasts_the_lag_or_ends_as_denied() {
+async fn wait_outlasts_the_lag_or_ends_as_denied() {
     for count in [1, 3] {
         let servers: Vec<_> =
             (0..count).map(|_| RedisServer::builder().password("old").start()).collect();

@@ -15,14 +15,14 @@ use fencelock_testkit::RedisServer;
 use crate::support::{Simulation, client_at, millis, name, secs, take, until};
 
 #[tokio::test]
-async fn the_end_of_a_wait_names_the_lock_the_store_and_the_holder() {
+async fn expired_wait_names_the_lock_store_and_holder() {
     let sim = Simulation::new();
     let other = Client::with_store(Arc::new(sim.memory.clone()) as Arc<dyn Store>);
     let holder = take(other.mutex("job").label("nightly \u{1b}[2J").metadata("run", "42")).await;
     let mutex = sim.mutex("job").wait(millis(500));
     let started = sim.clock.now();
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    sim.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+    sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
     let error = waiter.await.unwrap().unwrap_err();
     assert!(error.is_wait_expired());
     let waited = sim.clock.now().saturating_since(started);
@@ -41,18 +41,18 @@ async fn the_end_of_a_wait_names_the_lock_the_store_and_the_holder() {
 }
 
 #[tokio::test]
-async fn waiting_for_oneself_is_told() {
+async fn error_says_if_this_process_is_the_holder() {
     let sim = Simulation::new();
     let _guard = take(sim.mutex("job")).await;
     let error = sim.mutex("job").wait(Wait::Never).lock().await.unwrap_err();
     assert!(error.to_string().contains("this process"), "{error}");
-    sim.taken_by_another("other");
+    sim.hold_as_other("other");
     let error = sim.mutex("other").wait(Wait::Never).lock().await.unwrap_err();
     assert!(!error.to_string().contains("this process"), "{error}");
 }
 
 #[tokio::test]
-async fn a_store_that_was_never_reached_is_given_up_after_two_seconds() {
+async fn unreachable_store_fails_after_two_seconds() {
     for (wait, limit) in [(Wait::Forever, secs(2)), (Wait::For(millis(500)), millis(500))] {
         for fault in [Fault::Fail(StoreErrorKind::Unavailable), Fault::LostRequest] {
             let sim = Simulation::new();
@@ -60,7 +60,7 @@ async fn a_store_that_was_never_reached_is_given_up_after_two_seconds() {
             let mutex = sim.mutex("job").wait(wait);
             let started = sim.clock.now();
             let waiter = tokio::spawn(async move { mutex.lock().await });
-            sim.pass_until(secs(5), "it gives up", || waiter.is_finished()).await;
+            sim.advance_until(secs(5), "the wait fails", || waiter.is_finished()).await;
             let error = waiter.await.unwrap().unwrap_err();
             assert!(error.is_unavailable() || error.is_unknown(), "{error}");
             assert!(error.source().is_some(), "{error:?}");
@@ -71,42 +71,45 @@ async fn a_store_that_was_never_reached_is_given_up_after_two_seconds() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_reached_is_waited_for() {
+async fn outage_after_first_contact_is_waited_out() {
     let sim = Simulation::connected().await;
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
     let calls = sim.faulty.calls(Verb::Acquire);
-    sim.pass_until(secs(30), "it tries on", || sim.faulty.calls(Verb::Acquire) > calls + 12).await;
+    sim.advance_until(secs(30), "the waiter keeps retrying", || {
+        sim.faulty.calls(Verb::Acquire) > calls + 12
+    })
+    .await;
     assert!(!waiter.is_finished());
     sim.faulty.plan_for_all(None);
-    sim.pass_until(secs(2), "it is granted", || waiter.is_finished()).await;
+    sim.advance_until(secs(2), "the lock is granted", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
 
-/// Goal: the answer that counts at the end of a wait. Method: the first try is told that the lock
-/// is busy, the second gets no answer and has 30 ms or most of the wait.
+/// The first attempt finds the lock busy. The second gets no reply, and has either 30 ms or most of
+/// the wait.
 #[tokio::test]
-async fn a_last_try_that_is_cut_off_leaves_the_busy_answer_standing() {
+async fn briefly_cut_off_last_attempt_reports_busy() {
     for (pause, expected) in [(270, ErrorKind::WaitExpired), (20, ErrorKind::Unknown)] {
         let sim = Simulation::connected().await;
-        sim.taken_by_another("job");
+        sim.hold_as_other("job");
         sim.faulty.plan(Verb::Acquire, Fault::Pass);
         sim.faulty.plan(Verb::Acquire, Fault::LostRequest);
         let strategy = RetryStrategy::fixed(millis(pause));
         let mutex = sim.mutex("job").wait(millis(300)).retry(strategy);
         let waiter = tokio::spawn(async move { mutex.lock().await });
         for (calls, step) in [(1, pause), (2, 300 - pause)] {
-            until("the try was sent", || sim.faulty.calls(Verb::Acquire) == calls).await;
+            until("the attempt is sent", || sim.faulty.calls(Verb::Acquire) == calls).await;
             sim.clock.advance(millis(step));
         }
-        let error = waiter.await.expect("no panic").expect_err("it is held");
+        let error = waiter.await.expect("the task does not panic").expect_err("the lock is held");
         assert_eq!(error.kind(), expected, "{error}");
     }
 }
 
 #[tokio::test]
-async fn what_does_not_pass_is_told_at_once() {
+async fn permanent_errors_are_returned_without_a_retry() {
     for (kind, expected) in [
         (StoreErrorKind::Denied, ErrorKind::Denied),
         (StoreErrorKind::Config, ErrorKind::Config),
@@ -125,17 +128,17 @@ async fn what_does_not_pass_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_full_store_is_told_after_two_seconds_and_not_waited_for_in_silence() {
+async fn full_store_fails_after_two_seconds() {
     let sim = Simulation::connected().await;
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Full)));
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    sim.pass_until(secs(5), "it gives up", || waiter.is_finished()).await;
+    sim.advance_until(secs(5), "the wait fails", || waiter.is_finished()).await;
     assert_eq!(waiter.await.unwrap().unwrap_err().kind(), ErrorKind::Full);
 }
 
 #[tokio::test]
-async fn a_foreign_value_is_told_and_left_alone() {
+async fn foreign_value_is_reported_and_left_alone() {
     let sim = Simulation::new();
     let kind = ForeignKind::Type(Arc::from("hash"));
     sim.memory.with_table(|table| table.plant_foreign(name("job"), kind.clone()));
@@ -148,15 +151,15 @@ async fn a_foreign_value_is_told_and_left_alone() {
         assert!(error.to_string().contains("type hash"), "{error}");
     }
     assert_eq!(sim.client.inspect("job").await.unwrap(), Inspection::Foreign(kind));
-    assert_eq!(sim.keeper(), (0, 0));
+    assert_eq!(sim.keeper_counts(), (0, 0));
 }
 
 #[tokio::test]
-async fn inspecting_reads_the_store_and_force_frees_it() {
+async fn inspect_list_and_force_release_report_the_holder() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").label("a").metadata("k", "v=\n%")).await;
     let Inspection::Held(seen) = sim.other().inspect("job").await.unwrap() else {
-        panic!("it is held");
+        panic!("the lock is held");
     };
     assert_eq!(seen.token_hash, Some(guard.token_hash()));
     assert_eq!((seen.pid, seen.label.as_deref()), (Some(std::process::id()), Some("a")));
@@ -172,13 +175,13 @@ async fn inspecting_reads_the_store_and_force_frees_it() {
     assert_eq!(forced.and_then(|view| view.pid), Some(std::process::id()));
     assert_eq!(sim.client.danger().force_release("job").await.unwrap(), None);
     let Inspection::Free { fencing_token } = sim.client.inspect("job").await.unwrap() else {
-        panic!("it is free");
+        panic!("the lock is free");
     };
     assert_eq!(fencing_token, guard.fencing_token());
 }
 
 #[tokio::test]
-async fn a_listing_follows_all_pages() {
+async fn list_returns_all_pages() {
     let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..2_345 {
@@ -190,7 +193,7 @@ async fn a_listing_follows_all_pages() {
 }
 
 #[tokio::test]
-async fn wrong_names_are_told_by_the_first_verb_and_nothing_is_sent() {
+async fn invalid_names_are_rejected_before_any_request() {
     let sim = Simulation::new();
     let long = "x".repeat(513);
     for wrong in ["", long.as_str()] {
@@ -209,14 +212,18 @@ async fn wrong_names_are_told_by_the_first_verb_and_nothing_is_sent() {
     assert_eq!(sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Inspect), 0);
 }
 
-/// All holds of one owner have the fencing token of the first: it can't grow above a floor.
+/// All holds of one owner share the first one's fencing token, so a re-entry cannot raise it above
+/// a floor.
 #[tokio::test]
-async fn one_more_hold_below_the_floor_is_refused_and_given_back() {
+async fn reentry_below_the_floor_is_rejected_and_released() {
     let sim = Simulation::connected().await;
     let lock = sim.client.reentrant("job", "me");
     let first = lock.lock().await.unwrap();
     let own = first.fencing_token().unwrap();
-    assert!(lock.clone().floor(own).lock().await.unwrap().is_valid(), "its own writes");
+    assert!(
+        lock.clone().floor(own).lock().await.unwrap().is_valid(),
+        "a floor equal to the owner's token is accepted"
+    );
     let above = lock.clone().floor(FencingToken::new(own.as_u64() + 1).unwrap());
     assert_eq!(above.lock().await.unwrap_err().kind(), ErrorKind::FenceAhead);
     assert_eq!(above.try_lock().await.unwrap_err().kind(), ErrorKind::FenceAhead);
@@ -227,14 +234,14 @@ async fn one_more_hold_below_the_floor_is_refused_and_given_back() {
     };
     assert_eq!(error.kind(), ErrorKind::FenceAhead);
     assert!(first.is_valid());
-    until("the others are given back", || sim.keeper() == (1, 0)).await;
+    until("the rejected holds are released", || sim.keeper_counts() == (1, 0)).await;
     assert_eq!(lock.hold_count().await.unwrap(), 1);
     first.release().await;
     assert!(above.lock().await.unwrap().fencing_token().unwrap().as_u64() > own.as_u64() + 1);
 }
 
 #[tokio::test]
-async fn a_fencing_floor_is_kept_and_one_from_the_future_is_refused() {
+async fn floor_raises_the_token_unless_it_is_too_far_ahead() {
     let sim = Simulation::new();
     let seen = take(sim.mutex("job")).await;
     let floor = FencingToken::new(seen.fencing_token().unwrap().as_u64() + 1_000_000).unwrap();
@@ -247,81 +254,84 @@ async fn a_fencing_floor_is_kept_and_one_from_the_future_is_refused() {
 }
 
 #[tokio::test]
-async fn the_holder_is_told_once_for_each_that_is_seen() {
+async fn on_busy_is_called_once_per_holder() {
     let sim = Simulation::new();
-    let told: Arc<Mutex<Vec<Option<FencingToken>>>> = Arc::default();
+    let reported: Arc<Mutex<Vec<Option<FencingToken>>>> = Arc::default();
     let holder = take(sim.other().mutex("job")).await;
     let first = holder.fencing_token();
-    let sink = Arc::clone(&told);
+    let sink = Arc::clone(&reported);
     let mutex = sim.mutex("job").retry(RetryStrategy::fixed(millis(10))).on_busy(move |busy| {
         let token = busy.holder.fencing_token;
         sink.lock().unwrap_or_else(PoisonError::into_inner).push(token);
     });
     let waiter = tokio::spawn(async move { mutex.lock().await });
     let calls = || sim.faulty.calls(Verb::Acquire);
-    sim.pass_until(secs(9), "it polls", || calls() > 5).await;
+    sim.advance_until(secs(9), "the waiter polls", || calls() > 5).await;
     sim.delete("job");
     let second = take(sim.other().mutex("job")).await;
     let so_far = calls();
-    sim.pass_until(secs(9), "it polls", || calls() > so_far + 3).await;
-    assert_eq!(*told.lock().unwrap(), [first, second.fencing_token()]);
+    sim.advance_until(secs(9), "the waiter polls", || calls() > so_far + 3).await;
+    assert_eq!(*reported.lock().unwrap(), [first, second.fencing_token()]);
     drop((holder, second));
-    sim.pass_until(secs(60), "it is granted", || waiter.is_finished()).await;
+    sim.advance_until(secs(60), "the lock is granted", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
 
 #[tokio::test]
-async fn who_waits_is_told_that_it_is_the_store_and_when_that_is_over() {
+async fn outage_callback_reports_errors_and_recovery() {
     let sim = Simulation::connected().await;
     let holder = take(sim.other().mutex("job")).await;
-    let told: Arc<Mutex<Vec<Option<ErrorKind>>>> = Arc::default();
-    let sink = Arc::clone(&told);
+    let reported: Arc<Mutex<Vec<Option<ErrorKind>>>> = Arc::default();
+    let sink = Arc::clone(&reported);
     let mutex = sim.mutex("job").on_trouble(move |error| {
         sink.lock().unwrap().push(error.map(fencelock::Error::kind));
     });
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it has a place", || sim.waiting("job") == 1).await;
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    sim.pass_until(secs(60), "it fails", || told.lock().unwrap().len() > 2).await;
+    sim.advance_until(secs(60), "several errors are reported", || {
+        reported.lock().unwrap().len() > 2
+    })
+    .await;
     sim.faulty.plan_for_all(None);
-    let is_over = || told.lock().unwrap().last() == Some(&None);
-    sim.pass_until(secs(60), "it is answered", is_over).await;
-    let mut told = std::mem::take(&mut *told.lock().unwrap());
-    assert_eq!(told.pop(), Some(None));
-    assert!(told.iter().all(|kind| *kind == Some(ErrorKind::Unavailable)), "{told:?}");
+    let is_over = || reported.lock().unwrap().last() == Some(&None);
+    sim.advance_until(secs(60), "the recovery is reported", is_over).await;
+    let mut reported = std::mem::take(&mut *reported.lock().unwrap());
+    assert_eq!(reported.pop(), Some(None));
+    assert!(reported.iter().all(|kind| *kind == Some(ErrorKind::Unavailable)), "{reported:?}");
     drop(holder);
-    sim.pass_until(secs(60), "it is granted", || waiter.is_finished()).await;
+    sim.advance_until(secs(60), "the lock is granted", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
 
 #[tokio::test]
-async fn a_strategy_that_gives_up_ends_the_wait() {
+async fn exhausted_retry_strategy_ends_the_wait() {
     let sim = Simulation::new();
-    sim.taken_by_another("job");
+    sim.hold_as_other("job");
     let mutex = sim.mutex("job").retry(RetryStrategy::None);
     assert!(mutex.lock().await.unwrap_err().is_wait_expired());
     assert_eq!(sim.faulty.calls(Verb::Acquire), 1);
     let mutex = sim.mutex("job").retry(RetryStrategy::fixed(millis(10)).limited(2));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    sim.pass_until(secs(5), "it gives up", || waiter.is_finished()).await;
+    sim.advance_until(secs(5), "the wait fails", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().unwrap_err().is_wait_expired());
     assert_eq!(sim.faulty.calls(Verb::Acquire), 4);
 }
 
 #[tokio::test]
-async fn a_busy_answer_has_the_holder() {
+async fn busy_result_describes_the_holder() {
     let sim = Simulation::new();
     let guard = take(sim.client.mutexes(["a", "b"])).await;
     let Ok(Attempt::Busy(busy)) = sim.client.mutexes(["c", "b"]).try_lock().await else {
-        panic!("it is held");
+        panic!("the lock is held");
     };
     assert_eq!(busy.name, name("b"));
     assert_eq!(busy.holder.fencing_token, guard.fencing_token());
-    assert_eq!(busy.holder.token_hash, None, "a contender learns no hash either");
+    assert_eq!(busy.holder.token_hash, None, "a contender does not learn the token hash");
 }
 
 #[test]
-fn urls_that_are_no_store_are_refused_without_a_runtime() {
+fn invalid_urls_are_rejected_without_a_runtime() {
     for url in ["", "nonsense", "etcd://x", "sqlite:", "memory:x"] {
         assert!(Client::builder(url).build().unwrap_err().is_config(), "{url}");
     }
@@ -332,7 +342,7 @@ fn urls_that_are_no_store_are_refused_without_a_runtime() {
 }
 
 #[tokio::test]
-async fn a_foreign_value_is_reported_and_left_alone() {
+async fn foreign_value_on_redis_names_its_type() {
     let server = RedisServer::start();
     let client = client_at(server.url());
     server.cli(&["RPUSH", "fencelock:job", "x"]);

@@ -13,24 +13,24 @@ use crate::support::{
 };
 
 fn is_unattended(sim: &Simulation, name: &str) -> bool {
-    match sim.seen(name) {
+    match sim.inspect(name) {
         Inspection::Held(holder) => holder.unattended,
-        other => panic!("it is held: {other:?}"),
+        other => panic!("expected a held lock: {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn released_early_a_lock_is_kept_for_the_rest_of_its_least_time() {
-    // A lease that has more to run than the rest is shortened, one that has less is prolonged.
+async fn early_release_keeps_the_lock_until_min_hold() {
+    // A longer lease is shortened to the remaining minimum, and a shorter one is extended.
     for ttl in [secs(60), secs(3)] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").ttl(ttl).min_hold(secs(10))).await;
         sim.clock.advance(secs(1));
         assert!(!is_unattended(&sim, "job"));
         assert_eq!(guard.release().await, Released::Held);
-        assert_eq!(sim.left("job"), secs(9));
-        assert!(is_unattended(&sim, "job"), "nobody renews it");
-        assert_eq!(sim.keeper(), (0, 0));
+        assert_eq!(sim.ttl_left("job"), secs(9));
+        assert!(is_unattended(&sim, "job"), "the lease is unattended");
+        assert_eq!(sim.keeper_counts(), (0, 0));
         sim.clock.advance(secs(9) - millis(1));
         assert!(sim.client.mutex("job").try_lock().await.unwrap().granted().is_none());
         sim.clock.advance(millis(1));
@@ -39,7 +39,7 @@ async fn released_early_a_lock_is_kept_for_the_rest_of_its_least_time() {
 }
 
 #[tokio::test]
-async fn released_after_its_least_time_a_lock_is_free_at_once() {
+async fn release_after_min_hold_frees_the_lock() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(60)).min_hold(secs(10))).await;
     sim.clock.advance(secs(10));
@@ -49,7 +49,7 @@ async fn released_after_its_least_time_a_lock_is_free_at_once() {
 }
 
 #[tokio::test]
-async fn a_dropped_guard_a_run_and_a_dropped_release_keep_it_too() {
+async fn min_hold_applies_to_drop_run_and_close() {
     for how in ["drop", "run", "release", "close"] {
         let sim = Simulation::connected().await;
         let mutex = sim.mutex("job").ttl(secs(60)).min_hold(secs(10));
@@ -68,15 +68,16 @@ async fn a_dropped_guard_a_run_and_a_dropped_release_keep_it_too() {
                 assert!(poll_once(guard.release()).is_none());
             }
         }
-        until("it is left to the rest", || sim.left("job") == secs(10)).await;
-        until("nothing is pending", || sim.keeper() == (0, 0)).await;
+        until("the lease is set to the remaining minimum", || sim.ttl_left("job") == secs(10))
+            .await;
+        until("nothing is pending", || sim.keeper_counts() == (0, 0)).await;
         assert!(is_unattended(&sim, "job"), "{how}");
-        assert_eq!(sim.left("job"), secs(10), "{how}");
+        assert_eq!(sim.ttl_left("job"), secs(10), "{how}");
     }
 }
 
 #[tokio::test]
-async fn a_killed_holder_keeps_nobody_out_for_its_least_time() {
+async fn min_hold_does_not_outlast_a_killed_holders_ttl() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).min_hold(secs(60))).await;
     // As after a kill: no renewal and no release is ever sent.
@@ -87,7 +88,7 @@ async fn a_killed_holder_keeps_nobody_out_for_its_least_time() {
 }
 
 #[tokio::test]
-async fn keeping_a_lock_is_asked_for_again_while_the_store_is_away() {
+async fn min_hold_requests_are_retried() {
     for (verb, fault) in [
         (Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable)),
         (Verb::Renew, Fault::LostReply),
@@ -99,15 +100,21 @@ async fn keeping_a_lock_is_asked_for_again_while_the_store_is_away() {
         let guard = take(sim.mutex("job").ttl(secs(60)).min_hold(secs(10))).await;
         sim.faulty.plan(verb, fault.clone());
         let released = tokio::spawn(guard.release());
-        sim.pass_by(millis(5), secs(2), "it is answered", || released.is_finished()).await;
+        sim.advance_in_steps(millis(5), secs(2), "the recovery is reported", || {
+            released.is_finished()
+        })
+        .await;
         assert_eq!(released.await.unwrap(), Released::Held, "{verb:?} {fault:?}");
-        assert!(sim.left("job") > secs(7) && sim.left("job") <= secs(10), "{verb:?} {fault:?}");
+        assert!(
+            sim.ttl_left("job") > secs(7) && sim.ttl_left("job") <= secs(10),
+            "{verb:?} {fault:?}"
+        );
         assert!(is_unattended(&sim, "job"));
     }
 }
 
 #[tokio::test]
-async fn keeping_what_is_lost_says_so() {
+async fn release_with_min_hold_reports_a_loss() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(60)).min_hold(secs(10))).await;
     sim.delete("job");
@@ -116,13 +123,13 @@ async fn keeping_what_is_lost_says_so() {
     let guard = take(sim.mutex("job").ttl(secs(60)).min_hold(secs(10))).await;
     sim.delete("job");
     sim.clock.advance(millis(1));
-    let next = sim.taken_by_another("job");
+    let next = sim.hold_as_other("job");
     assert_eq!(guard.release().await, Released::Taken);
     assert_eq!(sim.holder_token("job"), Some(next.to_hex().to_vec()));
 }
 
 #[tokio::test]
-async fn released_now_a_lock_is_free_whatever_its_least_time() {
+async fn release_now_ignores_min_hold() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").min_hold(secs(10))).await;
     assert_eq!(guard.release_now().await, Released::Held);
@@ -130,17 +137,17 @@ async fn released_now_a_lock_is_free_whatever_its_least_time() {
 }
 
 #[tokio::test]
-async fn a_cancelled_attempt_keeps_nothing() {
+async fn cancelled_attempt_ignores_min_hold() {
     let sim = Simulation::connected().await;
     sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
     let mutex = sim.mutex("job").min_hold(secs(10));
     assert!(poll_once(mutex.try_lock()).is_none());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 1, "it was carried out");
-    until("it is given back", || !sim.is_held("job") && sim.keeper() == (0, 0)).await;
+    assert_eq!(sim.faulty.calls(Verb::Acquire), 1, "the request was executed");
+    until("the lock is released", || !sim.is_held("job") && sim.keeper_counts() == (0, 0)).await;
 }
 
 #[tokio::test]
-async fn validity_ends_at_the_hold_limit_whatever_is_renewed() {
+async fn renewals_cannot_extend_validity_past_max_hold() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
     let limit = guard.hold_limit().unwrap();
@@ -148,12 +155,12 @@ async fn validity_ends_at_the_hold_limit_whatever_is_renewed() {
     while guard.deadline() < limit {
         let before = guard.deadline();
         sim.clock.advance(secs(1));
-        // Also by hand it can't be prolonged beyond.
+        // An explicit renewal is limited too.
         guard.renew(secs(3)).await.unwrap();
         assert!(guard.deadline() >= before && guard.deadline() <= limit, "{guard:?}");
         let left = limit.saturating_since(sim.clock.now());
-        // The store keeps it for little longer: what the drift takes.
-        assert!(sim.left("job") <= left + left / 50 + millis(10), "{:?}", sim.left("job"));
+        // The store keeps the lease only as much longer as the drift allowance requires.
+        assert!(sim.ttl_left("job") <= left + left / 50 + millis(10), "{:?}", sim.ttl_left("job"));
     }
     // The keeper sends the renewals that it has already started before this release.
     drop(take(sim.mutex("other")).await);
@@ -165,23 +172,27 @@ async fn validity_ends_at_the_hold_limit_whatever_is_renewed() {
     assert!(!guard.is_valid());
     assert_eq!(guard.state(), LeaseState::Lost(LossReason::MaxHold));
     assert_eq!(guard.lost().await, LossReason::MaxHold);
-    until("it is given back", || !sim.is_held("job")).await;
-    assert_eq!(sim.faulty.calls(Verb::Renew), renewals, "none would help");
+    until("the lock is released", || !sim.is_held("job")).await;
+    assert_eq!(
+        sim.faulty.calls(Verb::Renew),
+        renewals,
+        "no renewal is sent once the limit is reached"
+    );
     assert_eq!(guard.release().await, Released::Expired);
 }
 
 #[tokio::test]
-async fn a_hold_limit_below_the_ttl_cuts_the_lease_itself() {
+async fn max_hold_below_the_ttl_shortens_the_lease() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(30)).max_hold(secs(2))).await;
     assert_eq!(guard.validity_left(), secs(2));
-    assert!(sim.left("job") < millis(2_100), "{:?}", sim.left("job"));
+    assert!(sim.ttl_left("job") < millis(2_100), "{:?}", sim.ttl_left("job"));
     sim.clock.advance(secs(2));
     assert_eq!(guard.lost().await, LossReason::MaxHold);
 }
 
 #[tokio::test]
-async fn a_store_that_is_silent_before_the_limit_is_no_hold_limit() {
+async fn outage_before_max_hold_is_reported_as_expired() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
@@ -190,11 +201,11 @@ async fn a_store_that_is_silent_before_the_limit_is_no_hold_limit() {
 }
 
 #[tokio::test]
-async fn at_the_hold_limit_scoped_work_is_dropped() {
+async fn max_hold_cancels_scoped_work() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(secs(30)).max_hold(secs(2));
     let work = tokio::spawn(async move { mutex.run(|_held| std::future::pending::<()>()).await });
-    until("it is held", || sim.is_held("job")).await;
+    until("the lock is held", || sim.is_held("job")).await;
     sim.clock.advance(secs(2));
     let error = work.await.unwrap().unwrap_err();
     assert_eq!(error.loss(), Some(LossReason::MaxHold), "{error}");
@@ -202,19 +213,18 @@ async fn at_the_hold_limit_scoped_work_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_forgotten_guard_keeps_others_out_until_its_hold_limit_only() {
+async fn forgotten_guard_is_released_at_max_hold() {
     let sim = Simulation::new();
     let start = sim.clock.now();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
     std::mem::forget(guard);
-    sim.pass_until(secs(11), "it is free", || !sim.is_held("job")).await;
+    sim.advance_until(secs(11), "the lock is free", || !sim.is_held("job")).await;
     assert!(sim.clock.now() >= start.saturating_add(secs(10)));
 }
 
-/// Goal: a task that hangs with its guard does not keep the others of its process out either, which
-/// wait behind it and not at the store.
+/// These waiters are in the local queue, so an expiry in the store alone would not wake them.
 #[tokio::test]
-async fn a_hanging_holder_keeps_nobody_of_its_own_process_out_beyond_the_limit() {
+async fn max_hold_unblocks_local_waiters() {
     let sim = Simulation::new();
     let hanging = sim.mutex("job").ttl(secs(3)).max_hold(secs(2)).lock().await.unwrap();
     let mutex = sim.mutex("job").ttl(secs(60));
@@ -224,22 +234,25 @@ async fn a_hanging_holder_keeps_nobody_of_its_own_process_out_beyond_the_limit()
             tokio::spawn(async move { mutex.lock().await.unwrap().fencing_token() })
         })
         .collect();
-    sim.pass_until(secs(9), "all had it", || waiters.iter().all(|it| it.is_finished())).await;
+    sim.advance_until(secs(9), "all waiters have held the lock", || {
+        waiters.iter().all(|it| it.is_finished())
+    })
+    .await;
     assert_eq!(hanging.lost().await, LossReason::MaxHold);
     let next = mutex.lock().await.unwrap();
-    // The end of the lost guard takes nothing from whoever has the turn now.
+    // Dropping the lost guard must not end the current holder's turn.
     drop(hanging);
     let waiter = tokio::spawn(async move { mutex.lock().await.unwrap().fencing_token() });
     tokio::task::yield_now().await;
     assert!(next.is_valid() && !waiter.is_finished());
     let token = next.fencing_token();
     next.release().await;
-    sim.pass_until(secs(9), "it has it", || waiter.is_finished()).await;
+    sim.advance_until(secs(9), "the waiter acquires the lock", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap() > token);
 }
 
 #[tokio::test]
-async fn without_progress_renewals_stop_and_the_lease_ends_with_its_own_reason() {
+async fn missing_progress_stops_renewals() {
     let sim = Simulation::new();
     let start = sim.clock.now();
     let guard = take(sim.mutex("job").ttl(secs(9)).progress_within(secs(10))).await;
@@ -247,19 +260,19 @@ async fn without_progress_renewals_stop_and_the_lease_ends_with_its_own_reason()
         let before = guard.deadline();
         guard.report_progress();
         sim.clock.advance(millis(3_100));
-        until("it is renewed", || guard.deadline() > before).await;
+        until("the lease is renewed", || guard.deadline() > before).await;
     }
     // The last report is 3.1 s old: three more renewals fall within ten seconds of it.
-    sim.pass_until(secs(30), "it is lost", || !guard.is_valid()).await;
+    sim.advance_until(secs(30), "the lease is lost", || !guard.is_valid()).await;
     assert_eq!(guard.lost().await, LossReason::NoProgress);
     let reported = start.saturating_add(millis(9_300));
     let lived_on = sim.clock.now().saturating_since(reported);
     assert!(lived_on >= secs(10) && lived_on <= secs(20), "{lived_on:?}");
-    until("it is given back", || !sim.is_held("job")).await;
+    until("the lock is released", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn a_report_that_comes_before_the_end_starts_renewals_again() {
+async fn progress_report_before_expiry_resumes_renewals() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(secs(9)).progress_within(secs(2));
     let clock = sim.clock.clone();
@@ -269,13 +282,13 @@ async fn a_report_that_comes_before_the_end_starts_renewals_again() {
             for _ in 0..3 {
                 let before = held.deadline();
                 let sent = faulty.calls(Verb::Renew);
-                // Due and past, and not renewed: the keeper has given it up for want of progress.
+                // The renewal is overdue, but the keeper skips it because there was no progress.
                 clock.advance(secs(6));
                 tokio::task::yield_now().await;
                 assert!(held.is_valid() && held.deadline() == before);
                 assert_eq!(faulty.calls(Verb::Renew), sent);
                 held.report_progress();
-                until("it is renewed", || held.deadline() > before).await;
+                until("the lease is renewed", || held.deadline() > before).await;
             }
         })
         .await
@@ -283,7 +296,7 @@ async fn a_report_that_comes_before_the_end_starts_renewals_again() {
 }
 
 #[tokio::test]
-async fn policies_that_can_not_be_kept_are_refused_before_anything_is_sent() {
+async fn invalid_limits_are_rejected_before_any_request() {
     let sim = Simulation::new();
     let job = || sim.mutex("job");
     for (mutex, parts) in [
@@ -302,7 +315,7 @@ async fn policies_that_can_not_be_kept_are_refused_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn a_left_lease_is_marked_and_adopting_it_takes_the_mark_off() {
+async fn detached_lease_is_unattended_until_adopted() {
     let sim = Simulation::new();
     for renewal in [Renew::Auto, Renew::Manual] {
         let ticket = take(sim.mutex("job").ttl(secs(9))).await.detach().await.unwrap();
@@ -319,21 +332,20 @@ async fn a_left_lease_is_marked_and_adopting_it_takes_the_mark_off() {
     let ticket = guard.leak().await.unwrap();
     let lease = sim.client.lease(ticket.names().clone(), ticket.token());
     lease.renew(secs(20)).await.unwrap();
-    assert!(is_unattended(&sim, "job"), "whoever has only the token renews nothing by itself");
+    assert!(is_unattended(&sim, "job"), "a renewal by token leaves the lease unattended");
 }
 
-/// A limit cuts what a lease is left for, too.
 #[tokio::test]
-async fn a_left_lease_ends_at_its_hold_limit() {
+async fn leaked_lease_ends_at_max_hold() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9)).max_hold(secs(12))).await;
     sim.clock.advance(secs(6));
     guard.leak().await.unwrap();
-    assert!(sim.left("job") >= secs(6) && sim.left("job") < millis(6_200));
+    assert!(sim.ttl_left("job") >= secs(6) && sim.ttl_left("job") < millis(6_200));
 }
 
 #[tokio::test]
-async fn a_lock_is_held_at_least_and_at_most_on_every_store() {
+async fn limits_apply_on_every_store() {
     for store in TestStore::all_variants() {
         let client = &store.client();
         let what = client.store_display();

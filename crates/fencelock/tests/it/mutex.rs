@@ -9,13 +9,13 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn a_lock_lives_past_its_ttl_and_is_given_back_on_every_store() {
+async fn lock_is_renewed_past_its_ttl_and_released() {
     let stores = TestStore::all_variants();
     let each = stores.iter().map(async |store| {
         let client = &store.client();
         let what = client.store_display();
         let name = "job";
-        // Long enough for a machine that is busy with other things.
+        // This TTL is long enough for a loaded machine.
         let guard = take(client.mutex(name).ttl(millis(2_000))).await;
         let started = Instant::now();
         while started.elapsed() < millis(4_500) {
@@ -33,7 +33,7 @@ async fn a_lock_lives_past_its_ttl_and_is_given_back_on_every_store() {
 }
 
 #[tokio::test]
-async fn sets_tickets_runs_and_drops_work_on_every_store() {
+async fn sets_tickets_runs_and_drops_work() {
     for store in TestStore::all_variants() {
         let client = &store.client();
         let what = client.store_display();
@@ -68,7 +68,7 @@ async fn sets_tickets_runs_and_drops_work_on_every_store() {
 }
 
 #[test]
-fn a_guard_outlives_the_runtime_that_took_it_on_every_store() {
+fn guard_outlives_its_runtime() {
     for store in TestStore::all_variants() {
         let client = &store.client();
         let first = background_runtime();
@@ -88,7 +88,7 @@ fn a_guard_outlives_the_runtime_that_took_it_on_every_store() {
 }
 
 #[tokio::test]
-async fn a_late_holder_does_not_free_the_next_ones_lock_on_every_store() {
+async fn late_release_does_not_free_the_next_holders_lock() {
     for store in TestStore::all_variants() {
         let client = &store.client();
         let what = client.store_display();

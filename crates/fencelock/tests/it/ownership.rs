@@ -7,38 +7,38 @@ use fencelock::{LossReason, Released, Renew};
 use crate::support::{Simulation, millis, runtime, secs, take, until};
 
 #[tokio::test]
-async fn a_late_release_leaves_the_next_holder_alone() {
+async fn late_release_leaves_the_next_holder_alone() {
     for dropped in [false, true] {
         let sim = Simulation::new();
         let late = take(sim.mutex("job").ttl(millis(200)).renewal(Renew::Manual)).await;
         sim.clock.advance(millis(300));
         let next = take(sim.other().mutex("job")).await;
-        let (token, left) = (sim.holder_token("job"), sim.left("job"));
+        let (token, left) = (sim.holder_token("job"), sim.ttl_left("job"));
         if dropped {
             drop(late);
-            until("the keeper has done all", || sim.keeper() == (0, 0)).await;
+            until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
         } else {
             assert_eq!(late.release().await, Released::Taken);
         }
-        assert_eq!((sim.holder_token("job"), sim.left("job")), (token, left));
+        assert_eq!((sim.holder_token("job"), sim.ttl_left("job")), (token, left));
         assert!(next.is_valid());
         assert!(sim.mutex("job").try_lock().await.unwrap().granted().is_none());
     }
 }
 
 #[tokio::test]
-async fn the_token_at_the_store_decides_and_not_the_clock_of_the_holder() {
+async fn release_checks_the_token_even_if_the_guard_is_valid() {
     let sim = Simulation::new();
     let deceived = take(sim.mutex("job")).await;
     sim.delete("job");
-    let other = sim.taken_by_another("job");
-    assert!(deceived.is_valid(), "it can't know yet");
+    let other = sim.hold_as_other("job");
+    assert!(deceived.is_valid(), "the holder has not noticed yet");
     assert_eq!(deceived.release().await, Released::Taken);
     assert_eq!(sim.holder_token("job"), Some(other.to_hex().to_vec()));
 }
 
 #[tokio::test]
-async fn each_grant_has_a_token_of_its_own() {
+async fn each_grant_has_a_unique_token() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job");
     let mut hashes = HashSet::new();
@@ -53,7 +53,7 @@ async fn each_grant_has_a_token_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_recipe_keeps_the_grants_of_two_tasks_apart() {
+async fn grants_from_one_builder_are_independent() {
     let sim = Simulation::new();
     let mutex = Arc::new(sim.mutex("job").ttl(millis(100)).renewal(Renew::Manual));
     let first = take((*mutex).clone()).await;
@@ -68,7 +68,7 @@ async fn one_recipe_keeps_the_grants_of_two_tasks_apart() {
 }
 
 #[tokio::test]
-async fn a_lease_by_token_is_released_once_and_by_its_token_only() {
+async fn token_lease_needs_the_right_token_and_releases_once() {
     let sim = Simulation::new();
     let ticket = take(sim.mutex("job")).await.leak().await.unwrap();
     let other = sim.other();
@@ -86,7 +86,7 @@ async fn a_lease_by_token_is_released_once_and_by_its_token_only() {
 }
 
 #[tokio::test]
-async fn sweeping_the_store_removes_no_lease_that_runs() {
+async fn sweep_keeps_live_leases() {
     let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..100 {

@@ -72,7 +72,7 @@ pub(crate) async fn assert_ttl(guard: &Guard, ttl: Duration) {
 
 /// `TestClient`, `TestObtain`.
 #[tokio::test]
-async fn a_lock_excludes_until_it_is_released() {
+async fn lock_excludes_until_it_is_released() {
     let redis = Fixture::new();
     let guard = try_take(redis.mutex().raw_metadata("")).await.unwrap();
     let token = guard.token().reveal_base64url();
@@ -95,7 +95,7 @@ async fn raw_metadata_follows_the_token_unchanged() {
 
 /// `TestObtain_custom_token`.
 #[tokio::test]
-async fn a_chosen_token_retakes_the_lock() {
+async fn chosen_token_retakes_the_lock() {
     let redis = Fixture::new();
     let chosen = || redis.mutex().chosen_token("job".parse().unwrap());
     let first = try_take(chosen().raw_metadata("one")).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_chosen_token_retakes_the_lock() {
 
 /// `TestObtain_retry_success`.
 #[tokio::test]
-async fn a_retry_acquires_after_the_holder_expires() {
+async fn retry_acquires_after_the_holder_expires() {
     let redis = Arc::new(Fixture::new());
     let _holder = redis.mutex().lock().await.unwrap();
     let shared = Arc::clone(&redis);
@@ -196,7 +196,7 @@ async fn release_reports_an_expired_or_overwritten_lock() {
 
 /// `TestLock_Release_not_held`. Rust has no nil guard, so a token that never held stands in.
 #[tokio::test]
-async fn a_failed_contender_releases_nothing() {
+async fn failed_contender_releases_nothing() {
     let redis = Fixture::new();
     let guard = redis.mutex().lock().await.unwrap();
     assert!(redis.mutex().wait(Wait::Never).lock().await.unwrap_err().is_wait_expired());
@@ -269,7 +269,7 @@ async fn guards_compare_the_whole_value_and_version_1_tickets_the_prefix() {
 }
 
 #[tokio::test]
-async fn the_example_runs_in_memory_and_on_redis() {
+async fn example_runs_in_memory_and_on_redis() {
     let server = RedisServer::start();
     for url in [None, Some(server.url())] {
         example::example(url).await.unwrap();

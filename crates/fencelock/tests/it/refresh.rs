@@ -8,24 +8,24 @@ use fencelock::{
 use crate::support::{Simulation, millis, poll_once, secs, take, until};
 
 #[tokio::test]
-async fn a_late_renewal_reply_does_not_undo_a_shorter_ttl() {
+async fn late_renewal_reply_does_not_undo_a_shorter_ttl() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
     sim.faulty.plan(Verb::Renew, Fault::HoldReply);
     let mut renewal = Box::pin(guard.renew(secs(900)));
-    while sim.left("k") < secs(900) {
+    while sim.ttl_left("k") < secs(900) {
         assert!(poll_once(&mut renewal).is_none());
     }
     sim.clock.advance(millis(1));
     guard.refresh(secs(10)).await.unwrap();
     sim.faulty.let_go();
     renewal.await.unwrap();
-    assert_eq!(sim.left("k"), secs(10));
+    assert_eq!(sim.ttl_left("k"), secs(10));
     assert!(guard.validity_left() < secs(10), "{guard:?}");
 }
 
 #[tokio::test]
-async fn an_unconfirmed_refresh_caps_later_renewals() {
+async fn unconfirmed_refresh_caps_later_renewals() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
     sim.faulty.plan(Verb::Shorten, Fault::LostRequest);
@@ -39,17 +39,17 @@ async fn an_unconfirmed_refresh_caps_later_renewals() {
 }
 
 #[tokio::test]
-async fn the_keeper_renews_with_the_refreshed_ttl() {
+async fn keeper_renews_with_the_refreshed_ttl() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600))).await;
     guard.refresh(secs(9)).await.unwrap();
     sim.clock.advance(secs(4));
     until("the keeper renews", || guard.validity_left() > secs(8)).await;
-    assert_eq!(sim.left("k"), secs(9));
+    assert_eq!(sim.ttl_left("k"), secs(9));
 }
 
 #[tokio::test]
-async fn a_delayed_retake_does_not_displace_a_later_one() {
+async fn delayed_retake_does_not_displace_a_later_one() {
     let sim = Simulation::connected().await;
     let worker = sim.mutex("k").chosen_token("w".parse().unwrap());
     let _predecessor = take(worker.clone()).await;
@@ -99,7 +99,7 @@ async fn guard_errors_describe_the_remaining_validity() {
     assert_eq!(guard.deadline(), deadline);
     let message = unanswered(&sim, Verb::Shorten, guard.refresh(secs(10))).await;
     assert!(message.contains("valid for at most the new ttl"), "{message}");
-    assert!(guard.is_valid() && guard.validity_left() < secs(10) && sim.left("k") > secs(10));
+    assert!(guard.is_valid() && guard.validity_left() < secs(10) && sim.ttl_left("k") > secs(10));
 }
 
 #[tokio::test]

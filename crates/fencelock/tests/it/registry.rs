@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A registry on each kind of store, and what that needs to live.
+/// A registry on each kind of store, with the server and directory behind them.
 struct Registries {
     server: RedisServer,
     _folder: tempfile::TempDir,
@@ -42,7 +42,7 @@ impl Registries {
     }
 }
 
-fn shown(result: &Result<&'static str, Error>) -> &'static str {
+fn outcome(result: &Result<&'static str, Error>) -> &'static str {
     match result {
         Ok(output) => output,
         Err(error) => {
@@ -53,17 +53,17 @@ fn shown(result: &Result<&'static str, Error>) -> &'static str {
 }
 
 #[tokio::test]
-async fn of_five_that_try_once_one_is_served_and_four_are_not() {
+async fn one_of_five_try_runs_executes() {
     for registry in Registries::new().all {
         let (done, mut results) = mpsc::unbounded_channel();
         let (go, waits) = oneshot::channel::<()>();
         let first = registry.obtain("once");
-        let told = done.clone();
+        let sender = done.clone();
         let (inside, is_inside) = oneshot::channel();
         let first = tokio::spawn(async move {
             let work = |_held| async move {
                 let _ = inside.send(());
-                told.send("OK").unwrap();
+                sender.send("OK").unwrap();
                 let _ = waits.await;
             };
             assert!(first.try_run(work).await.unwrap().is_some());
@@ -85,7 +85,7 @@ async fn of_five_that_try_once_one_is_served_and_four_are_not() {
 }
 
 #[tokio::test]
-async fn three_that_wait_as_long_as_a_lease_are_all_served() {
+async fn three_waiters_with_the_default_wait_all_run() {
     for registry in Registries::new().all {
         let tasks: Vec<_> = (0..3)
             .map(|_| {
@@ -101,12 +101,12 @@ async fn three_that_wait_as_long_as_a_lease_are_all_served() {
             })
             .collect();
         for task in tasks {
-            assert_eq!(shown(&task.await.unwrap()), "OK", "{registry:?}");
+            assert_eq!(outcome(&task.await.unwrap()), "OK", "{registry:?}");
         }
     }
 }
 
-/// One task that waits for a lock, says so when it is inside, and stays until it may go.
+/// A task that acquires a lock, signals `inside`, and holds the lock until it receives `go`.
 struct Waiter {
     inside: oneshot::Receiver<()>,
     go: oneshot::Sender<()>,
@@ -126,23 +126,23 @@ fn waiter(lock: RegistryLock, wait: Duration) -> Waiter {
 }
 
 #[tokio::test]
-async fn of_three_with_a_wait_of_their_own_the_one_with_too_short_a_one_is_not_served() {
+async fn only_the_waiter_with_a_short_wait_fails() {
     for registry in Registries::new().all {
         let lock = || registry.obtain("given");
         let first = waiter(lock(), TIMEOUT);
         first.inside.await.unwrap();
         let second = waiter(lock(), TIMEOUT);
         first.go.send(()).unwrap();
-        assert_eq!(shown(&first.task.await.unwrap()), "OK", "{registry:?}");
+        assert_eq!(outcome(&first.task.await.unwrap()), "OK", "{registry:?}");
         second.inside.await.unwrap();
         let third = waiter(lock(), Duration::from_millis(150));
-        assert_eq!(shown(&third.task.await.unwrap()), "FAILED", "{registry:?}");
+        assert_eq!(outcome(&third.task.await.unwrap()), "FAILED", "{registry:?}");
         second.go.send(()).unwrap();
-        assert_eq!(shown(&second.task.await.unwrap()), "OK", "{registry:?}");
+        assert_eq!(outcome(&second.task.await.unwrap()), "OK", "{registry:?}");
     }
 }
 
-/// A registry in memory, on a clock that the test moves.
+/// Creates a registry on a memory store with a manual clock.
 fn manual(settings: RegistrySettings) -> (Registry, ManualClock) {
     let clock = ManualClock::new();
     let client = Client::with_store(Arc::new(MemoryStore::manual(clock.clone())));
@@ -150,7 +150,7 @@ fn manual(settings: RegistrySettings) -> (Registry, ManualClock) {
 }
 
 #[tokio::test]
-async fn a_release_says_that_the_lease_had_ended_and_work_is_told_that_it_lost_the_lock() {
+async fn expiry_is_reported_to_release_and_to_work() {
     let settings = RegistrySettings::default().expire_after(Duration::from_secs(10));
     let (registry, clock) = manual(settings);
     let guard = registry.obtain("k").lock().await.unwrap();
@@ -166,8 +166,7 @@ async fn a_release_says_that_the_lease_had_ended_and_work_is_told_that_it_lost_t
 }
 
 #[tokio::test]
-async fn a_stream_holds_the_lock_until_it_ends_fails_or_is_dropped_and_an_empty_one_gives_it_back()
-{
+async fn stream_releases_the_lock_when_it_ends_or_fails() {
     for registry in Registries::new().all {
         let lock = registry.obtain("stream");
         let is_free = || async { lock.try_lock().await.unwrap().granted().is_some() };
@@ -188,7 +187,7 @@ async fn a_stream_holds_the_lock_until_it_ends_fails_or_is_dropped_and_an_empty_
 }
 
 #[tokio::test]
-async fn a_name_has_one_object_while_somebody_uses_it_and_none_when_it_was_idle_for_long() {
+async fn idle_locks_are_evicted_and_used_ones_are_kept() {
     let settings = RegistrySettings::default().expire_evict_idle(Duration::from_secs(30));
     let (registry, clock) = manual(settings);
     let guard = registry.obtain("held").lock().await.unwrap();
@@ -197,7 +196,7 @@ async fn a_name_has_one_object_while_somebody_uses_it_and_none_when_it_was_idle_
         let _lock = registry.obtain(name);
     }
     assert_eq!(registry.len(), 4);
-    // The background task has nothing else to go by than the clock.
+    // Only the clock triggers the background eviction.
     clock.advance(Duration::from_secs(31));
     while registry.len() > 2 {
         tokio::task::yield_now().await;
@@ -211,16 +210,16 @@ async fn a_name_has_one_object_while_somebody_uses_it_and_none_when_it_was_idle_
 }
 
 #[tokio::test]
-async fn each_wrong_name_is_told_for_itself() {
+async fn each_invalid_name_gets_its_own_error() {
     let (registry, _clock) = manual(RegistrySettings::default());
     let (long, longer) = (registry.obtain([b'x'; 600]), registry.obtain([b'x'; 700]));
-    let says =
+    let messages =
         [long.try_lock().await, longer.try_lock().await].map(|one| one.unwrap_err().to_string());
-    assert!(says[0].contains("604") && says[1].contains("704"), "{says:?}");
+    assert!(messages[0].contains("604") && messages[1].contains("704"), "{messages:?}");
 }
 
 #[test]
-fn outside_of_a_runtime_idle_objects_go_with_the_next_that_is_obtained() {
+fn obtain_evicts_idle_locks_without_a_runtime() {
     let settings = RegistrySettings::default().expire_evict_idle(Duration::from_secs(30));
     let (registry, clock) = manual(settings);
     let _ = registry.obtain("a");
@@ -232,7 +231,7 @@ fn outside_of_a_runtime_idle_objects_go_with_the_next_that_is_obtained() {
 }
 
 #[tokio::test]
-async fn the_task_that_evicts_ends_with_the_registry() {
+async fn eviction_task_ends_with_the_registry() {
     let (registry, _clock) = manual(RegistrySettings::default());
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
@@ -245,7 +244,7 @@ async fn the_task_that_evicts_ends_with_the_registry() {
 }
 
 #[tokio::test]
-async fn the_keys_are_those_of_the_source_systems() {
+async fn keys_match_those_of_the_other_libraries() {
     let registries = Registries::new();
     let server = &registries.server;
     let key = |database: &str, key: &str| {
@@ -289,7 +288,7 @@ fn settings_are_read_from_a_configuration() {
         assert!(!error.is_empty(), "{wrong}");
     }
     let error = read("expire-afer = '10s'").unwrap_err().to_string();
-    assert!(error.contains("expire-after"), "it names those that there are: {error}");
+    assert!(error.contains("expire-after"), "the error lists the valid keys: {error}");
 }
 
 #[test]
@@ -307,7 +306,7 @@ fn settings_accept_springs_spellings() {
 }
 
 #[tokio::test]
-async fn an_expired_guard_or_stalled_stream_does_not_block_local_waiters() {
+async fn expired_guard_or_stalled_stream_does_not_block_local_waiters() {
     let ttl = Duration::from_secs(10);
     let (registry, clock) = manual(RegistrySettings::default().expire_after(ttl));
     let _guard = registry.obtain("guard").lock().await.unwrap();
@@ -322,7 +321,7 @@ async fn an_expired_guard_or_stalled_stream_does_not_block_local_waiters() {
 }
 
 #[tokio::test]
-async fn a_nested_run_fails_without_waiting() {
+async fn nested_run_fails_without_waiting() {
     // The clock stands still, so any wait would hang.
     let (registry, _clock) = manual(RegistrySettings::default());
     let lock = registry.obtain("k");
@@ -332,7 +331,7 @@ async fn a_nested_run_fails_without_waiting() {
 }
 
 #[tokio::test]
-async fn a_stream_waits_only_as_long_as_given() {
+async fn stream_waits_only_as_long_as_given() {
     for registry in Registries::new().all {
         let lock = registry.obtain("k");
         let guard = lock.lock().await.unwrap();
@@ -346,10 +345,10 @@ async fn a_stream_waits_only_as_long_as_given() {
 }
 
 #[path = "../../examples/registry.rs"]
-#[allow(dead_code)] // Its `main`.
+#[allow(dead_code)] // Its `main` is not called.
 mod example;
 
 #[tokio::test]
-async fn the_example_loads_application_yml() {
+async fn example_loads_application_yml() {
     example::example(&RedisServer::start().url()).await.unwrap();
 }

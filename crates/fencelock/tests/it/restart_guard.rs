@@ -13,30 +13,32 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 async fn initialise(server: &RedisServer) -> Initialised {
     let written = Client::builder(server.url()).initialise(MINUTE, IfUsed::Refuse).await;
-    written.expect("the server answers")
+    written.expect("the server replies")
 }
 
 fn assert_names_init(error: &Error, kind: ErrorKind) {
     assert_eq!(error.kind(), kind, "{error}");
     let text = error.to_string();
-    // Never one server of a quorum by itself: what it forgot only the others know.
-    let way_out = match kind {
+    // A quorum's servers must be initialised together, because only the others know what one has
+    // lost.
+    let advice = match kind {
         ErrorKind::NoQuorum => "`fencelock init` with all of them",
         _ => "`fencelock init --store ",
     };
-    assert!(text.contains("restarted") && text.contains(way_out), "{text}");
+    assert!(text.contains("restarted") && text.contains(advice), "{text}");
     assert_eq!(text.contains("--store"), kind != ErrorKind::NoQuorum, "{text}");
 }
 
 #[tokio::test]
-async fn one_server_is_guarded_when_asked_for() {
+async fn single_server_is_guarded_only_on_request() {
     let server = RedisServer::start();
     let open = Client::builder(server.url()).build().unwrap();
-    let guard = within(open.mutex("open").lock()).await.expect("no guard, no refusal");
+    let guard =
+        within(open.mutex("open").lock()).await.expect("an unguarded client is not refused");
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
         let locks = Client::builder(server.url()).restart_guard(guard).build().unwrap();
         assert_names_init(&locks.mutex("k").try_lock().await.unwrap_err(), ErrorKind::Unavailable);
-        // It was reached: what it says does not end a wait before its time.
+        // The server is reachable, so its refusal does not end the wait early.
         let (start, wait) = (Instant::now(), Duration::from_secs(3));
         let error = within(locks.mutex("k").wait(wait).lock()).await.unwrap_err();
         assert_names_init(&error, ErrorKind::Unavailable);
@@ -46,22 +48,22 @@ async fn one_server_is_guarded_when_asked_for() {
     assert_eq!(initialise(&server).await, Initialised::Written { max_ttl: MINUTE });
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
         let locks = Client::builder(server.url()).restart_guard(guard).build().unwrap();
-        let guard = within(locks.mutex("k").lock()).await.expect("it counts");
+        let guard =
+            within(locks.mutex("k").lock()).await.expect("the initialised server grants the lock");
         assert_eq!(within(guard.release()).await, Released::Held);
     }
 }
 
-/// Goal: waiters of one process and of another are served in their order as without a guard.
 #[tokio::test]
-async fn a_guarded_server_that_counts_hands_over_as_any_other() {
+async fn initialised_server_hands_off_as_usual() {
     let server = RedisServer::start();
     let _ = initialise(&server).await;
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
         let client = || Client::builder(server.url()).restart_guard(guard).build().unwrap();
         let (first, second) = (client(), client());
-        let held = within(first.mutex("k").lock()).await.expect("it is free");
+        let held = within(first.mutex("k").lock()).await.expect("the lock is free");
         let waiting = tokio::spawn(async move {
-            let guard = within(second.mutex("k").lock()).await.expect("it is handed over");
+            let guard = within(second.mutex("k").lock()).await.expect("the lock is handed off");
             (guard.fencing_token(), within(guard.release()).await)
         });
         let waits = |seen: &Inspection| matches!(seen, Inspection::Held(held) if held.waiting > 0);
@@ -70,14 +72,14 @@ async fn a_guarded_server_that_counts_hands_over_as_any_other() {
         }
         let before = held.fencing_token();
         assert_eq!(within(held.release()).await, Released::Held);
-        let (after, released) = waiting.await.expect("no panic");
+        let (after, released) = waiting.await.expect("the task does not panic");
         assert!(after > before, "{before:?} {after:?}");
         assert_eq!(released, Released::Held);
     }
 }
 
 #[tokio::test]
-async fn a_holder_that_asks_for_more_than_the_guard_allows_keeps_what_it_has() {
+async fn renewal_above_the_guards_limit_fails_and_keeps_the_lease() {
     let server = RedisServer::start();
     let _ = initialise(&server).await;
     let guarded = RestartGuard::Uptime(Duration::from_secs(10));
@@ -85,52 +87,56 @@ async fn a_holder_that_asks_for_more_than_the_guard_allows_keeps_what_it_has() {
     let error = locks.mutex("k").ttl(Duration::from_secs(11)).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     let short = locks.mutex("k").ttl(Duration::from_secs(10));
-    let Attempt::Granted(guard) = short.try_lock().await.unwrap() else { panic!("it is free") };
+    let Attempt::Granted(guard) = short.try_lock().await.unwrap() else {
+        panic!("the lock is free")
+    };
     assert!(within(guard.renew(Duration::from_secs(11))).await.is_err());
     assert!(guard.is_valid());
-    within(guard.renew(Duration::from_secs(10))).await.expect("it may go on");
+    within(guard.renew(Duration::from_secs(10)))
+        .await
+        .expect("a renewal within the limit succeeds");
     assert_eq!(within(guard.release()).await, Released::Held);
 }
 
 #[tokio::test]
-async fn a_quorum_is_guarded_unless_its_nodes_forget_nothing() {
+async fn quorum_is_guarded_by_default() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     let locks = fencelock::connect_quorum(&urls).await.unwrap();
     let error = locks.mutex("k").try_lock().await.unwrap_err();
     assert_names_init(&error, ErrorKind::NoQuorum);
 
-    // Whoever waits does so for as long as it said, from the first contact on.
+    // A wait lasts for its full limit, even on a client's first request.
     let fresh = fencelock::connect_quorum(&urls).await.unwrap();
     let waiting = tokio::spawn(async move { within(fresh.mutex("waits").lock()).await });
-    let hasty = fencelock::connect_quorum(&urls).await.unwrap();
+    let bounded = fencelock::connect_quorum(&urls).await.unwrap();
     let (start, wait) = (Instant::now(), Duration::from_secs(3));
-    let error = within(hasty.mutex("k").wait(wait).lock()).await.unwrap_err();
+    let error = within(bounded.mutex("k").wait(wait).lock()).await.unwrap_err();
     assert_names_init(&error, ErrorKind::NoQuorum);
     assert!(error.to_string().contains("can grant locks in "), "{error}");
     assert!(start.elapsed() >= wait, "{:?}", start.elapsed());
-    assert!(!waiting.is_finished(), "it said for ever");
+    assert!(!waiting.is_finished(), "an unlimited wait continues");
 
     let durable = Client::quorum_builder(&urls).quarantine(Duration::ZERO).build().unwrap();
-    let guard = within(durable.mutex("k").lock()).await.expect("they count");
+    let guard = within(durable.mutex("k").lock()).await.expect("there is no quarantine");
     assert_eq!(within(guard.release()).await, Released::Held);
     let plain = Client::quorum_builder(&urls).dialect("plain").build().unwrap();
-    let guard = within(plain.mutex("k").lock()).await.expect("there is no marker");
+    let guard = within(plain.mutex("k").lock()).await.expect("the plain dialect has no guard");
     assert_eq!(within(guard.release()).await, Released::Held);
 
     for server in &servers[..2] {
         let _ = initialise(server).await;
     }
-    let guard = within(locks.mutex("k").lock()).await.expect("a majority counts");
+    let guard = within(locks.mutex("k").lock()).await.expect("a majority is initialised");
     assert_eq!(within(guard.release()).await, Released::Held);
-    let guard = waiting.await.expect("no panic").expect("a majority counts");
+    let guard = waiting.await.expect("the task does not panic").expect("a majority is initialised");
     assert_eq!(within(guard.release()).await, Released::Held);
 }
 
-/// Goal: two holders at once, made of a node that forgot the first, can't be. Method: one of three
-/// nodes is new and never knew of the lock, one forgets it in a restart; a new client asks.
+/// Of three nodes, one is new and never had the lock, and one loses it in a restart. Together they
+/// must not grant it to a second client.
 #[tokio::test]
-async fn a_node_that_forgot_its_vote_does_not_vote_again() {
+async fn restarted_node_cannot_grant_a_held_lock_again() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
     let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     for server in &servers {
@@ -138,7 +144,9 @@ async fn a_node_that_forgot_its_vote_does_not_vote_again() {
     }
     servers[2].kill();
     let first = fencelock::connect_quorum(&urls).await.unwrap();
-    let held = within(first.mutex("k").ttl(MINUTE).lock()).await.expect("two of three");
+    let held = within(first.mutex("k").ttl(MINUTE).lock())
+        .await
+        .expect("two of three nodes grant the lock");
     servers[2].restart();
     let _ = initialise(&servers[2]).await;
     servers[1].kill();
@@ -149,14 +157,14 @@ async fn a_node_that_forgot_its_vote_does_not_vote_again() {
         assert!(!matches!(attempt, Ok(Attempt::Granted(_))), "{guard:?}: {attempt:?}");
     }
     assert!(held.is_valid());
-    // Without a guard there are two: it is the guard that refused.
+    // Without the guard there are two holders, which shows that the guard refused above.
     let open = Client::quorum_builder(&urls).restart_guard(RestartGuard::Off).build().unwrap();
     let attempt = open.mutex("k").try_lock().await;
     assert!(matches!(attempt, Ok(Attempt::Granted(_))) && held.is_valid(), "{attempt:?}");
 }
 
 #[tokio::test]
-async fn what_has_no_guard_says_so() {
+async fn unsupported_stores_and_invalid_limits_are_rejected() {
     for url in ["memory:", "sqlite:/tmp/x.db"] {
         let error = Client::builder(url).initialise(MINUTE, IfUsed::Refuse).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");

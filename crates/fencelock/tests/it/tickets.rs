@@ -8,13 +8,13 @@ use fencelock::{
 use crate::support::{Simulation, millis, secs, take, until};
 
 #[tokio::test]
-async fn a_leaked_lock_stays_for_its_whole_ttl_and_no_longer() {
+async fn leaked_lock_lasts_exactly_one_ttl() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9))).await;
     sim.clock.advance(secs(2));
     let ticket = guard.leak().await.unwrap();
-    assert_eq!(sim.left("job"), secs(9));
-    assert_eq!(sim.keeper(), (0, 0), "nothing renews it");
+    assert_eq!(sim.ttl_left("job"), secs(9));
+    assert_eq!(sim.keeper_counts(), (0, 0), "the lease is not renewed");
     sim.clock.advance(millis(8_999));
     assert!(sim.is_held("job"));
     sim.clock.advance(millis(1));
@@ -34,33 +34,33 @@ async fn one_adopter_gets_the_lock_and_a_larger_fencing_token() {
     assert!(adopted.fencing_token() > first);
     assert!(adopted.is_valid());
     assert!(sim.client.adopt(ticket.clone()).await.unwrap_err().is_lost());
-    // The old token is worth nothing any more.
+    // The old token is no longer valid.
     let old = sim.client.lease(ticket.names().clone(), ticket.token());
     assert_eq!(old.release().await.unwrap(), Released::Taken);
     let before = adopted.deadline();
     sim.clock.advance(secs(3));
-    until("it is renewed", || adopted.deadline() > before).await;
+    until("the lease is renewed", || adopted.deadline() > before).await;
     assert_eq!(adopted.release().await, Released::Held);
 }
 
 #[tokio::test]
-async fn an_adopted_lock_is_not_renewed_unless_asked() {
+async fn plain_adoption_does_not_renew() {
     let sim = Simulation::new();
     let ticket = take(sim.mutex("job").ttl(secs(9))).await.detach().await.unwrap();
     let adopted = sim.client.adopt(ticket).await.unwrap();
     sim.clock.advance(secs(9));
-    until("it is lost", || !adopted.is_valid()).await;
+    until("the lease is lost", || !adopted.is_valid()).await;
     assert!(adopted.fencing_token().is_some());
 }
 
 #[tokio::test]
-async fn a_leak_that_fails_gives_the_lock_back() {
+async fn failed_leak_releases_the_lock() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3_600))).await;
     sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
     let error = guard.leak().await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
-    until("it is free", || !sim.is_held("job")).await;
+    until("the lock is free", || !sim.is_held("job")).await;
 
     let guard = take(sim.mutex("job").ttl(secs(3_600))).await;
     sim.delete("job");
@@ -68,23 +68,24 @@ async fn a_leak_that_fails_gives_the_lock_back() {
 }
 
 #[tokio::test]
-async fn an_adoption_whose_reply_was_lost_is_asked_again() {
+async fn adoption_with_a_lost_reply_leaves_no_lease() {
     let sim = Simulation::connected().await;
     let ticket = take(sim.mutex("job").ttl(secs(3_600))).await.detach().await.unwrap();
     sim.faulty.plan(Verb::ExchangeToken, Fault::LostReply);
     let (client, adopted) = (sim.client.clone(), ticket.clone());
     let task = tokio::spawn(async move { client.adopt(adopted).await });
-    sim.pass_until(secs(5), "it ends", || task.is_finished()).await;
-    // One call may take all the time there is: then it is unknown, and given back.
+    sim.advance_until(secs(5), "the task ends", || task.is_finished()).await;
+    // If one request uses up the time limit, the outcome is unknown and the keeper releases the
+    // lease.
     match task.await.unwrap() {
         Ok(guard) => assert_eq!(guard.release().await, Released::Held),
         Err(error) => assert!(error.is_unknown(), "{error}"),
     }
-    sim.pass_until(secs(5), "it is free", || !sim.is_held("job")).await;
+    sim.advance_until(secs(5), "the lock is free", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn a_lease_known_by_its_token_is_taken_over_once_and_not_from_beside_others() {
+async fn token_lease_is_adopted_once_and_only_if_exclusive() {
     let sim = Simulation::connected().await;
     let guard = sim.mutex("k").lock().await.unwrap();
     let ticket = guard.detach().await.unwrap();
@@ -99,5 +100,9 @@ async fn a_lease_known_by_its_token_is_taken_over_once_and_not_from_beside_other
     let lease = reader.leak().await.unwrap();
     let error = lease.adopt(secs(30)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    assert_eq!(lease.release().await.unwrap(), Released::Held, "it is as it was");
+    assert_eq!(
+        lease.release().await.unwrap(),
+        Released::Held,
+        "the failed adoption changed nothing"
+    );
 }

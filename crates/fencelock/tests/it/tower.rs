@@ -27,7 +27,7 @@ async fn locks() -> Client {
     fencelock::connect("memory:").await.unwrap()
 }
 
-/// The lock of a request is its path without the slash; `/` has none.
+/// Returns the path without its slash as the lock name, or `None` for `/`.
 fn name(request: &Request<()>) -> Option<String> {
     Some(request.uri().path()[1..].to_owned()).filter(|name| !name.is_empty())
 }
@@ -42,12 +42,12 @@ async fn is_free(locks: &Client, name: &str) -> bool {
 }
 
 #[tokio::test]
-async fn requests_of_one_name_are_done_one_after_the_other() {
+async fn requests_for_one_name_are_serialised() {
     let inside = Arc::new(AtomicUsize::new(0));
     let service = service_fn(move |request: Request<()>| {
         let inside = Arc::clone(&inside);
         async move {
-            assert_eq!(inside.fetch_add(1, SeqCst), 0, "two at once");
+            assert_eq!(inside.fetch_add(1, SeqCst), 0, "two requests overlap");
             for _ in 0..20 {
                 tokio::task::yield_now().await;
             }
@@ -67,11 +67,11 @@ async fn requests_of_one_name_are_done_one_after_the_other() {
     }
     tokens.sort_unstable();
     tokens.dedup();
-    assert_eq!(tokens.len(), 30, "each has a fencing token of its own");
+    assert_eq!(tokens.len(), 30, "each request has its own fencing token");
 }
 
 #[tokio::test]
-async fn a_request_without_a_name_needs_no_lock_and_other_names_do_not_wait() {
+async fn request_without_a_name_needs_no_lock_and_other_names_do_not_wait() {
     let locks = locks().await;
     let _held = locks.mutex("job").lock().await.unwrap();
     let service = service_fn(|request: Request<()>| async move {
@@ -83,11 +83,12 @@ async fn a_request_without_a_name_needs_no_lock_and_other_names_do_not_wait() {
 }
 
 #[tokio::test]
-async fn a_busy_lock_is_423_and_the_inner_service_is_not_called() {
+async fn busy_lock_is_423_and_the_inner_service_is_not_called() {
     let locks = locks().await;
     let _held = locks.mutex("job").lock().await.unwrap();
-    let service =
-        service_fn(|_: Request<()>| -> Ready<Result<(), Infallible>> { panic!("it is not ours") });
+    let service = service_fn(|_: Request<()>| -> Ready<Result<(), Infallible>> {
+        panic!("the inner service must not be called")
+    });
     let layer = LockLayer::new(locks, name).recipe(|mutex| mutex.wait(Duration::ZERO));
     let error = layer.layer(service).oneshot(request("/job")).await.unwrap_err();
     assert_eq!(error.status(), Some(StatusCode::LOCKED));
@@ -95,7 +96,7 @@ async fn a_busy_lock_is_423_and_the_inner_service_is_not_called() {
     assert!(error.to_string().contains("job"), "{error}");
 }
 
-/// Says when it is dropped.
+/// Sets a flag when dropped.
 struct Dropped(Arc<AtomicBool>);
 
 impl Drop for Dropped {
@@ -105,7 +106,7 @@ impl Drop for Dropped {
 }
 
 #[tokio::test]
-async fn a_loss_drops_the_inner_future_and_is_409() {
+async fn loss_drops_the_inner_future_and_is_409() {
     let locks = locks().await;
     let dropped = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&dropped);
@@ -120,13 +121,13 @@ async fn a_loss_drops_the_inner_future_and_is_409() {
         .recipe(|mutex| mutex.max_hold(Duration::from_millis(50)));
     let error = layer.layer(service).oneshot(request("/job")).await.unwrap_err();
     assert_eq!((error.status(), error.retry_after()), (Some(StatusCode::CONFLICT), None));
-    assert!(dropped.load(SeqCst), "before anybody hears of it");
+    assert!(dropped.load(SeqCst), "the inner future is dropped before the error is returned");
     assert!(matches!(error, LockError::Lock(error) if error.is_lost()));
     drop(locks.mutex("job").wait(MINUTE).lock().await.unwrap());
 }
 
 #[tokio::test]
-async fn the_lock_is_given_back_before_the_response_goes_on() {
+async fn lock_is_released_before_the_response_is_returned() {
     let locks = locks().await;
     let service = service_fn(|_: Request<()>| ready(Ok::<_, Infallible>(7)));
     let service = LockLayer::new(locks.clone(), name).layer(service);
@@ -142,7 +143,7 @@ async fn the_lock_is_given_back_before_the_response_goes_on() {
 }
 
 #[tokio::test]
-async fn a_dropped_request_and_a_panic_give_the_lock_back() {
+async fn dropped_request_and_panic_release_the_lock() {
     let locks = locks().await;
     let layer = LockLayer::new(locks.clone(), name);
     let endless = service_fn(|_: Request<()>| pending::<Result<(), Infallible>>());
@@ -150,7 +151,7 @@ async fn a_dropped_request_and_a_panic_give_the_lock_back() {
     {
         let service = endless.ready().await.unwrap();
         let mut response = service.call(request("/job"));
-        assert!(poll_once(response.as_mut()).is_none(), "it works");
+        assert!(poll_once(response.as_mut()).is_none(), "the request is in progress");
         assert!(!is_free(&locks, "job").await);
         let waits = locks.mutex("job").wait(MINUTE);
         let next = tokio::spawn(async move { waits.lock().await.map(drop) });
@@ -159,7 +160,7 @@ async fn a_dropped_request_and_a_panic_give_the_lock_back() {
     }
     let panics = service_fn(|_: Request<()>| async {
         tokio::task::yield_now().await;
-        panic!("in the handler");
+        panic!("deliberate panic in the handler");
         #[allow(unreachable_code)]
         Ok::<(), Infallible>(())
     });
@@ -169,7 +170,7 @@ async fn a_dropped_request_and_a_panic_give_the_lock_back() {
 }
 
 #[tokio::test]
-async fn what_is_no_name_is_400() {
+async fn invalid_name_is_400() {
     let service = service_fn(|_: Request<()>| ready(Ok::<(), Infallible>(())));
     let path = format!("/{}", "n".repeat(600));
     let error = LockLayer::new(locks().await, name).layer(service).oneshot(request(&path)).await;
@@ -178,7 +179,7 @@ async fn what_is_no_name_is_400() {
     assert_eq!(error.status(), Some(StatusCode::BAD_REQUEST));
 }
 
-/// A service that may be called once each time it said that it is ready, and only by that value.
+/// A service that allows one call per successful `poll_ready`, and only on the same instance.
 #[derive(Default)]
 struct Strict {
     ready: bool,
@@ -203,23 +204,23 @@ impl Service<Request<()>> for Strict {
     }
 
     fn call(&mut self, _: Request<()>) -> Self::Future {
-        assert!(std::mem::take(&mut self.ready), "only the one that is ready is called");
+        assert!(std::mem::take(&mut self.ready), "only the ready instance is called");
         ready(Ok(()))
     }
 }
 
 #[tokio::test]
-async fn the_very_service_that_is_ready_is_called_and_backpressure_goes_through() {
+async fn ready_instance_is_called_and_backpressure_is_kept() {
     let mut service = LockLayer::new(locks().await, name).layer(Strict::default());
     let cx = &mut Context::from_waker(Waker::noop());
     for path in ["/job", "/", "/job"] {
-        assert!(service.poll_ready(cx).is_pending(), "the inner one is not");
+        assert!(service.poll_ready(cx).is_pending(), "the inner service is not ready");
         assert!(service.poll_ready(cx).is_ready());
         service.call(request(path)).await.unwrap();
     }
 }
 
-/// A request of one's own.
+/// A request type that is not HTTP.
 struct Order {
     number: u32,
     held: Option<Held>,
@@ -232,7 +233,7 @@ impl Carry for Order {
 }
 
 #[tokio::test]
-async fn requests_of_ones_own_carry_it_as_they_like() {
+async fn custom_request_type_carries_the_handle() {
     let service = service_fn(|order: Order| async move {
         Ok::<_, Infallible>(order.held.and_then(|held| held.fencing_token()))
     });

@@ -7,7 +7,7 @@ use fencelock::{Attempt, Client, Drift, Released, store::Verb};
 use crate::support::{Simulation, millis, secs, take, until};
 
 #[tokio::test]
-async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
+async fn ttl_out_of_range_is_rejected_before_any_request() {
     let sim = Simulation::new();
     for ttl in [
         Duration::ZERO,
@@ -31,18 +31,18 @@ async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
     assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
 
     let guard = take(sim.mutex("job")).await;
-    let (deadline, left) = (guard.deadline(), sim.left("job"));
+    let (deadline, left) = (guard.deadline(), sim.ttl_left("job"));
     for ttl in [Duration::ZERO, Duration::from_nanos(1), Duration::MAX] {
         assert!(guard.renew(ttl).await.unwrap_err().is_config());
         let lease = sim.client.lease(guard.names().clone(), fencelock::store::rt::fresh_token());
         assert!(lease.renew(ttl).await.unwrap_err().is_config());
     }
     assert_eq!(sim.faulty.calls(Verb::Renew), 0);
-    assert_eq!((guard.deadline(), sim.left("job")), (deadline, left));
+    assert_eq!((guard.deadline(), sim.ttl_left("job")), (deadline, left));
 }
 
 #[tokio::test]
-async fn the_store_never_gets_less_than_asked_and_the_holder_counts_on_less() {
+async fn store_ttl_is_rounded_up_and_validity_is_shorter() {
     let sim = Simulation::new();
     for (ttl, kept) in [
         (millis(10), millis(10)),
@@ -52,14 +52,14 @@ async fn the_store_never_gets_less_than_asked_and_the_holder_counts_on_less() {
         (secs(86_400), secs(86_400)),
     ] {
         let guard = take(sim.mutex("job").ttl(ttl)).await;
-        assert_eq!(sim.left("job"), kept);
+        assert_eq!(sim.ttl_left("job"), kept);
         assert!(guard.validity_left() < ttl && guard.validity_left() > ttl / 2, "{ttl:?}");
         assert_eq!(guard.release().await, Released::Held);
     }
 }
 
 #[tokio::test]
-async fn waits_of_any_length_are_counted_without_overflow() {
+async fn extreme_waits_do_not_overflow() {
     let sim = Simulation::new();
     for wait in
         [Duration::ZERO, Duration::from_nanos(1), Duration::from_micros(1_500), Duration::MAX]
@@ -67,14 +67,14 @@ async fn waits_of_any_length_are_counted_without_overflow() {
         let guard = sim.mutex("job").wait(wait).lock().await.unwrap();
         assert_eq!(guard.release().await, Released::Held);
     }
-    sim.taken_by_another("job");
+    sim.hold_as_other("job");
     let mutex = sim.mutex("job").wait(Duration::ZERO);
-    assert!(mutex.lock().await.unwrap_err().is_wait_expired(), "zero is one try");
+    assert!(mutex.lock().await.unwrap_err().is_wait_expired(), "a wait of zero makes one attempt");
     assert!(matches!(sim.mutex("job").try_lock().await, Ok(Attempt::Busy(_))));
 }
 
 #[tokio::test]
-async fn a_wait_may_be_longer_than_the_ttl() {
+async fn wait_may_be_longer_than_the_ttl() {
     let sim = Simulation::new();
     let holder = take(sim.other().mutex("job").ttl(millis(500))).await;
     let mutex = sim.mutex("job").ttl(millis(500)).wait(secs(3));
@@ -86,12 +86,12 @@ async fn a_wait_may_be_longer_than_the_ttl() {
     }
     assert!(!waiter.is_finished());
     assert_eq!(holder.release().await, Released::Held);
-    sim.pass_until(millis(600), "the waiter has it", || waiter.is_finished()).await;
+    sim.advance_until(millis(600), "the waiter acquires the lock", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
 
 #[tokio::test]
-async fn settings_that_leave_no_validity_are_refused_and_name_both() {
+async fn drift_that_leaves_no_validity_is_rejected() {
     let client = Client::builder("memory:").drift(Drift::DEFAULT.margin(secs(20))).build().unwrap();
     let error = client.mutex("job").ttl(secs(20)).lock().await.unwrap_err();
     assert!(error.is_config(), "{error}");

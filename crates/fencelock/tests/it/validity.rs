@@ -13,7 +13,7 @@ fn client(url: String, dialect: &str) -> Client {
 }
 
 #[tokio::test]
-async fn a_backward_clock_step_does_not_extend_validity() {
+async fn backward_clock_step_does_not_extend_validity() {
     let server = RedisServer::builder().clock().start();
     for dialect in ["native", "plain", "redislock-fenced", "redisson", "redisson-rw", "symfony"] {
         let client = client(server.url(), dialect);
@@ -34,7 +34,7 @@ async fn a_backward_clock_step_does_not_extend_validity() {
 }
 
 #[tokio::test]
-async fn a_forced_release_frees_a_lock_that_a_clock_step_left_stuck() {
+async fn forced_release_frees_a_lock_that_a_clock_step_left_stuck() {
     let server = RedisServer::builder().clock().start();
     let client = client(server.url(), "native");
     let mutex = client.mutex("k").ttl(TTL);
@@ -50,7 +50,7 @@ async fn a_forced_release_frees_a_lock_that_a_clock_step_left_stuck() {
 
 /// Raw commands stand in for the Java client.
 #[tokio::test]
-async fn a_hold_shared_with_java_counts_on_the_ttl_found_on_entry() {
+async fn hold_shared_with_java_counts_on_the_ttl_found_on_entry() {
     let server = RedisServer::start();
     server.cli(&["HSET", "k", "job-7", "1"]);
     server.cli(&["EXPIRE", "k", &TTL.as_secs().to_string()]);
@@ -64,7 +64,7 @@ async fn a_hold_shared_with_java_counts_on_the_ttl_found_on_entry() {
 }
 
 #[tokio::test]
-async fn a_denied_detach_says_that_the_lock_may_stay_held() {
+async fn denied_detach_says_that_the_lock_may_stay_held() {
     let server = RedisServer::builder().acl_user("app", "on >p ~* &* +@all").start();
     let client = client(server.url_as("app", "p"), "plain");
     let guard = client.mutex("k").ttl(HOUR).lock().await.unwrap();

@@ -47,7 +47,7 @@ async fn acquires_beyond_the_window_wait_locally_in_order() {
 }
 
 #[tokio::test]
-async fn a_silent_store_receives_less_and_local_waiting_costs_no_validity() {
+async fn silent_store_receives_less_and_local_waiting_costs_no_validity() {
     let sim = Simulation::connected().await;
     let tasks = overload(&sim, INITIAL_WINDOW + MIN_WINDOW).await;
     sim.clock.advance(REQUEST_TIMEOUT);
@@ -145,7 +145,7 @@ async fn closing_ends_local_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_recovers_from_a_frozen_server() {
+async fn burst_recovers_from_a_frozen_server() {
     let server = RedisServer::start();
     let client = Client::builder(server.url()).connect_timeout(LONG_TIMEOUT).build().unwrap();
     client.connect_now().await.unwrap();
@@ -170,7 +170,7 @@ async fn a_burst_recovers_from_a_frozen_server() {
 }
 
 #[tokio::test]
-async fn a_reentry_and_a_latch_step_overtake_waiting_acquires() {
+async fn reentry_and_a_latch_step_overtake_waiting_acquires() {
     let sim = Simulation::connected().await;
     let (lock, latch) = (sim.client.reentrant("held", "owner"), sim.client.latch("latch", 2));
     let _outer = lock.lock().await.unwrap();

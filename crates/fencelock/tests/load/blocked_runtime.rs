@@ -11,7 +11,7 @@ use fencelock_testkit::RedisServer;
 use crate::support::{Simulation, started};
 
 #[tokio::test]
-async fn the_first_call_makes_one_real_attempt() {
+async fn first_call_makes_one_real_attempt() {
     let server = RedisServer::start();
     let mutex = |name: &str, dialect| {
         Client::builder(server.url()).dialect(dialect).build().unwrap().mutex(name)
@@ -37,7 +37,7 @@ async fn the_first_call_makes_one_real_attempt() {
 }
 
 #[tokio::test]
-async fn a_second_delay_is_named_as_the_cause() {
+async fn second_delay_is_named_as_the_cause() {
     let Simulation { clock, faulty: store, client, .. } = Simulation::new();
     (0..2).for_each(|_| store.plan(Verb::Acquire, Fault::LostRequest));
     let mutex = client.mutex("job").wait(Duration::from_secs(1));

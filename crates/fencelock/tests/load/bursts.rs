@@ -89,7 +89,7 @@ async fn stores_with_a_queue_complete_every_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quorum_completes_every_kind() {
+async fn quorum_completes_every_kind() {
     let store = TestStore::quorum().await;
     burst(&store, Work::Names, 3_000, 4).await;
     // A lost ballot costs three scripts, and a few waiters of each client compete.

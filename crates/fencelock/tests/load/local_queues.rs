@@ -33,9 +33,15 @@ async fn each_client_is_fifo_and_clients_take_turns() {
         let permit = first.semaphore("job", 1).acquire().await.unwrap();
         second.connect_now().await.unwrap();
         let early = queue_up(&first, 0..200, &order).await;
-        until_async("a few wait", async || waiting(&first, "job").await == AT_THE_STORE).await;
+        until_async("a limited number wait at the store", async || {
+            waiting(&first, "job").await == AT_THE_STORE
+        })
+        .await;
         let late = queue_up(&second, 1_000..1_200, &order).await;
-        until_async("both wait", async || waiting(&first, "job").await == 2 * AT_THE_STORE).await;
+        until_async("both waiters are queued", async || {
+            waiting(&first, "job").await == 2 * AT_THE_STORE
+        })
+        .await;
         permit.release().await;
         tokio::join!(early.join_all(), late.join_all());
         let order = order.lock().unwrap().clone();
@@ -46,12 +52,15 @@ async fn each_client_is_fifo_and_clients_take_turns() {
 }
 
 #[tokio::test]
-async fn a_local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
+async fn local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
     for store in TestStore::with_queue() {
         let client = store.tolerant_client();
         let _permit = client.semaphore("job", 1).acquire().await.unwrap();
         let _tasks = queue_up(&client, 0..100, &Order::default()).await;
-        until_async("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
+        until_async("a limited number wait at the store", async || {
+            waiting(&client, "job").await == AT_THE_STORE
+        })
+        .await;
         let brief = client.semaphore("job", 1).wait(Duration::from_millis(600));
         let error = brief.acquire().await.unwrap_err();
         assert!(error.is_wait_expired() && error.holder().is_some(), "{error}");
@@ -60,7 +69,7 @@ async fn a_local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
 }
 
 #[tokio::test]
-async fn a_writer_does_not_overtake_readers_that_wait_locally() {
+async fn writer_does_not_overtake_readers_that_wait_locally() {
     for store in TestStore::with_queue() {
         let (client, order) = (store.tolerant_client(), Order::default());
         client.connect_now().await.unwrap();
@@ -78,7 +87,10 @@ async fn a_writer_does_not_overtake_readers_that_wait_locally() {
             };
             tasks.spawn(started(task).await);
         }
-        until_async("a few wait", async || waiting(&client, "job").await == AT_THE_STORE).await;
+        until_async("a limited number wait at the store", async || {
+            waiting(&client, "job").await == AT_THE_STORE
+        })
+        .await;
         writer.release().await;
         tasks.join_all().await;
         assert_eq!(order.lock().unwrap().last(), Some(&100));
@@ -86,7 +98,7 @@ async fn a_writer_does_not_overtake_readers_that_wait_locally() {
 }
 
 #[tokio::test]
-async fn an_owner_reenters_past_a_full_local_queue() {
+async fn owner_reenters_past_a_full_local_queue() {
     let others = [TestStore::redis("redisson"), TestStore::quorum().await];
     for store in TestStore::with_queue().into_iter().chain(others) {
         let (client, elsewhere) = (store.tolerant_client(), store.tolerant_client());
@@ -105,7 +117,7 @@ async fn an_owner_reenters_past_a_full_local_queue() {
 }
 
 #[tokio::test]
-async fn a_waiter_retakes_the_lock_from_a_predecessor_with_its_token() {
+async fn waiter_retakes_the_lock_from_a_predecessor_with_its_token() {
     let others = [TestStore::redis("redislock"), TestStore::quorum().await];
     for store in TestStore::with_queue().into_iter().chain(others) {
         let mutex =

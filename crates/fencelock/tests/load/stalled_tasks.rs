@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_secs(600);
 const CLAIM: Duration = Duration::from_secs(2);
 
 #[tokio::test]
-async fn a_blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
+async fn blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
     for store in TestStore::with_queue() {
         let (client, holder) = (store.tolerant_client(), store.tolerant_client());
         let guard = holder.mutex("job").lock().await.unwrap();
@@ -73,7 +73,7 @@ async fn unpolled_requests_do_not_fill_the_window_or_a_local_queue() {
 }
 
 #[tokio::test]
-async fn a_force_released_guard_does_not_block_its_client() {
+async fn force_released_guard_does_not_block_its_client() {
     for store in TestStore::with_queue() {
         for renewal in [Renew::Auto, Renew::Manual] {
             let mutex = store.tolerant_client().mutex("job").ttl(TTL).renewal(renewal);
@@ -87,7 +87,7 @@ async fn a_force_released_guard_does_not_block_its_client() {
 }
 
 #[tokio::test]
-async fn a_registry_passes_a_force_released_guard_and_an_unpolled_head() {
+async fn registry_passes_a_force_released_guard_and_an_unpolled_head() {
     for store in [TestStore::redis("native"), TestStore::redis("plain"), TestStore::sqlite()] {
         let settings = RegistrySettings::default().expire_after(TTL);
         let lock = Registry::new(store.tolerant_client(), "orders", settings).obtain("42");
@@ -102,7 +102,7 @@ async fn a_registry_passes_a_force_released_guard_and_an_unpolled_head() {
 }
 
 #[tokio::test]
-async fn an_error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() {
+async fn error_states_the_age_of_a_holder_that_the_store_has_not_confirmed() {
     let store = TestStore::redis("native");
     let mutex = store.tolerant_client().mutex("job").ttl(TTL).renewal(Renew::Manual);
     let _hung = mutex.lock().await.unwrap();
@@ -123,7 +123,8 @@ async fn stalled_waiters_are_withdrawn_from_the_store_and_served_later() {
         let run = |_| stalled.run(|_| async { runs.set(runs.get() + 1) });
         let mut parked = futures_util::future::join_all((0..20).map(run));
         let observer = store.tolerant_client();
-        let queued = until_async("they wait", async || waiting(&observer, "job").await == 16);
+        let queued =
+            until_async("the waiters are queued", async || waiting(&observer, "job").await == 16);
         assert!(rt::first(&mut parked, queued).await.is_none());
         permit.release().await;
         let permit = other.clone().wait(WAIT).acquire().await.unwrap();
@@ -136,7 +137,7 @@ async fn stalled_waiters_are_withdrawn_from_the_store_and_served_later() {
 }
 
 #[tokio::test]
-async fn a_registry_error_states_the_whole_wait() {
+async fn registry_error_states_the_whole_wait() {
     let lock = fencelock::connect("memory:").await.unwrap().registry("orders").obtain("42");
     let _guard = lock.lock().await.unwrap();
     let error = lock.lock_within(Duration::from_secs(1)).await.unwrap_err().to_string();

@@ -56,5 +56,5 @@ impl BlockingPair {
 /// Runs `work` on another thread, outside any lock scope. Nesting detection would otherwise treat
 /// the two clients of a store as one caller.
 pub(crate) fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(work).join().expect("it does not panic"))
+    std::thread::scope(|scope| scope.spawn(work).join().expect("the thread does not panic"))
 }

@@ -18,7 +18,8 @@ static LOSSES: Mutex<Option<HashMap<String, usize>>> = Mutex::new(None);
 pub(crate) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        tracing::subscriber::set_global_default(Log).expect("nobody else listens");
+        tracing::subscriber::set_global_default(Log)
+            .expect("no other subscriber or logger is installed");
     });
 }
 

@@ -75,7 +75,7 @@ impl Simulation {
     /// Creates a fixture whose client has connected and knows the store's clock offset.
     pub(crate) async fn connected() -> Self {
         let sim = Self::new();
-        sim.client.connect_now().await.expect("nothing fails");
+        sim.client.connect_now().await.expect("the call succeeds");
         sim
     }
 
@@ -88,20 +88,20 @@ impl Simulation {
         self.client.mutex(name)
     }
 
-    pub(crate) fn seen(&self, text: &str) -> Inspection {
+    pub(crate) fn inspect(&self, text: &str) -> Inspection {
         let now = self.memory.store_now();
         let request = InspectRequest::new(name(text));
         self.memory.with_table(|table| table.inspect(&request, now))
     }
 
     pub(crate) fn is_held(&self, name: &str) -> bool {
-        matches!(self.seen(name), Inspection::Held(_))
+        matches!(self.inspect(name), Inspection::Held(_))
     }
 
     /// Returns the lease's remaining time in the store, or zero if the lock is free.
-    pub(crate) fn left(&self, name: &str) -> Duration {
-        match self.seen(name) {
-            Inspection::Held(holder) => holder.remaining.expect("leases end"),
+    pub(crate) fn ttl_left(&self, name: &str) -> Duration {
+        match self.inspect(name) {
+            Inspection::Held(holder) => holder.remaining.expect("the lease has a TTL"),
             _ => Duration::ZERO,
         }
     }
@@ -117,60 +117,60 @@ impl Simulation {
     }
 
     /// Acquires a free lock directly in the store, as another holder.
-    pub(crate) fn taken_by_another(&self, text: &str) -> Token {
+    pub(crate) fn hold_as_other(&self, text: &str) -> Token {
         let token = fencelock::store::rt::fresh_token();
-        let ttl = Ttl::new(secs(3_600)).expect("a ttl");
+        let ttl = Ttl::new(secs(3_600)).expect("a valid TTL");
         let request = AcquireRequest::new(Names::one(name(text)), token, ttl);
         let now = self.memory.store_now();
         let answer = self.memory.with_table(|table| table.acquire(&request, now));
         assert!(
             matches!(answer, fencelock::store::core::Acquired::Granted(_)),
-            "it was free: {answer:?}"
+            "expected a free lock: {answer:?}"
         );
         token
     }
 
     pub(crate) fn holder_token(&self, name: &str) -> Option<Vec<u8>> {
-        match self.seen(name) {
+        match self.inspect(name) {
             Inspection::Held(holder) => holder.proof.map(|proof| proof.reveal().to_vec()),
             _ => None,
         }
     }
 
     /// Returns whether the first waiter is subscribed to wakeups.
-    pub(crate) fn listens(&self, text: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, text: &str) -> bool {
         let at = name(text);
         self.memory.with_table(|table| table.line(&at).any(|place| place.listener.is_some()))
     }
 
     /// Returns the keeper's counts of leases and pending releases, from the client's `Debug`
     /// output.
-    pub(crate) fn keeper(&self) -> (u64, u64) {
-        self.keeper_of(&self.client)
+    pub(crate) fn keeper_counts(&self) -> (u64, u64) {
+        self.keeper_counts_of(&self.client)
     }
 
-    /// Returns the counts of [`Self::keeper`] for `client`.
-    pub(crate) fn keeper_of(&self, client: &Client) -> (u64, u64) {
-        (shown(client, "leases: "), shown(client, "pending: "))
+    /// Returns the counts of [`Self::keeper_counts`] for `client`.
+    pub(crate) fn keeper_counts_of(&self, client: &Client) -> (u64, u64) {
+        (debug_field(client, "leases: "), debug_field(client, "pending: "))
     }
 
     /// Returns the number of local queues: one per lock that the client holds or awaits.
-    pub(crate) fn own_lines(&self) -> u64 {
-        shown(&self.client, "queues: ")
+    pub(crate) fn local_queues(&self) -> u64 {
+        debug_field(&self.client, "queues: ")
     }
 
     /// Returns the number of tokens for which the client expects wakeups.
     pub(crate) fn routes(&self) -> u64 {
-        shown(&self.client, "routes: ")
+        debug_field(&self.client, "routes: ")
     }
 
     /// Advances the clock in short steps until `done` returns `true`, by at most `span`.
-    pub(crate) async fn pass_until(&self, span: Duration, what: &str, done: impl Fn() -> bool) {
-        self.pass_by(millis(50), span, what, done).await;
+    pub(crate) async fn advance_until(&self, span: Duration, what: &str, done: impl Fn() -> bool) {
+        self.advance_in_steps(millis(50), span, what, done).await;
     }
 
-    /// Works like [`Self::pass_until`] with a custom step. Other threads run before each step.
-    pub(crate) async fn pass_by(
+    /// Works like [`Self::advance_until`] with a custom step. Other threads run before each step.
+    pub(crate) async fn advance_in_steps(
         &self,
         step: Duration,
         span: Duration,
@@ -187,14 +187,14 @@ impl Simulation {
             }
             self.clock.advance(step);
         }
-        assert!(done(), "{what}, within {span:?}");
+        assert!(done(), "waited {span:?} of simulated time until {what}");
     }
 }
 
 /// Parses a numeric field from the client's `Debug` output.
-fn shown(client: &Client, field: &str) -> u64 {
-    let shown = format!("{client:?}");
-    let (_, rest) = shown.split_once(field).expect("the field is shown");
+fn debug_field(client: &Client, field: &str) -> u64 {
+    let debug_field = format!("{client:?}");
+    let (_, rest) = debug_field.split_once(field).expect("the field is shown");
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().expect("a number")
 }

@@ -134,7 +134,7 @@ impl Store for SkewedStore {
             late.push(request.clone());
             return Box::pin(async move {
                 self.memory.clock().sleep_until(by).await;
-                Err(StoreError::unknown("it is on the way"))
+                Err(StoreError::unknown("the request is delayed"))
             });
         }
         drop(late);

@@ -77,6 +77,9 @@ pub(crate) fn poll_once<F: Future>(future: F) -> Option<F::Output> {
 /// Polls `future` once, so that it takes its position, and returns it unfinished.
 pub(crate) async fn started<F: Future>(future: F) -> Pin<Box<F>> {
     let mut future = Box::pin(future);
-    assert!(fencelock::store::rt::once(future.as_mut()).await.is_none(), "it did not wait");
+    assert!(
+        fencelock::store::rt::once(future.as_mut()).await.is_none(),
+        "the future completed on its first poll"
+    );
     future
 }

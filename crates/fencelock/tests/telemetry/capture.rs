@@ -39,8 +39,9 @@ pub(crate) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let all = Registry::default().with(Collector);
-        tracing::subscriber::set_global_default(all).expect("nobody else listens");
-        log::set_logger(&Collector).expect("nobody else listens");
+        tracing::subscriber::set_global_default(all)
+            .expect("no other subscriber or logger is installed");
+        log::set_logger(&Collector).expect("no other subscriber or logger is installed");
         log::set_max_level(log::LevelFilter::Trace);
     });
 }
@@ -82,7 +83,7 @@ impl Visit for ClosedSpan {
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Collector {
     fn on_new_span(&self, attributes: &span::Attributes<'_>, id: &span::Id, all: Context<'_, S>) {
-        let span = all.span(id).expect("it is there");
+        let span = all.span(id).expect("the span exists");
         let parent = span.parent().map(|parent| parent.name());
         let mut seen = ClosedSpan { name: span.name(), parent, ..ClosedSpan::default() };
         attributes.record(&mut seen);
@@ -91,9 +92,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Collector {
     }
 
     fn on_record(&self, id: &span::Id, values: &span::Record<'_>, all: Context<'_, S>) {
-        let span = all.span(id).expect("it is there");
+        let span = all.span(id).expect("the span exists");
         let mut extensions = span.extensions_mut();
-        let seen = extensions.get_mut::<ClosedSpan>().expect("it was seen");
+        let seen = extensions.get_mut::<ClosedSpan>().expect("the span was recorded");
         values.record(seen);
         with_captured(|all| all.text += &format!("{seen:?}\n"));
     }
@@ -105,7 +106,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Collector {
     }
 
     fn on_close(&self, id: span::Id, all: Context<'_, S>) {
-        let span = all.span(&id).expect("it is there");
+        let span = all.span(&id).expect("the span exists");
         if let Some(seen) = span.extensions_mut().remove::<ClosedSpan>() {
             with_captured(|all| all.spans.push(seen));
         }

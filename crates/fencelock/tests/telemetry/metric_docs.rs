@@ -43,7 +43,7 @@ impl Recorder for Described {
 }
 
 #[test]
-fn the_page_of_the_metrics_says_the_same() {
+fn reference_page_matches_the_descriptions() {
     let described = Described::default();
     metrics::with_local_recorder(&described, fencelock::describe_metrics);
     let described = described.0.into_inner().unwrap();

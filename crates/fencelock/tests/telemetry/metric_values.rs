@@ -13,7 +13,7 @@ use crate::{
     support::{Simulation, SkewedStore, millis, poll_once, secs, take, until},
 };
 
-const STORE: (&str, &str) = ("store", "other"); // A store with faults is none of the known kinds.
+const STORE: (&str, &str) = ("store", "other"); // `FaultyStore` is not a known kind of store.
 
 fn acquired(class: &str, outcome: &str) -> f64 {
     let labels = [("class", class), STORE, ("outcome", outcome)];
@@ -28,7 +28,7 @@ fn waiters(class: &str) -> f64 {
     value("fencelock_waiters", &[("class", class), STORE])
 }
 
-/// How many holds, and how many seconds they took in all.
+/// Returns the number of holds and their total duration in seconds.
 fn held(class: &str) -> (f64, f64) {
     let labels = [("class", class), STORE];
     let [count, sum] = ["count", "sum"].map(|what| format!("fencelock_hold_seconds_{what}"));
@@ -36,7 +36,7 @@ fn held(class: &str) -> (f64, f64) {
 }
 
 #[tokio::test]
-async fn each_acquire_is_measured_once_by_how_it_ended() {
+async fn each_acquire_is_counted_once_by_outcome() {
     scrape::install();
     let sim = Simulation::connected().await;
     let mutex = || sim.mutex("outcomes").class("outcomes").ttl(secs(60));
@@ -48,11 +48,11 @@ async fn each_acquire_is_measured_once_by_how_it_ended() {
     assert!(error.is_wait_expired(), "{error}");
     assert_eq!(acquired("outcomes", "expired"), 1.0);
     let waits = mutex();
-    assert!(poll_once(waits.lock()).is_none(), "it waits, and is dropped");
+    assert!(poll_once(waits.lock()).is_none(), "the wait is pending when it is dropped");
     assert_eq!(acquired("outcomes", "dropped"), 1.0);
     assert_eq!(contended("outcomes"), 3.0);
-    // Else the release would hand it to the place that was just given up.
-    until("its place is given up", || sim.waiting("outcomes") == 0).await;
+    // Otherwise the release would hand the lock to the abandoned entry.
+    until("the queue entry is removed", || sim.waiting("outcomes") == 0).await;
     guard.release().await;
     sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
     assert!(mutex().try_lock().await.is_err());
@@ -67,13 +67,13 @@ async fn each_acquire_is_measured_once_by_how_it_ended() {
 }
 
 #[tokio::test]
-async fn the_wait_is_what_an_acquire_takes() {
+async fn acquire_duration_includes_the_wait() {
     scrape::install();
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("waits").ttl(secs(3_600))).await;
     let mutex = sim.mutex("waits").class("waits").ttl(secs(3_600));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it waits", || waiters("waits") == 1.0).await;
+    until("the waiter is queued", || waiters("waits") == 1.0).await;
     sim.clock.advance(secs(9));
     guard.release().await;
     waiter.await.unwrap().unwrap().release().await;
@@ -82,9 +82,7 @@ async fn the_wait_is_what_an_acquire_takes() {
     assert_eq!((waiters("waits"), contended("waits")), (0.0, 1.0));
 }
 
-/// Goal: whoever waits is counted for as long, and no longer. Method: those who wait in the line of
-/// the process, at the store, by asking again and with a place of their own; each is dropped, or
-/// granted the lock.
+/// Covers waiters in the local queue, in the store's queue, with polling and with `enqueue`.
 #[tokio::test]
 async fn waiters_are_counted_until_they_are_granted_or_dropped() {
     scrape::install();
@@ -97,17 +95,17 @@ async fn waiters_are_counted_until_they_are_granted_or_dropped() {
     for (count, form) in forms.into_iter().enumerate() {
         let mutex = form(mutex());
         tasks.push(tokio::spawn(async move { drop(mutex.lock().await) }));
-        until("one more waits", || waiters("crowd") == (count + 1) as f64).await;
+        until("another waiter is counted", || waiters("crowd") == (count + 1) as f64).await;
     }
     let mut place = mutex().enqueue().await.unwrap();
     assert_eq!(waiters("crowd"), 5.0);
-    assert!(poll_once(place.granted()).is_none(), "the wait is dropped, the place is not");
+    assert!(poll_once(place.granted()).is_none(), "the entry outlives the dropped call");
     assert_eq!(waiters("crowd"), 5.0);
     drop(place);
     assert_eq!(waiters("crowd"), 4.0);
     for (gone, task) in tasks.iter().enumerate() {
         task.abort();
-        until("it is gone", || task.is_finished()).await;
+        until("the waiter is gone", || task.is_finished()).await;
         assert_eq!(waiters("crowd"), (3 - gone) as f64);
     }
     let mut place = mutex().enqueue().await.unwrap();
@@ -115,20 +113,20 @@ async fn waiters_are_counted_until_they_are_granted_or_dropped() {
     let guard = place.granted().await.unwrap();
     assert_eq!(waiters("crowd"), 0.0);
     guard.release().await;
-    assert_eq!(contended("crowd"), 6.0, "once for each");
+    assert_eq!(contended("crowd"), 6.0, "each waiter is counted once");
     assert_eq!(acquired("crowd", "dropped"), 5.0);
     assert_eq!(acquired("crowd", "granted"), 2.0);
 }
 
 #[tokio::test]
-async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
+async fn each_hold_of_a_passed_lease_is_measured_in_its_own_class() {
     scrape::install();
     let sim = Simulation::connected().await;
     let mutex = |class| sim.mutex("passed").class(class).ttl(secs(3_600));
     let first = mutex("passed-first").lock().await.unwrap();
     let next = mutex("passed-next");
     let waiter = tokio::spawn(async move { next.lock().await });
-    until("it waits", || waiters("passed-next") == 1.0).await;
+    until("the waiter is queued", || waiters("passed-next") == 1.0).await;
     sim.clock.advance(secs(3));
     first.release().await;
     let second = waiter.await.unwrap().unwrap();
@@ -140,7 +138,7 @@ async fn each_hold_is_measured_for_its_own_class_also_inside_one_lease() {
 }
 
 #[tokio::test]
-async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_hold() {
+async fn every_primitive_is_measured_and_a_latch_has_no_hold() {
     scrape::install();
     let sim = Simulation::connected().await;
     let client = &sim.client;
@@ -157,7 +155,7 @@ async fn every_primitive_is_measured_by_its_class_and_what_nobody_holds_is_no_ho
 }
 
 #[tokio::test]
-async fn a_loss_has_its_reason_and_ends_the_hold() {
+async fn loss_has_its_reason_and_ends_the_hold() {
     scrape::install();
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("lost").class("lost").ttl(secs(60))).await;
@@ -169,15 +167,15 @@ async fn a_loss_has_its_reason_and_ends_the_hold() {
     sim.clock.advance(secs(6));
     guard.lost().await;
     let labels = [("class", "lost"), STORE, ("reason", "disappeared")];
-    until("the loss is told", || value("fencelock_lease_lost_total", &labels) == 1.0).await;
+    until("the loss is counted", || value("fencelock_lease_lost_total", &labels) == 1.0).await;
     assert_eq!(held("lost"), (1.0, 26.0));
     guard.release().await;
-    assert_eq!(held("lost"), (1.0, 26.0), "it had ended");
+    assert_eq!(held("lost"), (1.0, 26.0), "the hold had already ended");
     assert_eq!(value("fencelock_lease_lost_total", &labels), 1.0);
 }
 
 #[tokio::test]
-async fn a_step_of_the_stores_clock_is_counted() {
+async fn clock_step_is_counted() {
     scrape::install();
     let sim = Simulation::new();
     let skewed = SkewedStore::new(sim.memory.clone());
@@ -190,7 +188,7 @@ async fn a_step_of_the_stores_clock_is_counted() {
 }
 
 #[tokio::test]
-async fn more_names_are_not_more_series() {
+async fn lock_names_do_not_add_series() {
     scrape::install();
     let sim = Simulation::connected().await;
     let mut lines = Vec::new();
@@ -203,10 +201,10 @@ async fn more_names_are_not_more_series() {
     }
     assert!(!lines.is_empty());
     assert_eq!(lines_of("many").len(), lines.len());
-    assert!(!scrape::install().render().contains("many:"), "a name is no label");
+    assert!(!scrape::install().render().contains("many:"), "a lock name must not be a label");
 }
 
-/// A recorder that breaks whatever it is asked.
+/// A recorder that panics when any metric is registered.
 struct Broken;
 
 impl Recorder for Broken {
@@ -228,13 +226,13 @@ impl Recorder for Broken {
 }
 
 #[tokio::test]
-async fn a_recorder_that_panics_takes_no_lock_with_it() {
+async fn panicking_recorder_does_not_affect_locks() {
     let _broken = metrics::set_default_local_recorder(&Broken);
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("broken").ttl(secs(60))).await;
     assert!(sim.mutex("broken").try_lock().await.unwrap().granted().is_none());
     assert!(poll_once(sim.mutex("broken").wait(millis(5)).lock()).is_none());
-    until("its place is given up", || sim.waiting("broken") == 0).await;
+    until("the queue entry is removed", || sim.waiting("broken") == 0).await;
     assert_eq!(guard.release().await, fencelock::Released::Held);
     assert!(!sim.is_held("broken"));
 }

@@ -7,7 +7,9 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 /// Installs the global recorder once. Call this before recording any metric.
 pub(crate) fn install() -> &'static PrometheusHandle {
     static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
-    HANDLE.get_or_init(|| PrometheusBuilder::new().install_recorder().expect("the only recorder"))
+    HANDLE.get_or_init(|| {
+        PrometheusBuilder::new().install_recorder().expect("no other recorder is installed")
+    })
 }
 
 /// Returns the value of the single series that matches `name` and `labels`, or zero if none does.

@@ -10,12 +10,11 @@ use crate::{
 
 const PASSWORD: &str = "o9f2-not-to-be-seen-4411";
 
-/// Goal: neither the password of a store nor a whole token is in any span, event or log line, down
-/// to TRACE, of this library or of what it uses. Method: all verbs on a real server, with grants,
-/// contention, a loss, tickets, a wrong password and a server that goes away; then the text is
-/// searched for what is secret, and for whatever is as long as a token.
+/// Runs every operation on a real server, with contention, a loss, tickets, a wrong password and an
+/// outage. Then searches all output down to TRACE, including that of dependencies, for the secrets
+/// and for anything as long as a token.
 #[tokio::test]
-async fn no_password_and_no_whole_token_is_traced() {
+async fn output_contains_no_password_or_token() {
     install();
     let server = RedisServer::builder().password(PASSWORD).start();
     let locks = Client::builder(server.url()).build().unwrap();
@@ -55,18 +54,21 @@ async fn no_password_and_no_whole_token_is_traced() {
     drop(guard);
     locks.close().await;
 
-    until("losses are told", || text().contains("secret:gone")).await;
+    until("the losses are logged", || text().contains("secret:gone")).await;
     let text = text();
-    assert!(text.contains("a lock was lost"), "it was listened to");
+    assert!(text.contains("a lock was lost"), "the output was captured");
     for secret in [PASSWORD, "Wrong-but-also-secret-5150"] {
         assert!(!text.contains(secret), "{secret} was traced");
     }
     for token in tokens {
         let bytes = token.as_bytes();
         assert!(!text.contains(&token.reveal()), "a token was traced");
-        assert!(!text.contains(&format!("{bytes:?}").replace(['[', ']'], "")), "in numbers");
+        assert!(
+            !text.contains(&format!("{bytes:?}").replace(['[', ']'], "")),
+            "a token's bytes were traced"
+        );
     }
-    // A token that this test does not know would show as so many digits in a row.
+    // A token that this test does not know would appear as 32 hexadecimal digits.
     let longest = text.split(|c: char| !c.is_ascii_hexdigit()).map(str::len).max();
     assert!(longest.unwrap_or(0) < 32, "something as long as a token was traced");
 }

@@ -19,7 +19,7 @@ fn field<'a>(span: &'a ClosedSpan, name: &str) -> &'a str {
 }
 
 #[tokio::test]
-async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
+async fn acquire_span_records_all_fields() {
     install();
     let sim = Simulation::connected().await;
     let guard = sim.mutex("span:granted").lock().await.unwrap();
@@ -32,7 +32,7 @@ async fn an_acquire_says_lock_store_attempts_fencing_token_and_outcome() {
 }
 
 #[tokio::test]
-async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
+async fn failed_acquire_records_its_outcome_and_no_token() {
     install();
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("span:held").ttl(secs(60))).await;
@@ -54,7 +54,7 @@ async fn what_is_not_granted_says_why_and_has_no_fencing_token() {
 }
 
 #[tokio::test]
-async fn a_run_has_its_acquire_and_its_work_inside() {
+async fn run_span_contains_the_acquire_and_the_work() {
     install();
     let sim = Simulation::connected().await;
     let mutex = sim.mutex("span:run");
@@ -69,7 +69,7 @@ async fn a_run_has_its_acquire_and_its_work_inside() {
 }
 
 #[tokio::test]
-async fn a_run_of_every_primitive_is_a_span_and_only_a_right_to_write_is_a_fencing_token() {
+async fn only_exclusive_locks_record_a_fencing_token() {
     install();
     let sim = Simulation::connected().await;
     let client = &sim.client;
@@ -90,7 +90,7 @@ async fn a_run_of_every_primitive_is_a_span_and_only_a_right_to_write_is_a_fenci
 
 #[cfg(feature = "blocking")]
 #[test]
-fn a_run_by_a_thread_is_one_span_around_its_acquire_and_its_work() {
+fn blocking_run_has_one_span() {
     use fencelock::blocking;
 
     install();
@@ -112,12 +112,12 @@ fn a_run_by_a_thread_is_one_span_around_its_acquire_and_its_work() {
 }
 
 #[tokio::test]
-async fn a_run_that_is_lost_or_dropped_says_so() {
+async fn lost_or_dropped_run_records_its_outcome() {
     install();
     let sim = Simulation::connected().await;
     let endless = sim.mutex("span:lost").max_hold(secs(1)).ttl(secs(9));
     let work = tokio::spawn(async move { endless.run(|_| std::future::pending::<()>()).await });
-    until("it is held", || sim.is_held("span:lost")).await;
+    until("the lock is held", || sim.is_held("span:lost")).await;
     sim.clock.advance(secs(1));
     assert!(work.await.unwrap().unwrap_err().is_lost());
     assert_eq!(field(&only("span:lost", "fencelock.run"), "outcome"), "lost");
@@ -130,7 +130,7 @@ async fn a_run_that_is_lost_or_dropped_says_so() {
 }
 
 #[tokio::test]
-async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
+async fn run_across_slots_has_one_span() {
     install();
     let sim = Simulation::connected().await;
     let set = sim.client.mutexes(["span:b", "span:a"]).across_slots();
@@ -139,12 +139,12 @@ async fn a_run_of_a_set_across_slots_is_one_span_around_its_parts() {
     let run = only(&lock, "fencelock.run");
     assert_eq!(field(&run, "outcome"), "done");
     assert!(field(&run, "fencing").parse::<u64>().is_ok(), "{run:?}");
-    // In memory it is one part.
+    // The memory store acquires the set as one part.
     assert_eq!(only(&lock, "fencelock.acquire").parent, Some("fencelock.run"));
 }
 
 #[tokio::test]
-async fn a_run_of_a_composite_is_one_span_around_its_parts() {
+async fn composite_run_has_one_span() {
     install();
     let sim = Simulation::connected().await;
     let parts = || {
@@ -160,7 +160,7 @@ async fn a_run_of_a_composite_is_one_span_around_its_parts() {
     }
 }
 
-/// Two names as a set shows them.
+/// Formats two names as a set.
 fn set_of(first: &str, second: &str) -> String {
     use fencelock::{LockName, Names};
 

@@ -18,19 +18,19 @@ use crate::{
     support::{BlockingPair, runtime, until_blocking},
 };
 
-fn threads(client: Client) -> blocking::Client {
-    blocking::Client::new(client).expect("the system gives a thread")
+fn blocking_client(client: Client) -> blocking::Client {
+    blocking::Client::new(client).expect("the driver thread starts")
 }
 
-/// A client on a clock that stands still.
+/// Creates a client on a manual clock.
 fn manual() -> (blocking::Client, ManualClock) {
     let clock = ManualClock::new();
     let store: Arc<dyn Store> = Arc::new(MemoryStore::manual(clock.clone()));
-    (threads(Client::with_store(store)), clock)
+    (blocking_client(Client::with_store(store)), clock)
 }
 
 #[test]
-fn every_verb_works_without_a_runtime_on_every_store() {
+fn every_operation_works_without_a_runtime() {
     for pair in &BlockingPair::all() {
         let (own, other) = (&pair.own, &pair.other);
         let guard = own.mutex("job").ttl(TTL).label("nightly").lock().unwrap();
@@ -38,7 +38,7 @@ fn every_verb_works_without_a_runtime_on_every_store() {
         guard.renew(TTL * 2).unwrap();
         assert!(guard.validity_left() > TTL);
         let Attempt::Busy(busy) = other.mutex("job").try_lock().unwrap() else {
-            panic!("it is held")
+            panic!("the lock is held")
         };
         assert_eq!(busy.holder.label.as_deref(), Some("nightly"));
         let listed = other.list("j").unwrap();
@@ -66,20 +66,18 @@ fn every_verb_works_without_a_runtime_on_every_store() {
         assert_eq!(guard.release(), Released::Held);
 
         drop(own.mutex("job").ttl(TTL).lock().unwrap());
-        until_blocking("the keeper gives it back", || pair.is_free("job"));
+        until_blocking("the keeper releases the lock", || pair.is_free("job"));
         own.clone().close();
         assert!(own.inspect("job").unwrap_err().is_closed());
     }
 }
 
-/// Goal: a call works wherever it is made, and blocks nothing but the thread that makes it. Method:
-/// runtimes of both kinds, with timers and tasks of their own; the budget of the calling task is
-/// used up before.
+/// A blocking call must work inside a task, even one that has used up its Tokio budget.
 #[tokio::test]
-async fn calls_are_made_inside_tasks_of_other_runtimes_on_every_store() {
+async fn calls_work_inside_an_async_task() {
     for pair in &BlockingPair::all() {
         for _ in 0..200 {
-            // Each costs a little of the budget that a task has for one poll.
+            // Use up the budget that a task has for one poll.
             tokio::task::coop::consume_budget().await;
         }
         let (send, mut receive) = tokio::sync::mpsc::unbounded_channel();
@@ -97,14 +95,14 @@ async fn calls_are_made_inside_tasks_of_other_runtimes_on_every_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_of_a_runtime_with_threads_hold_locks_by_blocking_on_every_store() {
+async fn spawn_blocking_tasks_exclude_each_other() {
     for pair in &BlockingPair::all() {
         let inside = Arc::new(AtomicU32::new(0));
         let tasks: Vec<_> = (0..8)
             .map(|number| {
                 let client = if number % 2 == 0 { pair.own.clone() } else { pair.other.clone() };
                 let inside = Arc::clone(&inside);
-                // More of them than the runtime has threads would only wait for each other.
+                // Blocking the runtime's two workers would limit the test to two contenders.
                 tokio::task::spawn_blocking(move || {
                     client.mutex("job").ttl(TTL).run(|_held| {
                         assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
@@ -115,26 +113,26 @@ async fn tasks_of_a_runtime_with_threads_hold_locks_by_blocking_on_every_store()
             })
             .collect();
         for task in tasks {
-            task.await.expect("nobody else is inside").expect("it is granted");
+            task.await.expect("no holds overlap").expect("the lock is granted");
         }
     }
 }
 
 #[test]
-fn work_that_blocks_sees_the_loss_and_is_no_success() {
+fn run_reports_a_loss_during_the_work() {
     let (client, clock) = manual();
     let other = client.clone();
     let seen = AtomicBool::new(false);
     let result = client.mutex("job").ttl(TTL).run(|held| {
         assert!(held.is_valid());
         std::thread::scope(|scope| {
-            // A thread beside the work hears of it, though the work does not look.
+            // Another thread is notified, although the work does not check.
             scope.spawn(|| {
                 assert!(held.lost_within(TIMEOUT).is_some());
                 seen.store(true, Ordering::SeqCst);
             });
             other.danger().force_release("job").unwrap();
-            until_blocking("it is noticed", || {
+            until_blocking("the loss is noticed", || {
                 clock.advance(Duration::from_secs(1));
                 !held.is_valid()
             });
@@ -147,7 +145,7 @@ fn work_that_blocks_sees_the_loss_and_is_no_success() {
 }
 
 #[test]
-fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropped() {
+fn iterator_holds_the_lock_until_it_ends_or_is_dropped() {
     let (client, _clock) = manual();
     let is_free = || matches!(client.inspect("job"), Ok(Inspection::Free { .. }));
     let mutex = client.mutex("job").ttl(TTL);
@@ -159,28 +157,28 @@ fn an_iterator_holds_the_lock_from_its_first_item_until_it_ends_is_lost_or_dropp
         })
     };
     let mut items = numbers();
-    assert!(is_free(), "nothing happens before the first item");
+    assert!(is_free(), "the lock is not acquired before the first item");
     for number in 1..=2 {
         assert_eq!(items.next().unwrap().unwrap(), number);
         assert!(!is_free());
     }
     assert!(items.next().is_none() && is_free() && gone.swap(false, Ordering::SeqCst));
-    assert!(items.next().is_none(), "it stays over");
+    assert!(items.next().is_none(), "the end is final");
 
-    // Lost between two items: there are more, and none is asked for.
+    // A loss that no renewal has noticed is reported by the release.
     let mut items = numbers();
     assert_eq!(items.next().unwrap().unwrap(), 1);
     client.danger().force_release("job").unwrap();
-    assert_eq!(items.next().unwrap().unwrap(), 2, "nobody has noticed");
-    assert!(items.next().unwrap().unwrap_err().is_lost(), "the release does");
+    assert_eq!(items.next().unwrap().unwrap(), 2, "the loss has not been noticed yet");
+    assert!(items.next().unwrap().unwrap_err().is_lost(), "the release reports the loss");
     assert!(items.next().is_none() && gone.swap(false, Ordering::SeqCst));
 
-    // Dropped in the middle.
+    // Dropping the iterator early releases the lock.
     let mut items = numbers();
     assert_eq!(items.next().unwrap().unwrap(), 1);
     drop(items);
     assert!(gone.load(Ordering::SeqCst));
-    until_blocking("it is free", is_free);
+    until_blocking("the lock is free", is_free);
 }
 
 /// Sets a flag when dropped.
@@ -193,41 +191,43 @@ impl Drop for DropFlag {
 }
 
 #[test]
-fn an_iterator_tells_a_loss_before_it_asks_for_more() {
+fn iterator_stops_at_a_loss() {
     let (client, clock) = manual();
-    let asked = AtomicU32::new(0);
+    let produced = AtomicU32::new(0);
     let mutex = client.mutex("job").ttl(TTL).renewal(Renew::Manual);
     let count = |number: &u32| {
-        asked.fetch_add(1, Ordering::SeqCst);
+        produced.fetch_add(1, Ordering::SeqCst);
         if *number == 2 {
             clock.advance(TTL);
         }
     };
-    // Lost while the second was made: it is not handed on.
+    // The lease expires while the second item is produced, so that item is discarded.
     let mut items = mutex.run_iter(|_held| (1..).inspect(count));
     assert_eq!(items.next().unwrap().unwrap(), 1);
     assert!(items.next().unwrap().unwrap_err().is_lost());
     assert!(items.next().is_none());
-    // Lost between two.
+    // The lease expires between two items.
     let mut items = mutex.run_iter(|_held| (1..).inspect(count));
     assert_eq!(items.next().unwrap().unwrap(), 1);
     clock.advance(TTL);
     assert!(items.next().unwrap().unwrap_err().is_lost());
-    assert_eq!(asked.load(Ordering::SeqCst), 3);
+    assert_eq!(produced.load(Ordering::SeqCst), 3);
 }
 
 #[test]
-fn a_guard_outlives_its_client_and_is_given_back_by_its_drop() {
+fn guard_outlives_its_client_and_releases_on_drop() {
     let (client, clock) = manual();
     let observer = client.as_async().clone();
     let guard = client.mutex("job").ttl(TTL).lock().unwrap();
     drop(client);
     let before = guard.deadline();
     clock.advance(TTL / 2);
-    assert!(guard.deadline_changed(before) > before, "it is renewed");
+    assert!(guard.deadline_changed(before) > before, "the lease is renewed");
     drop(guard);
-    let observer = threads(observer);
-    until_blocking("it is free", || matches!(observer.inspect("job"), Ok(Inspection::Free { .. })));
+    let observer = blocking_client(observer);
+    until_blocking("the lock is free", || {
+        matches!(observer.inspect("job"), Ok(Inspection::Free { .. }))
+    });
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn async_code_and_threads_share_a_client() {
     let held = runtime.block_on(client.as_async().mutex("job").ttl(TTL).lock()).unwrap();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| client.mutex("job").ttl(TTL).lock().unwrap());
-        until_blocking("it waits", || format!("{client:?}").contains("queues: 1"));
+        until_blocking("the waiter is queued", || format!("{client:?}").contains("queues: 1"));
         assert_eq!(runtime.block_on(held.release()), Released::Held);
         let guard = fencelock::Guard::from(waiting.join().unwrap());
         assert_eq!(runtime.block_on(guard.release()), Released::Held);
@@ -245,11 +245,12 @@ fn async_code_and_threads_share_a_client() {
 }
 
 #[test]
-fn what_is_wrong_is_told_by_the_same_kinds() {
+fn invalid_input_is_a_config_error() {
     assert_eq!(blocking::connect("ftp://x/").unwrap_err().kind(), ErrorKind::Config);
     let locks = blocking::connect("memory:").unwrap();
     assert_eq!(locks.mutex("").lock().unwrap_err().kind(), ErrorKind::Config);
-    let wrong = locks.mutex("job").ttl(Duration::from_nanos(1)).run(|_| panic!("not granted"));
+    let wrong =
+        locks.mutex("job").ttl(Duration::from_nanos(1)).run(|_| panic!("the work must not run"));
     assert_eq!(wrong.map(|()| {}).unwrap_err().kind(), ErrorKind::Config);
     let locks = Client::builder("memory:").label("x").build_blocking().unwrap();
     assert_eq!(locks.mutexes(["a", "a"]).run(|held| held.names().len()).unwrap(), 1);
@@ -261,7 +262,7 @@ fn what_is_wrong_is_told_by_the_same_kinds() {
 }
 
 #[test]
-fn everything_is_send_and_sync() {
+fn types_are_send_and_sync() {
     fn send_sync<T: Send + Sync>() {}
     send_sync::<blocking::Client>();
     send_sync::<blocking::Mutex>();

@@ -8,17 +8,18 @@ use crate::{
 };
 
 #[test]
-fn threads_use_every_primitive_without_a_runtime_on_every_store() {
+fn every_primitive_works_without_a_runtime() {
     for pair in &BlockingPair::all() {
         let (own, other) = (&pair.own, &pair.other);
         let lock = own.rwlock("shared").ttl(TTL);
         let writer = lock.write().unwrap();
-        let token = writer.fencing_token().expect("these stores have them");
+        let token = writer.fencing_token().expect("the store issues fencing tokens");
         let reader = writer.downgrade().unwrap();
         assert_eq!(reader.shared_token().map(|number| number.as_u64()), Some(token.as_u64()));
-        let beside = other.rwlock("shared").ttl(TTL).enqueue_read().unwrap().granted().unwrap();
+        let second_reader =
+            other.rwlock("shared").ttl(TTL).enqueue_read().unwrap().granted().unwrap();
         assert!(matches!(lock.try_write(), Ok(Attempt::Busy(_))));
-        assert_eq!(Outcome::from(beside.release()), Outcome::Done);
+        assert_eq!(Outcome::from(second_reader.release()), Outcome::Done);
         drop(reader.leak().unwrap());
         assert!(own.danger().force_release("shared").unwrap().is_some());
 
@@ -58,7 +59,7 @@ fn threads_use_every_primitive_without_a_runtime_on_every_store() {
 }
 
 #[test]
-fn what_cant_be_had_is_refused_before_anything_is_sent() {
+fn invalid_counts_are_rejected_before_any_request() {
     let locks = blocking::connect("redis://127.0.0.1:9/").unwrap();
     let refused = [
         (locks.semaphore("job", 3).acquire_many(4).map(drop), "requested 4 permits"),
@@ -80,7 +81,7 @@ fn what_cant_be_had_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn threads_lead_and_observe_on_every_store() {
+fn elections_work_without_a_runtime() {
     use std::ops::ControlFlow;
 
     use fencelock::Observed;
@@ -90,7 +91,9 @@ fn threads_lead_and_observe_on_every_store() {
         let mut changes = other.observe().every(std::time::Duration::from_millis(50));
         assert_eq!(changes.next().unwrap().unwrap(), Observed::Vacant);
         let leadership = own.campaign("first").unwrap();
-        let Observed::Leader(leader) = changes.next().unwrap().unwrap() else { panic!("it leads") };
+        let Observed::Leader(leader) = changes.next().unwrap().unwrap() else {
+            panic!("expected a leader")
+        };
         assert_eq!((leader.info.as_str(), leader.term), ("first", leadership.term()));
         assert_eq!(Outcome::from(leadership.resign()), Outcome::Done);
 
@@ -101,7 +104,7 @@ fn threads_lead_and_observe_on_every_store() {
             terms.push(leading.term());
             match terms.len() {
                 1 => {
-                    pair.other.danger().force_release("boss").expect("it is held");
+                    pair.other.danger().force_release("boss").expect("the lock is held");
                     ControlFlow::Continue(())
                 }
                 2 => ControlFlow::Continue(()),
@@ -112,9 +115,9 @@ fn threads_lead_and_observe_on_every_store() {
         assert!(terms.len() == 3 && terms.is_sorted_by(|one, next| one < next), "{terms:?}");
         assert!(pair.is_free("boss"));
 
-        // Whoever breaks after the leadership is over is told.
+        // Work that breaks after its leadership was lost returns the loss.
         let broke = own.lead("third", |_leading| {
-            pair.other.danger().force_release("boss").expect("it is held");
+            pair.other.danger().force_release("boss").expect("the lock is held");
             ControlFlow::Break(())
         });
         let reason = broke.unwrap_err().loss();

@@ -17,7 +17,7 @@ pub(crate) const TTL: Duration = Duration::from_secs(60);
 pub(crate) const SOON: Duration = Duration::from_secs(5);
 /// A future that is not woken within this time is assumed to be blocked on another client.
 pub(crate) const QUIET: Duration = Duration::from_millis(25);
-pub(crate) const MOST_POLLS: usize = 14;
+pub(crate) const MAX_POLLS: usize = 14;
 
 /// A waker that signals a `Notify`.
 pub(crate) struct Woken(pub(crate) Notify);
@@ -50,27 +50,29 @@ pub(crate) async fn poll_then_drop(
 }
 
 pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    tokio::time::timeout(SOON, future).await.unwrap_or_else(|_| panic!("{what}, within {SOON:?}"))
+    tokio::time::timeout(SOON, future)
+        .await
+        .unwrap_or_else(|_| panic!("timed out after {SOON:?}: {what}"))
 }
 
 /// Waits until a held lock has `count` waiters.
 pub(crate) async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
     let waiting = async {
         loop {
-            match client.inspect(name).await.expect("the store works") {
+            match client.inspect(name).await.expect("the store replies") {
                 Inspection::Held(holder) if holder.waiting == count => return,
                 _ => tokio::time::sleep(Duration::from_millis(2)).await,
             }
         }
     };
-    soon(&format!("{count} wait: {what}"), waiting).await;
+    soon(&format!("{count} waiters are queued: {what}"), waiting).await;
 }
 
 /// Asserts that `other` can acquire `names` promptly and that `own` is drained.
 pub(crate) async fn assert_free(own: &Client, other: &Client, names: &[&str], what: &str) {
     for name in names {
         let mutex = other.mutex(*name).ttl(TTL);
-        let guard = soon(&format!("it is free: {what}"), mutex.lock()).await.unwrap();
+        let guard = soon(&format!("the lock is free: {what}"), mutex.lock()).await.unwrap();
         until_waiting(other, name, 0, what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
     }
@@ -90,5 +92,5 @@ pub(crate) async fn until_drained(client: &Client, what: &str) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    soon(&format!("nothing is left: {what}: {client:?}"), done).await;
+    soon(&format!("the client is drained: {what}: {client:?}"), done).await;
 }

@@ -7,9 +7,8 @@ use fencelock_testkit::RedisCluster;
 
 use crate::cluster::{NAMES, SOON, all_free, client};
 
-/// Scenario CANCEL: whatever a set had taken when its future was dropped is given back.
 #[tokio::test]
-async fn members_that_were_taken_are_given_back_when_the_future_is_dropped() {
+async fn dropped_set_releases_the_names_that_it_acquired() {
     let cluster = RedisCluster::start();
     let (locks, others) = (client(&cluster).await, client(&cluster).await);
     for busy in NAMES {
@@ -19,7 +18,7 @@ async fn members_that_were_taken_are_given_back_when_the_future_is_dropped() {
             tokio::spawn(
                 async move { waiting.mutexes(NAMES).across_slots().lock().await.map(drop) },
             );
-        // It is on its way when it waits for the one that is held.
+        // Wait until the set is queued for the busy name.
         let waits = async {
             loop {
                 match others.inspect(busy).await.unwrap() {
@@ -28,7 +27,7 @@ async fn members_that_were_taken_are_given_back_when_the_future_is_dropped() {
                 }
             }
         };
-        tokio::time::timeout(SOON, waits).await.expect("it comes to wait");
+        tokio::time::timeout(SOON, waits).await.expect("the set is queued");
         task.abort();
         assert!(task.await.unwrap_err().is_cancelled());
         holder.release().await;

@@ -21,7 +21,7 @@ fn runtime(threads: usize) -> tokio::runtime::Runtime {
 }
 
 #[test]
-fn a_dropped_guard_is_given_back_wherever_it_is_dropped() {
+fn dropped_guard_is_released_from_any_context() {
     for place in ["multi", "current", "outside", "after shutdown", "unwinding", "other thread"] {
         let sim = Simulation::new();
         let client = sim.client.clone();
@@ -41,19 +41,19 @@ fn a_dropped_guard_is_given_back_wherever_it_is_dropped() {
             "unwinding" => {
                 let unwound = std::panic::catch_unwind(AssertUnwindSafe(move || {
                     let _guard = guard;
-                    panic!("of the test");
+                    panic!("deliberate panic");
                 }));
                 assert!(unwound.is_err());
             }
             _ => std::thread::spawn(move || drop(guard)).join().unwrap(),
         }
         assert!(started.elapsed() < secs(5), "{place}");
-        runtime(0).block_on(until(place, || !sim.is_held("job") && sim.keeper() == (0, 0)));
+        runtime(0).block_on(until(place, || !sim.is_held("job") && sim.keeper_counts() == (0, 0)));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_is_cancelled_in_any_way_gives_its_lock_back() {
+async fn cancelled_work_releases_its_lock() {
     for how in ["timeout", "select", "abort", "panic"] {
         let sim = Simulation::new();
         let mutex = sim.mutex("job");
@@ -61,30 +61,31 @@ async fn work_that_is_cancelled_in_any_way_gives_its_lock_back() {
         match how {
             "timeout" => assert!(tokio::time::timeout(millis(20), work).await.is_err()),
             "select" => tokio::select! {
-                _ = work => unreachable!("it never ends"),
-                () = until("it is held", || sim.is_held("job")) => {}
+                _ = work => unreachable!("the work never ends"),
+                () = until("the lock is held", || sim.is_held("job")) => {}
             },
             "abort" => {
                 let task = tokio::spawn(work);
-                until("it is held", || sim.is_held("job")).await;
+                until("the lock is held", || sim.is_held("job")).await;
                 task.abort();
                 assert!(task.await.unwrap_err().is_cancelled());
             }
             _ => {
                 let mutex = sim.mutex("job");
-                let work = async move { mutex.run(|_held| async { panic!("of the test") }).await };
+                let work =
+                    async move { mutex.run(|_held| async { panic!("deliberate panic") }).await };
                 let ended: Result<Result<(), _>, _> = tokio::spawn(work).await;
                 assert!(ended.unwrap_err().is_panic());
             }
         }
-        until(how, || !sim.is_held("job") && sim.keeper() == (0, 0)).await;
+        until(how, || !sim.is_held("job") && sim.keeper_counts() == (0, 0)).await;
     }
 }
 
 #[tokio::test]
-async fn a_cancelled_waiter_is_gone_at_once_and_leaves_nothing() {
+async fn aborted_waiter_leaves_the_queue() {
     let sim = Simulation::new();
-    let token = sim.taken_by_another("job");
+    let token = sim.hold_as_other("job");
     for _ in 0..200 {
         let mutex = sim.mutex("job");
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
@@ -92,7 +93,7 @@ async fn a_cancelled_waiter_is_gone_at_once_and_leaves_nothing() {
         waiter.abort();
         assert!(waiter.await.unwrap_err().is_cancelled());
     }
-    until("all places are given up", || sim.keeper() == (0, 0)).await;
+    until("all queue entries are removed", || sim.keeper_counts() == (0, 0)).await;
     assert_eq!(sim.waiting("job"), 0);
     assert_eq!(sim.holder_token("job"), Some(token.to_hex().to_vec()));
     sim.delete("job");
@@ -100,24 +101,24 @@ async fn a_cancelled_waiter_is_gone_at_once_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn several_names_are_taken_all_or_nothing_also_when_cancelled() {
+async fn cancelled_set_holds_none_of_its_names() {
     let sim = Simulation::new();
-    sim.taken_by_another("k7");
+    sim.hold_as_other("k7");
     let names: Vec<String> = (1..=10).map(|n| format!("k{n}")).collect();
     let mutex = sim.client.mutexes(names);
     let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
-    until("it has tried", || sim.faulty.calls(Verb::Acquire) > 0).await;
+    until("the waiter has made an attempt", || sim.faulty.calls(Verb::Acquire) > 0).await;
     waiter.abort();
     assert!(waiter.await.unwrap_err().is_cancelled());
     for n in (1..=10).filter(|&n| n != 7) {
         assert!(!sim.is_held(&format!("k{n}")));
     }
-    until("its place is given up", || sim.keeper() == (0, 0)).await;
+    until("the queue entry is removed", || sim.keeper_counts() == (0, 0)).await;
     assert_eq!(sim.waiting("k7"), 0);
 }
 
 #[tokio::test]
-async fn the_last_client_flushes_what_is_pending_and_waits_for_no_store() {
+async fn last_client_flushes_releases_for_a_bounded_time() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job")).await;
     let Simulation { faulty, client, memory, clock, .. } = sim;
@@ -136,7 +137,7 @@ async fn the_last_client_flushes_what_is_pending_and_waits_for_no_store() {
     drop(client);
     let took = started.elapsed();
     assert!(took >= millis(240) && took < secs(5), "{took:?}");
-    // The keeper goes on for as long as it makes sense.
+    // The keeper continues after the last client is gone.
     faulty.plan_for_all(None);
     faulty.let_go();
     let free = || {
@@ -144,11 +145,11 @@ async fn the_last_client_flushes_what_is_pending_and_waits_for_no_store() {
         let seen = memory.with_table(|table| table.inspect(&request, memory.store_now()));
         matches!(seen, fencelock::store::core::Inspection::Free { .. })
     };
-    until("it is given back", free).await;
+    until("the lock is released", free).await;
 }
 
 #[tokio::test]
-async fn a_guard_outlives_its_client_and_is_renewed() {
+async fn guard_outlives_its_client_and_is_renewed() {
     let sim = Simulation::new();
     let Simulation { faulty, client, memory, clock, .. } = sim;
     let guard = take(client.mutex("job").ttl(secs(9))).await;
@@ -156,14 +157,14 @@ async fn a_guard_outlives_its_client_and_is_renewed() {
     for _ in 0..3 {
         let before = guard.deadline();
         clock.advance(secs(3));
-        until("it is renewed", || guard.deadline() > before).await;
+        until("the lease is renewed", || guard.deadline() > before).await;
     }
     let _still_there = (faulty, memory);
     assert_eq!(guard.release().await, fencelock::Released::Held);
 }
 
 #[test]
-fn a_store_in_memory_works_from_two_runtimes_and_after_one_has_ended() {
+fn memory_store_outlives_a_runtime() {
     let client = Client::with_store(Arc::new(MemoryStore::new()) as Arc<dyn Store>);
     let first = runtime(0);
     let guard = first.block_on(take(client.mutex("job")));

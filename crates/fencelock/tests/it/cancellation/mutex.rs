@@ -16,8 +16,8 @@ use crate::support::{Simulation, millis, runtime, secs, take, until};
 
 type Boxed<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// After so many polls every future here has ended, or waits for good.
-const MOST_POLLS: usize = 12;
+/// Enough polls for every future here to complete or block.
+const MAX_POLLS: usize = 12;
 
 const FAULTS: [Fault; 7] = [
     Fault::Pass,
@@ -29,8 +29,8 @@ const FAULTS: [Fault; 7] = [
     Fault::HoldReply,
 ];
 
-/// Polls a future `polls` times, lets held calls go and time pass in between, and drops it.
-/// True when it ended by itself.
+/// Polls a future `polls` times and drops it. Between polls, advances the clock and optionally
+/// resumes held requests. Returns `true` if the future completed.
 fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
@@ -46,14 +46,14 @@ fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_
     false
 }
 
-/// Runs one verb under all faults, dropped after every number of polls.
-async fn at_every_await<F>(verb: Verb, faults_in_a_row: usize, verb_of: F)
+/// Runs one operation under each fault, and drops it after each possible number of polls.
+async fn at_every_await<F>(verb: Verb, faults_in_a_row: usize, operation: F)
 where
     F: for<'a> Fn(&'a Simulation, Vec<fencelock::Guard>) -> Boxed<'a>,
 {
     for fault in &FAULTS {
         for let_go in [true, false] {
-            for polls in 0..=MOST_POLLS {
+            for polls in 0..=MAX_POLLS {
                 let sim = Simulation::connected().await;
                 let guards = match verb {
                     Verb::Acquire => Vec::new(),
@@ -62,18 +62,18 @@ where
                 for _ in 0..faults_in_a_row {
                     sim.faulty.plan(verb, fault.clone());
                 }
-                let future = verb_of(&sim, guards);
+                let future = operation(&sim, guards);
                 let ended = poll_then_drop(&sim, polls, let_go, future);
-                // What has not begun when it is dropped has no guard to give back.
-                let what = format!("{verb:?} {fault:?} polls {polls} ended {ended}: it is free");
-                sim.pass_by(secs(1), secs(60), &what, || {
+                let what =
+                    format!("the lock is free: {verb:?} {fault:?} polls {polls} ended {ended}");
+                sim.advance_in_steps(secs(1), secs(60), &what, || {
                     sim.faulty.let_go();
                     !sim.is_held("job")
                 })
                 .await;
-                sim.pass_by(secs(1), secs(60), "the keeper is done", || {
+                sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || {
                     sim.faulty.let_go();
-                    sim.keeper() == (0, 0)
+                    sim.keeper_counts() == (0, 0)
                 })
                 .await;
                 assert_eq!(
@@ -89,7 +89,7 @@ where
 }
 
 #[tokio::test]
-async fn a_dropped_try_leaves_nothing() {
+async fn dropped_try_leaves_nothing() {
     at_every_await(Verb::Acquire, 1, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600));
         Box::pin(async move { drop(mutex.try_lock().await) })
@@ -98,7 +98,7 @@ async fn a_dropped_try_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_wait_leaves_nothing() {
+async fn dropped_wait_leaves_nothing() {
     at_every_await(Verb::Acquire, 3, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move { drop(mutex.lock().await) })
@@ -107,7 +107,7 @@ async fn a_dropped_wait_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_run_leaves_nothing() {
+async fn dropped_run_leaves_nothing() {
     at_every_await(Verb::Acquire, 1, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -118,7 +118,7 @@ async fn a_dropped_run_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_release_is_finished() {
+async fn dropped_release_is_finished() {
     at_every_await(Verb::Release, 2, |_, guards| {
         Box::pin(async move {
             for guard in guards {
@@ -130,7 +130,7 @@ async fn a_dropped_release_is_finished() {
 }
 
 #[tokio::test]
-async fn a_dropped_renewal_leaves_nothing() {
+async fn dropped_renewal_leaves_nothing() {
     at_every_await(Verb::Renew, 1, |_, guards| {
         Box::pin(async move {
             for guard in guards {
@@ -141,22 +141,21 @@ async fn a_dropped_renewal_leaves_nothing() {
     .await;
 }
 
-/// Goal: an adoption that is dropped at any await is either not begun (the ticket stays good) or
-/// given back. Method: as above; afterwards the ticket's own token is released, and the name must
-/// be free.
+/// A dropped adoption either has not started, so the ticket is still valid, or is released. In both
+/// cases the lock is free once the ticket's token has been released.
 #[tokio::test]
-async fn a_dropped_adoption_leaves_nothing_of_its_own() {
+async fn dropped_adoption_leaves_no_new_lease() {
     for fault in &FAULTS {
-        for polls in 0..=MOST_POLLS {
+        for polls in 0..=MAX_POLLS {
             let sim = Simulation::connected().await;
             let ticket = take(sim.mutex("job").ttl(secs(3_600))).await.leak().await.unwrap();
             sim.faulty.plan(Verb::ExchangeToken, fault.clone());
             let (client, adopted) = (sim.client.clone(), ticket.clone());
             let future: Boxed<'_> = Box::pin(async move { drop(client.adopt(adopted).await) });
             let ended = poll_then_drop(&sim, polls, true, future);
-            sim.pass_by(secs(1), secs(60), "the keeper is done", || {
+            sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || {
                 sim.faulty.let_go();
-                sim.keeper() == (0, 0)
+                sim.keeper_counts() == (0, 0)
             })
             .await;
             let lease = sim.client.lease(ticket.names().clone(), ticket.token());
@@ -170,7 +169,7 @@ async fn a_dropped_adoption_leaves_nothing_of_its_own() {
 }
 
 #[test]
-fn a_future_that_is_dropped_outside_of_every_runtime_is_cleaned_up_by_the_keeper() {
+fn future_dropped_outside_a_runtime_is_cleaned_up() {
     let sim = Simulation::new();
     sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
     let store: FaultyStore<_> = sim.faulty.clone();
@@ -182,5 +181,5 @@ fn a_future_that_is_dropped_outside_of_every_runtime_is_cleaned_up_by_the_keeper
     assert!(sim.is_held("job"));
     drop(future);
     let runtime = runtime();
-    runtime.block_on(until("it is free", || !sim.is_held("job")));
+    runtime.block_on(until("the lock is free", || !sim.is_held("job")));
 }

@@ -4,26 +4,26 @@ use fencelock::{Client, Guard, Mutex, Released, Revoked};
 use tokio::task::JoinHandle;
 
 use crate::{
-    cancellation::checks::{MOST_POLLS, TTL, assert_free, poll_then_drop, soon, until_waiting},
+    cancellation::checks::{MAX_POLLS, TTL, assert_free, poll_then_drop, soon, until_waiting},
     support::{TestStore, take},
 };
 
-/// Somebody else, who waits until a test lets the guard go.
-fn waits(client: &Client) -> JoinHandle<Guard> {
+/// Spawns a waiter that returns its guard.
+fn spawn_waiter(client: &Client) -> JoinHandle<Guard> {
     let mutex = client.mutex("job").ttl(TTL).strict_fifo();
-    tokio::spawn(async move { mutex.lock().await.expect("the store works") })
+    tokio::spawn(async move { mutex.lock().await.expect("the store replies") })
 }
 
-/// Somebody else, who waits and gives the lock back at once.
-fn is_served(client: &Client) -> JoinHandle<Released> {
-    let waits = waits(client);
-    tokio::spawn(async move { waits.await.expect("no panic").release().await })
+/// Spawns a waiter that releases the lock as soon as it is granted.
+fn spawn_releasing_waiter(client: &Client) -> JoinHandle<Released> {
+    let waits = spawn_waiter(client);
+    tokio::spawn(async move { waits.await.expect("the task does not panic").release().await })
 }
 
-/// By then a wait has its place, has subscribed and has told the store of it.
-const LINE_POLLS: usize = 7;
+/// Enough polls for a waiter to join the queue, subscribe and register its subscription.
+const QUEUE_POLLS: usize = 7;
 
-/// How one waits.
+/// The orderings that a waiter can request.
 const ORDERS: [&str; 3] = ["default", "strict", "barging"];
 
 fn ordered(mutex: Mutex, order: &str) -> Mutex {
@@ -34,29 +34,29 @@ fn ordered(mutex: Mutex, order: &str) -> Mutex {
     }
 }
 
-/// Goal: a wait that is dropped in a line is as if it had never been, for whoever waits before and
-/// behind it, in its own process and in others. Method: it is dropped after every number of polls,
-/// while the lock is held, or released before one of them.
+/// Drops a wait after each number of polls, while the lock is held or being released. The waiters
+/// ahead of it and behind it, in both clients, must be unaffected.
 #[tokio::test]
-async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() {
+async fn dropped_waiter_does_not_delay_other_waiters() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for order in ORDERS {
             for release_at in [usize::MAX, 1, 3] {
-                for polls in 0..=LINE_POLLS {
+                for polls in 0..=QUEUE_POLLS {
                     let what = format!(
                         "{} {order} release {release_at} polls {polls}",
                         own.store_display()
                     );
                     let mut holder = Some(take(other.mutex("job").ttl(TTL)).await);
-                    let before = waits(other);
+                    let before = spawn_waiter(other);
                     until_waiting(other, "job", 1, &what).await;
                     let mut behind = None;
                     let mutex = ordered(own.mutex("job").ttl(TTL), order);
                     let subject = Box::pin(async { drop(mutex.lock().await) });
                     let ended = poll_then_drop(subject, polls, async |poll| {
                         if poll == 2 {
-                            behind = Some((is_served(own), is_served(other)));
+                            behind =
+                                Some((spawn_releasing_waiter(own), spawn_releasing_waiter(other)));
                         }
                         if poll == release_at {
                             assert_eq!(holder.take().unwrap().release().await, Released::Held);
@@ -64,15 +64,15 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
                     })
                     .await;
                     if let Some(guard) = holder {
-                        // The place of the dropped one is gone, those of the others are there.
-                        let places = if behind.is_some() { 3 } else { 1 };
-                        until_waiting(other, "job", places, &what).await;
+                        // Only the other waiters' entries remain.
+                        let entries = if behind.is_some() { 3 } else { 1 };
+                        until_waiting(other, "job", entries, &what).await;
                         assert_eq!(guard.release().await, Released::Held, "{what}");
                     }
                     let before = soon(&what, before).await.unwrap();
                     assert_eq!(before.release().await, Released::Held, "{what}");
                     if let Some((first, second)) = behind {
-                        // Which of them came first, nobody knows.
+                        // These two may have joined the queue in either order.
                         let served = async {
                             for waiter in [first, second] {
                                 assert_eq!(waiter.await.unwrap(), Released::Held, "{what}");
@@ -81,7 +81,7 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
                         soon(&what, served).await;
                     }
                     assert_free(own, other, &["job"], &what).await;
-                    assert!(!ended, "{what}: the one before it still held the lock");
+                    assert!(!ended, "{what}: granted while an earlier waiter held the lock");
                 }
             }
         }
@@ -90,18 +90,18 @@ async fn a_wait_that_is_dropped_in_a_line_keeps_nobody_waiting_on_every_store() 
     }
 }
 
-/// Goal: a place outlives a wait for it that was dropped, and what was granted meanwhile is not lost.
-/// Method: `granted` is dropped after every number of polls, and called again.
+/// Drops `granted` after each number of polls and calls it again. The entry keeps its position, and
+/// any grant that arrived in between.
 #[tokio::test]
-async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
+async fn queue_entry_survives_a_dropped_granted_call() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for release_at in [usize::MAX, 0, 1, 2] {
-            for polls in 0..MOST_POLLS {
+            for polls in 0..MAX_POLLS {
                 let what = format!("{} release {release_at} polls {polls}", own.store_display());
                 let mut holder = Some(take(other.mutex("job").ttl(TTL)).await);
                 let mut queued = own.mutex("job").ttl(TTL).enqueue().await.unwrap();
-                let behind = waits(other);
+                let behind = spawn_waiter(other);
                 until_waiting(other, "job", 2, &what).await;
                 let mut guard = None;
                 let subject = Box::pin(async { guard = Some(queued.granted().await.unwrap()) });
@@ -113,7 +113,7 @@ async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
                 .await;
                 assert_eq!(ended, guard.is_some(), "{what}");
                 if let Some(holder) = holder {
-                    // Still the first, and the other behind it.
+                    // Both entries are still queued.
                     until_waiting(other, "job", 2, &what).await;
                     assert_eq!(holder.release().await, Released::Held, "{what}");
                 }
@@ -135,12 +135,11 @@ async fn a_place_outlives_a_dropped_wait_for_it_on_every_store() {
     }
 }
 
-/// Goal: an `enqueue` that is dropped leaves no place.
 #[tokio::test]
-async fn a_dropped_enqueue_leaves_no_place_on_every_store() {
+async fn dropped_enqueue_leaves_no_entry() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
-        for polls in 0..MOST_POLLS {
+        for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
             let holder = take(other.mutex("job").ttl(TTL)).await;
             let mutex = own.mutex("job").ttl(TTL);
@@ -156,32 +155,31 @@ async fn a_dropped_enqueue_leaves_no_place_on_every_store() {
     }
 }
 
-/// Goal: who stopped to wait for being asked back still holds the lock, and is told the next time.
-/// Method: `revoked` is dropped after every number of polls, and the lock is asked back before one
-/// of them, or afterwards.
+/// Drops `revoked` after each number of polls, with the revocation sent before one of the polls or
+/// afterwards. The holder keeps the lock, and its next call is notified.
 #[tokio::test]
-async fn a_dropped_wait_for_a_revocation_changes_nothing_on_every_store() {
+async fn dropped_revoked_call_loses_no_notification() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for revoke_at in [usize::MAX, 0, 1, 2] {
-            for polls in 0..MOST_POLLS {
+            for polls in 0..MAX_POLLS {
                 let what = format!("{} revoke {revoke_at} polls {polls}", own.store_display());
                 let guard = take(own.mutex("job").ttl(TTL)).await;
-                let ask = async || match other.revoke("job").await.unwrap() {
+                let revoke = async || match other.revoke("job").await.unwrap() {
                     Revoked::Requested(holder) => assert!(!holder.unattended, "{what}"),
                     answer => panic!("{what}: {answer:?}"),
                 };
-                let mut asked = false;
+                let mut was_revoked = false;
                 let ended = poll_then_drop(Box::pin(guard.revoked()), polls, async |poll| {
                     if poll == revoke_at {
-                        ask().await;
-                        asked = true;
+                        revoke().await;
+                        was_revoked = true;
                     }
                 })
                 .await;
-                assert!(asked || !ended, "{what}: nobody asked");
-                if !asked {
-                    ask().await;
+                assert!(was_revoked || !ended, "{what}: notified without a revocation");
+                if !was_revoked {
+                    revoke().await;
                 }
                 soon(&what, guard.revoked()).await;
                 assert!(guard.is_revoked() && guard.is_valid(), "{what}");

@@ -19,7 +19,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn a_try_that_is_dropped_while_nodes_are_silent_leaves_nothing() {
+async fn try_dropped_while_nodes_are_silent_leaves_nothing() {
     let sim = Simulation::quorum_with_timeout(5, millis(250));
     for node in &sim.nodes[2..] {
         node.plan(Verb::Acquire, Fault::HoldReply);
@@ -29,11 +29,11 @@ async fn a_try_that_is_dropped_while_nodes_are_silent_leaves_nothing() {
         let mut attempt = Box::pin(mutex.try_lock());
         tokio::select! {
             biased;
-            _ = &mut attempt => panic!("a majority says nothing"),
+            _ = &mut attempt => panic!("completed without a majority"),
             () = std::future::ready(()) => {}
         }
-        // Before the drop: right after it the keeper gives back.
-        assert!(!sim.is_free_on(2, "job"), "the request was carried out");
+        // Check this before the drop, which makes the keeper release it.
+        assert!(!sim.is_free_on(2, "job"), "the request was executed");
     }
     until_free_on_all_nodes(&sim).await;
 }
@@ -44,11 +44,10 @@ fn waiting(mutex: Mutex) -> Waiting {
     Box::pin(async move { mutex.ttl(TTL).lock().await })
 }
 
-/// Goal: wherever a wait is dropped, no place and no lease is left at any node. Method: after every
-/// number of polls, before and after a release, by a client that waits for the first time and by
-/// one that has waited before.
+/// Drops a wait after each number of polls, before and after a release, on both the first and the
+/// second wait of a client. No node may keep an entry or a lease.
 #[tokio::test]
-async fn a_wait_that_is_dropped_at_any_poll_leaves_no_place() {
+async fn dropped_wait_leaves_no_entry_or_lease() {
     for release_at in [Some(1), Some(3), None] {
         for polls in 0..12 {
             let sim = Simulation::quorum(3);
@@ -64,8 +63,8 @@ async fn a_wait_that_is_dropped_at_any_poll_leaves_no_place() {
                     }
                     let mut context = Context::from_waker(Waker::noop());
                     if let Poll::Ready(guard) = subject.as_mut().poll(&mut context) {
-                        drop(guard.expect("it was granted"));
-                        // A future that has ended is not polled.
+                        drop(guard.expect("the lock is granted"));
+                        // A completed future must not be polled again.
                         subject = Box::pin(std::future::pending());
                         break;
                     }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::{
     cancellation::checks::{
-        MOST_POLLS, QUIET, Subject, TTL, Woken, assert_free, poll_then_drop, soon, until_waiting,
+        MAX_POLLS, QUIET, Subject, TTL, Woken, assert_free, poll_then_drop, soon, until_waiting,
     },
     support::{
         TIMEOUT, TestStore, client_at, is_free, millis, runtime, subscriptions, take, until_free,
@@ -20,12 +20,13 @@ use crate::{
     },
 };
 
-/// Drops a wait after every number of polls; the lock is released before each of them, or after all.
-async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subject<'_>) {
+/// Drops a wait after each number of polls. The lock is released before one of the polls, or after
+/// the drop.
+async fn drop_wait_at_each_poll(names: &[&str], subject_of: impl Fn(&Client) -> Subject<'_>) {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         for release_at in (0..6).chain([usize::MAX]) {
-            for polls in 0..MOST_POLLS {
+            for polls in 0..MAX_POLLS {
                 let what = format!("{} release {release_at} polls {polls}", own.store_display());
                 let mut holder = Some(take(other.mutex(names[0]).ttl(TTL)).await);
                 let ended = poll_then_drop(subject_of(own), polls, async |poll| {
@@ -59,32 +60,32 @@ async fn waits_are_dropped(names: &[&str], subject_of: impl Fn(&Client) -> Subje
 }
 
 #[tokio::test]
-async fn a_dropped_wait_leaves_nothing_on_every_store() {
-    waits_are_dropped(&["job"], |client| {
+async fn dropped_wait_leaves_nothing() {
+    drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async { drop(client.mutex("job").ttl(TTL).lock().await) })
     })
     .await;
 }
 
-/// Where a store has only mutexes it is refused at once, and that leaves nothing either.
+/// A store without shared locks rejects these calls, which must also leave nothing.
 #[tokio::test]
-async fn a_dropped_wait_for_a_lock_that_others_may_join_leaves_nothing_on_every_store() {
-    waits_are_dropped(&["job"], |client| {
+async fn dropped_wait_for_a_shared_lock_leaves_nothing() {
+    drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async {
             drop(client.rwlock("job").ttl(TTL).read().await);
             drop(client.reentrant("job", "me").ttl(TTL).lock().await);
         })
     })
     .await;
-    waits_are_dropped(&["job"], |client| {
+    drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async { drop(client.rwlock("job").ttl(TTL).write().await) })
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_dropped_place_leaves_nothing_on_every_store() {
-    waits_are_dropped(&["job"], |client| {
+async fn dropped_queue_entry_leaves_nothing() {
+    drop_wait_at_each_poll(&["job"], |client| {
         Box::pin(async {
             let mut queued = client.mutex("job").ttl(TTL).enqueue().await.unwrap();
             drop(queued.granted().await);
@@ -94,24 +95,24 @@ async fn a_dropped_place_leaves_nothing_on_every_store() {
 }
 
 #[tokio::test]
-async fn a_dropped_set_leaves_nothing_on_every_store() {
-    waits_are_dropped(&["job", "zeta"], |client| {
+async fn dropped_set_leaves_nothing() {
+    drop_wait_at_each_poll(&["job", "zeta"], |client| {
         Box::pin(async { drop(client.mutexes(["zeta", "job"]).ttl(TTL).lock().await) })
     })
     .await;
 }
 
-/// Drops what is done with a guard after every number of polls.
-async fn uses_are_dropped<F>(use_of: F)
+/// Drops an operation on a guard after each number of polls.
+async fn drop_operation_at_each_poll<F>(operation: F)
 where
     F: for<'a> Fn(&'a Client, Guard) -> Subject<'a>,
 {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
-        for polls in 0..MOST_POLLS {
+        for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
             let guard = take(own.mutex("job").ttl(TTL)).await;
-            let ended = poll_then_drop(use_of(own, guard), polls, async |_| {}).await;
+            let ended = poll_then_drop(operation(own, guard), polls, async |_| {}).await;
             assert_free(own, other, &["job"], &what).await;
             if ended {
                 break;
@@ -121,8 +122,8 @@ where
 }
 
 #[tokio::test]
-async fn a_dropped_release_is_finished_on_every_store() {
-    uses_are_dropped(|_, guard| {
+async fn dropped_release_is_finished() {
+    drop_operation_at_each_poll(|_, guard| {
         Box::pin(async {
             let _released = guard.release().await;
         })
@@ -131,8 +132,8 @@ async fn a_dropped_release_is_finished_on_every_store() {
 }
 
 #[tokio::test]
-async fn a_dropped_renewal_gives_back_on_every_store() {
-    uses_are_dropped(|_, guard| {
+async fn dropped_renewal_releases_its_guard() {
+    drop_operation_at_each_poll(|_, guard| {
         Box::pin(async move {
             let _renewed = guard.renew(TTL).await;
         })
@@ -140,13 +141,13 @@ async fn a_dropped_renewal_gives_back_on_every_store() {
     .await;
 }
 
-/// Goal: what a dropped `detach` or `adopt` leaves is nothing, or the lease of the ticket. Method: as
-/// above; the ticket's lease, if there is one, is released by its token.
+/// A dropped `detach` or `adopt` may leave only the ticket's lease, which is then released by its
+/// token.
 #[tokio::test]
-async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
+async fn dropped_detach_or_adopt_leaves_at_most_the_ticket() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
-        for polls in 0..MOST_POLLS {
+        for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
             let guard = take(own.mutex("job").ttl(TTL)).await;
             let mut ticket = None;
@@ -162,13 +163,13 @@ async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
                 break;
             }
         }
-        for polls in 0..MOST_POLLS {
+        for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", own.store_display());
             let ticket = take(own.mutex("job").ttl(TTL)).await.leak().await.unwrap();
             let lease = other.lease(ticket.names().clone(), ticket.token());
             let adopted = async { drop(own.adopt(ticket).await) };
             let ended = poll_then_drop(Box::pin(adopted), polls, async |_| {}).await;
-            // Either it was not adopted, and this ends it; or what was adopted is given back.
+            // This ends the lease if it was not adopted. An adopted lease is released on drop.
             let _released = lease.release().await.unwrap();
             assert_free(own, other, &["job"], &what).await;
             if ended {
@@ -180,7 +181,7 @@ async fn a_dropped_hand_over_leaves_its_ticket_at_most_on_every_store() {
 
 /// A future may be moved out of its runtime and be dropped anywhere.
 #[test]
-fn a_wait_that_is_dropped_outside_of_every_runtime_leaves_nothing_on_every_store() {
+fn wait_dropped_outside_a_runtime_leaves_nothing() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
@@ -209,7 +210,7 @@ fn a_wait_that_is_dropped_outside_of_every_runtime_leaves_nothing_on_every_store
 }
 
 #[tokio::test]
-async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
+async fn acquire_dropped_in_flight_is_released() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let direct = client_at(server.url());
@@ -226,10 +227,14 @@ async fn an_acquire_whose_future_is_dropped_on_the_way_is_taken_back() {
         let limit = if held == "cut" { TIMEOUT } else { millis(100) };
         let dropped = tokio::time::timeout(limit, mutex.lock()).await;
         let granted = matches!(dropped, Ok(Ok(_)));
-        assert_eq!(granted, held == "cut", "only a cut lets the client ask again: {dropped:?}");
+        assert_eq!(
+            granted,
+            held == "cut",
+            "only a cut connection lets the client retry: {dropped:?}"
+        );
         drop(dropped);
         proxy.heal();
-        // Well before the ttl.
+        // This is well before the TTL.
         until_free(&direct, "job", Duration::from_secs(15)).await;
         within(async {
             while !format!("{through:?}").contains("pending: 0") {

@@ -16,10 +16,10 @@ use crate::{
     support::{TestStore, background_runtime, runtime, take},
 };
 
-/// Waits for the lock, and gives it back.
-fn waits(runtime: &Runtime, mutex: Mutex) -> JoinHandle<Result<Released, Error>> {
+/// Spawns a task that acquires and releases the lock.
+fn spawn_waiter(runtime: &Runtime, mutex: Mutex) -> JoinHandle<Result<Released, Error>> {
     let mut wait = Box::pin(async move { mutex.ttl(TTL).lock().await });
-    // It has its place in the line of the process when this returns.
+    // Poll once, so that the waiter is in the local queue when this function returns.
     let once = std::future::poll_fn(|context| Poll::Ready(wait.as_mut().poll(context)));
     let early = runtime.block_on(once);
     runtime.spawn(async move {
@@ -31,20 +31,20 @@ fn waits(runtime: &Runtime, mutex: Mutex) -> JoinHandle<Result<Released, Error>>
     })
 }
 
-/// Goal: the line of a process goes on in another runtime when that of its first ends, and nobody
-/// has to wait for a heart-beat. Method: somebody else waits, too. Who is first depends on whether
-/// the lock comes free before the store knows where the place is heard now.
+/// When the runtime of the local queue's head shuts down, a waiter on another runtime takes over
+/// without waiting for a heartbeat. Its order relative to the other client's waiter is unspecified,
+/// because the release races with its new subscription.
 #[test]
-fn a_runtime_that_ends_leaves_its_place_to_another_one_on_every_store() {
+fn shutdown_passes_the_queue_entry_to_another_runtime() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
         let (first, second, main) = (background_runtime(), background_runtime(), runtime());
         let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
-        let waiting = waits(&first, own.mutex("job"));
+        let waiting = spawn_waiter(&first, own.mutex("job"));
         main.block_on(until_waiting(other, "job", 1, &what));
-        let next = waits(&second, own.mutex("job"));
-        let elsewhere = waits(&main, other.mutex("job"));
+        let next = spawn_waiter(&second, own.mutex("job"));
+        let elsewhere = spawn_waiter(&main, other.mutex("job"));
         main.block_on(until_waiting(other, "job", 2, &what));
         first.shutdown_timeout(SOON);
         drop(waiting);
@@ -59,10 +59,10 @@ fn a_runtime_that_ends_leaves_its_place_to_another_one_on_every_store() {
     }
 }
 
-/// Goal: a place is heard where its new owner runs. Method: the runtime of the old one lives, but
-/// nothing runs in it any more: what is told there nobody reads.
+/// The first runtime is alive but idle, so it would never read a notification. The entry must be
+/// subscribed on the runtime of its new owner.
 #[test]
-fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() {
+fn entry_of_an_idle_runtime_moves_to_another_runtime() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
@@ -80,7 +80,7 @@ fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() 
             }
             let _waits = tokio::time::timeout(8 * QUIET, wait.as_mut()).await.unwrap_err();
         });
-        let next = waits(&second, own.mutex("job"));
+        let next = spawn_waiter(&second, own.mutex("job"));
         drop(wait);
         main.block_on(async {
             until_waiting(other, "job", 1, &what).await;
@@ -93,7 +93,7 @@ fn a_place_of_a_runtime_that_stands_still_moves_to_another_one_on_every_store() 
 }
 
 #[test]
-fn a_runtime_that_ends_while_it_holds_passes_the_lease_to_another_one_on_every_store() {
+fn shutdown_of_the_holder_passes_the_lock_to_another_runtime() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
@@ -104,8 +104,8 @@ fn a_runtime_that_ends_while_it_holds_passes_the_lease_to_another_one_on_every_s
             std::future::pending::<()>().await;
         });
         main.block_on(until_waiting(other, "job", 0, &what));
-        let next = waits(&second, own.mutex("job"));
-        let queued = waits(&first, other.mutex("other"));
+        let next = spawn_waiter(&second, own.mutex("job"));
+        let queued = spawn_waiter(&first, other.mutex("other"));
         first.shutdown_timeout(SOON);
         main.block_on(async {
             assert!(holding.await.unwrap_err().is_cancelled());
@@ -117,17 +117,17 @@ fn a_runtime_that_ends_while_it_holds_passes_the_lease_to_another_one_on_every_s
 }
 
 #[test]
-fn a_runtime_that_ends_takes_its_places_along_on_every_store() {
+fn shutdown_removes_the_runtimes_queue_entries() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
         let (first, main) = (background_runtime(), runtime());
         let guard = main.block_on(take(other.mutex("job").ttl(TTL)));
-        let places: Vec<_> =
-            (0..4).map(|_| waits(&first, own.mutex("job").strict_fifo())).collect();
+        let waiters: Vec<_> =
+            (0..4).map(|_| spawn_waiter(&first, own.mutex("job").strict_fifo())).collect();
         main.block_on(until_waiting(other, "job", 4, &what));
         first.shutdown_timeout(SOON);
-        drop(places);
+        drop(waiters);
         main.block_on(async {
             until_waiting(other, "job", 0, &what).await;
             assert_eq!(guard.release().await, Released::Held, "{what}");
@@ -137,7 +137,7 @@ fn a_runtime_that_ends_takes_its_places_along_on_every_store() {
 }
 
 #[tokio::test]
-async fn work_that_panics_leaves_its_lock_to_those_behind_it_on_every_store() {
+async fn panic_passes_the_lock_to_the_waiters() {
     for store in TestStore::all() {
         let (own, other) = &store.pair();
         let what = own.store_display();
@@ -146,7 +146,7 @@ async fn work_that_panics_leaves_its_lock_to_those_behind_it_on_every_store() {
         let work = tokio::spawn(async move {
             let panics = async move |_| {
                 begin.notified().await;
-                panic!("of the test");
+                panic!("deliberate panic");
             };
             mutex.run(panics).await
         });
@@ -166,7 +166,7 @@ async fn work_that_panics_leaves_its_lock_to_those_behind_it_on_every_store() {
 }
 
 #[test]
-fn runtimes_of_one_process_take_turns_on_every_store() {
+fn runtimes_of_one_process_take_turns() {
     const ROUNDS: u64 = 200;
     for store in TestStore::all() {
         let (own, other) = &store.pair();
@@ -195,7 +195,7 @@ fn runtimes_of_one_process_take_turns_on_every_store() {
             until_waiting(other, "job", 1, &what).await;
             guard.release().await;
             for task in tasks {
-                tokio::time::timeout(4 * SOON, task).await.expect("it ends").unwrap();
+                tokio::time::timeout(4 * SOON, task).await.expect("the task ends").unwrap();
             }
             assert_free(own, other, &["job"], &what).await;
         });

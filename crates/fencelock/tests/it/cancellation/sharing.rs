@@ -17,8 +17,8 @@ use crate::support::{Simulation, millis, secs};
 
 type Boxed<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// After so many polls every future here has ended, or waits for good.
-const MOST_POLLS: usize = 10;
+/// Enough polls for every future here to complete or block.
+const MAX_POLLS: usize = 10;
 
 const FAULTS: [Fault; 6] = [
     Fault::Pass,
@@ -29,8 +29,8 @@ const FAULTS: [Fault; 6] = [
     Fault::HoldReply,
 ];
 
-/// Polls a future so often, lets held calls go and time pass in between, and drops it. True when it
-/// ended by itself.
+/// Polls a future `polls` times and drops it. Between polls, advances the clock and optionally
+/// resumes held requests. Returns `true` if the future completed.
 fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
@@ -46,32 +46,32 @@ fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_
     false
 }
 
-async fn is_done(sim: &Simulation, what: &str) {
+async fn assert_drained(sim: &Simulation, what: &str) {
     let none = || {
         sim.faulty.let_go();
         let names = ["k", "m", "z"];
         names.iter().all(|name| !sim.is_held(name) && sim.waiting(name) == 0)
-            && sim.keeper() == (0, 0)
+            && sim.keeper_counts() == (0, 0)
             && sim.routes() == 0
     };
-    sim.pass_by(secs(1), secs(120), what, none).await;
+    sim.advance_in_steps(secs(1), secs(120), what, none).await;
 }
 
-/// Runs a future under all faults, dropped after every number of polls.
+/// Runs a future under each fault, and drops it after each possible number of polls.
 async fn at_every_await<F>(verb: Verb, future_of: F)
 where
     F: for<'a> Fn(&'a Simulation) -> Boxed<'a>,
 {
     for fault in &FAULTS {
         for let_go in [true, false] {
-            for polls in 0..=MOST_POLLS {
+            for polls in 0..=MAX_POLLS {
                 let sim = Simulation::connected().await;
                 for _ in 0..2 {
                     sim.faulty.plan(verb, fault.clone());
                 }
                 let ended = poll_then_drop(&sim, polls, let_go, future_of(&sim));
                 let what = format!("nothing is left: {verb:?} {fault:?} polls {polls} {ended}");
-                is_done(&sim, &what).await;
+                assert_drained(&sim, &what).await;
                 if ended {
                     break;
                 }
@@ -81,7 +81,7 @@ where
 }
 
 #[tokio::test]
-async fn a_dropped_read_or_write_leaves_nothing() {
+async fn dropped_read_or_write_leaves_nothing() {
     at_every_await(Verb::Acquire, |sim| {
         let lock = sim.client.rwlock("k").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -93,7 +93,7 @@ async fn a_dropped_read_or_write_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_downgrade_leaves_nothing() {
+async fn dropped_downgrade_leaves_nothing() {
     at_every_await(Verb::Downgrade, |sim| {
         let lock = sim.client.rwlock("k").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -106,7 +106,7 @@ async fn a_dropped_downgrade_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_acquire_of_permits_leaves_nothing() {
+async fn dropped_acquire_of_permits_leaves_nothing() {
     at_every_await(Verb::Acquire, |sim| {
         let semaphore = sim.client.semaphore("k", 3).ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -118,7 +118,7 @@ async fn a_dropped_acquire_of_permits_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_reentry_leaves_nothing() {
+async fn dropped_reentry_leaves_nothing() {
     at_every_await(Verb::Acquire, |sim| {
         let lock = sim.client.reentrant("k", "me").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
@@ -130,7 +130,7 @@ async fn a_dropped_reentry_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
+async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
     at_every_await(Verb::Acquire, |sim| {
         let latch = sim.client.latch("k", 2).wait_limit(secs(20));
         Box::pin(async move { drop(latch.wait().await) })
@@ -151,7 +151,7 @@ async fn a_dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_dropped_composite_leaves_nothing() {
+async fn dropped_composite_leaves_nothing() {
     at_every_await(Verb::Acquire, |sim| {
         let client = &sim.client;
         let all = client.all_of([

@@ -19,16 +19,16 @@ use crate::{
     support::{BlockingPair, until_blocking},
 };
 
-/// When nothing has woken a stream for so long, it waits for somebody else.
+/// A stream that is not woken within this time is assumed to be blocked on another client.
 const QUIET: Duration = Duration::from_millis(25);
-const MOST_POLLS: usize = 24;
+const MAX_POLLS: usize = 24;
 
-/// Rings when a stream was woken.
+/// A waker that sends on a channel.
 struct Woken(mpsc::Sender<()>);
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
-        let _nobody_looks = self.0.send(());
+        let _unread = self.0.send(());
     }
 }
 
@@ -37,35 +37,35 @@ impl Wake for Woken {
 enum Progress {
     /// The stream was dropped early.
     Dropped,
-    Outcome,
+    Finished,
 }
 
-/// Polls so often, each time when it was woken or nothing happens any more, and drops it.
+/// Polls a stream up to `polls` times, waiting for a wakeup or [`QUIET`] in between, and drops it.
 fn poll_then_drop<T>(
     mut items: impl Stream<Item = Result<T, Error>> + Unpin,
     polls: usize,
     mut before: impl FnMut(usize),
 ) -> Progress {
-    let (ring, rings) = mpsc::channel();
-    let waker = Waker::from(Arc::new(Woken(ring)));
+    let (sender, wakeups) = mpsc::channel();
+    let waker = Waker::from(Arc::new(Woken(sender)));
     for poll in 0..polls {
         before(poll);
         match Pin::new(&mut items).poll_next(&mut Context::from_waker(&waker)) {
-            Poll::Ready(None) => return Progress::Outcome,
-            Poll::Ready(Some(item)) => drop(item.expect("nothing fails")),
+            Poll::Ready(None) => return Progress::Finished,
+            Poll::Ready(Some(item)) => drop(item.expect("the call succeeds")),
             Poll::Pending => {
-                let _quiet = rings.recv_timeout(QUIET);
+                let _quiet = wakeups.recv_timeout(QUIET);
             }
         }
     }
     Progress::Dropped
 }
 
-/// The other client has the lock at once, and nothing is left of the first.
-fn is_free(pair: &BlockingPair, what: &str) {
+/// Asserts that the other client can acquire the lock promptly and that the first is drained.
+fn assert_free(pair: &BlockingPair, what: &str) {
     let guard = pair.other.mutex("job").ttl(TTL).wait(TIMEOUT).lock();
     assert_eq!(guard.expect(what).release(), Released::Held, "{what}");
-    until_blocking(&format!("nothing is left: {what}: {:?}", pair.own), || {
+    until_blocking(&format!("the client is drained: {what}: {:?}", pair.own), || {
         let shown = format!("{:?}", pair.own);
         ["leases: 0", "pending: 0", "queues: 0", "routes: 0"]
             .iter()
@@ -73,7 +73,7 @@ fn is_free(pair: &BlockingPair, what: &str) {
     });
 }
 
-/// Items that pause in between, and say when their stream is gone.
+/// Returns a stream that yields between items and sets `gone` when dropped.
 fn items(gone: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
     struct DropFlag(Arc<AtomicBool>);
     impl Drop for DropFlag {
@@ -89,7 +89,7 @@ fn items(gone: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
 }
 
 #[test]
-fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
+fn dropped_stream_leaves_nothing() {
     let pairs = BlockingPair::all_with_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -97,25 +97,25 @@ fn a_stream_dropped_at_any_poll_leaves_nothing_on_every_store() {
     let _inside = runtime.enter();
     for pair in &pairs {
         let mutex = pair.own.as_async().mutex("job").ttl(TTL);
-        for polls in 0..MOST_POLLS {
+        for polls in 0..MAX_POLLS {
             let what = format!("{} polls {polls}", pair.own.store_display());
             let gone = Arc::new(AtomicBool::new(false));
-            let came = poll_then_drop(mutex.run_stream(|_held| items(&gone)), polls, |_| {});
+            let progress = poll_then_drop(mutex.run_stream(|_held| items(&gone)), polls, |_| {});
             assert!(
-                polls == 0 || gone.load(Ordering::SeqCst) || came == Progress::Dropped,
+                polls == 0 || gone.load(Ordering::SeqCst) || progress == Progress::Dropped,
                 "{what}"
             );
-            is_free(pair, &what);
-            if came == Progress::Outcome {
+            assert_free(pair, &what);
+            if progress == Progress::Finished {
                 break;
             }
-            assert!(polls + 1 < MOST_POLLS, "it ends: {what}");
+            assert!(polls + 1 < MAX_POLLS, "the stream did not end: {what}");
         }
     }
 }
 
 #[test]
-fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
+fn stream_dropped_while_waiting_leaves_no_entry() {
     let pairs = BlockingPair::all_with_timeout(Duration::from_secs(1));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -128,18 +128,18 @@ fn a_stream_dropped_while_it_waits_leaves_no_place_on_every_store() {
                 let what = format!("{} {release_at} of {polls}", pair.own.store_display());
                 let mut holder = Some(pair.taken_by_other("job"));
                 let items = mutex.run_stream(|_held| stream::iter(1..=3).chain(stream::pending()));
-                let came = poll_then_drop(items, polls, |poll| {
+                let progress = poll_then_drop(items, polls, |poll| {
                     if poll == release_at {
                         let released = holder.take().map(blocking::Guard::release);
                         assert_eq!(released, Some(Released::Held));
                     }
                 });
-                assert_eq!(came, Progress::Dropped, "{what}");
+                assert_eq!(progress, Progress::Dropped, "{what}");
                 if let Some(guard) = holder {
-                    until_blocking("no place is left", || pair.waiting("job") == 0);
+                    until_blocking("the queue is empty", || pair.waiting("job") == 0);
                     assert_eq!(guard.release(), Released::Held, "{what}");
                 }
-                is_free(pair, &what);
+                assert_free(pair, &what);
             }
         }
     }

@@ -13,10 +13,10 @@ use crate::{
     support::{TestStore, memory_clients, queue_length, secs},
 };
 
-/// Goal: many threads, many tasks, dropped at random moments: no two hold, nobody is stalled, and
-/// nothing is left. For three seconds; for thirty with `FENCELOCK_SOAK`.
+/// Runs for three seconds, or thirty with `FENCELOCK_SOAK`. No holds may overlap, no task may
+/// stall, and nothing may be left.
 #[test]
-fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
+fn random_drops_keep_exclusion_and_progress() {
     const TASKS: u64 = 24;
     let seconds = if std::env::var_os("FENCELOCK_SOAK").is_some() { 30 } else { 3 };
     let store = TestStore::memory();
@@ -47,7 +47,7 @@ fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
                         let (clock, holds) = (client.clock(), Arc::clone(&holds));
                         let work = async move {
                             let Ok(guard) = mutex.lock().await else { return };
-                            let mut inside = Inside::new(guard, clock, &holds);
+                            let mut inside = RecordedGuard::new(guard, clock, &holds);
                             tokio::task::yield_now().await;
                             let Some(guard) = inside.leave() else { return };
                             if random & 64 == 0 {
@@ -69,7 +69,7 @@ fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
                                 tokio::task::yield_now().await;
                             }
                         } else {
-                            tokio::time::timeout(4 * SOON, work).await.expect("nobody is stalled");
+                            tokio::time::timeout(4 * SOON, work).await.expect("no task stalls");
                         }
                     }
                 })
@@ -78,38 +78,38 @@ fn tasks_of_many_threads_that_are_dropped_at_any_moment_stall_nobody() {
         for task in tasks {
             task.await.unwrap();
         }
-        assert_free(own, other, &["job"], "after the stress").await;
+        assert_free(own, other, &["job"], "after the stress test").await;
     });
     let grants = holds.check();
     println!("{grants} grants in {seconds} s");
     assert!(grants > 100 * seconds, "{grants} grants in {seconds} s");
 }
 
-/// Every hold there was, as long as it was certainly valid.
+/// The intervals during which each guard was known to be valid.
 #[derive(Default)]
 struct Holds(std::sync::Mutex<Vec<(Moment, Moment, String)>>);
 
 impl Holds {
-    /// How many there were; no two at the same time.
+    /// Asserts that no holds overlap, and returns their number.
     fn check(&self) -> u64 {
         let mut holds = self.0.lock().unwrap();
         holds.sort();
         for pair in holds.windows(2) {
-            assert!(pair[0].1 <= pair[1].0, "two held it: {pair:#?}");
+            assert!(pair[0].1 <= pair[1].0, "two holds overlap: {pair:#?}");
         }
         holds.len() as u64
     }
 }
 
-/// A guard that is in use.
-struct Inside {
+/// A guard that records its hold when it ends.
+struct RecordedGuard {
     guard: Option<Guard>,
     clock: Clock,
     since: Moment,
     holds: Arc<Holds>,
 }
 
-impl Inside {
+impl RecordedGuard {
     fn new(guard: Guard, clock: Clock, holds: &Arc<Holds>) -> Self {
         let since = clock.now();
         Self { guard: Some(guard), clock, since, holds: Arc::clone(holds) }
@@ -118,13 +118,13 @@ impl Inside {
     fn leave(&mut self) -> Option<Guard> {
         let guard = self.guard.take()?;
         let until = self.clock.now();
-        // A machine that stands still for longer than a claim makes a hold that is over.
+        // The lease can expire if the machine stalls for longer than a claim.
         if guard.is_valid() {
             let hold = (self.since, until, format!("{guard:?}"));
             self.holds.0.lock().unwrap().push(hold);
         } else {
             eprintln!(
-                "over before it ended: {guard:?}, after {:?}",
+                "the lease expired during a hold: {guard:?}, after {:?}",
                 until.saturating_since(self.since)
             );
         }
@@ -132,15 +132,14 @@ impl Inside {
     }
 }
 
-impl Drop for Inside {
+impl Drop for RecordedGuard {
     fn drop(&mut self) {
         drop(self.leave());
     }
 }
 
-/// Goal: any task of a line may go at any moment, and the others go on. Method: random aborts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_that_are_aborted_at_any_moment_stall_nobody() {
+async fn random_aborts_stall_no_other_task() {
     let (store, client, other) = memory_clients();
     for round in 0..300_u64 {
         let mut tasks = Vec::new();
@@ -164,7 +163,7 @@ async fn tasks_that_are_aborted_at_any_moment_stall_nobody() {
             }
         }
         for task in tasks {
-            match tokio::time::timeout(secs(20), task).await.expect("nobody is stalled") {
+            match tokio::time::timeout(secs(20), task).await.expect("no task stalls") {
                 Ok(()) => {}
                 Err(error) => assert!(error.is_cancelled(), "{error}"),
             }

@@ -26,14 +26,14 @@ use crate::support::{Simulation, millis, poll_once, secs, take, until};
 type Subject = Pin<Box<dyn Future<Output = ()>>>;
 type Wait = Pin<Box<dyn Future<Output = Result<Guard, Error>>>>;
 
-/// After so many polls everybody here has the lock, or waits for good.
-const MOST_POLLS: usize = 6;
+/// Enough polls for every waiter here to acquire the lock or block.
+const MAX_POLLS: usize = 6;
 
-/// Far from the end of the lease, and sooner than places of the dead are taken out.
+/// Much shorter than the TTL, and shorter than the expiry of an abandoned queue entry.
 const SOON: std::time::Duration = secs(20);
 
-/// What may go wrong, in the first two calls of a verb; and whether held calls are let go between the
-/// polls.
+/// Returns each combination of an operation, a fault for its first two requests, and whether held
+/// requests are resumed between polls.
 fn faults() -> Vec<(Verb, Fault, bool)> {
     let mut all = vec![(Verb::Acquire, Fault::Pass, false)];
     for verb in [Verb::Acquire, Verb::Listen, Verb::Release, Verb::Renew] {
@@ -64,35 +64,35 @@ struct Case {
 }
 
 impl Case {
-    /// Without faults all is done at once, on a clock that stands still.
-    const fn is_calm(&self) -> bool {
+    /// Without faults, everything completes without advancing the clock.
+    const fn has_no_fault(&self) -> bool {
         matches!(self.fault, Fault::Pass)
     }
 
     fn what(&self, what: &str) -> String {
         let Self { verb, fault, let_go, event_at, polls } = self;
-        format!("{what}: {verb:?} {fault:?} let go {let_go}, event {event_at}, polls {polls}")
+        format!("{what}: {verb:?} {fault:?} let_go {let_go}, event {event_at}, polls {polls}")
     }
 
     fn plan(&self, sim: &Simulation) {
-        if !self.is_calm() {
+        if !self.has_no_fault() {
             for _ in 0..2 {
                 sim.faulty.plan(self.verb, self.fault.clone());
             }
         }
     }
 
-    /// Waits until something is the case.
+    /// Waits until `done` returns `true`.
     async fn soon(&self, sim: &Simulation, what: &str, done: impl Fn() -> bool) {
         let what = self.what(what);
-        if self.is_calm() {
+        if self.has_no_fault() {
             until(&what, done).await;
         } else {
             let done = || {
                 sim.faulty.let_go();
                 done()
             };
-            sim.pass_by(millis(200), SOON, &what, done).await;
+            sim.advance_in_steps(millis(200), SOON, &what, done).await;
         }
     }
 
@@ -113,8 +113,8 @@ impl Case {
             if self.let_go {
                 sim.faulty.let_go();
             }
-            // Calls that are lost take a second.
-            sim.clock.advance(millis(if self.is_calm() { 20 } else { 300 }));
+            // A lost request times out after one second.
+            sim.clock.advance(millis(if self.has_no_fault() { 20 } else { 300 }));
             settle().await;
         }
     }
@@ -127,13 +127,13 @@ async fn settle() {
     }
 }
 
-/// Runs all cases, those of one fault at the same time: each has a world of its own.
+/// Runs all cases. Those of one fault run concurrently, each in its own simulation.
 async fn in_all_cases(run: impl AsyncFn(Case)) {
     for (verb, fault, let_go) in faults() {
         let mut cases = Vec::new();
-        for event_at in 0..=MOST_POLLS {
-            for polls in 0..=MOST_POLLS {
-                // An event after the drop is the same for all.
+        for event_at in 0..=MAX_POLLS {
+            for polls in 0..=MAX_POLLS {
+                // All events after the drop are equivalent.
                 if event_at > polls + 1 {
                     continue;
                 }
@@ -144,7 +144,7 @@ async fn in_all_cases(run: impl AsyncFn(Case)) {
     }
 }
 
-/// Polls all until all have ended.
+/// Polls the futures until all have completed.
 async fn all(futures: Vec<impl Future<Output = ()>>) {
     let mut futures: Vec<_> = futures.into_iter().map(Box::pin).collect();
     std::future::poll_fn(|context| {
@@ -154,8 +154,8 @@ async fn all(futures: Vec<impl Future<Output = ()>>) {
     .await;
 }
 
-/// Waits for the lock, and gives it back.
-fn waits(mutex: &Mutex) -> JoinHandle<Result<(), Error>> {
+/// Spawns a task that acquires and releases the lock.
+fn spawn_waiter(mutex: &Mutex) -> JoinHandle<Result<(), Error>> {
     let mutex = mutex.clone();
     tokio::spawn(async move {
         let _released = mutex.lock().await?.release().await;
@@ -163,25 +163,25 @@ fn waits(mutex: &Mutex) -> JoinHandle<Result<(), Error>> {
     })
 }
 
-/// Whoever waits has the lock soon.
-async fn is_served(
+/// Asserts that `waiter` acquires the lock soon.
+async fn assert_served(
     case: &Case,
     sim: &Simulation,
     what: &str,
     waiter: JoinHandle<Result<(), Error>>,
 ) {
     case.soon(sim, what, || waiter.is_finished()).await;
-    waiter.await.expect("it did not panic").expect("it has the lock");
+    waiter.await.expect("the task does not panic").expect("the waiter acquires the lock");
 }
 
-/// Nothing is left of anybody.
-async fn is_clean(case: &Case, sim: &Simulation, names: &[&str]) {
+/// Asserts that no lease, queue entry, keeper work or wakeup route is left.
+async fn assert_drained(case: &Case, sim: &Simulation, names: &[&str]) {
     case.soon(sim, "nothing is held", || names.iter().all(|name| !sim.is_held(name))).await;
-    let nobody = || names.iter().all(|name| sim.waiting(name) == 0);
-    case.soon(sim, "nobody is in the store's line", nobody).await;
-    case.soon(sim, "the keeper is done", || sim.keeper() == (0, 0)).await;
-    case.soon(sim, "the process has no line", || sim.own_lines() == 0).await;
-    case.soon(sim, "no messages are expected", || sim.routes() == 0).await;
+    let is_empty = || names.iter().all(|name| sim.waiting(name) == 0);
+    case.soon(sim, "the store's queue is empty", is_empty).await;
+    case.soon(sim, "the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
+    case.soon(sim, "the local queue is gone", || sim.local_queues() == 0).await;
+    case.soon(sim, "no wakeup route is left", || sim.routes() == 0).await;
 }
 
 /// Another client holds the lock; the subject waits, and another client behind it.
@@ -198,72 +198,72 @@ where
         let subject = subject_of(&sim);
         let before = |poll| {
             if poll == 1 {
-                rival = Some(waits(&other.mutex(held)));
+                rival = Some(spawn_waiter(&other.mutex(held)));
             }
             if poll == case.event_at {
-                drop_at_once(holder.take());
+                release_at_once(holder.take());
             }
         };
         case.poll_then_drop(&sim, subject, before).await;
-        let rival = rival.unwrap_or_else(|| waits(&other.mutex(held)));
+        let rival = rival.unwrap_or_else(|| spawn_waiter(&other.mutex(held)));
         settle().await;
-        drop_at_once(holder.take());
-        is_served(&case, &sim, "the rival has it", rival).await;
-        is_clean(&case, &sim, names).await;
+        release_at_once(holder.take());
+        assert_served(&case, &sim, "the rival acquires the lock", rival).await;
+        assert_drained(&case, &sim, names).await;
     })
     .await;
 }
 
-/// Releases in this very moment, which a store in memory can.
-fn drop_at_once(guard: Option<Guard>) {
+/// Releases the lock in a single poll, which the memory store allows.
+fn release_at_once(guard: Option<Guard>) {
     if let Some(guard) = guard {
         let released = poll_once(guard.release());
         assert_eq!(released, Some(fencelock::Released::Held));
     }
 }
 
-fn patient(sim: &Simulation) -> Mutex {
+fn long_lived(sim: &Simulation) -> Mutex {
     sim.mutex("job").ttl(secs(3_600))
 }
 
 #[tokio::test]
-async fn a_wait_in_the_line_of_the_process_that_is_dropped_leaves_nothing() {
+async fn dropped_default_wait_leaves_nothing() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = patient(sim);
+        let mutex = long_lived(sim);
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_wait_with_a_place_of_its_own_that_is_dropped_leaves_nothing() {
+async fn dropped_strict_fifo_wait_leaves_nothing() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = patient(sim).strict_fifo();
+        let mutex = long_lived(sim).strict_fifo();
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_barging_wait_that_is_dropped_leaves_nothing() {
+async fn dropped_barging_wait_leaves_nothing() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = patient(sim).barging();
+        let mutex = long_lived(sim).barging();
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_wait_for_a_lease_that_nobody_renews_leaves_nothing() {
+async fn dropped_wait_with_manual_renewal_leaves_nothing() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = patient(sim).renewal(Renew::Manual);
+        let mutex = long_lived(sim).renewal(Renew::Manual);
         Box::pin(async move { drop(mutex.lock().await) })
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_waiting_set_that_is_dropped_keeps_no_name_reserved() {
+async fn dropped_set_keeps_no_name_reserved() {
     for held in ["job", "zeta"] {
         behind_another_client(&["job", "zeta"], held, |sim| {
             let mutex = sim.client.mutexes(["zeta", "job"]).ttl(secs(3_600));
@@ -274,10 +274,10 @@ async fn a_waiting_set_that_is_dropped_keeps_no_name_reserved() {
 }
 
 #[tokio::test]
-async fn a_wait_that_ends_and_is_dropped_at_any_point_leaves_nothing() {
+async fn dropped_bounded_wait_leaves_nothing() {
     for wait in [10, 50, 700] {
         behind_another_client(&["job"], "job", |sim| {
-            let mutex = patient(sim).wait(millis(wait));
+            let mutex = long_lived(sim).wait(millis(wait));
             Box::pin(async move { drop(mutex.lock().await) })
         })
         .await;
@@ -285,13 +285,13 @@ async fn a_wait_that_ends_and_is_dropped_at_any_point_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn an_enqueued_place_that_is_dropped_leaves_nothing() {
+async fn dropped_queue_entry_leaves_nothing() {
     for renewal in [Renew::Auto, Renew::Manual] {
         behind_another_client(&["job"], "job", |sim| {
-            let mutex = patient(sim).renewal(renewal);
+            let mutex = long_lived(sim).renewal(renewal);
             Box::pin(async move {
                 let Ok(mut queued) = mutex.enqueue().await else { return };
-                // Each poll of this future is a wait of its own, dropped in the end.
+                // Each poll starts a new `granted` call and drops it.
                 let granted =
                     std::future::poll_fn(|context| std::pin::pin!(queued.granted()).poll(context));
                 drop(granted.await);
@@ -302,9 +302,9 @@ async fn an_enqueued_place_that_is_dropped_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_run_that_is_dropped_leaves_nothing() {
+async fn dropped_run_leaves_nothing() {
     behind_another_client(&["job"], "job", |sim| {
-        let mutex = patient(sim);
+        let mutex = long_lived(sim);
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
         })
@@ -312,24 +312,24 @@ async fn a_run_that_is_dropped_leaves_nothing() {
     .await;
 }
 
-/// What the tasks before the subject in its own process do.
+/// What the task ahead of the subject in the local queue does.
 #[derive(Clone, Copy, Debug)]
 enum Ahead {
     Releases,
     Drops,
-    /// Its token got out, so the lease goes to the store and only the turn to the subject.
-    GivesBack,
-    /// It waits too, and goes: the subject has its place at the store.
-    Goes,
+    /// Exposes its token, so its lease is released to the store instead of being passed.
+    ExposesToken,
+    /// Stops waiting, so the subject inherits its entry in the store's queue.
+    Leaves,
     /// It loses its lock, and keeps the guard.
     Loses,
 }
 
-/// The subject waits behind another task of its client; a third one and a rival behind it.
-async fn behind_a_task_of_its_own(ahead: Ahead) {
+/// The subject waits behind another task of its client. A third task and a rival wait behind it.
+async fn behind_a_local_task(ahead: Ahead) {
     in_all_cases(async |case: Case| {
         if matches!((ahead, case.verb), (Ahead::Loses, Verb::Renew)) {
-            // It does not know yet that it lost it.
+            // If renewals fail, the holder cannot learn of its loss.
             return;
         }
         let sim = Simulation::connected().await;
@@ -337,9 +337,9 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
         let mut blocker = None;
         let mut first: Option<Wait> = None;
         let mut own = None;
-        if let Ahead::Goes = ahead {
+        if let Ahead::Leaves = ahead {
             blocker = Some(take(other.mutex("job").ttl(secs(3_600))).await);
-            let mutex = patient(&sim);
+            let mutex = long_lived(&sim);
             let mut waits: Wait = Box::pin(async move { mutex.lock().await });
             for _ in 0..3 {
                 assert!(poll_once(waits.as_mut()).is_none());
@@ -347,24 +347,24 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
             }
             first = Some(waits);
         } else {
-            own = poll_once(Box::pin(async { patient(&sim).lock().await.unwrap() }));
+            own = poll_once(Box::pin(async { long_lived(&sim).lock().await.unwrap() }));
             assert!(own.is_some());
         }
         case.plan(&sim);
         let (mut third, mut rival, mut lost) = (None, None, None);
-        let mutex = patient(&sim);
+        let mutex = long_lived(&sim);
         let subject = Box::pin(async move { drop(mutex.lock().await) });
         let mut event = || {
-            if let (Some(guard), Ahead::GivesBack) = (&own, ahead) {
+            if let (Some(guard), Ahead::ExposesToken) = (&own, ahead) {
                 let _secret = guard.token();
             }
             match ahead {
-                Ahead::Releases | Ahead::GivesBack => {
-                    // Dropped before it is answered, perhaps.
+                Ahead::Releases | Ahead::ExposesToken => {
+                    // The release may be dropped before its reply arrives.
                     let _released = own.take().map(|guard| poll_once(guard.release()));
                 }
                 Ahead::Drops => drop(own.take()),
-                Ahead::Goes => drop(first.take()),
+                Ahead::Leaves => drop(first.take()),
                 Ahead::Loses => {
                     if let Some(guard) = own.take() {
                         let lease = other.lease(guard.names().clone(), guard.token());
@@ -377,66 +377,66 @@ async fn behind_a_task_of_its_own(ahead: Ahead) {
         };
         let before = |poll| {
             if poll == 1 {
-                third = Some(waits(&patient(&sim)));
-                rival = Some(waits(&other.mutex("job")));
+                third = Some(spawn_waiter(&long_lived(&sim)));
+                rival = Some(spawn_waiter(&other.mutex("job")));
             }
             if poll == case.event_at {
                 event();
             }
         };
         case.poll_then_drop(&sim, subject, before).await;
-        let third = third.unwrap_or_else(|| waits(&patient(&sim)));
+        let third = third.unwrap_or_else(|| spawn_waiter(&long_lived(&sim)));
         settle().await;
-        let rival = rival.unwrap_or_else(|| waits(&other.mutex("job")));
+        let rival = rival.unwrap_or_else(|| spawn_waiter(&other.mutex("job")));
         settle().await;
         event();
         if let Some(guard) = blocker {
-            drop_at_once(Some(guard));
+            release_at_once(Some(guard));
         }
-        is_served(&case, &sim, "the third has it", third).await;
-        is_served(&case, &sim, "the rival has it", rival).await;
-        // All were served before it is dropped; only its route for messages lives as long.
+        assert_served(&case, &sim, "the third task acquires the lock", third).await;
+        assert_served(&case, &sim, "the rival acquires the lock", rival).await;
+        // The lost guard has blocked no waiter, but its wakeup route lives until it is dropped.
         drop(lost);
-        is_clean(&case, &sim, &["job"]).await;
+        assert_drained(&case, &sim, &["job"]).await;
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_lease_that_is_passed_to_a_dropped_task_goes_on() {
-    behind_a_task_of_its_own(Ahead::Releases).await;
+async fn lease_passed_to_a_dropped_task_reaches_the_next() {
+    behind_a_local_task(Ahead::Releases).await;
 }
 
 #[tokio::test]
-async fn a_dropped_guard_that_is_passed_to_a_dropped_task_goes_on() {
-    behind_a_task_of_its_own(Ahead::Drops).await;
+async fn dropped_guard_passed_to_a_dropped_task_reaches_the_next() {
+    behind_a_local_task(Ahead::Drops).await;
 }
 
 #[tokio::test]
-async fn a_turn_that_is_given_to_a_dropped_task_goes_on() {
-    behind_a_task_of_its_own(Ahead::GivesBack).await;
+async fn turn_given_to_a_dropped_task_reaches_the_next() {
+    behind_a_local_task(Ahead::ExposesToken).await;
 }
 
 #[tokio::test]
-async fn a_place_that_is_given_to_a_dropped_task_goes_on() {
-    behind_a_task_of_its_own(Ahead::Goes).await;
+async fn entry_given_to_a_dropped_task_reaches_the_next() {
+    behind_a_local_task(Ahead::Leaves).await;
 }
 
 #[tokio::test]
-async fn a_lost_guard_that_is_kept_keeps_nobody_waiting() {
-    behind_a_task_of_its_own(Ahead::Loses).await;
+async fn retained_lost_guard_blocks_no_waiter() {
+    behind_a_local_task(Ahead::Loses).await;
 }
 
-/// Goal: a place that the first of a line leaves survives any number of tasks that are dropped when
-/// they are given it. Method: somebody else enqueues behind; the last task is still before it.
+/// Each dropped task passes the store's queue entry to the next. The last task must still be ahead
+/// of another client that enqueued later.
 #[tokio::test]
-async fn a_place_is_kept_through_any_number_of_dropped_tasks() {
+async fn entry_survives_a_chain_of_dropped_tasks() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
     let mut waits = Vec::new();
     for _ in 0..5 {
-        let mutex = patient(&sim);
+        let mutex = long_lived(&sim);
         let mut wait = Box::pin(async move { mutex.lock().await });
         for _ in 0..3 {
             assert!(poll_once(wait.as_mut()).is_none());
@@ -451,25 +451,28 @@ async fn a_place_is_kept_through_any_number_of_dropped_tasks() {
     drop(waits);
     assert_eq!(sim.waiting("job"), 2);
     assert!(poll_once(last.as_mut()).is_none());
-    drop_at_once(Some(guard));
+    release_at_once(Some(guard));
     assert!(poll_once(Box::pin(behind.granted()).as_mut()).is_none());
-    poll_once(last.as_mut()).expect("it has the lock").unwrap().release().await;
+    poll_once(last.as_mut()).expect("the waiter acquires the lock").unwrap().release().await;
     behind.granted().await.unwrap().release().await;
 }
 
-/// Goal: a dropped `granted()` loses nothing, also while the lease is being prolonged. Method: the
-/// answer to that is held; the next call has the same lease.
+/// The reply to the claim's extension is held back. The next `granted` call must return the same
+/// lease.
 #[tokio::test]
-async fn a_lease_that_is_being_prolonged_is_kept_by_a_dropped_wait() {
+async fn grant_survives_a_drop_while_its_claim_is_extended() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
-    let mut queued = patient(&sim).renewal(Renew::Manual).enqueue().await.unwrap();
+    let mut queued = long_lived(&sim).renewal(Renew::Manual).enqueue().await.unwrap();
     let mut behind = other.mutex("job").enqueue().await.unwrap();
     assert!(poll_once(Box::pin(queued.granted()).as_mut()).is_none());
     sim.faulty.plan(Verb::Renew, Fault::HoldReply);
-    drop_at_once(Some(guard));
-    assert!(poll_once(Box::pin(queued.granted()).as_mut()).is_none(), "it is being prolonged");
+    release_at_once(Some(guard));
+    assert!(
+        poll_once(Box::pin(queued.granted()).as_mut()).is_none(),
+        "the claim is being extended"
+    );
     let granted = queued.granted().await.unwrap();
     assert!(granted.validity_left() > secs(3_500), "{granted:?}");
     assert!(poll_once(Box::pin(behind.granted()).as_mut()).is_none());
@@ -477,60 +480,66 @@ async fn a_lease_that_is_being_prolonged_is_kept_by_a_dropped_wait() {
     behind.granted().await.unwrap().release().await;
 }
 
-/// Goal: fetching more fencing tokens for a lease is nobody's duty. Method: its runtime ends in the
-/// middle of it; in another one the lease is still passed on, for longer than its first range.
+/// A runtime shuts down during a reservation of fencing tokens. Another runtime must repeat the
+/// reservation, so that the lease can still be passed locally.
 #[test]
-fn a_range_whose_fetching_ended_with_its_runtime_is_fetched_again() {
+fn token_reservation_is_repeated_after_a_runtime_shutdown() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let sim = runtime().block_on(Simulation::connected());
     let (first, second) = (runtime(), runtime());
     let guard = first.block_on(async {
-        let guard = patient(&sim).lock().await.unwrap();
+        let guard = long_lived(&sim).lock().await.unwrap();
         sim.faulty.plan(Verb::Renew, Fault::HoldReply);
-        // Whoever joins the line has a range fetched.
-        let waiter = waits(&patient(&sim));
-        until("it is being fetched", || sim.faulty.calls(Verb::Renew) == 1).await;
+        // Joining the local queue starts a reservation.
+        let waiter = spawn_waiter(&long_lived(&sim));
+        until("the reservation is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
         waiter.abort();
         guard
     });
     drop(first);
     second.block_on(async {
-        let waiter = waits(&patient(&sim));
-        until("it is fetched again", || sim.faulty.calls(Verb::Renew) == 2).await;
+        let waiter = spawn_waiter(&long_lived(&sim));
+        until("the reservation is sent again", || sim.faulty.calls(Verb::Renew) == 2).await;
         settle().await;
         let acquires = sim.faulty.calls(Verb::Acquire);
         guard.release().await;
         waiter.await.unwrap().unwrap();
-        assert_eq!(sim.faulty.calls(Verb::Acquire), acquires, "it was passed on");
+        assert_eq!(sim.faulty.calls(Verb::Acquire), acquires, "the lease was passed locally");
     });
 }
 
-/// Goal: a future that nobody polls any more, and that is never dropped, keeps only those waiting
-/// that are behind it in its own process; their `wait` bounds that, and other processes go on.
+/// A future that is neither polled nor dropped may delay only the tasks behind it in its local
+/// queue, and only until their wait limit.
 #[tokio::test]
-async fn a_forgotten_wait_stalls_nobody_but_its_own_line() {
+async fn forgotten_wait_delays_only_its_local_queue() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job").ttl(secs(3_600))).await;
-    let mutex = patient(&sim).claim(millis(500));
+    let mutex = long_lived(&sim).claim(millis(500));
     let mut wait = Box::pin(async move { mutex.lock().await });
     assert!(poll_once(wait.as_mut()).is_none());
-    // In the middle of its subscription, even.
+    // It is forgotten while it is still subscribing.
     std::mem::forget(wait);
     let mutex = sim.mutex("job").wait(secs(1));
     let behind = tokio::spawn(async move { mutex.lock().await });
-    let elsewhere = waits(&other.mutex("job"));
+    let elsewhere = spawn_waiter(&other.mutex("job"));
     let another_name = sim.mutex("other");
     let blocker = take(other.mutex("other")).await;
-    let another = waits(&another_name);
-    until("another name is waited for", || sim.waiting("other") == 1).await;
+    let another = spawn_waiter(&another_name);
+    until("a waiter is queued for another name", || sim.waiting("other") == 1).await;
     blocker.release().await;
-    until("the subscription is of use", || another.is_finished()).await;
+    until("the other name's waiter is notified", || another.is_finished()).await;
     another.await.unwrap().unwrap();
     guard.release().await;
-    sim.pass_by(millis(100), secs(5), "its wait is over", || behind.is_finished()).await;
+    sim.advance_in_steps(millis(100), secs(5), "the local waiter's wait expires", || {
+        behind.is_finished()
+    })
+    .await;
     assert!(behind.await.unwrap().unwrap_err().is_wait_expired());
-    // The claim of the forgotten one has run out meanwhile.
-    sim.pass_by(millis(50), secs(5), "others have it", || elsewhere.is_finished()).await;
+    // The forgotten waiter's claim has expired by now.
+    sim.advance_in_steps(millis(50), secs(5), "the other client acquires the lock", || {
+        elsewhere.is_finished()
+    })
+    .await;
     elsewhere.await.unwrap().unwrap();
 }

@@ -8,7 +8,7 @@ use fencelock::{
 use crate::support::{Simulation, poll_once, secs, until};
 
 #[test]
-fn everything_can_go_to_another_thread() {
+fn types_and_futures_are_send() {
     fn send_sync<T: Send + Sync>() {}
     fn send<T: Send>(_: T) {}
     send_sync::<Election>();
@@ -28,28 +28,28 @@ fn everything_can_go_to_another_thread() {
 }
 
 #[tokio::test]
-async fn candidates_lead_one_after_the_other_in_the_order_in_which_they_came() {
+async fn candidates_lead_in_arrival_order() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job");
     let first = election.campaign("a").await.unwrap();
     let mut waiting = Vec::new();
-    for (place, info) in ["b", "c", "d"].into_iter().enumerate() {
-        // Tasks of one process, too, each have their own place at the store.
+    for (position, info) in ["b", "c", "d"].into_iter().enumerate() {
+        // Each candidate has its own entry in the store's queue, even within one client.
         let election = election.clone();
         waiting.push(tokio::spawn(async move { election.campaign(info).await.unwrap() }));
-        until("it has its place", || sim.waiting("job") as usize == place + 1).await;
+        until("the waiter is queued", || sim.waiting("job") as usize == position + 1).await;
     }
-    let mut term = first.term().expect("there are fencing tokens");
+    let mut term = first.term().expect("the store issues fencing tokens");
     assert_eq!((first.info(), first.is_leader()), ("a", true));
     let mut leadership = first;
     for (task, info) in waiting.into_iter().zip(["b", "c", "d"]) {
         assert_eq!(leadership.resign().await, Released::Held);
         leadership = task.await.unwrap();
         assert_eq!(leadership.info(), info);
-        assert!(leadership.term().unwrap() > term, "terms grow");
+        assert!(leadership.term().unwrap() > term, "terms increase");
         term = leadership.term().unwrap();
         let Inspection::Held(holder) = sim.client.inspect("job").await.unwrap() else {
-            panic!("somebody leads");
+            panic!("expected a leader");
         };
         assert_eq!(holder.metadata[Election::INFO_KEY], info);
         assert_eq!(holder.fencing_token, Some(term));
@@ -57,15 +57,15 @@ async fn candidates_lead_one_after_the_other_in_the_order_in_which_they_came() {
 }
 
 #[tokio::test]
-async fn a_leader_that_can_not_renew_stops_before_the_next_is_elected() {
+async fn leader_that_cannot_renew_stops_before_the_next_is_elected() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").ttl(secs(9)).campaign("a").await.unwrap();
     let other = sim.other().election("job");
     let next = tokio::spawn(async move { other.campaign("b").await.unwrap() });
-    until("it waits", || sim.waiting("job") == 1).await;
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    sim.pass_until(secs(12), "the next is elected", || {
-        assert!(!(next.is_finished() && leader.is_leader()), "two lead");
+    sim.advance_until(secs(12), "the next leader is elected", || {
+        assert!(!(next.is_finished() && leader.is_leader()), "two candidates are leading");
         next.is_finished()
     })
     .await;
@@ -77,64 +77,65 @@ async fn a_leader_that_can_not_renew_stops_before_the_next_is_elected() {
 }
 
 #[tokio::test]
-async fn a_campaign_that_is_dropped_leaves_neither_a_place_nor_a_term() {
+async fn dropped_campaign_leaves_no_entry_or_term() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").campaign("a").await.unwrap();
     let election = sim.client.election("job");
     let waiting = tokio::spawn(async move { drop(election.campaign("b").await) });
-    until("it waits", || sim.waiting("job") == 1).await;
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
     waiting.abort();
-    until("its place is given up", || sim.waiting("job") == 0).await;
+    until("the queue entry is removed", || sim.waiting("job") == 0).await;
     drop(leader);
-    until("nobody leads", || !sim.is_held("job")).await;
+    until("there is no leader", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn the_wait_of_a_campaign_ends_and_names_the_leader() {
+async fn expired_campaign_names_the_leader() {
     let sim = Simulation::connected().await;
     let _leader = sim.client.election("job").ttl(secs(60)).label("the first").campaign("a").await;
     let election = sim.client.election("job").wait(secs(3));
     let waiting = tokio::spawn(async move { election.campaign("b").await });
-    until("it waits", || sim.waiting("job") == 1).await;
-    sim.pass_until(secs(4), "the wait ends", || waiting.is_finished()).await;
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
+    sim.advance_until(secs(4), "the wait ends", || waiting.is_finished()).await;
     let error = waiting.await.unwrap().unwrap_err();
     assert!(error.is_wait_expired(), "{error}");
     assert_eq!(error.holder().and_then(|holder| holder.label.as_deref()), Some("the first"));
 }
 
 #[tokio::test]
-async fn what_is_published_has_a_limit_and_a_wrong_name_is_told() {
+async fn oversized_info_and_invalid_name_are_rejected() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job");
     assert!(election.campaign("x".repeat(1_024)).await.unwrap_err().is_config());
     assert!(sim.client.election("").campaign("a").await.unwrap_err().is_config());
-    // Nothing is published for nothing.
+    // Empty info publishes no metadata.
     let leader = election.campaign("").await.unwrap();
     let Inspection::Held(holder) = sim.client.inspect("job").await.unwrap() else {
-        panic!("somebody leads");
+        panic!("expected a leader");
     };
     assert!(holder.metadata.is_empty(), "{holder:?}");
     assert_eq!(leader.resign().await, Released::Held);
 }
 
 #[tokio::test]
-async fn an_election_and_a_mutex_of_one_name_exclude_each_other() {
+async fn election_and_mutex_of_one_name_exclude_each_other() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").campaign("a").await.unwrap();
     let attempt = sim.client.mutex("job").try_lock().await.unwrap();
     assert!(attempt.granted().is_none());
     assert_eq!(leader.resign().await, Released::Held);
-    let _guard = sim.client.mutex("job").try_lock().await.unwrap().granted().expect("it is free");
+    let _guard =
+        sim.client.mutex("job").try_lock().await.unwrap().granted().expect("the lock is free");
     let error = sim.client.election("job").wait(secs(0)).campaign("a").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::WaitExpired);
 }
 
 #[tokio::test]
-async fn a_leader_that_is_asked_to_step_down_is_told() {
+async fn revoked_leader_is_notified_and_keeps_leading() {
     let sim = Simulation::connected().await;
     let leader = sim.client.election("job").campaign("a").await.unwrap();
     assert!(poll_once(leader.revoked()).is_none());
     sim.other().revoke("job").await.unwrap();
     leader.revoked().await;
-    assert!(leader.is_leader(), "it decides itself");
+    assert!(leader.is_leader(), "revocation does not end the term");
 }

@@ -19,14 +19,16 @@ use tokio::sync::mpsc;
 
 use crate::support::{Simulation, millis, name, poll_once, secs, until};
 
-/// Work that says its term and goes on for ever.
-async fn work(leading: Leading, terms: mpsc::UnboundedSender<FencingToken>, inside: Inside) {
-    terms.send(leading.term().expect("there are fencing tokens")).expect("somebody listens");
+/// Sends the current term and then runs forever.
+async fn work(leading: Leading, terms: mpsc::UnboundedSender<FencingToken>, inside: EndProbe) {
+    terms
+        .send(leading.term().expect("the store issues fencing tokens"))
+        .expect("the receiver is alive");
     let _inside = inside;
     std::future::pending::<()>().await;
 }
 
-/// How often work ended, and how often its lease was over by then.
+/// Counts how often work ended, and how often its lease had already expired by then.
 #[derive(Clone)]
 struct Ends {
     memory: MemoryStore,
@@ -34,8 +36,8 @@ struct Ends {
     late: Arc<AtomicUsize>,
 }
 
-/// What work has while it runs.
-struct Inside(Ends);
+/// Records the end of the work in [`Ends`] when dropped.
+struct EndProbe(Ends);
 
 impl Ends {
     fn of(sim: &Simulation) -> Self {
@@ -51,7 +53,7 @@ impl Ends {
     }
 }
 
-impl Drop for Inside {
+impl Drop for EndProbe {
     fn drop(&mut self) {
         let now = self.0.memory.store_now();
         let request = InspectRequest::new(name("job"));
@@ -76,7 +78,7 @@ async fn work_that_breaks_ends_the_loop_and_resigns() {
 }
 
 #[tokio::test]
-async fn work_that_continues_lets_others_lead_and_comes_again() {
+async fn work_that_continues_alternates_with_other_candidates() {
     let sim = Simulation::connected().await;
     let (sent, mut terms) = mpsc::unbounded_channel();
     let mut tasks = Vec::new();
@@ -90,10 +92,11 @@ async fn work_that_continues_lets_others_lead_and_comes_again() {
                     left -= 1;
                     let (sent, memory, end) = (sent.clone(), memory.clone(), left == 0);
                     async move {
-                        // Not before the other waits.
+                        // Keep leading until the other candidate is queued.
                         let others = || memory.with_table(|table| table.waiting(&name("job")));
                         let other_is_done = end && leading.info() == "b";
-                        until("the other waits", || other_is_done || others() == 1).await;
+                        until("the other candidate is queued", || other_is_done || others() == 1)
+                            .await;
                         sent.send((candidate, leading.term())).unwrap();
                         if end { Break(()) } else { Continue(()) }
                     }
@@ -110,20 +113,20 @@ async fn work_that_continues_lets_others_lead_and_comes_again() {
         task.await.unwrap();
     }
     let seen: Vec<_> = std::iter::from_fn(|| terms.try_recv().ok()).collect();
-    let who: Vec<&str> = seen.iter().map(|(candidate, _)| *candidate).collect();
-    assert_eq!(who, ["a", "b", "a", "b", "a", "b"]);
+    let order: Vec<&str> = seen.iter().map(|(candidate, _)| *candidate).collect();
+    assert_eq!(order, ["a", "b", "a", "b", "a", "b"]);
     assert!(seen.windows(2).all(|pair| pair[0].1 < pair[1].1), "{seen:?}");
 }
 
 #[tokio::test]
-async fn a_loss_drops_the_work_and_the_next_term_comes_by_itself() {
+async fn loss_cancels_the_work_and_campaigns_again() {
     let sim = Simulation::connected().await;
     let (sent, mut terms) = mpsc::unbounded_channel();
     let ends = Ends::of(&sim);
     let (election, inside) = (sim.client.election("job").ttl(secs(9)), ends.clone());
     let leading = tokio::spawn(async move {
         let lead = election.lead("a", |leading| {
-            let work = work(leading, sent.clone(), Inside(inside.clone()));
+            let work = work(leading, sent.clone(), EndProbe(inside.clone()));
             async move {
                 work.await;
                 Continue(())
@@ -133,21 +136,21 @@ async fn a_loss_drops_the_work_and_the_next_term_comes_by_itself() {
     });
     let first = terms.recv().await.unwrap();
     assert_eq!(ends.all(), 0);
-    // Nobody answers until the lease is over: then the store comes back.
+    // The store is unavailable until the lease has expired.
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
-    sim.pass_until(secs(10), "the work is dropped", || ends.all() == 1).await;
+    sim.advance_until(secs(10), "the work is dropped", || ends.all() == 1).await;
     assert_eq!(ends.late(), 0, "the work ended before its lease did");
     sim.faulty.plan_for_all(None);
-    sim.pass_until(secs(30), "it leads again", || !terms.is_empty()).await;
+    sim.advance_until(secs(30), "the second term starts", || !terms.is_empty()).await;
     let second = terms.recv().await.unwrap();
     assert!(second > first);
-    // An operator takes it away: the loss is noticed by a renewal.
+    // An operator deletes the record, which the next renewal notices.
     sim.delete("job");
-    sim.pass_until(secs(30), "it leads once more", || !terms.is_empty()).await;
+    sim.advance_until(secs(30), "the third term starts", || !terms.is_empty()).await;
     assert!(terms.recv().await.unwrap() > second);
     assert_eq!(ends.all(), 2);
     leading.abort();
-    until("nobody leads", || !sim.is_held("job")).await;
+    until("there is no leader", || !sim.is_held("job")).await;
     assert_eq!(ends.all(), 3);
 }
 
@@ -159,7 +162,7 @@ async fn dropping_the_loop_drops_the_work_before_it_resigns() {
     {
         let election = sim.client.election("job");
         let lead = election.lead("a", |leading| {
-            let work = work(leading, sent.clone(), Inside(ends.clone()));
+            let work = work(leading, sent.clone(), EndProbe(ends.clone()));
             async move {
                 work.await;
                 Break(())
@@ -167,17 +170,17 @@ async fn dropping_the_loop_drops_the_work_before_it_resigns() {
         });
         let mut lead = std::pin::pin!(lead);
         tokio::select! {
-            _ = &mut lead => unreachable!("the work has no end"),
+            _ = &mut lead => unreachable!("the work never ends"),
             _ = terms.recv() => {}
         }
         assert!(sim.is_held("job"));
     }
     assert_eq!((ends.all(), ends.late()), (1, 0));
-    until("nobody leads", || !sim.is_held("job")).await;
+    until("there is no leader", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn a_loss_in_the_very_step_in_which_the_work_breaks_is_told() {
+async fn loss_in_the_final_step_is_reported() {
     let sim = Simulation::connected().await;
     let clock = sim.clock.clone();
     let election = sim.client.election("job").ttl(secs(9));
@@ -193,19 +196,19 @@ async fn a_loss_in_the_very_step_in_which_the_work_breaks_is_told() {
 }
 
 #[tokio::test]
-async fn a_panic_of_the_work_resigns() {
+async fn panic_in_the_work_resigns() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job");
     let task = tokio::spawn(async move {
-        let lead = election.lead("a", |_| async { panic!("as the test wants it") });
+        let lead = election.lead("a", |_| async { panic!("deliberate panic") });
         lead.await.map(|(): ()| ())
     });
     assert!(task.await.unwrap_err().is_panic());
-    until("nobody leads", || !sim.is_held("job")).await;
+    until("there is no leader", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn work_that_campaigns_for_its_own_name_is_told_that_it_leads_already() {
+async fn nested_campaign_fails_as_already_held() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job");
     let result =
@@ -214,22 +217,22 @@ async fn work_that_campaigns_for_its_own_name_is_told_that_it_leads_already() {
 }
 
 #[tokio::test]
-async fn what_may_pass_is_waited_out_and_what_can_not_is_told() {
+async fn transient_errors_are_retried_and_permanent_ones_returned() {
     let sim = Simulation::connected().await;
     let faults = [StoreErrorKind::NotAcknowledged, StoreErrorKind::Full];
     for kind in faults {
         sim.faulty.plan_for_all(Some(Fault::Fail(kind)));
         let election = sim.client.election("job");
         let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
-        // The mutex alone gives up after two seconds of this.
+        // A plain mutex would give up after two seconds of these errors.
         let end = sim.clock.now().saturating_add(secs(8));
-        sim.pass_by(millis(200), secs(9), "it goes on", || {
-            assert!(!task.is_finished(), "{kind:?} ended it");
+        sim.advance_in_steps(millis(200), secs(9), "eight seconds pass", || {
+            assert!(!task.is_finished(), "{kind:?} ended the loop");
             sim.clock.now() >= end
         })
         .await;
         sim.faulty.plan_for_all(None);
-        sim.pass_until(secs(12), "it has led", || task.is_finished()).await;
+        sim.advance_until(secs(12), "the loop ends", || task.is_finished()).await;
         task.await.unwrap().unwrap();
     }
     sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
@@ -239,21 +242,21 @@ async fn what_may_pass_is_waited_out_and_what_can_not_is_told() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_never_reached_ends_it() {
+async fn unreachable_store_ends_the_loop() {
     let sim = Simulation::new();
     sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let election = sim.client.election("job");
     let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
-    sim.pass_by(millis(100), secs(4), "it ends", || task.is_finished()).await;
+    sim.advance_in_steps(millis(100), secs(4), "the task ends", || task.is_finished()).await;
     assert!(task.await.unwrap().unwrap_err().is_unavailable());
 }
 
 #[tokio::test]
-async fn leading_ends_for_whoever_kept_the_view() {
+async fn retained_handle_is_invalid_after_the_term() {
     let sim = Simulation::connected().await;
     let election = sim.client.election("job");
     let kept = election.lead("a", |leading| async move { Break(leading) }).await.unwrap();
     assert!(!kept.is_leader());
     assert_eq!(kept.validity_left(), secs(0));
-    assert!(poll_once(kept.lost()).is_none(), "it was resigned, not lost");
+    assert!(poll_once(kept.lost()).is_none(), "a resignation is not a loss");
 }

@@ -50,13 +50,13 @@ async fn grant_that_arrives_with_the_shutdown_is_released_unused() {
 }
 
 #[tokio::test]
-async fn leader_is_told_and_renewed_until_it_has_finished() {
+async fn leader_is_notified_and_renewed_until_it_has_finished() {
     let sim = Simulation::connected().await;
     let (stop, shutdown) = oneshot::channel();
     let mut stop = Some(stop);
     let work = async |leading: Leading| {
         assert!(!leading.is_revoked());
-        stop.take().expect("one term").send(()).unwrap();
+        stop.take().expect("there is only one term").send(()).unwrap();
         leading.revoked().await;
         for _ in 0..4 {
             sim.clock.advance(secs(4));
@@ -124,7 +124,7 @@ async fn blocking_standby_returns_and_leaves_the_queue() {
 }
 
 #[test]
-fn blocking_leader_is_told_and_resigns_when_it_has_finished() {
+fn blocking_leader_is_notified_and_resigns_when_it_has_finished() {
     for flow in [Continue(()), Break(7)] {
         let sim = Simulation::new();
         let election = blocking::Client::new(sim.client.clone()).unwrap().election("job");

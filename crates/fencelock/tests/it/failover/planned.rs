@@ -51,7 +51,7 @@ fn service(sentinels: usize) -> Replicated {
 fn await_replica(primary: &RedisServer, replica: &RedisServer) {
     let count = primary.cli(&["INCR", "probe"]);
     let count: u64 = redis::from_redis_value(count).unwrap();
-    eventually(TIMEOUT, "the replica is in step", || {
+    eventually(TIMEOUT, "the replica has caught up", || {
         replica.cli(&["GET", "probe"]) == redis::Value::BulkString(count.to_string().into())
     });
 }
@@ -197,7 +197,7 @@ async fn unreplicated(service: &Replicated, locks: &Client) -> Guard {
 }
 
 /// The holder's runtime is blocked throughout, and its URL names only the first Sentinel.
-async fn an_idle_holder_learns_of_its_loss(sentinels: usize, permissions: &str) {
+async fn check_idle_holder_is_notified(sentinels: usize, permissions: &str) {
     let service = service(sentinels);
     for sentinel in service.sentinels() {
         let user = format!("ACL SETUSER app on >p +sentinel|get-master-addr-by-name {permissions}");
@@ -223,29 +223,29 @@ async fn an_idle_holder_learns_of_its_loss(sentinels: usize, permissions: &str) 
 }
 
 #[tokio::test]
-async fn a_sentinel_that_the_url_omits_is_followed() {
-    an_idle_holder_learns_of_its_loss(3, "+@all allchannels").await;
+async fn sentinel_that_the_url_omits_is_followed() {
+    check_idle_holder_is_notified(3, "+@all allchannels").await;
 }
 
 #[tokio::test]
 async fn polling_replaces_denied_subscriptions() {
-    an_idle_holder_learns_of_its_loss(1, "+sentinel|master +sentinel|replicas").await;
+    check_idle_holder_is_notified(1, "+sentinel|master +sentinel|replicas").await;
 }
 
 #[tokio::test]
 async fn events_replace_denied_state_queries() {
-    an_idle_holder_learns_of_its_loss(1, "+subscribe allchannels").await;
+    check_idle_holder_is_notified(1, "+subscribe allchannels").await;
 }
 
 #[tokio::test]
-async fn the_address_query_is_the_only_required_permission() {
-    an_idle_holder_learns_of_its_loss(1, "").await;
+async fn address_query_is_the_only_required_permission() {
+    check_idle_holder_is_notified(1, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unconfirmed_lease_is_not_passed_to_a_local_waiter() {
+async fn unconfirmed_lease_is_not_passed_to_a_local_waiter() {
     let service = Replicated::without_sentinels(1);
-    let [old, new] = service.servers() else { panic!("two servers") };
+    let [old, new] = service.servers() else { panic!("expected two servers") };
     let locks = client(&old.url());
     let mutex = locks.mutex("job").ttl(HOUR);
     // Both join the local queue before the grant, which then includes tokens for local passes.

@@ -9,23 +9,22 @@ use crate::support::{client_at, secs, take};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A client whose grants count when the replica has them.
+/// Creates a client whose grants must be acknowledged by the replica.
 fn acknowledged(server: &RedisServer, within: &str) -> Client {
     let url = format!("{}?replicas=1&acknowledge_within={within}", server.url());
-    // A starved machine needs long for what takes a millisecond elsewhere.
-    Client::builder(url).request_timeout(secs(20)).build().expect("the url is right")
+    // A loaded machine can delay a request for seconds.
+    Client::builder(url).request_timeout(secs(20)).build().expect("a valid URL")
 }
 
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(TIMEOUT, future).await.expect("it ends")
+    tokio::time::timeout(TIMEOUT, future).await.expect("the task ends")
 }
 
-/// Goal: a lease that a fail-over forgot is reported as lost at the first answered renewal and never
-/// written again; who comes next has a larger fencing token. Method: the replica is locked out of
-/// its primary while the lease is granted, and promoted.
-/// <https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>
+/// The replica is cut off from its primary during the grant, and then promoted. The first answered
+/// renewal must report the loss without restoring the lease, and the next holder must get a larger
+/// fencing token. <https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_was_not_replicated_is_lost_and_never_comes_back() {
+async fn unreplicated_lease_is_lost_and_not_restored() {
     let service = Replicated::start(1);
     let (old, replica) = (service.primary(), service.replicas()[0]);
     let (first, second) = (client_at(service.url()), client_at(service.url()));
@@ -33,15 +32,15 @@ async fn a_lease_that_was_not_replicated_is_lost_and_never_comes_back() {
     replica.cli(&["CONFIG", "SET", "masterauth", "wrong"]);
     old.cli(&["CLIENT", "KILL", "TYPE", "replica"]);
     let guard = take(first.mutex("job").ttl(secs(12))).await;
-    let fenced = guard.fencing_token().expect("a native lock has one");
+    let fenced = guard.fencing_token().expect("the native dialect issues fencing tokens");
     old.kill();
     tokio::task::block_in_place(|| service.await_failover_from(old.port()));
     let reason = within(guard.lost()).await;
     assert_eq!(reason, LossReason::Disappeared);
     assert!(!guard.is_valid());
     let next = within(second.mutex("job").ttl(secs(30)).wait(secs(20)).lock()).await;
-    let next = next.expect("nobody holds it at the new primary");
-    assert!(next.fencing_token().expect("it has one") > fenced);
+    let next = next.expect("the lock is free on the new primary");
+    assert!(next.fencing_token().expect("the store issues fencing tokens") > fenced);
     // The first holder's release, and its keeper's, must not free it.
     assert_ne!(guard.release().await, Released::Held);
     assert!(matches!(first.inspect("job").await, Ok(Inspection::Held(_))));
@@ -51,34 +50,33 @@ async fn a_lease_that_was_not_replicated_is_lost_and_never_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_its_replica_a_lock_is_not_granted_and_the_wait_for_it_ends() {
+async fn lock_is_not_granted_without_its_replica() {
     let service = Replicated::without_sentinels(1);
-    let [primary, replica] = service.servers() else { panic!("two servers") };
+    let [primary, replica] = service.servers() else { panic!("expected two servers") };
     replica.stop_signal();
     let locks = acknowledged(primary, "50ms");
-    let error = locks.mutex("job").try_lock().await.expect_err("nobody acknowledges it");
+    let error = locks.mutex("job").try_lock().await.expect_err("no replica acknowledges the grant");
     assert_eq!(error.kind(), ErrorKind::NotAcknowledged, "{error}");
     assert!(error.to_string().contains("replicas running"), "{error}");
-    // Also without a limit: replicas that are gone do not come back by being waited for.
-    let error = within(locks.mutex("job").lock()).await.expect_err("nobody acknowledges it");
+    // An unlimited wait fails too, because waiting does not bring a replica back.
+    let error =
+        within(locks.mutex("job").lock()).await.expect_err("no replica acknowledges the grant");
     assert_eq!(error.kind(), ErrorKind::NotAcknowledged, "{error}");
     let free = client_at(primary.url()).inspect("job").await;
     assert!(matches!(free, Ok(Inspection::Free { .. })), "{free:?}");
     replica.cont();
     let guard = within(acknowledged(primary, "20s").mutex("job").lock()).await;
-    assert_eq!(guard.expect("it is there again").release().await, Released::Held);
+    assert_eq!(guard.expect("the replica is back").release().await, Released::Held);
     locks.close().await;
 }
 
-/// Goal: renewals count only when they are acknowledged: a guard is lost at the end of what was, and
-/// one whose replica comes back in time is not.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guard_lives_as_long_as_what_its_replica_has() {
+async fn only_acknowledged_renewals_extend_validity() {
     let service = Replicated::without_sentinels(1);
-    let [primary, replica] = service.servers() else { panic!("two servers") };
+    let [primary, replica] = service.servers() else { panic!("expected two servers") };
     let locks = acknowledged(primary, "20s");
     let guard = take(locks.mutex("job").ttl(secs(4))).await;
-    // Beyond the first lease: there was at least one renewal that counted.
+    // Outlast the first lease, which takes at least one acknowledged renewal.
     tokio::time::sleep(secs(5)).await;
     assert!(guard.is_valid());
     replica.stop_signal();
@@ -86,13 +84,12 @@ async fn a_guard_lives_as_long_as_what_its_replica_has() {
     replica.cont();
     drop(guard);
     let again = within(locks.mutex("job").ttl(secs(3)).wait(secs(20)).lock()).await;
-    assert_eq!(again.expect("it is free").release().await, Released::Held);
+    assert_eq!(again.expect("the lock is free").release().await, Released::Held);
     locks.close().await;
 }
 
-/// Goal: hand-overs work with acknowledged grants, in order and each with a larger fencing token.
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_locks_are_handed_over_too() {
+async fn acknowledged_hand_offs_have_increasing_tokens() {
     let service = Replicated::without_sentinels(1);
     let primary = service.primary();
     let tokens = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -101,16 +98,17 @@ async fn acknowledged_locks_are_handed_over_too() {
         let (locks, tokens) = (acknowledged(primary, "20s"), tokens.clone());
         tasks.spawn(async move {
             for _ in 0..10 {
-                let guard = locks.mutex("job").strict_fifo().lock().await.expect("its turn comes");
-                let token = guard.fencing_token().expect("it has one");
-                tokens.lock().expect("nobody panics").push(token);
+                let guard =
+                    locks.mutex("job").strict_fifo().lock().await.expect("the lock is granted");
+                let token = guard.fencing_token().expect("the store issues fencing tokens");
+                tokens.lock().expect("the mutex is not poisoned").push(token);
                 assert_eq!(guard.release().await, Released::Held);
             }
             locks.close().await;
         });
     }
     within(tasks.join_all()).await;
-    let tokens = tokens.lock().expect("nobody panics");
+    let tokens = tokens.lock().expect("the mutex is not poisoned");
     assert_eq!(tokens.len(), 40);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
 }

@@ -26,7 +26,7 @@ fn fence(file: &FencedFile) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_smaller_token_changes_nothing() {
+fn smaller_token_changes_nothing() {
     let (_folder, file) = in_folder();
     assert_eq!(file.highest().unwrap(), None);
     assert_eq!(file.read(token(33)).unwrap(), Checked::Accepted(None));
@@ -52,9 +52,9 @@ fn removing_keeps_the_token() {
     assert!(!file.path().exists());
 }
 
-/// A crash between the two renames leaves the token of a write whose content is not there.
+/// A crash between the two renames leaves the new token with the old content.
 #[test]
-fn a_write_that_was_cut_off_is_done_again_by_its_holder_and_by_nobody_before() {
+fn interrupted_write_fences_earlier_holders_and_can_be_repeated() {
     let (_folder, file) = in_folder();
     assert_eq!(file.write(token(33), b"before").unwrap(), Checked::Accepted(()));
     fs::write(fence(&file), "0000000000000034\n").unwrap();
@@ -66,7 +66,7 @@ fn a_write_that_was_cut_off_is_done_again_by_its_holder_and_by_nobody_before() {
 }
 
 #[test]
-fn a_folder_in_the_way_is_an_error_and_changes_nothing() {
+fn directory_at_the_path_is_rejected() {
     let (_folder, file) = in_folder();
     fs::create_dir(file.path()).unwrap();
     let error = file.write(token(34), b"x").unwrap_err();
@@ -75,7 +75,7 @@ fn a_folder_in_the_way_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_fence_that_is_not_one_is_an_error_that_says_so() {
+fn corrupt_fence_file_is_reported() {
     let (_folder, file) = in_folder();
     for wrong in ["", "34\n", "0000000000000034", "9999999999999999\n", "1.7645420001235e+15\n"] {
         fs::write(fence(&file), wrong).unwrap();
@@ -87,7 +87,7 @@ fn a_fence_that_is_not_one_is_an_error_that_says_so() {
 }
 
 #[test]
-fn a_link_is_refused_and_permissions_are_kept() {
+fn symlink_is_rejected_and_permissions_are_kept() {
     let (folder, file) = in_folder();
     let link = folder.path().join("link");
     symlink(file.path(), &link).unwrap();
@@ -101,10 +101,10 @@ fn a_link_is_refused_and_permissions_are_kept() {
     assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o640);
 }
 
-/// Goal: contents only ever go up, whoever writes when, and readers never see a part.
-/// Method: threads with tokens that interleave, each with descriptors of its own, while one reads.
+/// Four threads write with interleaved tokens while another reads. The reader must never see
+/// partial content, or content that is older than what it saw before.
 #[test]
-fn writers_that_race_leave_the_contents_in_the_order_of_their_tokens() {
+fn concurrent_writes_follow_token_order() {
     let (_folder, file) = in_folder();
     let done = AtomicBool::new(false);
     std::thread::scope(|threads| {
@@ -124,16 +124,19 @@ fn writers_that_race_leave_the_contents_in_the_order_of_their_tokens() {
             while !done.load(Ordering::Acquire) {
                 let Ok(found) = fs::read(file.path()) else { continue };
                 let number: u64 = std::str::from_utf8(&found[..8]).unwrap().parse().unwrap();
-                assert_eq!(found, numbered(number), "a part of a content");
+                assert_eq!(found, numbered(number), "partial content");
                 assert!(number >= last, "{number} came after {last}");
                 last = number;
-                // The token goes first: no content is ever above it.
+                // The token is written first, so the content is never newer than it.
                 let highest = file.highest().unwrap();
-                assert!(highest >= Some(token(number)), "{number} above its token {highest:?}");
+                assert!(
+                    highest >= Some(token(number)),
+                    "content {number} is newer than the token {highest:?}"
+                );
             }
         });
         let ended: Vec<_> = writers.into_iter().map(|writer| writer.join()).collect();
-        // Before anything may panic, or the reader would read for ever.
+        // Stop the reader before any assertion can panic.
         done.store(true, Ordering::Release);
         assert!(ended.iter().all(Result::is_ok), "a writer failed");
     });
@@ -141,9 +144,9 @@ fn writers_that_race_leave_the_contents_in_the_order_of_their_tokens() {
     assert_eq!(file.highest().unwrap(), Some(token(80)));
 }
 
-/// What the killed process does: it writes, with one token after the other.
+/// Writes with increasing tokens until the process is killed.
 #[test]
-#[ignore = "the other process of the next test"]
+#[ignore = "runs only as a child process of the killed-writer test"]
 fn writer() {
     let Ok(path) = std::env::var("FENCELOCK_TEST_FENCED_FILE") else { return };
     let file = FencedFile::new(path);
@@ -154,13 +157,13 @@ fn writer() {
     }
 }
 
-/// Longer than a page, so that a content in two pieces would be seen.
+/// Returns content that is longer than a page, so that a torn write would be visible.
 fn numbered(number: u64) -> Vec<u8> {
     format!("{number:08}\n").repeat(2000).into_bytes()
 }
 
 #[test]
-fn a_writer_that_is_killed_leaves_a_whole_content_and_nothing_locked() {
+fn killed_writer_leaves_complete_content_and_no_lock() {
     let (_folder, file) = in_folder();
     for round in 0..20 {
         let mut command = Command::new(std::env::current_exe().unwrap());
@@ -175,7 +178,7 @@ fn a_writer_that_is_killed_leaves_a_whole_content_and_nothing_locked() {
             .env("FENCELOCK_TEST_FENCED_FILE", file.path());
         let before = file.highest().unwrap();
         let mut writer = Process::spawn(command);
-        let what = "it writes";
+        let what = "the child writes";
         eventually(Duration::from_secs(60), what, || file.highest().unwrap() > before);
         process::kill(writer.pid());
         writer.wait_within(Duration::from_secs(60));
@@ -183,8 +186,11 @@ fn a_writer_that_is_killed_leaves_a_whole_content_and_nothing_locked() {
         let highest = file.highest().unwrap().unwrap();
         if let Ok(content) = fs::read(file.path()) {
             let number: u64 = std::str::from_utf8(&content[..8]).unwrap().parse().unwrap();
-            assert!(content == numbered(number), "round {round}: a part of a content");
-            assert!(token(number) <= highest, "round {round}: {number} above {highest}");
+            assert!(content == numbered(number), "round {round}: partial content");
+            assert!(
+                token(number) <= highest,
+                "round {round}: content {number} is newer than the token {highest}"
+            );
         }
         // The next holder neither waits nor is refused.
         let next = highest.next().unwrap();

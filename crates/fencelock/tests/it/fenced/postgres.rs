@@ -24,7 +24,7 @@ fn prepared() -> String {
     )
 }
 
-/// The counts of rows that the commands printed.
+/// Returns the row counts that the commands printed.
 fn counts(printed: &str) -> Vec<&str> {
     printed
         .lines()
@@ -34,7 +34,7 @@ fn counts(printed: &str) -> Vec<&str> {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_statements_follow_the_rule_needs_postgres() {
+fn statements_reject_stale_tokens_needs_postgres() {
     let cluster = Cluster::start();
     let script = format!(
         "{};{}
@@ -72,12 +72,11 @@ fn the_statements_follow_the_rule_needs_postgres() {
     assert!(printed.ends_with("UPDATE 0\nUPDATE 1\nUPDATE 1\ndone\n"), "{printed}");
 }
 
-/// Goal: no transaction of a holder before commits behind one of the next holder.
-/// Method: the next one is held open between its first statement and its commit, while the other
-/// comes; then the other way round.
+/// One transaction stays open after its first statement while the other starts, in both orders. An
+/// earlier holder's transaction must never commit after a later holder's.
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn who_comes_while_another_writes_waits_and_is_judged_by_what_it_committed_needs_postgres() {
+fn concurrent_writer_waits_and_sees_the_committed_token_needs_postgres() {
     let cluster = Cluster::start();
     cluster.run(&format!("{};CREATE TABLE postings (who TEXT);", sql::CREATE));
     let post = |who: &str, token: u64| {
@@ -96,7 +95,7 @@ fn who_comes_while_another_writes_waits_and_is_judged_by_what_it_committed_needs
     next.wait_for_line("inside");
     let mut before = Session::open(&cluster);
     before.send(&post("before", 33));
-    waits_for_a_lock(&cluster);
+    until_blocked(&cluster);
     next.send("COMMIT;");
     next.end();
     before.wait_for_line("inside");
@@ -104,24 +103,27 @@ fn who_comes_while_another_writes_waits_and_is_judged_by_what_it_committed_needs
     assert_eq!(counts(&before.end()), ["INSERT 0 0"]);
     assert_eq!(cluster.run("SELECT who FROM postings;"), "next\n");
 
-    // The other order: the earlier one is first, so the next one waits for its commit.
+    // If the earlier holder starts first, the later one waits for its commit.
     let mut earlier = Session::open(&cluster);
     earlier.send(&post("earlier", 40));
     earlier.wait_for_line("inside");
     let mut later = Session::open(&cluster);
     later.send(&post("later", 41));
-    waits_for_a_lock(&cluster);
+    until_blocked(&cluster);
     earlier.send("COMMIT;");
     earlier.end();
     later.send("SELECT 'saw ' || count(*) FROM postings WHERE who = 'earlier'; COMMIT;");
     let printed = later.end();
-    assert!(printed.contains("saw 1"), "it read before the earlier one had committed: {printed}");
+    assert!(
+        printed.contains("saw 1"),
+        "the later transaction read before the earlier one committed: {printed}"
+    );
     assert_eq!(cluster.run("SELECT token FROM fences;"), "41\n");
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn above_read_committed_the_holder_before_fails_to_serialise_needs_postgres() {
+fn stale_serializable_transaction_fails_needs_postgres() {
     let cluster = Cluster::start();
     cluster.run(&format!("{}; INSERT INTO fences VALUES ('x', 30);", sql::CREATE));
     let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;";
@@ -134,10 +136,10 @@ fn above_read_committed_the_holder_before_fails_to_serialise_needs_postgres() {
     assert_eq!(cluster.run("SELECT token FROM fences;"), "34\n");
 }
 
-/// Somebody stands behind a lock of another transaction.
-fn waits_for_a_lock(cluster: &Cluster) {
-    let question = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock';";
+/// Waits until a session is blocked by another transaction's lock.
+fn until_blocked(cluster: &Cluster) {
+    let query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock';";
     eventually(Duration::from_secs(60), "the other transaction waits", || {
-        cluster.run(question) == "1\n"
+        cluster.run(query) == "1\n"
     });
 }

@@ -30,7 +30,7 @@ impl Cluster {
     pub(crate) fn start() -> Self {
         let programs = programs().expect("initdb, postgres and psql must be installed");
         let account = Account::own().expect("root needs setpriv and an unprivileged account");
-        // Not below TMPDIR: a socket has to have a short path, and the account a way to it.
+        // Avoid TMPDIR: the socket needs a short path that the server's account can reach.
         let folder = tempfile::Builder::new().prefix("fencelock-pg-").tempdir_in("/tmp").unwrap();
         account.own_folder(folder.path());
         let data = folder.path().join("data");
@@ -44,12 +44,15 @@ impl Cluster {
         let mut postgres = account.command(&programs.join("postgres"));
         postgres.arg("-D").arg(&data).arg("-k").arg(folder.path()).current_dir(folder.path());
         postgres.args(["-c", "listen_addresses=", "-c", "fsync=off"]);
-        let log = std::fs::File::create(folder.path().join("log")).expect("a log");
-        postgres.stdin(Stdio::null()).stdout(log.try_clone().expect("a log")).stderr(log);
+        let log = std::fs::File::create(folder.path().join("log")).expect("the log file opens");
+        postgres
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("the log file opens"))
+            .stderr(log);
         let server = process::spawn_tied(postgres).expect("postgres starts");
         let mut cluster = Self { folder, server };
         eventually(LIMIT, "PostgreSQL answers", || {
-            let ended = cluster.server.try_wait().expect("a child of ours");
+            let ended = cluster.server.try_wait().expect("the server's status is available");
             assert!(ended.is_none(), "postgres ended: {}", cluster.log());
             let answer = Command::new("psql").args(["-X", "-d", &cluster.url(), "-c", ""]).output();
             answer.expect("psql runs").status.success()
@@ -76,7 +79,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // At once, but its own processes first.
+        // SIGQUIT stops the server immediately, along with its child processes.
         process::send(self.server.id(), Signal::QUIT);
         let _ = self.server.wait();
     }
@@ -99,7 +102,7 @@ impl Session {
 
     pub(crate) fn send(&mut self, script: &str) {
         use std::io::Write as _;
-        writeln!(self.input, "{script}").expect("psql listens");
+        writeln!(self.input, "{script}").expect("psql reads its input");
     }
 
     /// Waits until the session prints `line`.
@@ -142,14 +145,14 @@ impl Account {
 
     fn own_folder(&self, folder: &Path) {
         if let Self::Other { uid, gid } = self {
-            chown(folder, Some(*uid), Some(*gid)).expect("root may give a folder away");
+            chown(folder, Some(*uid), Some(*gid)).expect("root can change the owner");
         }
     }
 
     fn command(&self, program: &Path) -> Command {
         let Self::Other { uid, gid } = self else { return Command::new(program) };
         let mut command = Command::new("setpriv");
-        // What ties a child to its parent is cleared with its rights, so it is tied once more.
+        // Changing the user clears the parent-death signal, so set it again.
         command.args(["--clear-groups", "--pdeathsig=QUIT"]);
         command.arg(format!("--reuid={uid}")).arg(format!("--regid={gid}")).arg(program);
         command
@@ -160,7 +163,7 @@ impl Account {
 fn programs() -> Option<PathBuf> {
     found("psql")?;
     let mut folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
-    // The newest first.
+    // Prefer the newest version.
     let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
         .map(|versions| versions.flatten().map(|version| version.path().join("bin")).collect())
         .unwrap_or_default();

@@ -13,7 +13,7 @@ use redis::Script;
 
 use crate::fenced::postgres_cluster::Cluster;
 
-/// A reader from before a writer, the writer, one that it became, and the next writer.
+/// Returns the tokens of a reader, a writer, that writer after a downgrade, and the next writer.
 async fn grants() -> (SharedToken, FencingToken, SharedToken, FencingToken) {
     let locks = fencelock::connect("memory:").await.unwrap();
     let lock = locks.rwlock("guarded");
@@ -29,14 +29,14 @@ async fn grants() -> (SharedToken, FencingToken, SharedToken, FencingToken) {
 }
 
 #[tokio::test]
-async fn a_value_in_redis_is_read_from_the_last_writer_on_and_raised_by_no_reader() {
+async fn redis_rejects_readers_older_than_the_last_writer() {
     let (early, first, late, second) = grants().await;
     let server = RedisServer::start();
     let mut connection = server.connect();
     let mut call = |script: &str, argv: Vec<Vec<u8>>| -> Vec<Vec<u8>> {
         Script::new(script).key("guarded").arg(argv).invoke(&mut connection).unwrap()
     };
-    // Before anything was written, there is nothing to be late for.
+    // No reader is stale before the first write.
     let keep = Keep::Forever;
     let reply = call(scripts::READ_SHARED, scripts::shared_arguments(early, keep));
     assert_eq!(scripts::shared_fields(early, &reply), Ok(Checked::Accepted(Vec::new())));
@@ -47,7 +47,8 @@ async fn a_value_in_redis_is_read_from_the_last_writer_on_and_raised_by_no_reade
     let reply = call(scripts::READ_SHARED, scripts::shared_arguments(early, keep));
     assert_eq!(scripts::shared_fields(early, &reply), Ok(Checked::Stale { highest: first }));
     let reply = call(scripts::READ_SHARED, scripts::shared_arguments(late, keep));
-    let found = scripts::shared_fields(late, &reply).unwrap().accepted().expect("it may read");
+    let found =
+        scripts::shared_fields(late, &reply).unwrap().accepted().expect("the read is accepted");
     assert_eq!(
         (&found[0].name[..], &found[0].value[..], found.len()),
         (&b"state"[..], &b"paid"[..], 1)
@@ -56,13 +57,15 @@ async fn a_value_in_redis_is_read_from_the_last_writer_on_and_raised_by_no_reade
     let reply = call(scripts::READ, scripts::arguments(second, keep, scripts::NOTHING));
     assert!(scripts::fields(second, &reply).unwrap().accepted().is_some());
     let reply = call(scripts::READ_SHARED, scripts::shared_arguments(late, keep));
-    assert!(scripts::shared_fields(late, &reply).unwrap().is_stale(), "the next writer was here");
+    assert!(
+        scripts::shared_fields(late, &reply).unwrap().is_stale(),
+        "a later writer has raised the token"
+    );
 }
 
-/// Goal: a reader with a larger number does not shut out the writer whose grant is older, and still
-/// held. Method: the number of a reader is only looked at, so the writer before it writes on.
+/// A read only compares its token, so a writer with a smaller token can keep writing.
 #[tokio::test]
-async fn a_reader_raises_nothing() {
+async fn reader_does_not_raise_the_stored_token() {
     let (_, first, late, _) = grants().await;
     let server = RedisServer::start();
     let mut connection = server.connect();
@@ -79,7 +82,7 @@ async fn a_reader_raises_nothing() {
 }
 
 #[tokio::test]
-async fn a_table_says_who_may_read() {
+async fn sqlite_table_rejects_stale_readers() {
     let (early, first, late, _) = grants().await;
     let database = rusqlite::Connection::open_in_memory().unwrap();
     database.execute(sql::CREATE, []).unwrap();
@@ -87,7 +90,7 @@ async fn a_table_says_who_may_read() {
         let number = sql::shared_number(reader);
         database.query_row(sql::MAY_READ, ("x", number), |row| row.get(0)).unwrap()
     };
-    assert!(may_read(early), "nobody wrote yet");
+    assert!(may_read(early), "nothing has been written yet");
     assert_eq!(database.execute(sql::RAISE, ("x", sql::number(first))).unwrap(), 1);
     assert!(!may_read(early) && may_read(late));
     let highest: i64 = database.query_row(sql::HIGHEST, ["x"], |row| row.get(0)).unwrap();
@@ -96,7 +99,7 @@ async fn a_table_says_who_may_read() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_table_rejects_stale_readers_needs_postgres() {
+async fn table_rejects_stale_readers_needs_postgres() {
     let (early, first, late, _) = grants().await;
     let cluster = Cluster::start();
     let script = format!(

@@ -17,7 +17,7 @@ use crate::fenced::token;
 const KEY: &str = "guarded";
 const MINUTE: Keep = Keep::AtLeast(Duration::from_secs(60));
 
-/// A connection to a server, and the calls.
+/// A fenced value, accessed through one connection.
 struct Value(Connection);
 
 impl Value {
@@ -44,7 +44,7 @@ impl Value {
         checked(token, &reply).unwrap()
     }
 
-    /// The fields as `name=value`, sorted.
+    /// Returns the sorted fields as `name=value`.
     fn read(&mut self, token: FencingToken) -> Checked<Vec<String>> {
         let reply = self.call(READ, token, Keep::Forever, &NOTHING).unwrap();
         let found = match fields(token, &reply).unwrap() {
@@ -63,7 +63,7 @@ impl Value {
     fn error(&mut self, script: &str, argv: &[&str]) -> String {
         let result: RedisResult<Vec<Vec<u8>>> =
             Script::new(script).key(KEY).arg(argv).invoke(&mut self.0);
-        result.expect_err("it is refused").to_string()
+        result.expect_err("the call is rejected").to_string()
     }
 
     fn command<T: redis::FromRedisValue>(&mut self, words: &[&str]) -> T {
@@ -74,7 +74,7 @@ impl Value {
         command.query(&mut self.0).unwrap()
     }
 
-    /// The time of the server, as the token of a grant that is made now.
+    /// Returns the token that a grant would have at the server's current time.
     fn now(&mut self) -> FencingToken {
         let (seconds, micros): (u64, u64) = self.command(&["TIME"]);
         token(seconds * 1_000_000 + micros)
@@ -82,12 +82,12 @@ impl Value {
 }
 
 #[test]
-fn a_smaller_token_changes_nothing() {
+fn smaller_token_changes_nothing() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
     assert_eq!(value.write(token(33), "first"), Checked::Accepted(()));
     assert_eq!(value.write(token(33), "again"), Checked::Accepted(()));
-    // 34 is seen by a read already, which writes nothing else.
+    // A read also raises the token, but changes no field.
     assert_eq!(value.read(token(34)), Checked::Accepted(vec!["state=again".to_owned()]));
     let stale = Checked::Stale { highest: token(34) };
     assert_eq!(value.write(token(33), "late"), stale);
@@ -100,10 +100,11 @@ fn a_smaller_token_changes_nothing() {
 }
 
 #[test]
-fn tokens_of_all_sizes_are_compared_whole() {
+fn tokens_of_all_sizes_are_compared_exactly() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
-    // As floats of Lua with 14 digits these would be the same; as text without zeros 9 is above 10.
+    // Lua's 14-digit number format would merge the last two, and unpadded text would put 9 after
+    // 10.
     let ascending = [9, 10, 1_764_542_000_123_456, 1_764_542_000_123_457];
     for number in ascending {
         assert_eq!(value.write(token(number), "x"), Checked::Accepted(()));
@@ -145,7 +146,7 @@ fn many_fields_at_once_are_written_read_and_removed() {
 }
 
 #[test]
-fn what_is_not_a_fenced_hash_is_left_alone() {
+fn foreign_values_are_rejected_and_left_alone() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
     let good = digits(token(34));
@@ -174,7 +175,7 @@ fn what_is_not_a_fenced_hash_is_left_alone() {
 }
 
 #[test]
-fn a_call_that_is_malformed_changes_nothing() {
+fn malformed_call_changes_nothing() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
     let good = digits(token(34));
@@ -195,7 +196,7 @@ fn a_call_that_is_malformed_changes_nothing() {
 }
 
 #[test]
-fn a_hash_that_was_there_before_is_taken_over() {
+fn existing_hash_is_adopted() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
     value.command::<()>(&["HSET", KEY, "state", "old"]);
@@ -204,29 +205,28 @@ fn a_hash_that_was_there_before_is_taken_over() {
 }
 
 #[test]
-fn a_key_that_is_kept_for_ever_has_no_expiry() {
+fn keep_forever_removes_the_expiry() {
     let server = RedisServer::start();
     let mut value = Value::on(&server);
     assert_eq!(value.write(token(34), "x"), Checked::Accepted(()));
     value.command::<()>(&["EXPIRE", KEY, "100"]);
     assert_eq!(value.write(token(34), "x"), Checked::Accepted(()));
     assert_eq!(value.command::<i64>(&["TTL", KEY]), -1);
-    // And a call that would keep it for less does not give it one.
+    // A later call with a shorter retention does not add one.
     let now = value.now();
     assert_eq!(value.write_kept(now, MINUTE, "x"), Checked::Accepted(()));
     assert_eq!(value.command::<i64>(&["TTL", KEY]), -1);
 }
 
-/// Goal: an expiry lets nobody in that was fenced off.
-/// Method: the clock of the server is moved to both sides of the end of the key.
+/// Moves the server's clock to both sides of the key's expiry.
 #[test]
-fn a_key_that_has_expired_still_refuses_the_holder_before() {
+fn expired_key_still_rejects_stale_holders() {
     let server = RedisServer::builder().clock().start();
     let mut value = Value::on(&server);
     let (old, new) = (value.now(), value.now().plus(1).unwrap());
     assert_eq!(value.write_kept(new, MINUTE, "x"), Checked::Accepted(()));
     assert!((119..=120).contains(&value.command::<i64>(&["TTL", KEY])));
-    // Each use prolongs it.
+    // Each use extends the retention.
     server.clock().advance(Duration::from_secs(100));
     assert_eq!(value.write_kept(new, MINUTE, "x"), Checked::Accepted(()));
     server.clock().advance(Duration::from_secs(100));
@@ -236,7 +236,7 @@ fn a_key_that_has_expired_still_refuses_the_holder_before() {
     assert!(!value.command::<bool>(&["EXISTS", KEY]));
     let late = value.write_kept(old, MINUTE, "late");
     assert!(matches!(late, Checked::Stale { highest } if highest > new), "{late:?}");
-    // The one after it, too: who holds a lock for longer than that uses the key meanwhile.
+    // The last holder is rejected too. A holder must use the key within each retention period.
     assert!(value.write_kept(new, MINUTE, "late").is_stale());
     assert!(!value.command::<bool>(&["EXISTS", KEY]));
 
@@ -246,7 +246,7 @@ fn a_key_that_has_expired_still_refuses_the_holder_before() {
 }
 
 #[test]
-fn the_scripts_touch_one_key_and_run_on_a_cluster() {
+fn scripts_run_on_a_cluster() {
     let server = RedisServer::builder().config("cluster-enabled", "yes").start();
     let mut value = Value::on(&server);
     value.command::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
@@ -262,7 +262,7 @@ fn the_scripts_touch_one_key_and_run_on_a_cluster() {
 }
 
 #[test]
-fn the_rights_that_the_documentation_names_are_enough() {
+fn documented_acl_is_sufficient() {
     let server = RedisServer::builder().acl_user(
         "fenced",
         "on >secret resetchannels ~guarded -@all +eval +evalsha +script|load +type +hget +hset +hgetall +hkeys \
@@ -282,10 +282,10 @@ fn the_rights_that_the_documentation_names_are_enough() {
 }
 
 #[test]
-fn a_reply_of_something_else_is_an_error() {
+fn unexpected_reply_is_an_error() {
     let nothing: [&[u8]; 0] = [];
     assert!(checked(token(34), &nothing).is_err());
-    // Of a call with a smaller token, of another script, and none at all.
+    // The first reply is to a call with a smaller token. The others are malformed.
     for reply in [&b"0000000000000033"[..], b"34", b"OK", b"1.7645420001235e+15"] {
         assert!(checked(token(34), &[reply]).is_err(), "{reply:?}");
     }

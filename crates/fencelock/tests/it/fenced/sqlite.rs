@@ -16,7 +16,7 @@ fn highest(database: &Connection, name: &str) -> i64 {
 }
 
 #[test]
-fn the_statements_follow_the_rule() {
+fn statements_reject_stale_tokens() {
     let database = database();
     let raise = |name: &str, number: i64| database.execute(sql::RAISE, (name, number)).unwrap();
     let tokens = [34, 34, 33, number(fencelock::FencingToken::MAX)];
@@ -29,7 +29,7 @@ fn the_statements_follow_the_rule() {
 }
 
 #[test]
-fn what_is_no_token_does_not_get_into_the_table() {
+fn out_of_range_tokens_are_rejected() {
     let database = database();
     for number in [0, -1, 9_007_199_254_740_992] {
         assert!(database.execute(sql::RAISE, ("x", number)).is_err(), "{number}");
@@ -38,11 +38,10 @@ fn what_is_no_token_does_not_get_into_the_table() {
     assert_eq!(from_number(34), Ok(token(34)));
 }
 
-/// Goal: what is committed is in the order of the tokens, whoever comes when.
-/// Method: threads with connections of their own, each with every fourth of the tokens, and a journal
-/// that the transactions write.
+/// Four threads with their own connections use interleaved tokens. Each accepted transaction
+/// appends its token to a journal.
 #[test]
-fn transactions_that_race_are_committed_in_the_order_of_their_tokens() {
+fn concurrent_transactions_commit_in_token_order() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("guarded.db");
     let open = || {
@@ -71,6 +70,6 @@ fn transactions_that_race_are_committed_in_the_order_of_their_tokens() {
     let mut statement = database.prepare("SELECT token FROM journal ORDER BY rowid").unwrap();
     let journal: Vec<i64> = statement.query_map([], |row| row.get(0)).unwrap().flatten().collect();
     assert!(journal.is_sorted(), "{journal:?}");
-    // The largest one is refused by nobody.
+    // The largest token is never rejected.
     assert_eq!(journal.last(), Some(&100));
 }

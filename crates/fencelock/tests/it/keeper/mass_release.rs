@@ -11,7 +11,7 @@ const LEASES: u64 = 5_000;
 /// The most releases that the keeper sends at once.
 const IN_FLIGHT_MAX: u64 = 128;
 
-/// Acquires many locks, whose first releases the store will not answer.
+/// Acquires many locks, whose first releases the store holds back.
 async fn stalling_guards(sim: &Simulation) -> Vec<Guard> {
     let mut guards = Vec::new();
     for number in 0..LEASES {
@@ -33,7 +33,7 @@ async fn renewal_overtakes_the_releases_of_dropped_guards() {
     until("the bystander is renewed", || bystander.deadline() > deadline).await;
     assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
     sim.faulty.let_go();
-    until("all are released", || sim.keeper() == (1, 0)).await;
+    until("all are released", || sim.keeper_counts() == (1, 0)).await;
     assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
 }
 
@@ -46,15 +46,14 @@ async fn releases_that_outlast_close_stay_bounded_and_are_completed() {
     until("the releases stall", || sim.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
     assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
     sim.faulty.let_go();
-    until("all are released", || sim.keeper() == (0, 0)).await;
+    until("all are released", || sim.keeper_counts() == (0, 0)).await;
     assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
     assert!((0..LEASES).all(|number| !sim.is_held(&format!("job:{number}"))));
 }
 
-/// Goal: however many releases wait for a store that is away, few of them are under way. Method:
-/// 1 000 guards are dropped while every request is held up.
+/// Drops 1,000 guards while the store holds back every request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_number_of_releases_is_given_back_few_at_a_time() {
+async fn releases_in_flight_are_bounded_during_an_outage() {
     const MANY: u64 = 1_000;
     const AT_ONCE: u64 = 128;
     let sim = Simulation::new();
@@ -64,18 +63,19 @@ async fn any_number_of_releases_is_given_back_few_at_a_time() {
     }
     sim.faulty.plan_for_all(Some(Fault::HoldRequest));
     drop(guards);
-    until("all places are taken", || sim.faulty.calls(Verb::Release) >= AT_ONCE).await;
-    // They fail when their time is over; others follow, and no more at once than before.
+    until("the limit of releases is in flight", || sim.faulty.calls(Verb::Release) >= AT_ONCE)
+        .await;
+    // When these time out, the next ones are sent under the same limit.
     assert_eq!(sim.faulty.calls(Verb::Release), AT_ONCE);
-    assert_eq!(sim.keeper().1, MANY);
+    assert_eq!(sim.keeper_counts().1, MANY);
     sim.clock.advance(secs(1));
-    until("the next are tried", || sim.faulty.calls(Verb::Release) >= 2 * AT_ONCE).await;
+    until("the next releases are sent", || sim.faulty.calls(Verb::Release) >= 2 * AT_ONCE).await;
     assert_eq!(sim.faulty.calls(Verb::Release), 2 * AT_ONCE);
     sim.faulty.plan_for_all(None);
     sim.faulty.let_go();
-    until("all are given back", || {
+    until("all are released", || {
         sim.clock.advance(millis(10));
-        sim.keeper().1 == 0
+        sim.keeper_counts().1 == 0
     })
     .await;
     assert!((0..MANY).all(|n| !sim.is_held(&format!("job:{n}"))));

@@ -13,20 +13,20 @@ use fencelock::{
 
 use crate::support::{Simulation, millis, poll_once, runtime, secs, take, until};
 
-/// Moves the clock and waits until a guard was renewed.
+/// Advances the clock and waits until the guard is renewed.
 async fn renewed(sim: &Simulation, guard: &Guard, by: Duration) {
     let before = guard.deadline();
     sim.clock.advance(by);
-    until("it is renewed", || guard.deadline() > before).await;
+    until("the lease is renewed", || guard.deadline() > before).await;
 }
 
 #[tokio::test]
-async fn a_lease_lives_as_long_as_its_guard_however_the_grant_came() {
+async fn lease_is_renewed_however_it_was_granted() {
     for how in ["at once", "after polling", "after a lost reply", "after a failure"] {
         let sim = Simulation::connected().await;
         match how {
             "after polling" => {
-                sim.taken_by_another("job");
+                sim.hold_as_other("job");
             }
             "after a lost reply" => sim.faulty.plan(Verb::Acquire, Fault::LostReply),
             "after a failure" => {
@@ -37,7 +37,7 @@ async fn a_lease_lives_as_long_as_its_guard_however_the_grant_came() {
         let mutex = sim.mutex("job").ttl(secs(9));
         let waiter = tokio::spawn(async move { mutex.lock().await });
         if how == "after polling" {
-            until("it has tried", || {
+            until("the waiter has made an attempt", || {
                 sim.faulty.calls(Verb::Acquire) > 1 || {
                     sim.clock.advance(millis(100));
                     false
@@ -46,24 +46,24 @@ async fn a_lease_lives_as_long_as_its_guard_however_the_grant_came() {
             .await;
             sim.delete("job");
         }
-        sim.pass_until(secs(60), "it is granted", || waiter.is_finished()).await;
+        sim.advance_until(secs(60), "the lock is granted", || waiter.is_finished()).await;
         let guard = waiter.await.unwrap().unwrap();
         for _ in 0..15 {
             renewed(&sim, &guard, millis(3_100)).await;
             assert!(guard.is_valid(), "{how}");
-            assert!(sim.left("job") > secs(8), "{how}");
+            assert!(sim.ttl_left("job") > secs(8), "{how}");
         }
         assert_eq!(guard.release().await, Released::Held, "{how}");
     }
 }
 
 #[tokio::test]
-async fn a_record_that_is_gone_is_a_loss_and_is_not_written_again() {
+async fn deleted_record_is_a_loss_and_is_not_restored() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9))).await;
     sim.delete("job");
     sim.clock.advance(secs(3));
-    until("it is lost", || !guard.is_valid()).await;
+    until("the lease is lost", || !guard.is_valid()).await;
     assert_eq!(poll_once(guard.lost()), Some(LossReason::Disappeared));
     assert_eq!(guard.deadline(), Moment::START);
     assert!(!sim.is_held("job"));
@@ -72,29 +72,29 @@ async fn a_record_that_is_gone_is_a_loss_and_is_not_written_again() {
 }
 
 #[tokio::test]
-async fn a_lock_that_was_taken_and_freed_meanwhile_is_lost() {
+async fn lock_taken_and_freed_between_renewals_is_lost() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9))).await;
     sim.delete("job");
-    // A store that forgot a name counts on its clock for a larger fencing token.
+    // Without the record, the store needs a later time to issue a larger fencing token.
     sim.clock.advance(millis(1));
     let between = take(sim.other().mutex("job")).await;
     assert!(between.fencing_token() > guard.fencing_token());
     assert_eq!(between.release().await, Released::Held);
     sim.clock.advance(secs(3));
-    until("it is lost", || !guard.is_valid()).await;
+    until("the lease is lost", || !guard.is_valid()).await;
     assert_eq!(guard.state(), LeaseState::Lost(LossReason::Taken));
     assert!(!sim.is_held("job"));
 }
 
 #[tokio::test]
-async fn an_explicit_renewal_tells_a_loss_as_an_error() {
+async fn explicit_renewal_returns_a_loss_as_an_error() {
     for taken in [false, true] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").renewal(Renew::Manual)).await;
         sim.delete("job");
         if taken {
-            sim.taken_by_another("job");
+            sim.hold_as_other("job");
         }
         let error = guard.renew(secs(30)).await.unwrap_err();
         let reason = if taken { LossReason::Taken } else { LossReason::Disappeared };
@@ -105,17 +105,17 @@ async fn an_explicit_renewal_tells_a_loss_as_an_error() {
 }
 
 #[tokio::test]
-async fn a_lease_without_renewal_is_not_renewed() {
+async fn manual_lease_is_not_renewed() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual)).await;
     let deadline = guard.deadline();
-    // One that is renewed shows that the keeper was there.
+    // The probe's renewal shows that the keeper has run.
     let probe = take(sim.mutex("probe").ttl(secs(9))).await;
     renewed(&sim, &probe, secs(4)).await;
     assert_eq!(guard.deadline(), deadline);
     renewed(&sim, &probe, secs(4)).await;
     sim.clock.advance(millis(1_000));
-    until("it is lost", || poll_once(guard.lost()).is_some()).await;
+    until("the lease is lost", || poll_once(guard.lost()).is_some()).await;
     assert_eq!(guard.state(), LeaseState::Lost(LossReason::Expired));
 }
 
@@ -132,10 +132,10 @@ async fn quick_grants_leave_no_renewals_behind() {
             assert_eq!(guard.release().await, Released::Held);
         } else {
             drop(guard);
-            until("it is free", || !sim.is_held("job")).await;
+            until("the lock is free", || !sim.is_held("job")).await;
         }
     }
-    until("the keeper has nothing", || sim.keeper() == (0, 0)).await;
+    until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
     let calls = sim.faulty.calls(Verb::Renew);
     let probe = take(sim.mutex("probe").ttl(secs(9))).await;
     renewed(&sim, &probe, secs(4)).await;
@@ -144,7 +144,7 @@ async fn quick_grants_leave_no_renewals_behind() {
 }
 
 #[tokio::test]
-async fn one_failing_renewal_is_ridden_out_whatever_the_failure() {
+async fn lease_survives_one_failed_renewal() {
     for fault in [
         Fault::Fail(StoreErrorKind::Unavailable),
         Fault::Fail(StoreErrorKind::Protocol),
@@ -161,21 +161,21 @@ async fn one_failing_renewal_is_ridden_out_whatever_the_failure() {
         sim.faulty.plan(Verb::Renew, fault.clone());
         sim.clock.advance(millis(300));
         until("the first renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
-        // Also when that one stays silent: the next does not wait for it.
+        // The retry does not wait for a reply to the first request.
         sim.clock.advance(millis(95));
-        until("the second succeeds", || guard.deadline() > first).await;
+        until("the second renewal succeeds", || guard.deadline() > first).await;
         assert_eq!(guard.state(), LeaseState::Held, "{fault:?}");
         assert_eq!(guard.release().await, Released::Held, "{fault:?}");
-        assert_eq!(guard_free(&sim), (false, 0));
+        assert_eq!(held_and_lease_count(&sim), (false, 0));
     }
 }
 
-fn guard_free(sim: &Simulation) -> (bool, u64) {
-    (sim.is_held("job"), sim.keeper().0)
+fn held_and_lease_count(sim: &Simulation) -> (bool, u64) {
+    (sim.is_held("job"), sim.keeper_counts().0)
 }
 
 #[tokio::test]
-async fn when_all_renewals_fail_it_is_suspect_until_the_deadline_and_then_lost() {
+async fn failing_renewals_make_the_lease_suspect_and_then_lost() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(millis(900))).await;
     let deadline = guard.deadline();
@@ -189,27 +189,27 @@ async fn when_all_renewals_fail_it_is_suspect_until_the_deadline_and_then_lost()
     sim.clock.advance(Duration::from_nanos(1));
     assert!(!guard.is_valid(), "at the deadline");
     assert_eq!(guard.lost().await, LossReason::Expired);
-    assert!(sim.is_held("job"), "the store ends it later than the holder");
+    assert!(sim.is_held("job"), "the lease expires later in the store than for the holder");
 }
 
 #[tokio::test]
-async fn a_renewal_that_succeeds_after_the_deadline_does_not_revive_the_lease() {
+async fn renewal_that_succeeds_after_the_deadline_does_not_revive_the_lease() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(millis(900))).await;
     sim.faulty.plan_for_all(Some(Fault::HoldReply));
     sim.clock.advance(millis(720));
-    until("a renewal is carried out", || sim.left("job") == millis(900)).await;
+    until("a renewal is executed", || sim.ttl_left("job") == millis(900)).await;
     sim.faulty.plan_for_all(None);
     sim.clock.advance(millis(200));
     sim.faulty.let_go();
-    until("it is lost", || poll_once(guard.lost()).is_some()).await;
+    until("the lease is lost", || poll_once(guard.lost()).is_some()).await;
     assert!(!guard.is_valid());
-    // The store had prolonged it: that is given back.
-    sim.pass_until(millis(500), "it is given back", || !sim.is_held("job")).await;
+    // The store did extend the lease, so the keeper releases it.
+    sim.advance_until(millis(500), "the lock is released", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn many_leases_are_renewed_in_few_calls_and_one_loss_spoils_no_other() {
+async fn loss_in_a_batch_does_not_affect_other_leases() {
     let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..250 {
@@ -219,17 +219,18 @@ async fn many_leases_are_renewed_in_few_calls_and_one_loss_spoils_no_other() {
     sim.clock.advance(secs(3));
     until("all are renewed", || {
         guards.iter().all(|guard| {
-            sim.left(&guard.name().to_string()) == secs(9) || guard.name().as_bytes() == b"job:7"
+            sim.ttl_left(&guard.name().to_string()) == secs(9)
+                || guard.name().as_bytes() == b"job:7"
         })
     })
     .await;
-    until("one is lost", || !guards[7].is_valid()).await;
+    until("the deleted lease is lost", || !guards[7].is_valid()).await;
     assert_eq!(sim.faulty.calls(Verb::Renew), 2, "two batches of at most 200");
     assert_eq!(guards.iter().filter(|guard| guard.is_valid()).count(), 249);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_listener_that_panics_or_blocks_disturbs_no_other_lease() {
+async fn panicking_or_blocking_listener_does_not_affect_other_leases() {
     let sim = Simulation::new();
     let mut guards = Vec::new();
     for n in 0..100 {
@@ -239,7 +240,7 @@ async fn a_listener_that_panics_or_blocks_disturbs_no_other_lease() {
     let (first, second) = (Arc::clone(&guards[1]), Arc::clone(&guards[2]));
     let panics = tokio::spawn(async move {
         first.lost().await;
-        panic!("the listener of the test");
+        panic!("deliberate panic in a listener");
     });
     let blocks = tokio::spawn(async move {
         second.lost().await;
@@ -266,33 +267,33 @@ async fn a_listener_that_panics_or_blocks_disturbs_no_other_lease() {
 }
 
 #[tokio::test]
-async fn renewing_sets_the_rest_and_adds_nothing() {
+async fn renewal_sets_the_ttl_instead_of_adding_to_it() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(2))).await;
     for _ in 0..500 {
         guard.renew(secs(2)).await.unwrap();
-        assert!(sim.left("job") <= secs(2));
+        assert!(sim.ttl_left("job") <= secs(2));
         sim.clock.advance(millis(1));
     }
-    // A longer one holds for later renewals, too.
+    // A longer TTL also applies to later renewals.
     guard.renew(secs(20)).await.unwrap();
-    assert_eq!(sim.left("job"), secs(20));
+    assert_eq!(sim.ttl_left("job"), secs(20));
     renewed(&sim, &guard, secs(7)).await;
-    assert_eq!(sim.left("job"), secs(20));
+    assert_eq!(sim.ttl_left("job"), secs(20));
 }
 
 #[tokio::test]
-async fn a_shorter_ttl_is_renewed_in_its_own_time() {
+async fn shorter_ttl_shortens_the_renewal_interval() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(60))).await;
     guard.renew(secs(3)).await.unwrap();
-    assert_eq!(sim.left("job"), secs(60), "a renewal never shortens");
+    assert_eq!(sim.ttl_left("job"), secs(60), "a renewal never shortens");
     sim.clock.advance(millis(1_000));
-    until("it is renewed", || sim.faulty.calls(Verb::Renew) == 2).await;
+    until("the lease is renewed", || sim.faulty.calls(Verb::Renew) == 2).await;
 }
 
 #[tokio::test]
-async fn a_release_while_a_renewal_fails_has_one_outcome() {
+async fn release_succeeds_during_a_failing_renewal() {
     for fault in [Fault::Fail(StoreErrorKind::Unavailable), Fault::HoldRequest, Fault::HoldReply] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").ttl(secs(9))).await;
@@ -301,15 +302,14 @@ async fn a_release_while_a_renewal_fails_has_one_outcome() {
         until("the renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
         assert_eq!(guard.release().await, Released::Held);
         sim.faulty.let_go();
-        until("the keeper has nothing", || sim.keeper() == (0, 0)).await;
+        until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
         assert!(!sim.is_held("job"));
     }
 }
 
-/// Goal: renewal does not need the user's runtime. Method: real time, the only thread of the
-/// runtime sleeps for more than two ttl.
+/// Uses real time. The runtime's only thread sleeps for more than two TTLs.
 #[test]
-fn a_blocked_runtime_keeps_its_lease() {
+fn blocked_runtime_keeps_its_lease() {
     let memory = MemoryStore::new();
     let client = Client::with_store(Arc::new(memory.clone()) as Arc<dyn Store>);
     let runtime = runtime();
@@ -323,25 +323,24 @@ fn a_blocked_runtime_keeps_its_lease() {
 }
 
 #[tokio::test]
-async fn a_guard_that_was_forgotten_is_renewed_and_does_not_keep_others_from_ending() {
+async fn forgotten_guard_is_still_renewed() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(9))).await;
     std::mem::forget(guard);
     for _ in 0..5 {
         sim.clock.advance(secs(3));
-        until("it is renewed", || sim.left("job") == secs(9)).await;
+        until("the lease is renewed", || sim.ttl_left("job") == secs(9)).await;
     }
 }
 
-/// Goal: the waker of one who waits for a loss, which is the user's code, can panic and disturbs
-/// nothing else. Method: such a waker waits for the loss of a lock, by the keeper's timer; the lock
-/// is still given back, and another lease renewed.
+/// The keeper calls the user's waker when it reports a loss. If the waker panics, the lost lease
+/// must still be released and other leases renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waker_that_panics_disturbs_no_lease_and_no_clean_up() {
+async fn panicking_waker_does_not_stop_the_keeper() {
     struct Panics;
     impl Wake for Panics {
         fn wake(self: Arc<Self>) {
-            panic!("the waker of the test");
+            panic!("deliberate panic in a waker");
         }
     }
     let sim = Simulation::new();
@@ -352,7 +351,8 @@ async fn a_waker_that_panics_disturbs_no_lease_and_no_clean_up() {
     assert!(waits.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     // Past the deadline on the holder's clock, before the end of the lease at the store.
     sim.clock.advance(millis(2_980));
-    until("the lost lease is released", || sim.keeper() == (1, 0) && !sim.is_held("job")).await;
+    until("the lost lease is released", || sim.keeper_counts() == (1, 0) && !sim.is_held("job"))
+        .await;
     drop(waits);
     let before = other.deadline();
     sim.clock.advance(secs(3));

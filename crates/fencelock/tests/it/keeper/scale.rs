@@ -10,7 +10,7 @@ use fencelock_testkit::RedisServer;
 
 use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs, take, until};
 
-/// A client whose renewals are seen batch by batch.
+/// A client whose renewal batches are recorded.
 struct Watched {
     sim: Simulation,
     skewed: SkewedStore,
@@ -40,15 +40,14 @@ fn all(guards: &[Guard], done: impl Fn(&Guard) -> bool) -> impl Fn() -> bool {
     move || guards.iter().all(&done)
 }
 
-/// Goal: ten thousand leases that were taken at any time are renewed in time, in batches that are
-/// full, never too large and close behind each other, and no lease more often than planned. Method:
-/// the clock goes on in small steps, and each waits until no lease is later than it may be.
+/// Leases that were acquired at random times must be renewed in time but not early, in full batches
+/// that follow each other closely.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     const LEASES: usize = 10_000;
     const TTL: Duration = secs(30);
     const STEP: Duration = millis(20);
-    /// A third of the ttl, what is given for a spread of bursts, and a few steps.
+    /// A third of the TTL, plus the time over which a burst is spread, plus a few steps.
     const LATEST: Duration = millis(10_000 + 2_500 + 100);
 
     let watched = Watched::new();
@@ -58,7 +57,7 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     let mut guards: Vec<Guard> = Vec::with_capacity(LEASES);
     let mut left = LEASES;
     while left > 0 {
-        // From none to very many at once.
+        // Acquire between 0 and 152 leases in each step.
         let chance = usize::try_from(rt::chance() % 40).expect("a small number");
         for _ in 0..(chance * chance / 10).min(left) {
             let mutex = watched.client.mutex(format!("job:{left}")).ttl(TTL);
@@ -83,8 +82,8 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
         for names in &batch.names {
             if let Some(before) = last.insert(names.to_string(), batch.at) {
                 let pause = batch.at.saturating_since(before);
-                // A third, less a 30th of the ttl at the most.
-                assert!(pause >= millis(9_000) - STEP, "{names} again after {pause:?}");
+                // The interval is a third of the TTL, less at most a thirtieth of it.
+                assert!(pause >= millis(9_000) - STEP, "{names} was renewed again after {pause:?}");
             }
         }
     }
@@ -95,19 +94,18 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     assert!(pauses < late.len() / 3, "{pauses} pauses between {} batches", late.len());
     let renewals: usize = late.iter().map(|batch| batch.names.len()).sum();
     let mean = renewals / late.len();
-    assert!(mean > 180, "{mean} leases a batch, of {} batches", late.len());
+    assert!(mean > 180, "{mean} leases per batch, in {} batches", late.len());
 }
 
-/// Goal: a store that is slow gets a few batches at once, not all.
 #[tokio::test]
-async fn a_slow_store_gets_few_batches_at_once() {
+async fn slow_store_gets_at_most_four_batches_at_once() {
     let watched = Watched::new();
     let long = watched.take("long", 2_000, secs(30)).await;
     let sent = || watched.faulty.calls(Verb::Renew);
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
     watched.sim.clock.advance(secs(10));
     until("four batches are sent", || sent() == 4).await;
-    // Further time brings no more, as long as none of them has ended.
+    // No further batch starts until one of these has ended.
     watched.sim.clock.advance(millis(900));
     tokio::time::sleep(millis(20)).await;
     assert_eq!(sent(), 4);
@@ -116,13 +114,13 @@ async fn a_slow_store_gets_few_batches_at_once() {
     watched.faulty.let_go();
     watched
         .sim
-        .pass_until(secs(3), "all are renewed", all(&long, |g| g.validity_left() > secs(26)))
+        .advance_until(secs(3), "all are renewed", all(&long, |g| g.validity_left() > secs(26)))
         .await;
     assert_eq!(sent(), 10);
 }
 
 #[tokio::test]
-async fn a_short_lease_does_not_wait_for_the_calls_of_long_ones() {
+async fn short_lease_does_not_wait_for_batches_of_long_ones() {
     let watched = Watched::new();
     let long = watched.take("long", 1_000, secs(30)).await;
     for _ in 0..4 {
@@ -133,19 +131,18 @@ async fn a_short_lease_does_not_wait_for_the_calls_of_long_ones() {
     let short = take(watched.client.mutex("short").ttl(millis(900))).await;
     let before = short.deadline();
     watched.sim.clock.advance(millis(300));
-    until("it is renewed", || short.deadline() > before).await;
+    until("the lease is renewed", || short.deadline() > before).await;
     drop(long);
 }
 
-/// Goal: what is released while its renewal is on its way is renewed no more, and the others are.
 #[tokio::test]
-async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
+async fn release_during_a_renewal_stops_only_that_lease() {
     loss_log::install();
     let watched = Watched::new();
     let mut guards = watched.take("going", 400, secs(9)).await;
     watched.faulty.plan_for_all(Some(Fault::HoldReply));
     watched.sim.clock.advance(secs(3));
-    until("both batches are carried out", || watched.sim.left("going:399") == secs(9)).await;
+    until("both batches are executed", || watched.sim.ttl_left("going:399") == secs(9)).await;
     watched.faulty.plan_for_all(None);
     let others = guards.split_off(200);
     for (number, guard) in guards.into_iter().enumerate() {
@@ -157,23 +154,25 @@ async fn leases_that_go_while_they_are_renewed_disturb_no_other() {
     }
     watched.faulty.let_go();
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
-    until("the rest is given back", || watched.sim.keeper_of(&watched.client) == (200, 0)).await;
+    until("the dropped guards are released", || {
+        watched.sim.keeper_counts_of(&watched.client) == (200, 0)
+    })
+    .await;
     watched.skewed.renewals();
     watched.sim.clock.advance(secs(3));
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
     let renewed = watched.skewed.renewals();
     let names: Vec<String> =
         renewed.iter().flat_map(|batch| &batch.names).map(ToString::to_string).collect();
-    assert_eq!(names.len(), 200, "each once, and only what is held");
+    assert_eq!(names.len(), 200, "each held lease is renewed once");
     for number in 0..400 {
         assert_eq!(loss_log::losses(&format!("going:{number}")), 0);
     }
 }
 
-/// Goal: errors are ridden out for as long as leases last, and then each is told as lost, once.
-/// Method: all calls fail for half of the time, then until the end.
+/// All renewals fail twice for about half of the TTL, and then until the leases expire.
 #[tokio::test]
-async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
+async fn leases_survive_short_outages_and_log_a_loss_once() {
     loss_log::install();
     let watched = Watched::new();
     let clock = &watched.sim.clock;
@@ -186,28 +185,29 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
             let long = clock.now() >= start.saturating_add(secs(14));
             long && guards.iter().all(|guard| guard.state() == LeaseState::Suspect)
         };
-        watched.sim.pass_by(millis(100), secs(15), "all have failed", stormy).await;
+        watched.sim.advance_in_steps(millis(100), secs(15), "all leases are suspect", stormy).await;
         let failed = watched.faulty.calls(Verb::Renew) - calls;
-        // Five seconds of tries, at least 2.25 s apart, in five batches or a few parts more.
+        // This allows five seconds of retries, at least 2.25 s apart, in five batches that may be
+        // split.
         assert!(failed <= 5 * 3 * 2, "{failed} calls");
         watched.faulty.plan_for_all(None);
         let back = || guards.iter().all(|guard| guard.state() == LeaseState::Held);
-        watched.sim.pass_by(millis(100), secs(4), "all are held again", back).await;
+        watched.sim.advance_in_steps(millis(100), secs(4), "all are held again", back).await;
     }
     watched.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let lost = || guards.iter().all(|guard| poll_once(guard.lost()).is_some());
-    watched.sim.pass_by(millis(200), secs(31), "all are lost", lost).await;
+    watched.sim.advance_in_steps(millis(200), secs(31), "all are lost", lost).await;
     for guard in &guards {
         assert_eq!(guard.state(), LeaseState::Lost(LossReason::Expired));
         let name = guard.name().to_string();
-        until("it was told", || loss_log::losses(&name) > 0).await;
+        until("the loss is logged", || loss_log::losses(&name) > 0).await;
     }
     watched.faulty.plan_for_all(None);
     drop(guards);
     watched
         .sim
-        .pass_until(secs(30), "the keeper is done", || {
-            watched.sim.keeper_of(&watched.client) == (0, 0)
+        .advance_until(secs(30), "the keeper is idle", || {
+            watched.sim.keeper_counts_of(&watched.client) == (0, 0)
         })
         .await;
     for number in 0..1_000 {
@@ -216,27 +216,29 @@ async fn a_storm_of_errors_is_ridden_out_and_one_that_stays_is_told_once() {
 }
 
 #[tokio::test]
-async fn leases_without_an_answer_are_tried_again_and_the_others_are_not() {
+async fn only_unanswered_renewals_are_retried() {
     let watched = Watched::new();
     let guards = watched.take("job", 100, secs(30)).await;
     watched.skewed.truncate_next_reply(40);
     watched.sim.clock.advance(secs(10));
-    // Three seconds after the first answers, and twenty after the grant.
+    // A renewed lease has over 25 s left during this test, and any other has less than 20 s.
     let renewed = |guard: &&Guard| guard.validity_left() > secs(22);
     let count = || guards.iter().filter(renewed).count();
     until("some are renewed", || count() == 40).await;
-    until("the others are in doubt", || {
+    until("the others are suspect", || {
         guards.iter().filter(|guard| guard.state() == LeaseState::Suspect).count() == 60
     })
     .await;
-    watched.sim.pass_by(millis(100), secs(4), "the others follow", || count() == 100).await;
+    watched
+        .sim
+        .advance_in_steps(millis(100), secs(4), "the others are renewed", || count() == 100)
+        .await;
     let sizes: Vec<_> = watched.skewed.renewals().iter().map(|batch| batch.names.len()).collect();
     assert_eq!(sizes, [100, 60]);
 }
 
-/// Goal: a batch has no more than 200 keys, also where leases have many each.
 #[tokio::test]
-async fn sets_of_names_share_the_keys_of_a_batch() {
+async fn batch_of_sets_has_at_most_200_keys() {
     let watched = Watched::new();
     let mut guards = Vec::new();
     for set in 0..10 {
@@ -246,7 +248,7 @@ async fn sets_of_names_share_the_keys_of_a_batch() {
     watched.sim.clock.advance(secs(10));
     watched
         .sim
-        .pass_until(secs(2), "all are renewed", all(&guards, |g| g.validity_left() > secs(27)))
+        .advance_until(secs(2), "all are renewed", all(&guards, |g| g.validity_left() > secs(27)))
         .await;
     for batch in watched.skewed.renewals() {
         let keys: usize = batch.names.iter().map(|names| names.len()).sum();
@@ -254,9 +256,8 @@ async fn sets_of_names_share_the_keys_of_a_batch() {
     }
 }
 
-/// Goal: the end of a lease that nobody renews is told at that very moment, however many there are.
 #[tokio::test]
-async fn the_ends_of_many_leases_are_told_at_their_moments() {
+async fn each_expiry_is_reported_exactly_at_its_deadline() {
     let watched = Watched::new();
     let clock = &watched.sim.clock;
     let mut guards = Vec::new();
@@ -275,10 +276,10 @@ async fn the_ends_of_many_leases_are_told_at_their_moments() {
     }
 }
 
-/// Goal: on a real server, what is wrong with one key is the matter of its lease alone. Method: one
-/// batch, in which one key is of another type, one is gone, and one record is very large.
+/// In one batch on a real server, one key has the wrong type, one is missing, and one has a very
+/// large foreign value.
 #[tokio::test]
-async fn a_broken_key_does_not_spoil_its_batch() {
+async fn broken_key_does_not_affect_its_batch() {
     let server = RedisServer::start();
     let client = Client::builder(server.url()).build().unwrap();
     let mut guards = Vec::new();
@@ -291,7 +292,7 @@ async fn a_broken_key_does_not_spoil_its_batch() {
     server.cli(&["SET", "fencelock:job:100", &large]);
     let healthy = |number: usize| ![3, 50, 100].contains(&number);
     let first: Vec<Moment> = guards.iter().map(Guard::deadline).collect();
-    until("all have their answer", || {
+    until("every renewal has a result", || {
         let mut each = guards.iter().zip(&first).enumerate();
         each.all(
             |(number, (guard, first))| {

@@ -8,7 +8,7 @@ use fencelock_testkit::{Proxy, RedisServer};
 use crate::support::{client_at, is_free, millis, take, within};
 
 #[tokio::test]
-async fn an_absent_server_is_told_within_three_seconds_without_the_password() {
+async fn absent_server_is_reported_quickly_without_the_password() {
     let port = fencelock_testkit::port::ReservedPort::draw();
     let address = format!("127.0.0.1:{}", port.port());
     let client = client_at(format!("redis://:hunter2@{address}/"));
@@ -25,7 +25,7 @@ async fn an_absent_server_is_told_within_three_seconds_without_the_password() {
 }
 
 #[tokio::test]
-async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
+async fn lost_reply_is_retried_and_leaves_nothing() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let direct = client_at(server.url());
@@ -34,8 +34,7 @@ async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
 
     proxy.swallow_next_replies(1);
     let guard = within(through.mutex("job").ttl(millis(30_000)).lock()).await;
-    // Nothing more comes on that connection until it is closed: the call was given up, and asked
-    // again on a new one.
+    // The connection stays silent until it is closed, so the retry must have used a new one.
     match guard {
         Ok(guard) => assert_eq!(within(guard.release()).await, Released::Held),
         Err(error) => panic!("{error}"),
@@ -44,7 +43,7 @@ async fn a_swallowed_reply_is_asked_for_again_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_server_without_persistence_that_restarts_is_a_loss_at_the_first_answered_renewal() {
+async fn restart_without_persistence_is_a_loss() {
     let server = RedisServer::start();
     let client = client_at(server.url());
     let guard = take(client.mutex("job").ttl(millis(3_000))).await;
@@ -58,7 +57,7 @@ async fn a_server_without_persistence_that_restarts_is_a_loss_at_the_first_answe
 }
 
 #[tokio::test]
-async fn a_holder_and_a_waiter_ride_out_a_broken_connection() {
+async fn holder_and_waiter_survive_a_broken_connection() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
     let through = client_at(proxy.url());
@@ -86,7 +85,7 @@ async fn a_holder_and_a_waiter_ride_out_a_broken_connection() {
 }
 
 #[tokio::test]
-async fn a_script_cache_that_is_flushed_disturbs_no_verb() {
+async fn every_operation_survives_a_script_flush() {
     let server = RedisServer::start();
     for dialect in ["native", "plain"] {
         let client = Client::builder(server.url()).dialect(dialect).build().unwrap();

@@ -20,13 +20,13 @@ fn start(mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
 async fn hand_off(sim: &Simulation, mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
     let holder = take(sim.other().mutex("job")).await;
     let waiter = start(mutex);
-    until("the waiter subscribes", || sim.listens("job")).await;
+    until("the waiter subscribes", || sim.is_subscribed("job")).await;
     holder.release().await;
     waiter
 }
 
 #[tokio::test]
-async fn an_explicit_wait_outlasts_rejected_grants() {
+async fn explicit_wait_outlasts_rejected_grants() {
     for (wait, kind) in [
         (Wait::For(secs(60)), StoreErrorKind::NotAcknowledged),
         (Wait::Forever, StoreErrorKind::Full),
@@ -35,13 +35,13 @@ async fn an_explicit_wait_outlasts_rejected_grants() {
         // The pauses add up to more than the connect timeout.
         (0..16).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::Fail(kind)));
         let waiter = start(sim.mutex("job").wait(wait));
-        sim.pass_by(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
+        sim.advance_in_steps(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
         assert!(waiter.await.unwrap().unwrap().is_valid());
     }
 }
 
 #[tokio::test]
-async fn an_expired_wait_reports_repeatedly_missed_turns() {
+async fn expired_wait_reports_repeatedly_missed_turns() {
     for (missed, advice) in [(1, "wait longer"), (2, "use a longer ttl")] {
         for polls in [false, true] {
             let sim = Simulation::connected().await;
@@ -49,13 +49,17 @@ async fn an_expired_wait_reports_repeatedly_missed_turns() {
             let mutex = sim.mutex("job").ttl(secs(1)).wait(secs(5));
             let waiter = start(if polls { mutex.retry(RetryStrategy::default()) } else { mutex });
             for _ in 0..missed {
-                sim.pass_by(millis(5), secs(1), "it is granted", || sim.is_held("job")).await;
+                sim.advance_in_steps(millis(5), secs(1), "the lock is granted", || {
+                    sim.is_held("job")
+                })
+                .await;
                 sim.clock.advance(millis(900));
                 sim.faulty.let_go();
                 until("the late grant is released", || !sim.is_held("job")).await;
             }
             let _holder = take(sim.other().mutex("job")).await;
-            sim.pass_by(millis(250), secs(9), "the wait ends", || waiter.is_finished()).await;
+            sim.advance_in_steps(millis(250), secs(9), "the wait ends", || waiter.is_finished())
+                .await;
             let error = waiter.await.unwrap().unwrap_err();
             assert!(error.is_wait_expired() && error.to_string().contains(advice), "{error}");
         }
@@ -63,7 +67,7 @@ async fn an_expired_wait_reports_repeatedly_missed_turns() {
 }
 
 #[tokio::test]
-async fn a_quorum_wait_ends_on_time_while_another_waiter_subscribes() {
+async fn quorum_wait_ends_on_time_while_another_waiter_subscribes() {
     let clock = ManualClock::new();
     let nodes = [(); 3].map(|()| FaultyStore::new(MemoryStore::manual(clock.clone())));
     let stores = nodes.clone().map(|node| Arc::new(node) as Arc<dyn Store>);
@@ -73,7 +77,7 @@ async fn a_quorum_wait_ends_on_time_while_another_waiter_subscribes() {
         node.plan(Verb::Listen, Fault::LostRequest);
     }
     let _patient = start(client.mutex("job"));
-    until("it subscribes", || nodes[0].calls(Verb::Listen) == 1).await;
+    until("the waiter subscribes", || nodes[0].calls(Verb::Listen) == 1).await;
     let hurried = start(client.mutex("job").wait(millis(20)));
     until("both are refused", || nodes.iter().all(|node| node.calls(Verb::Acquire) == 3)).await;
     clock.advance(millis(20));
@@ -88,13 +92,13 @@ async fn local_waiters_and_cut_off_requests_report_the_last_refusal() {
     (0..3).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::LostRequest));
     let waiters = [600, 300, 600].map(|wait| start(sim.mutex("job").wait(millis(wait))));
     for waiter in waiters {
-        sim.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+        sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
         assert_eq!(waiter.await.unwrap().unwrap_err().kind(), ErrorKind::Full);
     }
 }
 
 #[tokio::test]
-async fn the_claim_scales_with_the_ttl_unless_it_is_set() {
+async fn claim_scales_with_the_ttl_unless_it_is_set() {
     for (ttl, claim, expected) in [
         (5, None, 5),
         (10, None, 3),
@@ -110,29 +114,30 @@ async fn the_claim_scales_with_the_ttl_unless_it_is_set() {
             mutex = mutex.claim(secs(claim));
         }
         let _guard = hand_off(&sim, mutex).await.await.unwrap().unwrap();
-        assert_eq!(sim.left("job"), secs(expected), "{ttl} {claim:?}");
+        assert_eq!(sim.ttl_left("job"), secs(expected), "{ttl} {claim:?}");
     }
     assert!(Simulation::new().mutex("job").claim(millis(99)).lock().await.unwrap_err().is_config());
 }
 
 #[tokio::test]
-async fn the_default_claim_survives_a_two_second_stall() {
+async fn default_claim_survives_a_two_second_stall() {
     for renewal in [Renew::Auto, Renew::Manual] {
         let sim = Simulation::connected().await;
         sim.faulty.plan(Verb::Renew, Fault::LostRequest);
         let waiter = hand_off(&sim, sim.mutex("job").renewal(renewal)).await;
-        until("the claim is accepted", || sim.keeper().0 == 1).await;
+        until("the claim is accepted", || sim.keeper_counts().0 == 1).await;
         sim.clock.advance(millis(60));
         until("a renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
         sim.clock.advance(secs(2));
-        sim.pass_by(millis(5), millis(200), "the wait ends", || waiter.is_finished()).await;
+        sim.advance_in_steps(millis(5), millis(200), "the wait ends", || waiter.is_finished())
+            .await;
         let guard = waiter.await.unwrap().unwrap();
         until("the claim is extended", || guard.validity_left() > secs(20)).await;
     }
 }
 
 #[tokio::test]
-async fn a_loss_names_the_failed_renewal() {
+async fn loss_names_the_failed_renewal() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("job").renewal(Renew::Manual)).await;
     for fault in
@@ -154,7 +159,7 @@ async fn finished_work_keeps_its_result_after_a_loss() {
     assert_eq!(mutex.run_recoverable(|_| async { 7 }).await.unwrap(), 7);
     let work = |_| async {
         sim.delete("job");
-        sim.taken_by_another("job");
+        sim.hold_as_other("job");
         "receipt"
     };
     let lost = mutex.run_recoverable(work).await.unwrap_err();
@@ -196,7 +201,7 @@ async fn release_and_close_report_locks_that_stay_held() {
 }
 
 #[tokio::test]
-async fn the_last_check_reports_a_refusal_but_not_a_slow_reply() {
+async fn last_check_reports_a_refusal_but_not_a_slow_reply() {
     for (fault, expected) in [
         (Fault::Fail(StoreErrorKind::Unavailable), ErrorKind::Unavailable),
         (Fault::Fail(StoreErrorKind::Denied), ErrorKind::Denied),
@@ -204,22 +209,22 @@ async fn the_last_check_reports_a_refusal_but_not_a_slow_reply() {
     ] {
         for is_follower in [false, true] {
             let sim = Simulation::connected().await;
-            sim.taken_by_another("job");
+            sim.hold_as_other("job");
             let _head = is_follower.then(|| start(sim.mutex("job")));
             let waiter = start(sim.mutex("job").wait(secs(1)));
-            until("the head subscribes", || sim.listens("job")).await;
+            until("the head subscribes", || sim.is_subscribed("job")).await;
             let sent = sim.faulty.calls(Verb::Acquire);
             (0..8).for_each(|_| sim.faulty.plan(Verb::Acquire, fault.clone()));
             sim.clock.advance(millis(750));
-            until("the last check", || sim.faulty.calls(Verb::Acquire) > sent).await;
-            sim.pass_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+            until("the last check is sent", || sim.faulty.calls(Verb::Acquire) > sent).await;
+            sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
             assert_eq!(waiter.await.unwrap().unwrap_err().kind(), expected, "{is_follower}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_foreign_value_found_at_release_is_not_another_holder() {
+async fn foreign_value_found_at_release_is_not_another_holder() {
     let sim = Simulation::connected().await;
     let work = |_| async {
         sim.memory.with_table(|table| table.plant_foreign(name("job"), ForeignKind::String));

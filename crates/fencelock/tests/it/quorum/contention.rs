@@ -10,7 +10,7 @@ use fencelock_quorum::QuorumStore;
 
 use crate::support::TIMEOUT;
 
-/// Clients in one process of the same nodes in memory.
+/// Creates `count` clients of one quorum of memory stores.
 fn clients(nodes: usize, count: usize) -> Vec<Client> {
     let nodes: Vec<_> = (0..nodes).map(|_| MemoryStore::new()).collect();
     let client = |_| {
@@ -27,23 +27,32 @@ async fn all<T: Send + 'static>(tasks: Vec<tokio::task::JoinHandle<T>>) {
             task.await.expect("no task panics");
         }
     };
-    tokio::time::timeout(TIMEOUT, all).await.expect("each has its turn");
+    tokio::time::timeout(TIMEOUT, all).await.expect("every task finishes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_many_contenders_one_is_inside_and_fencing_tokens_grow() {
+async fn contenders_exclude_each_other_with_increasing_tokens() {
     for nodes in [2, 3, 5] {
         let (inside, highest) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU64::new(0)));
         let tasks = clients(nodes, 6).into_iter().map(|client| {
             let (inside, highest) = (Arc::clone(&inside), Arc::clone(&highest));
             tokio::spawn(async move {
                 for _ in 0..10 {
-                    let guard = client.mutex("job").wait(TIMEOUT).lock().await.expect("its turn");
-                    assert_eq!(inside.fetch_add(1, SeqCst), 0, "two are inside");
-                    let fence = u64::from(guard.fencing_token().expect("nodes have such"));
-                    assert!(highest.swap(fence, SeqCst) < fence, "a token that is not larger");
+                    let guard = client
+                        .mutex("job")
+                        .wait(TIMEOUT)
+                        .lock()
+                        .await
+                        .expect("the lock is granted");
+                    assert_eq!(inside.fetch_add(1, SeqCst), 0, "two holds overlap");
+                    let fence =
+                        u64::from(guard.fencing_token().expect("the nodes issue fencing tokens"));
+                    assert!(
+                        highest.swap(fence, SeqCst) < fence,
+                        "the fencing token did not increase"
+                    );
                     tokio::task::yield_now().await;
-                    assert_eq!(inside.fetch_sub(1, SeqCst), 1, "two are inside");
+                    assert_eq!(inside.fetch_sub(1, SeqCst), 1, "two holds overlap");
                     assert_eq!(guard.release().await, Released::Held);
                 }
             })
@@ -52,7 +61,8 @@ async fn of_many_contenders_one_is_inside_and_fencing_tokens_grow() {
     }
 }
 
-/// The same two names in either order, and one of them twice. (node-redlock #305, redisson #1160)
+/// The sets have the same two names in either order, or one of them twice. See node-redlock #305
+/// and Redisson #1160.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sets_in_different_orders_do_not_block_each_other() {
     let orders = [vec!["a", "b"], vec!["b", "a"], vec!["a", "a"]];
@@ -60,10 +70,10 @@ async fn sets_in_different_orders_do_not_block_each_other() {
         tokio::spawn(async move {
             for _ in 0..20 {
                 let set = client.mutexes(names.clone()).wait(TIMEOUT);
-                let guard = set.lock().await.expect("its turn comes");
+                let guard = set.lock().await.expect("the lock is granted");
                 assert_eq!(guard.release().await, Released::Held);
             }
-            assert!(client.list("").await.expect("all answer").len() <= 2);
+            assert!(client.list("").await.expect("all nodes reply").len() <= 2);
         })
     });
     all(tasks.collect()).await;

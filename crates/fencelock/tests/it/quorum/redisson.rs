@@ -40,7 +40,7 @@ impl WakeupSink for Sink {
 
 /// Uses the store directly, so that no timer can stand in for a notification.
 #[tokio::test]
-async fn a_release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws() {
+async fn release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let nodes = servers.iter().map(|server| {
         let node =
@@ -72,7 +72,7 @@ async fn a_release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws(
 }
 
 #[tokio::test]
-async fn a_lock_on_a_majority_of_servers_excludes_theirs_and_ours() {
+async fn majority_holder_excludes_across_libraries() {
     let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
     let (ours, other) = (client(&servers), client(&servers));
     let lock = |client: &Client| client.mutex("n").ttl(Duration::from_secs(50));
@@ -82,12 +82,12 @@ async fn a_lock_on_a_majority_of_servers_excludes_theirs_and_ours() {
     guard.renew(Duration::from_secs(60)).await.unwrap();
     assert_eq!(guard.release().await, Released::Held);
 
-    // Two of three are theirs; what we had of the third is given back.
+    // Redisson holds two of the three servers, so the grant on the third is released.
     servers[..2].iter().for_each(hold_as_redisson);
     assert!(matches!(lock(&ours).try_lock().await.unwrap(), Attempt::Busy(_)));
     servers[0].cli(&["DEL", "n"]);
     let guard = lock(&ours).wait(Duration::from_secs(30)).lock().await.unwrap();
-    assert!(is_there(&servers[1]), "theirs is left alone");
+    assert!(is_there(&servers[1]), "Redisson's record is left alone");
     assert_eq!(guard.release().await, Released::Held);
 
     servers[2].kill();

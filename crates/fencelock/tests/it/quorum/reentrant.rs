@@ -62,7 +62,7 @@ async fn holds_survive_data_loss_on_each_server_in_turn() {
 }
 
 #[tokio::test]
-async fn a_failed_re_entry_leaves_the_outer_hold_on_every_server() {
+async fn failed_re_entry_leaves_the_outer_hold_on_every_server() {
     for dialect in DIALECTS {
         let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
         let client = quorum_builder(&servers).dialect(dialect).build().unwrap();
@@ -98,7 +98,7 @@ async fn waiters_with_one_owner_enter_together() {
 
 /// The clock stands still, so no periodic retry can let the last waiter in.
 #[tokio::test]
-async fn a_waiter_enters_with_its_owner_although_another_owner_is_queued_before_it() {
+async fn waiter_enters_with_its_owner_although_another_owner_is_queued_before_it() {
     let client = Client::with_store(Arc::new(MemoryStore::manual(ManualClock::new())));
     let holder = client.mutex("n").lock().await.unwrap();
     let first = waiter(&client, "a").await;

@@ -15,7 +15,7 @@ async fn is_granted(client: &Client) -> bool {
 }
 
 #[tokio::test]
-async fn a_client_whose_clock_is_ahead_can_lock() {
+async fn client_whose_clock_is_ahead_can_lock() {
     let servers = [(); 3].map(|()| RedisServer::builder().clock().start());
     servers.iter().for_each(|server| server.clock().step_back(HOUR));
     let mut last = None;
@@ -42,7 +42,7 @@ async fn one_server_whose_clock_is_ahead_is_outvoted() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_still_connecting_can_complete_the_majority_for_a_fencing_token() {
+async fn server_that_is_still_connecting_can_complete_the_majority_for_a_fencing_token() {
     let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
     // The first two servers grant the lock, but cannot agree on a token without the third.
     servers[0].clock().advance(HOUR);
@@ -78,7 +78,7 @@ async fn uptime_is_credited_only_to_a_server_that_started_after_its_predecessors
 }
 
 #[tokio::test]
-async fn a_client_with_a_smaller_maximum_keeps_a_restarted_server_out_for_the_recorded_one() {
+async fn client_with_a_smaller_maximum_keeps_a_restarted_server_out_for_the_recorded_one() {
     let servers = quorum_servers(HOUR).await;
     let long = quorum_builder(&servers).max_ttl(HOUR).quorum(3).build().unwrap();
     let _guard = long.mutex("n").ttl(HOUR).lock().await.unwrap();
@@ -105,7 +105,7 @@ fn nodes_behind_sentinel_get_a_usable_guard_with_and_without_tls() {
 }
 
 #[tokio::test]
-async fn a_verified_maximum_must_match_the_recorded_one() {
+async fn verified_maximum_must_match_the_recorded_one() {
     let servers = quorum_servers(HOUR).await;
     servers[0].restart();
     let client =

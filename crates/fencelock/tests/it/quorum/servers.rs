@@ -26,7 +26,7 @@ impl Fixture {
     }
 }
 
-/// Servers that count from the start.
+/// Starts servers that are initialised, and can therefore grant locks at once.
 async fn servers(count: usize) -> Vec<RedisServer> {
     let servers: Vec<_> = (0..count).map(|_| RedisServer::start()).collect();
     for server in &servers {
@@ -38,13 +38,11 @@ async fn servers(count: usize) -> Vec<RedisServer> {
 }
 
 fn connect(servers: &[RedisServer]) -> Client {
-    Client::quorum_builder(servers.iter().map(RedisServer::url))
-        .build()
-        .expect("the urls are right")
+    Client::quorum_builder(servers.iter().map(RedisServer::url)).build().expect("valid URLs")
 }
 
 #[tokio::test]
-async fn two_of_five_servers_may_die_before_during_and_after() {
+async fn lock_survives_two_of_five_servers_dying() {
     let fixture = Fixture::start().await;
     // Every remaining server must reply, so these clients use a long node timeout.
     let [client, other] = [(); 2].map(|()| quorum_builder(&fixture.servers).build().unwrap());
@@ -52,14 +50,14 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
     let guard = within(take(client.mutex("job").ttl(millis(900)))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
     fixture.kill([3]);
-    // Past its ttl: the keeper renews it on the three that are left.
+    // Outlast the TTL, so that the keeper must renew on the three remaining servers.
     let end = Instant::now() + millis(2_000);
     while Instant::now() < end {
         let seen = guard.deadline();
         within(guard.deadline_changed(seen)).await;
         assert!(guard.is_valid(), "{guard:?}");
     }
-    let busy = within(other.mutex("job").try_lock()).await.expect("a majority answers");
+    let busy = within(other.mutex("job").try_lock()).await.expect("a majority replies");
     assert!(matches!(busy, Attempt::Busy(_)), "{busy:?}");
     assert_eq!(within(guard.release()).await, Released::Held);
     let next = within(take(other.mutex("job").ttl(millis(900)))).await;
@@ -68,130 +66,133 @@ async fn two_of_five_servers_may_die_before_during_and_after() {
 }
 
 #[tokio::test]
-async fn without_a_majority_the_error_names_each_server_in_bounded_time() {
+async fn lost_majority_is_reported_promptly_and_names_each_server() {
     let fixture = Fixture::start().await;
     let guard = within(take(fixture.client.mutex("job").ttl(millis(900)))).await;
     fixture.kill([0, 2]);
-    // A server that is there and says nothing is the worst case.
+    // A server that accepts requests but never replies is the worst case.
     fixture.servers[4].stop_signal();
     let started = Instant::now();
-    let error = within(fixture.client.mutex("other").try_lock()).await.expect_err("two are left");
-    assert!(started.elapsed() < millis(3_000), "a second is the limit of a call");
+    let error = within(fixture.client.mutex("other").try_lock())
+        .await
+        .expect_err("only two servers are left");
+    assert!(started.elapsed() < millis(3_000), "a request times out after one second");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
     let text = error.to_string();
     for server in &fixture.servers {
         assert!(text.contains(&server.addr()), "{} is missing: {text}", server.addr());
     }
-    // The holder is told before anybody else could have it.
+    // The holder is notified of its loss.
     within(guard.lost()).await;
     assert!(!guard.is_valid());
     fixture.servers[4].cont();
-    // Nothing is left on those that live.
+    // The failed attempt leaves nothing on the remaining servers.
     let end = Instant::now() + TIMEOUT;
     for server in [1, 3, 4] {
-        let one = Client::builder(fixture.servers[server].url()).build().expect("the url is right");
+        let one = Client::builder(fixture.servers[server].url()).build().expect("a valid URL");
         while !matches!(one.inspect("other").await, Ok(Inspection::Free { .. })) {
-            assert!(Instant::now() < end, "it is free in time");
+            assert!(Instant::now() < end, "the lock was not freed in time");
             tokio::time::sleep(millis(5)).await;
         }
     }
 }
 
-/// Both need both: whoever has one of them has to give it back for the other. (node-redlock,
-/// redisson: each held what the other wanted)
+/// Each contender needs both nodes, so one that gets only one of them must release it.
 #[tokio::test]
 async fn two_contenders_on_two_nodes_never_hang() {
     let servers = servers(2).await;
     let rounds = |client: Client| async move {
         for _ in 0..20 {
-            let guard = client.mutex("job").wait(TIMEOUT).lock().await.expect("its turn comes");
+            let guard =
+                client.mutex("job").wait(TIMEOUT).lock().await.expect("the lock is granted");
             assert_eq!(guard.release().await, Released::Held);
         }
     };
     let (first, second) = (connect(&servers), connect(&servers));
     let both = async { tokio::join!(tokio::spawn(rounds(first)), tokio::spawn(rounds(second))) };
     let (first, second) = within(both).await;
-    first.expect("no panic");
-    second.expect("no panic");
+    first.expect("the task does not panic");
+    second.expect("the task does not panic");
 }
 
-/// Redisson's `tryLock(500 ms, 10 s)`, with one server that swallows everything: the wait is not
-/// spent on it. (redisson #1175, #1292)
+/// Mirrors Redisson's `tryLock(500 ms, 10 s)` with one server that discards all traffic. The wait
+/// must not be spent on that server. See Redisson #1175 and #1292.
 #[tokio::test]
-async fn a_black_hole_costs_nothing_where_the_others_decide() {
+async fn silent_server_does_not_delay_a_majority() {
     let servers = servers(5).await;
     let proxy = Proxy::before(&servers[0]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[0] = proxy.url();
-    let client = fencelock::connect_quorum(&urls).await.expect("the urls are right");
-    within(client.connect_now()).await.expect("all answer");
+    let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");
+    within(client.connect_now()).await.expect("all nodes reply");
     proxy.blackhole();
     let mutex = client.mutex("job").ttl(Duration::from_secs(10)).wait(millis(500));
-    let guard = within(mutex.lock()).await.expect("four are left");
+    let guard = within(mutex.lock()).await.expect("four servers are left");
     let left = guard.validity_left();
-    assert!(left > millis(9_300), "hardly anything of the lease was waited away: {left:?}");
+    assert!(left > millis(9_300), "the silent server used up part of the lease: {left:?}");
     assert_eq!(within(guard.release()).await, Released::Held);
-    // What the black hole may have swallowed comes to nothing.
+    // The unanswered request leaves nothing on that server.
     proxy.heal();
-    let behind = Client::builder(servers[0].url()).build().expect("the url is right");
+    let behind = Client::builder(servers[0].url()).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
-        assert!(Instant::now() < end, "it is free in time");
+        assert!(Instant::now() < end, "the lock was not freed in time");
         tokio::time::sleep(millis(5)).await;
     }
 }
 
-/// One server's answer is lost and another two are held by somebody: the lock is busy, and what was
-/// granted unseen is gone within a second. (redisson #1606)
+/// One server's reply is lost and another holder has two servers, so the lock is busy. The unseen
+/// grant must be released within a second. See Redisson #1606.
 #[tokio::test]
-async fn a_grant_whose_answer_was_lost_is_gone_when_the_ballot_is() {
+async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
     let servers = servers(5).await;
     let proxy = Proxy::before(&servers[2]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[2] = proxy.url();
-    let client = fencelock::connect_quorum(&urls).await.expect("the urls are right");
-    within(client.connect_now()).await.expect("all answer");
+    let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");
+    within(client.connect_now()).await.expect("all nodes reply");
     let mut held = Vec::new();
     for server in &servers[..2] {
-        let one = Client::builder(server.url()).build().expect("the url is right");
+        let one = Client::builder(server.url()).build().expect("a valid URL");
         held.push(within(take(one.mutex("job").ttl(Duration::from_secs(30)))).await);
     }
     proxy.drop_replies();
-    let attempt = within(client.mutex("job").try_lock()).await.expect("four answer");
+    let attempt = within(client.mutex("job").try_lock()).await.expect("four servers reply");
     assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
-    let behind = Client::builder(servers[2].url()).build().expect("the url is right");
+    let behind = Client::builder(servers[2].url()).build().expect("a valid URL");
     let end = Instant::now() + millis(1_000);
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
-        assert!(Instant::now() < end, "it is free within a second");
+        assert!(Instant::now() < end, "the lock was not freed within a second");
         tokio::time::sleep(millis(5)).await;
     }
-    assert!(held.iter().all(Guard::is_valid), "nobody else was touched");
+    assert!(held.iter().all(Guard::is_valid), "the other holder's leases are intact");
 }
 
-/// A restarted server without persistence has forgotten the lease: it is healed, and until no old
-/// lease can run it is granted nothing new on.
+/// A server that restarts without persistence has its existing leases restored, but cannot grant
+/// new ones during its quarantine.
 #[tokio::test]
-async fn a_restarted_server_is_healed_and_counts_for_nothing_new() {
+async fn restarted_server_is_healed_but_quarantined() {
     let fixture = Fixture::start().await;
     let client = &fixture.client;
-    within(client.connect_now()).await.expect("all answer");
+    within(client.connect_now()).await.expect("all nodes reply");
     let guard = within(take(client.mutex("job").ttl(millis(1_500)))).await;
     fixture.servers[0].kill();
     fixture.servers[0].restart();
-    let one = Client::builder(fixture.servers[0].url()).build().expect("the url is right");
+    let one = Client::builder(fixture.servers[0].url()).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     loop {
         if let Ok(Inspection::Held(holder)) = one.inspect("job").await {
             assert_eq!(holder.fencing_token, guard.fencing_token());
             break;
         }
-        assert!(Instant::now() < end, "it is healed in time");
+        assert!(Instant::now() < end, "the server was not healed in time");
         assert!(guard.is_valid(), "{guard:?}");
         tokio::time::sleep(millis(5)).await;
     }
     fixture.kill([1, 2]);
-    assert!(guard.is_valid(), "three are left, the healed one among them");
-    let error = within(client.mutex("new").try_lock()).await.expect_err("two may be counted");
+    assert!(guard.is_valid(), "three servers are left, including the healed one");
+    let error =
+        within(client.mutex("new").try_lock()).await.expect_err("only two servers may grant");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
     assert!(error.to_string().contains("can grant locks in"), "{error}");
     assert!(!error.to_string().contains("init --store"), "{error}");
@@ -210,52 +211,58 @@ fn subscribed_servers(servers: &[RedisServer]) -> usize {
 async fn queue_entries(servers: &[RedisServer]) -> u32 {
     let mut queue_entries = 0;
     for server in servers {
-        let one = Client::builder(server.url()).build().expect("the url is right");
-        if let Inspection::Held(holder) = one.inspect("job").await.expect("it answers") {
+        let one = Client::builder(server.url()).build().expect("a valid URL");
+        if let Inspection::Held(holder) = one.inspect("job").await.expect("the store replies") {
             queue_entries += holder.waiting;
         }
     }
     queue_entries
 }
 
-/// Goal: a waiter whose subscriptions broke listens again, and is served. Method: they are killed,
-/// at one server and at all, and once more around the release. (A server that takes too long at
-/// that moment is not listened to: a majority is enough.)
+/// Kills the subscriptions on one server, then on all, and then around the release. A majority of
+/// subscriptions is enough, because the waiter skips a server that is slow.
 #[tokio::test]
-async fn a_waiter_is_served_after_its_subscriptions_were_killed() {
+async fn waiter_is_served_after_its_subscriptions_were_killed() {
     let servers = servers(3).await;
     let (holder, waiter) = (connect(&servers), connect(&servers));
     let ttl = Duration::from_secs(60);
     let guard = within(take(holder.mutex("job").ttl(ttl))).await;
     let mutex = waiter.mutex("job").ttl(ttl);
-    let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
+    let waiting = tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") });
     let kill = |server: &RedisServer| drop(server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]));
-    until_async("it listens", async || subscribed_servers(&servers) >= 2).await;
+    until_async("the waiter subscribes", async || subscribed_servers(&servers) >= 2).await;
     kill(&servers[1]);
-    until_async("it listens again", async || subscribed_servers(&servers) >= 2).await;
+    until_async("the waiter resubscribes", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
-    until_async("it listens once more", async || subscribed_servers(&servers) >= 2).await;
+    until_async("the waiter resubscribes again", async || subscribed_servers(&servers) >= 2).await;
     servers.iter().for_each(kill);
     assert_eq!(within(guard.release()).await, Released::Held);
     servers.iter().for_each(kill);
-    let guard = within(waiting).await.expect("no panic");
+    let guard = within(waiting).await.expect("the task does not panic");
     assert_eq!(within(guard.release()).await, Released::Held);
 }
 
 #[tokio::test]
-async fn a_waiter_is_told_though_a_server_dies_and_leaves_no_place() {
+async fn waiter_is_notified_after_a_server_dies_and_leaves_no_entry() {
     let servers = servers(3).await;
     let (holder, waiter) = (connect(&servers), connect(&servers));
     let ttl = Duration::from_secs(60);
     let guard = within(take(holder.mutex("job").ttl(ttl))).await;
     let mutex = waiter.mutex("job").ttl(ttl);
-    let waiting = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
-    until_async("it has places", async || within(queue_entries(&servers)).await >= 2).await;
+    let waiting = tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") });
+    until_async("the waiter is queued on a majority", async || {
+        within(queue_entries(&servers)).await >= 2
+    })
+    .await;
     servers[0].kill();
     let left = &servers[1..];
-    until_async("it listens to those that are left", async || subscribed_servers(left) == 2).await;
+    until_async("the waiter is subscribed on the remaining servers", async || {
+        subscribed_servers(left) == 2
+    })
+    .await;
     assert_eq!(within(guard.release()).await, Released::Held);
-    let guard = within(waiting).await.expect("no panic");
-    until_async("its places are gone", async || within(queue_entries(left)).await == 0).await;
+    let guard = within(waiting).await.expect("the task does not panic");
+    until_async("the queue entries are removed", async || within(queue_entries(left)).await == 0)
+        .await;
     assert_eq!(within(guard.release()).await, Released::Held);
 }

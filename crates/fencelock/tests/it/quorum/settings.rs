@@ -7,7 +7,7 @@ use fencelock::{Client, ErrorKind};
 const THREE: [&str; 3] = ["memory:", "memory:", "memory:"];
 
 #[tokio::test]
-async fn a_quorum_of_memory_stores_works_out_of_the_box() {
+async fn quorum_of_memory_stores_works_with_the_defaults() {
     let locks = fencelock::connect_quorum(THREE).await.unwrap();
     assert_eq!(locks.store_display(), "quorum(3: memory:, memory:, memory:)");
     let guard = locks.mutex("job").lock().await.unwrap();
@@ -22,7 +22,7 @@ async fn a_quorum_of_memory_stores_works_out_of_the_box() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_refused_with_the_reason() {
+fn invalid_settings_are_rejected_with_the_reason() {
     let cases: [(fencelock::QuorumBuilder, &str); 8] = [
         (Client::quorum_builder([""; 0]), "at least one"),
         (Client::quorum_builder(THREE).quorum(1), "between 2 and 3"),
@@ -42,18 +42,18 @@ fn settings_that_cannot_work_are_refused_with_the_reason() {
 
 #[cfg(feature = "redis")]
 #[test]
-fn a_server_that_is_named_twice_is_one_vote() {
+fn duplicate_server_is_rejected() {
     let twice = ["redis://:one@h/", "redis://:two@h:6379/0", "redis://other/"];
     let error = Client::quorum_builder(twice).build().unwrap_err();
     let text = error.to_string();
     assert!(text.contains("twice") && !text.contains("one@") && !text.contains("two@"), "{text}");
 }
 
-/// Goal: a fail-over of a node is seen by clients that were not there. Its uptime says nothing of
-/// it, so a guard by uptime is refused behind sentinels: what is taken by default is another.
+/// A promoted replica's uptime does not reveal the failover, so the uptime guard is rejected for
+/// nodes behind Sentinel, and the default is the strict guard.
 #[cfg(feature = "redis")]
 #[test]
-fn a_node_behind_sentinels_has_the_strict_guard() {
+fn node_behind_sentinel_requires_the_strict_guard() {
     use fencelock::RestartGuard;
 
     let nodes = ["redis+sentinel://h1/a", "REDIS+sentinel://h2/b", "redis://h3/"];
@@ -66,7 +66,7 @@ fn a_node_behind_sentinels_has_the_strict_guard() {
 }
 
 #[tokio::test]
-async fn a_ttl_above_the_limit_is_refused_before_anything_is_sent() {
+async fn ttl_above_max_ttl_is_rejected() {
     let locks = fencelock::connect_quorum(THREE).await.unwrap();
     let error = locks.mutex("job").ttl(Duration::from_secs(61)).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Config, "{error}");

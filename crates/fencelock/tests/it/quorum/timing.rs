@@ -22,7 +22,7 @@ pub(crate) async fn until_free_on_all_nodes(sim: &Simulation) {
 }
 
 #[tokio::test]
-async fn validity_counts_from_before_the_first_request_however_late_the_majority_is() {
+async fn validity_starts_before_the_first_request() {
     let sim = Simulation::quorum_with_timeout(3, millis(250));
     sim.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
     sim.nodes[2].plan(Verb::Acquire, Fault::HoldReply);
@@ -31,20 +31,20 @@ async fn validity_counts_from_before_the_first_request_however_late_the_majority
         sim.clock.advance(millis(40));
         sim.nodes[1].let_go();
     });
-    let guard = attempt.unwrap().granted().expect("two of three");
+    let guard = attempt.unwrap().granted().expect("two of three nodes grant the lock");
     let left = guard.validity_left();
-    // 0.99 ttl - 2 ms, less the 40 ms.
+    // Validity is the TTL less 1% and 2 ms for drift, less the delay of 40 ms.
     let expected = TTL.mul_f64(1.0 / 1.01) - millis(2) - millis(40);
     assert!(left <= expected && left + millis(1) > expected, "{left:?} of {expected:?}");
 }
 
 #[tokio::test]
-async fn a_grant_that_comes_too_late_is_released_everywhere() {
+async fn late_grant_is_released_on_all_nodes() {
     let sim = Simulation::quorum_with_timeout(3, millis(900));
     sim.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
     sim.nodes[2].plan(Verb::Acquire, Fault::HoldReply);
     let mutex = sim.client.mutex("job").ttl(millis(500));
-    // Granted 20 ms before the lease ends, which is less than is worth having.
+    // The grant arrives with 20 ms left, which is below the minimum validity.
     let (attempt, ()) = tokio::join!(mutex.try_lock(), async {
         sim.clock.advance(millis(480));
         sim.nodes[1].let_go();
@@ -53,15 +53,20 @@ async fn a_grant_that_comes_too_late_is_released_everywhere() {
     assert_eq!(attempt.unwrap_err().kind(), ErrorKind::TooLate);
     let now = sim.clock.now();
     until_free_on_all_nodes(&sim).await;
-    assert!(sim.clock.now().saturating_since(now) < millis(20), "not by the end of the lease");
+    assert!(
+        sim.clock.now().saturating_since(now) < millis(20),
+        "the lease expired instead of being released"
+    );
 }
 
-/// The holder knows at once, though some nodes still have its lease.
+/// The loss is reported although a minority still has the lease.
 #[tokio::test]
-async fn a_lease_that_a_majority_forgot_is_lost_at_the_next_renewal() {
+async fn lease_missing_on_a_majority_is_lost_at_the_next_renewal() {
     let sim = Simulation::quorum_with_timeout(3, millis(250));
     let mutex = sim.client.mutex("job").ttl(TTL);
-    let Attempt::Granted(guard) = mutex.try_lock().await.unwrap() else { panic!("it is free") };
+    let Attempt::Granted(guard) = mutex.try_lock().await.unwrap() else {
+        panic!("the lock is free")
+    };
     let name = LockName::new("job").unwrap();
     for node in &sim.nodes[..2] {
         node.inner().with_table(|table| table.delete(&name));
@@ -74,7 +79,7 @@ async fn a_lease_that_a_majority_forgot_is_lost_at_the_next_renewal() {
             reason = &mut lost => break reason,
             () = tokio::time::sleep(millis(1)) => sim.clock.advance(millis(20)),
         }
-        assert!(std::time::Instant::now() < end, "the loss is told in time");
+        assert!(std::time::Instant::now() < end, "the loss was not reported in time");
     };
     assert_eq!(reason, LossReason::Disappeared);
     assert!(!guard.is_valid());

@@ -40,111 +40,126 @@ async fn spawn_waiter(sim: &Simulation, queue_lengths: &[u32]) -> JoinHandle<Gua
     waiter
 }
 
-/// Time stands still: neither a timer nor a pause can have served it.
+/// The clock does not move, so only a notification can wake the waiter.
 #[tokio::test]
-async fn a_release_wakes_a_waiter_whom_a_majority_tells_without_a_pause() {
+async fn release_wakes_a_waiter_without_a_pause() {
     for count in [3, 4, 5] {
         let sim = Simulation::quorum(count);
         let holder = hold(&sim).await;
         let waiter = spawn_waiter(&sim, &vec![1; count]).await;
         release(&sim, holder).await;
-        let guard = within(waiter).await.expect("no panic");
+        let guard = within(waiter).await.expect("the task does not panic");
         assert!(guard.is_valid());
-        until("its places are gone", || sim.queue_lengths("job") == vec![0; count]).await;
+        until("the queue entries are removed", || sim.queue_lengths("job") == vec![0; count]).await;
         assert_eq!(guard.release().await, Released::Held);
     }
 }
 
-/// Goal: whoever gives back what others want does not take it again before they could. Method: time
-/// stands still, so who stands back for a moment stands back for as long as the test likes.
+/// A client that releases a contended lock pauses before it competes again. The clock does not
+/// move, so that pause lasts until the test ends it.
 #[tokio::test]
-async fn who_gives_a_wanted_lock_back_lets_the_next_go_first() {
+async fn releasing_client_lets_the_next_waiter_go_first() {
     let sim = Simulation::quorum(3);
     let holder = hold(&sim).await;
     let client = sim.quorum_client();
-    let again = |mutex: Mutex| tokio::spawn(async move { mutex.lock().await.expect("its turn") });
+    let again = |mutex: Mutex| {
+        tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") })
+    };
     let first = again(client.mutex("job").ttl(TTL));
-    until("it waits", || sim.queue_lengths("job") == [1; 3]).await;
+    until("the waiter is queued", || sim.queue_lengths("job") == [1; 3]).await;
     let other = spawn_waiter(&sim, &[2; 3]).await;
     release(&sim, holder).await;
-    let guard = within(first).await.expect("no panic");
-    let asked = sim.faulty.calls(Verb::Acquire);
+    let guard = within(first).await.expect("the task does not panic");
+    let requests = sim.faulty.calls(Verb::Acquire);
     assert_eq!(guard.release().await, Released::Held);
     let first = again(client.mutex("job").ttl(TTL));
-    let guard = within(other).await.expect("no panic");
-    assert_eq!(sim.faulty.calls(Verb::Acquire), asked + 1, "only the other has asked");
-    // Behind it, and served as anybody.
-    until("it waits again", || {
+    let guard = within(other).await.expect("the task does not panic");
+    assert_eq!(
+        sim.faulty.calls(Verb::Acquire),
+        requests + 1,
+        "only the other waiter has sent a request"
+    );
+    // After its pause, the first client queues and is served as usual.
+    until("the waiter is queued again", || {
         sim.clock.advance(millis(1));
         sim.queue_lengths("job") == [1; 3]
     })
     .await;
     assert_eq!(guard.release().await, Released::Held);
-    assert_eq!(within(first).await.expect("no panic").release().await, Released::Held);
+    assert_eq!(
+        within(first).await.expect("the task does not panic").release().await,
+        Released::Held
+    );
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_keeps_nobody_from_being_told() {
+async fn waiter_is_notified_while_a_node_is_down() {
     let sim = Simulation::quorum(3);
     sim.nodes[1].plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let holder = hold(&sim).await;
     let waiter = spawn_waiter(&sim, &[1, 0, 1]).await;
     release(&sim, holder).await;
-    let guard = within(waiter).await.expect("no panic");
+    let guard = within(waiter).await.expect("the task does not panic");
     assert_eq!(guard.release().await, Released::Held);
 }
 
-/// Goal: who waits asks at its heart-beat, and not from time to time. Method: fifty seconds pass on
-/// the clock behind a lease of sixty; who polls would have asked more than two hundred times.
+/// Fifty seconds pass behind a 60-second lease. A polling waiter would send over 200 requests.
 #[tokio::test]
-async fn waiters_behind_a_long_lease_ask_hardly_ever() {
+async fn waiters_behind_a_long_lease_send_only_heartbeats() {
     const WAITERS: u32 = 8;
-    const SHORTEST_BEAT: Duration = Duration::from_millis(3_750);
+    const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(3_750);
     let sim = Simulation::quorum(3);
     let holder = hold(&sim).await;
     let mut waiters = Vec::new();
     for count in 1..=WAITERS {
         let waiter = spawn_waiter(&sim, &[count; 3]).await;
-        // In whatever order they are served.
-        waiters.push(tokio::spawn(async move { waiter.await.expect("no panic").release().await }));
+        // They may be served in any order.
+        waiters.push(tokio::spawn(async move {
+            waiter.await.expect("the task does not panic").release().await
+        }));
     }
     let (before, span) = (sim.faulty.calls(Verb::Acquire), Duration::from_secs(50));
     for _ in 0..500 {
         sim.clock.advance(span / 500);
-        // Each of them goes on as far as it can.
+        // Let every waiter run until it blocks.
         for _ in 0..20 {
             tokio::task::yield_now().await;
         }
     }
-    let asked = sim.faulty.calls(Verb::Acquire) - before;
-    let beats = u64::try_from(span.as_nanos() / SHORTEST_BEAT.as_nanos()).expect("a few") + 1;
-    assert!(asked >= u64::from(WAITERS), "they do look: {asked}");
-    assert!(asked <= beats * u64::from(WAITERS), "{asked} questions in {span:?}");
+    let requests = sim.faulty.calls(Verb::Acquire) - before;
+    let heartbeats =
+        u64::try_from(span.as_nanos() / SHORTEST_HEARTBEAT.as_nanos()).expect("a small number") + 1;
+    assert!(requests >= u64::from(WAITERS), "too few heartbeats: {requests}");
+    assert!(requests <= heartbeats * u64::from(WAITERS), "{requests} requests in {span:?}");
     release(&sim, holder).await;
     let served = async {
         for waiter in waiters {
-            assert_eq!(waiter.await.expect("no panic"), Released::Held);
+            assert_eq!(waiter.await.expect("the task does not panic"), Released::Held);
         }
     };
-    // Those that are not told by a majority begin after a pause.
+    // A waiter that a majority does not notify starts its ballot after a pause.
     let mut served = std::pin::pin!(served);
     let end = std::time::Instant::now() + TIMEOUT;
     while tokio::time::timeout(millis(1), served.as_mut()).await.is_err() {
-        assert!(std::time::Instant::now() < end, "all are served: {:?}", sim.queue_lengths("job"));
+        assert!(
+            std::time::Instant::now() < end,
+            "some waiters were not served: {:?}",
+            sim.queue_lengths("job")
+        );
         sim.clock.advance(millis(1));
     }
 }
 
-/// Nobody told anybody: the timer of the lease's end is enough.
+/// No notification is sent, so the waiter relies on its timer for the lease's expiry.
 #[tokio::test]
-async fn a_lease_that_nobody_gave_back_is_over_for_its_waiters_in_time() {
+async fn waiter_acquires_when_the_lease_expires() {
     let sim = Simulation::quorum(3);
     let _never_given_back = hold(&sim).await;
     let waiter = spawn_waiter(&sim, &[1; 3]).await;
     let end = std::time::Instant::now() + TIMEOUT;
     let passed = sim.clock.now();
     while !waiter.is_finished() {
-        assert!(std::time::Instant::now() < end, "it is served");
+        assert!(std::time::Instant::now() < end, "the waiter acquires the lock");
         sim.clock.advance(millis(10));
         tokio::task::yield_now().await;
         if sim.clock.now().saturating_since(passed) > TTL {
@@ -152,11 +167,11 @@ async fn a_lease_that_nobody_gave_back_is_over_for_its_waiters_in_time() {
         }
     }
     assert!(sim.clock.now().saturating_since(passed) >= TTL - millis(10));
-    drop(waiter.await.expect("no panic"));
+    drop(waiter.await.expect("the task does not panic"));
 }
 
 #[tokio::test]
-async fn a_waiter_whom_no_majority_would_tell_polls() {
+async fn waiter_polls_without_a_majority_of_subscriptions() {
     let sim = Simulation::quorum(3);
     for node in &sim.nodes[..2] {
         for _ in 0..100 {
@@ -166,33 +181,38 @@ async fn a_waiter_whom_no_majority_would_tell_polls() {
     let holder = hold(&sim).await;
     let before = sim.faulty.calls(Verb::Acquire);
     let mutex = sim.quorum_client().mutex("job").ttl(TTL);
-    let waiter = tokio::spawn(async move { mutex.lock().await.expect("its turn comes") });
+    let waiter = tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") });
     let moving = || sim.clock.advance(millis(5));
-    until("it asks again and again", || {
+    until("the waiter polls", || {
         moving();
         sim.faulty.calls(Verb::Acquire) >= before + 10
     })
     .await;
-    assert_eq!(sim.queue_lengths("job"), [0, 0, 0], "a place that nobody would tell is none");
+    assert_eq!(
+        sim.queue_lengths("job"),
+        [0, 0, 0],
+        "a waiter that cannot be notified has no entry"
+    );
     release(&sim, holder).await;
-    until("it is served", || {
+    until("the waiter acquires the lock", || {
         moving();
         waiter.is_finished()
     })
     .await;
-    assert_eq!(waiter.await.expect("no panic").release().await, Released::Held);
+    assert_eq!(waiter.await.expect("the task does not panic").release().await, Released::Held);
 }
 
 #[tokio::test]
-async fn a_wait_that_is_over_leaves_no_place() {
+async fn expired_wait_leaves_no_entry() {
     let sim = Simulation::quorum(3);
     let holder = hold(&sim).await;
     let mutex = sim.quorum_client().mutex("job").ttl(TTL).wait(millis(700));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it waits", || sim.queue_lengths("job") == [1; 3]).await;
+    until("the waiter is queued", || sim.queue_lengths("job") == [1; 3]).await;
     sim.clock.advance(millis(700));
-    let error = within(waiter).await.expect("no panic").expect_err("it is held");
+    let error =
+        within(waiter).await.expect("the task does not panic").expect_err("the lock is held");
     assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
-    until("its places are gone", || sim.queue_lengths("job") == [0; 3]).await;
+    until("the queue entries are removed", || sim.queue_lengths("job") == [0; 3]).await;
     release(&sim, holder).await;
 }

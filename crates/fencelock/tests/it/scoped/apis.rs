@@ -16,7 +16,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An API for holding a mutex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum MutexApi {
     Run,
     /// Runs the step while producing the second of three items.
     Stream,
@@ -31,16 +31,16 @@ pub(crate) enum Form {
     ThreadRunInTask,
 }
 
-pub(crate) const FORMS: [Form; 9] = [
-    Form::Run,
-    Form::Stream,
-    Form::TryStream,
-    Form::Guard,
-    Form::Thread,
-    Form::ThreadRun,
-    Form::ThreadIter,
-    Form::ThreadInTask,
-    Form::ThreadRunInTask,
+pub(crate) const MUTEX_APIS: [MutexApi; 9] = [
+    MutexApi::Run,
+    MutexApi::Stream,
+    MutexApi::TryStream,
+    MutexApi::Guard,
+    MutexApi::Thread,
+    MutexApi::ThreadRun,
+    MutexApi::ThreadIter,
+    MutexApi::ThreadInTask,
+    MutexApi::ThreadRunInTask,
 ];
 
 /// The result of running a step under a lock.
@@ -69,7 +69,7 @@ impl From<Released> for Outcome {
             Released::Held => Self::Done,
             Released::Taken => Self::Lost(LossReason::Taken),
             Released::Expired => Self::Lost(LossReason::ExpiredAtStore),
-            other => panic!("the store answers: {other:?}"),
+            other => panic!("unexpected result: {other:?}"),
         }
     }
 }
@@ -97,7 +97,7 @@ impl LockSpec {
     }
 }
 
-impl Form {
+impl MutexApi {
     /// Returns whether this API detects a nested acquire of the same lock.
     pub(crate) fn is_scoped(self) -> bool {
         !matches!(self, Self::Guard | Self::Thread | Self::ThreadInTask)
@@ -152,7 +152,7 @@ impl Form {
 pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<Item = u32> + 'a {
     (1..=3).inspect(move |number| {
         if *number == 2 {
-            step.take().expect("once")();
+            step.take().expect("the step runs only once")();
         }
     })
 }
@@ -160,7 +160,8 @@ pub(crate) fn numbers<'a>(step: &'a mut Option<impl FnOnce()>) -> impl Iterator<
 /// Derives the outcome from a stream's items. Only the last may be an error.
 pub(crate) fn ended(mut items: Vec<Result<u32, Error>>) -> Outcome {
     let last = items.pop_if(|item| item.is_err());
-    let numbers: Vec<u32> = items.into_iter().map(|item| item.expect("errors are last")).collect();
+    let numbers: Vec<u32> =
+        items.into_iter().map(|item| item.expect("only the last item is an error")).collect();
     match last {
         None => assert_eq!(numbers, [1, 2, 3]),
         Some(_) => assert!([1, 2, 3].starts_with(&numbers), "{numbers:?}"),
@@ -186,11 +187,11 @@ pub(crate) fn serial() -> MutexGuard<'static, ()> {
 }
 
 /// Runs a scenario through every API on every store.
-pub(crate) fn for_each_api(scenario: impl Fn(Form, &BlockingPair)) {
+pub(crate) fn for_each_api(scenario: impl Fn(MutexApi, &BlockingPair)) {
     for pair in &BlockingPair::all() {
-        for form in FORMS {
-            eprintln!("{form:?} on {}", pair.own.store_display());
-            scenario(form, pair);
+        for api in MUTEX_APIS {
+            eprintln!("{api:?} on {}", pair.own.store_display());
+            scenario(api, pair);
         }
     }
 }

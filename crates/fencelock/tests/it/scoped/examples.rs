@@ -1,5 +1,5 @@
 //! Runs the blocking and stream examples, which contain their own assertions.
-#![allow(dead_code)] // Their `main`.
+#![allow(dead_code)] // The examples' `main` is not called.
 
 use fencelock_testkit::RedisServer;
 
@@ -9,13 +9,13 @@ mod blocking;
 mod stream;
 
 #[test]
-fn threads_share_out_work() {
-    blocking::example("memory:").expect("it runs");
-    blocking::example(&RedisServer::start().url()).expect("it runs");
+fn blocking_example_runs() {
+    blocking::example("memory:").expect("the example succeeds");
+    blocking::example(&RedisServer::start().url()).expect("the example succeeds");
 }
 
 #[tokio::test]
-async fn two_sources_are_read_under_one_lock() {
-    stream::example("memory:").await.expect("it runs");
-    stream::example(&RedisServer::start().url()).await.expect("it runs");
+async fn stream_example_runs() {
+    stream::example("memory:").await.expect("the example succeeds");
+    stream::example(&RedisServer::start().url()).await.expect("the example succeeds");
 }

@@ -74,7 +74,7 @@ macro_rules! hold {
         let mut step = Some($step);
         match $api {
             Api::Run => {
-                let step = step.take().expect("once");
+                let step = step.take().expect("the step runs only once");
                 runtime().block_on(lock.$run($($arg,)? |_held| async { step() })).into()
             }
             Api::Stream => {
@@ -90,7 +90,7 @@ macro_rules! hold {
             Api::Guard => runtime().block_on(async {
                 match lock.$lock_it($($arg)?).await {
                     Ok(guard) => {
-                        step.take().expect("once")();
+                        step.take().expect("the step runs only once")();
                         guard.release().await.into()
                     }
                     Err(error) => Err(error).into(),
@@ -98,13 +98,13 @@ macro_rules! hold {
             }),
             Api::ThreadGuard => match threads.$lock_it($($arg)?) {
                 Ok(guard) => {
-                    step.take().expect("once")();
+                    step.take().expect("the step runs only once")();
                     guard.release().into()
                 }
                 Err(error) => Err(error).into(),
             },
             Api::ThreadRun => {
-                let step = step.take().expect("once");
+                let step = step.take().expect("the step runs only once");
                 threads.$run($($arg,)? |_held| step()).into()
             }
             Api::ThreadIter => {
@@ -114,7 +114,7 @@ macro_rules! hold {
     }};
 }
 
-/// Acquires the lock named by [`Self::name`], runs the step and releases the lock.
+/// Acquires the lock named by [`Kind::name`], runs the step and releases the lock.
 pub(crate) fn hold(
     kind: Kind,
     api: Api,
@@ -125,7 +125,7 @@ pub(crate) fn hold(
     hold_as("me", kind, api, client, spec, step)
 }
 
-/// Works like [`Self::hold`], with an explicit owner for a re-entrant mutex.
+/// Works like [`hold`], with an explicit owner for a re-entrant mutex.
 pub(crate) fn hold_as(
     owner: &str,
     kind: Kind,
@@ -137,10 +137,10 @@ pub(crate) fn hold_as(
     let tasks = client.as_async();
     let LockSpec { ttl, wait, renewal, .. } = spec;
     macro_rules! both {
-        ($recipe:ident($($argument:expr),+)) => {
+        ($builder:ident($($argument:expr),+)) => {
             (
-                tasks.$recipe($($argument),+).ttl(ttl).wait(wait).renewal(renewal),
-                client.$recipe($($argument),+).ttl(ttl).wait(wait).renewal(renewal),
+                tasks.$builder($($argument),+).ttl(ttl).wait(wait).renewal(renewal),
+                client.$builder($($argument),+).ttl(ttl).wait(wait).renewal(renewal),
             )
         };
     }
@@ -215,31 +215,31 @@ impl Kind {
         self,
         pair: &BlockingPair,
     ) -> Box<dyn FnOnce() -> Released + Send> {
-        const FREE: &str = "nobody holds it";
+        const FREE: &str = "the lock is free";
         let other = &pair.other;
         on_another_thread(|| -> Box<dyn FnOnce() -> Released + Send> {
             if self == Self::Permits {
                 let permits = other.semaphore("gpu", 3).ttl(TTL).try_acquire_many(2);
-                let permits = permits.expect("it answers").granted().expect(FREE);
+                let permits = permits.expect("the store replies").granted().expect(FREE);
                 return Box::new(|| permits.release());
             }
             let writer = other.rwlock("job").ttl(TTL).try_write();
-            let writer = writer.expect("it answers").granted().expect(FREE);
+            let writer = writer.expect("the store replies").granted().expect(FREE);
             Box::new(|| writer.release())
         })
     }
 }
 
-/// Runs a scenario with every kind, in every form, on every store.
-pub(crate) fn each(scenario: impl Fn(Kind, Api, &BlockingPair)) {
+/// Runs a scenario with every lock type, through every API, on every store.
+pub(crate) fn for_each_kind(scenario: impl Fn(Kind, Api, &BlockingPair)) {
     let _serial = serial();
     for pair in &BlockingPair::all() {
         for kind in KINDS {
             for api in APIS {
                 eprintln!("{kind:?} by {api:?} on {}", pair.own.store_display());
                 scenario(kind, api, pair);
-                // What a panic left is given back by the keeper.
-                until_blocking("it is free", || pair.is_free(kind.name()));
+                // After a panic, the keeper releases the lock in the background.
+                until_blocking("the lock is free", || pair.is_free(kind.name()));
             }
         }
     }

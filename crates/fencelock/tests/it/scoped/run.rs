@@ -10,7 +10,7 @@ use fencelock::{Client, LossReason, Renew, store::Verb};
 use crate::support::{Simulation, millis, poll_once, secs, until};
 
 #[tokio::test]
-async fn the_work_runs_under_the_lock_and_its_result_comes_back() {
+async fn work_runs_under_the_lock_and_returns_its_result() {
     let sim = Simulation::new();
     let seen = sim
         .mutex("job")
@@ -34,7 +34,7 @@ impl Drop for Flag {
 }
 
 #[tokio::test]
-async fn the_work_is_dropped_when_the_lock_is_lost() {
+async fn loss_cancels_the_work() {
     let sim = Simulation::new();
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = Flag(Arc::clone(&dropped));
@@ -47,9 +47,9 @@ async fn the_work_is_dropped_when_the_lock_is_lost() {
             })
             .await
     });
-    until("it is held", || sim.is_held("job")).await;
+    until("the lock is held", || sim.is_held("job")).await;
     sim.delete("job");
-    let next = sim.taken_by_another("job");
+    let next = sim.hold_as_other("job");
     sim.clock.advance(secs(3));
     let error = work.await.unwrap().unwrap_err();
     assert_eq!(error.loss(), Some(LossReason::Taken), "{error}");
@@ -59,7 +59,7 @@ async fn the_work_is_dropped_when_the_lock_is_lost() {
 }
 
 #[tokio::test]
-async fn work_that_outlives_its_lease_is_not_called_a_success() {
+async fn work_that_outlives_its_lease_is_a_loss() {
     let sim = Simulation::new();
     let clock = sim.clock.clone();
     let mutex = sim.mutex("job").ttl(millis(200)).renewal(Renew::Manual);
@@ -67,21 +67,21 @@ async fn work_that_outlives_its_lease_is_not_called_a_success() {
     let error = result.unwrap_err();
     assert!(error.is_lost() && error.to_string().contains("500ms"), "{error}");
 
-    // Renewed, the same work is a success.
+    // With renewal, the same work succeeds.
     let clock = sim.clock.clone();
     let mutex = sim.mutex("job").ttl(millis(200));
     let work = mutex.run(|held| async move {
         for _ in 0..5 {
             let before = held.deadline();
             clock.advance(millis(100));
-            until("it is renewed", || held.deadline() > before).await;
+            until("the lease is renewed", || held.deadline() > before).await;
         }
     });
     work.await.unwrap();
 }
 
 #[tokio::test]
-async fn after_a_pause_no_step_of_the_work_comes_before_the_loss() {
+async fn work_is_not_polled_after_its_lease_expires() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(secs(3)).renewal(Renew::Manual);
     let (step, mut next) = tokio::sync::mpsc::channel::<()>(1);
@@ -92,7 +92,7 @@ async fn after_a_pause_no_step_of_the_work_comes_before_the_loss() {
         seen.store(true, Ordering::SeqCst);
     }));
     assert!(poll_once(run.as_mut()).is_none());
-    // Its next step is ready, and the lease is over: the step is not taken.
+    // The work is ready, but must not be polled because the lease has expired.
     step.send(()).await.unwrap();
     sim.clock.advance(secs(4));
     assert!(run.await.unwrap_err().is_lost());
@@ -100,7 +100,7 @@ async fn after_a_pause_no_step_of_the_work_comes_before_the_loss() {
 }
 
 #[tokio::test]
-async fn a_lock_that_vanished_during_the_work_is_told_at_the_end() {
+async fn loss_found_by_the_release_is_reported() {
     let sim = Simulation::new();
     let sim = Arc::new(sim);
     let inner = Arc::clone(&sim);
@@ -111,14 +111,14 @@ async fn a_lock_that_vanished_during_the_work_is_told_at_the_end() {
         .mutex("job")
         .run(|_held| async move {
             inner.delete("job");
-            inner.taken_by_another("job");
+            inner.hold_as_other("job");
         })
         .await;
     assert_eq!(result.unwrap_err().loss(), Some(LossReason::Taken));
 }
 
 #[tokio::test]
-async fn nesting_the_same_name_is_told_at_once_and_nothing_is_sent() {
+async fn nested_acquire_fails_without_a_request() {
     let sim = Simulation::new();
     let client = sim.client.clone();
     let outer = sim.client.mutexes(["a", "b"]);
@@ -128,7 +128,7 @@ async fn nesting_the_same_name_is_told_at_once_and_nothing_is_sent() {
             let lock = client.mutex("a").lock().await.map(drop).unwrap_err();
             let again = client.mutexes(["b", "c"]).try_lock().await.map(drop).unwrap_err();
             let run = client.mutex("b").run(|_| async {}).await.unwrap_err();
-            // Another name is no nesting, and inside it both are known.
+            // Another name can be nested, and the outer names are still detected inside it.
             let deep = client.clone();
             let deep = client
                 .mutex("d")
@@ -149,11 +149,11 @@ async fn nesting_the_same_name_is_told_at_once_and_nothing_is_sent() {
 }
 
 #[tokio::test]
-async fn the_lock_is_free_when_run_returns_whatever_the_work_returned() {
+async fn lock_is_released_if_the_work_fails() {
     let sim = Simulation::new();
     let result: Result<Result<(), &str>, _> =
         sim.mutex("job").run(|_| async { Err("the work failed") }).await;
     assert_eq!(result.unwrap(), Err("the work failed"));
     assert!(!sim.is_held("job"));
-    assert_eq!(sim.keeper(), (0, 0));
+    assert_eq!(sim.keeper_counts(), (0, 0));
 }

@@ -20,7 +20,7 @@ fn poll<S: Stream + Unpin>(items: &mut S) -> Poll<Option<S::Item>> {
     Pin::new(items).poll_next(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Numbers without end, each of them given only when asked for; says when it is dropped.
+/// Returns an endless stream of numbers that sets `dropped` when it is dropped.
 fn numbers(dropped: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<> {
     struct Flag(Arc<AtomicBool>);
     impl Drop for Flag {
@@ -36,7 +36,7 @@ fn numbers(dropped: &Arc<AtomicBool>) -> impl Stream<Item = u32> + Unpin + use<>
 }
 
 #[tokio::test]
-async fn nothing_is_asked_before_the_first_poll_and_the_work_is_made_under_the_lock() {
+async fn first_poll_acquires_and_creates_the_stream() {
     let sim = Simulation::new();
     let made = AtomicU32::new(0);
     let mutex = sim.mutex("job");
@@ -45,22 +45,21 @@ async fn nothing_is_asked_before_the_first_poll_and_the_work_is_made_under_the_l
         assert!(sim.is_held("job") && held.is_valid());
         stream::iter([held.fencing_token()])
     });
-    // It borrows nothing of its recipe.
+    // The stream does not borrow its builder.
     drop(mutex);
     tokio::task::yield_now().await;
     assert_eq!((made.load(Ordering::SeqCst), sim.faulty.calls(Verb::Acquire)), (0, 0));
     assert!(items.next().await.unwrap().unwrap().is_some());
     assert_eq!(made.load(Ordering::SeqCst), 1);
     assert!(items.next().await.is_none());
-    assert!(!sim.is_held("job"), "at once, not some time later");
-    assert_eq!(sim.keeper(), (0, 0));
-    assert!(items.next().await.is_none(), "it stays over");
+    assert!(!sim.is_held("job"), "the lock is free when the call returns");
+    assert_eq!(sim.keeper_counts(), (0, 0));
+    assert!(items.next().await.is_none(), "the end is final");
 }
 
-/// Goal: the first item is not the end of the hold, nor is a pause of the source or of the consumer
-/// that is longer than the ttl.
+/// The lock stays held after the first item, and through pauses that are longer than the TTL.
 #[tokio::test]
-async fn every_item_is_made_under_the_lock_however_long_it_takes() {
+async fn lock_is_held_between_slow_items() {
     let sim = Simulation::new();
     let (send, mut receive) = tokio::sync::mpsc::unbounded_channel::<&str>();
     let source = stream::poll_fn(move |cx| receive.poll_recv(cx));
@@ -68,16 +67,17 @@ async fn every_item_is_made_under_the_lock_however_long_it_takes() {
     let first = sim.holder_token("job");
     assert!(first.is_none());
     for round in 0..4 {
-        assert!(poll(&mut items).is_pending(), "the source has nothing");
+        assert!(poll(&mut items).is_pending(), "the source has no item yet");
         let holder = sim.holder_token("job");
         for _ in 0..10 {
-            let left = sim.left("job");
+            let left = sim.ttl_left("job");
             sim.clock.advance(secs(3));
-            until("it is renewed", || sim.left("job") > left.saturating_sub(secs(3))).await;
+            until("the lease is renewed", || sim.ttl_left("job") > left.saturating_sub(secs(3)))
+                .await;
         }
         send.send("item").unwrap();
         assert!(matches!(poll(&mut items), Poll::Ready(Some(Ok("item")))), "round {round}");
-        assert_eq!(sim.holder_token("job"), holder, "by the same grant");
+        assert_eq!(sim.holder_token("job"), holder, "the grant is unchanged");
     }
     drop(send);
     assert!(items.next().await.is_none());
@@ -85,26 +85,26 @@ async fn every_item_is_made_under_the_lock_however_long_it_takes() {
 }
 
 #[tokio::test]
-async fn a_loss_drops_the_stream_and_is_the_last_item() {
+async fn loss_drops_the_stream_and_is_the_last_item() {
     let sim = Simulation::new();
     let dropped = Arc::new(AtomicBool::new(false));
     let mutex = sim.mutex("job").ttl(secs(9));
     let mut items = mutex.run_stream(|_held| numbers(&dropped));
     assert_eq!(items.next().await.unwrap().unwrap(), 0);
     sim.delete("job");
-    let next = sim.taken_by_another("job");
+    let next = sim.hold_as_other("job");
     sim.clock.advance(secs(3));
-    until("the keeper heard of it", || sim.keeper().0 == 0).await;
-    // The source has more; none of it is asked for.
+    until("the keeper notices the loss", || sim.keeper_counts().0 == 0).await;
+    // The source has more items, but must not be polled.
     let error = items.next().await.unwrap().unwrap_err();
     assert_eq!(error.loss(), Some(LossReason::Taken), "{error}");
-    assert!(dropped.load(Ordering::SeqCst), "before the loss is told");
+    assert!(dropped.load(Ordering::SeqCst), "the stream is dropped before the loss is reported");
     assert!(items.next().await.is_none());
     assert_eq!(sim.holder_token("job"), Some(next.to_hex().to_vec()));
 }
 
 #[tokio::test]
-async fn a_consumer_that_waits_is_woken_by_the_loss() {
+async fn loss_wakes_a_pending_consumer() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
     let consumer = tokio::spawn(async move {
@@ -112,14 +112,14 @@ async fn a_consumer_that_waits_is_woken_by_the_loss() {
         let first = items.next().await;
         (first, items.next().await.is_none())
     });
-    until("it is held", || sim.is_held("job")).await;
+    until("the lock is held", || sim.is_held("job")).await;
     sim.clock.advance(secs(9));
     let (first, is_over) = consumer.await.unwrap();
     assert!(first.unwrap().unwrap_err().is_lost() && is_over);
 }
 
 #[tokio::test]
-async fn an_item_that_was_made_past_the_end_is_not_handed_on() {
+async fn item_produced_after_the_expiry_is_discarded() {
     let sim = Simulation::new();
     let clock = sim.clock.clone();
     let mutex = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
@@ -136,19 +136,19 @@ async fn an_item_that_was_made_past_the_end_is_not_handed_on() {
 }
 
 #[tokio::test]
-async fn a_release_that_finds_the_lock_taken_is_the_last_item() {
+async fn release_that_finds_the_lock_taken_is_the_last_item() {
     let sim = Simulation::new();
     let mut items = sim.mutex("job").ttl(secs(9)).run_stream(|_held| stream::iter([1]));
     assert_eq!(items.next().await.unwrap().unwrap(), 1);
     sim.delete("job");
-    let _next = sim.taken_by_another("job");
+    let _next = sim.hold_as_other("job");
     let error = items.next().await.unwrap().unwrap_err();
     assert_eq!(error.loss(), Some(LossReason::Taken));
     assert!(items.next().await.is_none());
 }
 
 #[tokio::test]
-async fn a_result_is_an_item_like_any_other() {
+async fn run_stream_continues_after_an_err_item() {
     let sim = Simulation::new();
     let rows = [Ok(1), Err("wrong"), Ok(3)];
     let mut items = sim.mutex("job").run_stream(|_held| stream::iter(rows));
@@ -159,7 +159,7 @@ async fn a_result_is_an_item_like_any_other() {
     assert!(items.next().await.is_none());
 }
 
-/// What a stream of the user's fails with.
+/// The error type of an application's stream.
 #[derive(Debug)]
 enum Failure {
     Lock(Error),
@@ -173,7 +173,7 @@ impl From<Error> for Failure {
 }
 
 #[tokio::test]
-async fn a_stream_that_fails_gives_the_lock_back_before_its_failure_is_told() {
+async fn try_stream_releases_before_yielding_its_error() {
     let sim = Simulation::new();
     let rows = || stream::iter([Ok(1), Err(Failure::Row("wrong")), Ok(3)]);
     let mut items = sim.mutex("job").run_try_stream(|_held| rows());
@@ -181,48 +181,49 @@ async fn a_stream_that_fails_gives_the_lock_back_before_its_failure_is_told() {
     assert!(sim.is_held("job"));
     assert!(matches!(items.next().await, Some(Err(Failure::Row("wrong")))));
     assert!(!sim.is_held("job"));
-    assert_eq!(sim.keeper(), (0, 0));
+    assert_eq!(sim.keeper_counts(), (0, 0));
     assert!(items.next().await.is_none());
 
-    // Both are told where both happened, each by its own item.
+    // If the stream fails and the lock is lost, each gets its own item.
     let mut items = sim.mutex("job").run_try_stream(|_held| rows());
     assert!(matches!(items.next().await, Some(Ok(1))));
     sim.delete("job");
-    let _next = sim.taken_by_another("job");
+    let _next = sim.hold_as_other("job");
     assert!(matches!(items.next().await, Some(Err(Failure::Row("wrong")))));
     assert!(matches!(items.next().await, Some(Err(Failure::Lock(error))) if error.is_lost()));
     assert!(items.next().await.is_none());
 }
 
 #[tokio::test]
-async fn a_lock_that_can_not_be_had_is_the_only_item() {
+async fn failed_acquire_is_the_only_item() {
     let sim = Simulation::new();
-    let _other = sim.taken_by_another("job");
+    let _other = sim.hold_as_other("job");
     let mutex = sim.mutex("job").wait(secs(0));
-    let mut items = mutex.run_stream(|_held| -> stream::Empty<u32> { panic!("it is not granted") });
+    let mut items =
+        mutex.run_stream(|_held| -> stream::Empty<u32> { panic!("the work must not run") });
     assert!(items.next().await.unwrap().unwrap_err().is_wait_expired());
     assert!(items.next().await.is_none());
     let mut rows = mutex.run_try_stream(|_held| -> stream::Empty<Result<u32, Failure>> {
-        panic!("it is not granted")
+        panic!("the work must not run")
     });
     assert!(matches!(rows.next().await, Some(Err(Failure::Lock(_)))));
     assert!(rows.next().await.is_none());
 }
 
 #[tokio::test]
-async fn a_panic_inside_gives_the_lock_back_and_ends_the_stream() {
+async fn panic_releases_the_lock_and_ends_the_stream() {
     let sim = Simulation::new();
     let mut items = sim.mutex("job").run_stream(|_held| {
-        stream::iter(1..=3).inspect(|&number| assert!(number < 2, "on purpose"))
+        stream::iter(1..=3).inspect(|&number| assert!(number < 2, "deliberate panic"))
     });
     assert_eq!(items.next().await.unwrap().unwrap(), 1);
     assert!(catch_unwind(AssertUnwindSafe(|| poll(&mut items))).is_err());
-    until("it is free", || !sim.is_held("job")).await;
-    assert!(items.next().await.is_none(), "and no second panic");
+    until("the lock is free", || !sim.is_held("job")).await;
+    assert!(items.next().await.is_none(), "the stream ends without a second panic");
 }
 
 #[tokio::test]
-async fn dropping_it_drops_the_stream_first_and_then_gives_the_lock_back() {
+async fn inner_stream_is_dropped_before_the_release() {
     let sim = Simulation::new();
     let sim = Arc::new(sim);
     /// Records whether the lock is still held when this value is dropped.
@@ -241,12 +242,12 @@ async fn dropping_it_drops_the_stream_first_and_then_gives_the_lock_back() {
     });
     assert_eq!(items.next().await.unwrap().unwrap(), 0);
     drop(items);
-    assert!(was_held.load(Ordering::SeqCst), "what it guards is gone before");
-    until("it is free", || !sim.is_held("job")).await;
+    assert!(was_held.load(Ordering::SeqCst), "the inner stream is dropped before the release");
+    until("the lock is free", || !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn nesting_is_told_inside_of_the_stream_and_nowhere_else() {
+async fn nesting_is_detected_only_inside_the_stream() {
     let sim = Simulation::new();
     let (client, inner) = (sim.client.clone(), sim.client.clone());
     let mut items = sim.mutex("job").run_stream(|_held| {
@@ -256,7 +257,7 @@ async fn nesting_is_told_inside_of_the_stream_and_nowhere_else() {
         })
     });
     assert!(items.next().await.unwrap().unwrap());
-    // The consumer is outside: to it the lock is busy.
+    // The consumer is outside the scope, so it sees an ordinary busy lock.
     assert!(poll_once(inner.mutex("job").try_lock()).is_some_and(|answer| answer.is_ok()));
     assert!(items.next().await.unwrap().unwrap());
     assert!(items.next().await.is_none());
@@ -270,7 +271,7 @@ async fn nesting_is_told_inside_of_the_stream_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn a_set_across_slots_is_held_until_its_stream_ends() {
+async fn set_across_slots_is_held_until_its_stream_ends() {
     let sim = Simulation::new();
     let set = sim.client.mutexes(["a", "b"]).across_slots();
     let mut items = set.run_stream(|held| stream::iter([held.fencing_token()]));
@@ -282,7 +283,7 @@ async fn a_set_across_slots_is_held_until_its_stream_ends() {
     let mut items = set.run_stream(|_held| stream::iter([1]));
     assert_eq!(items.next().await.unwrap().unwrap(), 1);
     sim.delete("b");
-    let _next = sim.taken_by_another("b");
+    let _next = sim.hold_as_other("b");
     assert!(items.next().await.unwrap().unwrap_err().is_lost());
     assert!(items.next().await.is_none());
 }

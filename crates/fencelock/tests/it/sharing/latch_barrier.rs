@@ -15,25 +15,25 @@ fn enter(barrier: Barrier) -> JoinHandle<Result<BarrierPass, fencelock::Error>> 
 }
 
 #[tokio::test]
-async fn a_latch_is_forgotten_after_its_ttl_since_the_last_step() {
+async fn latch_expires_one_ttl_after_its_last_step() {
     let sim = Simulation::connected().await;
     let latch = sim.client.latch("ready", 3).ttl(secs(60));
     latch.count_down_as("a").await.unwrap();
     sim.clock.advance(secs(59));
     latch.count_down_as("b").await.unwrap();
     sim.clock.advance(secs(59));
-    assert_eq!(latch.remaining().await.unwrap(), 1, "the second step prolonged the first");
-    assert_eq!(sim.keeper(), (0, 0), "nobody renews it");
+    assert_eq!(latch.remaining().await.unwrap(), 1, "the second step extended the first");
+    assert_eq!(sim.keeper_counts(), (0, 0), "the lease is unattended");
     sim.clock.advance(secs(2));
     assert_eq!(latch.remaining().await.unwrap(), 3);
     assert!(!sim.is_held("ready"));
-    // Another use of the name.
+    // The name can be used again.
     latch.count_down_as("a").await.unwrap();
     assert_eq!(latch.remaining().await.unwrap(), 2);
 }
 
 #[tokio::test]
-async fn a_step_whose_answer_is_lost_counts_once() {
+async fn step_whose_reply_is_lost_counts_once() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         for _ in 0..2 {
@@ -41,15 +41,15 @@ async fn a_step_whose_answer_is_lost_counts_once() {
         }
         let latch = sim.client.latch("ready", 3);
         let step = tokio::spawn(async move { latch.count_down().await });
-        sim.pass_by(millis(5), secs(30), "it ends", || step.is_finished()).await;
+        sim.advance_in_steps(millis(5), secs(30), "the task ends", || step.is_finished()).await;
         step.await.unwrap().unwrap();
         assert_eq!(sim.client.latch("ready", 3).remaining().await.unwrap(), 2, "{fault:?}");
-        assert_eq!(sim.faulty.calls(Verb::Release), 0, "a step is not taken back");
+        assert_eq!(sim.faulty.calls(Verb::Release), 0, "a step is never released");
     }
 }
 
 #[tokio::test]
-async fn a_step_that_is_dropped_on_the_way_is_not_taken_back() {
+async fn step_dropped_in_flight_still_counts() {
     let sim = Simulation::connected().await;
     sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
     let latch = sim.client.latch("ready", 1);
@@ -60,12 +60,12 @@ async fn a_step_that_is_dropped_on_the_way_is_not_taken_back() {
     assert_eq!(latch.remaining().await.unwrap(), 0);
     latch.count_down_as("a").await.unwrap();
     latch.wait().await.unwrap();
-    until("the keeper has nothing to do", || sim.keeper() == (0, 0)).await;
+    until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
     assert_eq!(latch.remaining().await.unwrap(), 0);
 }
 
 #[tokio::test]
-async fn a_latch_has_one_step_to_as_many_as_can_be_held_together() {
+async fn count_must_be_between_one_and_max_count() {
     let sim = Simulation::connected().await;
     for count in [0, fencelock::Latch::MAX_COUNT + 1] {
         let error = sim.client.latch("ready", count).wait().await.unwrap_err();
@@ -84,85 +84,89 @@ async fn a_latch_has_one_step_to_as_many_as_can_be_held_together() {
 }
 
 #[tokio::test]
-async fn a_party_that_gave_up_is_not_counted() {
+async fn party_that_gave_up_is_not_counted() {
     let sim = Simulation::connected().await;
     let barrier = sim.client.barrier("step", 2);
     let dropped = enter(barrier.clone());
-    until("it waits", || sim.waiting("step") == 1).await;
+    until("the waiter is queued", || sim.waiting("step") == 1).await;
     dropped.abort();
-    until("it is gone", || sim.waiting("step") == 0).await;
+    until("the waiter is gone", || sim.waiting("step") == 0).await;
     let expired = enter(barrier.clone().wait_limit(secs(2)));
-    until("it waits", || sim.waiting("step") == 1).await;
-    sim.pass_by(millis(100), secs(10), "it ends", || expired.is_finished()).await;
+    until("the waiter is queued", || sim.waiting("step") == 1).await;
+    sim.advance_in_steps(millis(100), secs(10), "the task ends", || expired.is_finished()).await;
     let error = expired.await.unwrap().unwrap_err();
     assert!(error.is_wait_expired() && error.to_string().contains("2 parties"), "{error}");
-    until("it is gone", || sim.waiting("step") == 0).await;
+    until("the waiter is gone", || sim.waiting("step") == 0).await;
     let alone = barrier.clone().wait_limit(Wait::Never).wait().await.unwrap_err();
     assert!(alone.is_wait_expired(), "{alone}");
     let first = enter(barrier.clone());
-    until("it waits", || sim.waiting("step") == 1).await;
+    until("the waiter is queued", || sim.waiting("step") == 1).await;
     let last = barrier.wait().await.unwrap();
     let first = first.await.unwrap().unwrap();
     assert!(last.is_leader() && !first.is_leader());
     assert_eq!(first.number(), last.number());
-    let none = || sim.keeper() == (0, 0) && !sim.is_held("step");
-    sim.pass_by(secs(1), secs(60), "nothing is left", none).await;
+    let none = || sim.keeper_counts() == (0, 0) && !sim.is_held("step");
+    sim.advance_in_steps(secs(1), secs(60), "nothing is left", none).await;
 }
 
 #[tokio::test]
-async fn one_of_a_meeting_leads_however_short_its_ttl_is_and_however_late_it_comes() {
+async fn barrier_has_one_leader_for_any_ttl() {
     let sim = Simulation::connected().await;
     for ttl in [millis(999), secs(10), secs(59), secs(600)] {
         let barrier = sim.client.barrier("step", 2).ttl(ttl);
         let first = enter(barrier.clone());
-        // Its place lasts longest once it can be told.
-        until("it waits and listens", || sim.listens("step")).await;
+        // A subscribed waiter's entry has the longest lifetime.
+        until("the party is queued and subscribed", || sim.is_subscribed("step")).await;
         let last = barrier.wait().await.unwrap();
         let first = first.await.unwrap().unwrap();
         assert!(last.is_leader() && !first.is_leader(), "{ttl:?}");
     }
 }
 
-/// Goal: no party hangs and there is one leader, whatever answer is lost. Method: the answers to the
-/// party that comes last are lost; and the messages to the one that waited, whose heart-beat then
-/// finds out.
+/// First the last party's request or reply is lost. Then the notification to the waiting party is
+/// lost, so it has to find out from its heartbeat.
 #[tokio::test]
-async fn a_lost_answer_or_message_keeps_nobody_at_a_barrier() {
+async fn barrier_survives_a_lost_reply_or_notification() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         let other = sim.other();
         let first = enter(other.barrier("step", 2));
-        until("it waits", || sim.waiting("step") == 1).await;
+        until("the waiter is queued", || sim.waiting("step") == 1).await;
         sim.faulty.plan(Verb::Acquire, fault.clone());
         let last = enter(sim.client.barrier("step", 2));
-        sim.pass_by(millis(5), secs(60), "it ends", || last.is_finished() && first.is_finished())
-            .await;
+        sim.advance_in_steps(millis(5), secs(60), "the task ends", || {
+            last.is_finished() && first.is_finished()
+        })
+        .await;
         let (first, last) = (first.await.unwrap().unwrap(), last.await.unwrap().unwrap());
         assert!(last.is_leader() && !first.is_leader(), "{fault:?}");
         assert_eq!(first.number(), last.number(), "{fault:?}");
     }
     let sim = Simulation::connected().await;
     let first = enter(sim.client.barrier("step", 2));
-    until("it waits", || sim.waiting("step") == 1).await;
-    // Somebody whose question the first never hears the outcome of: its messages go elsewhere.
-    let (line, now) = (sim.memory.clone(), sim.memory.store_now());
+    until("the waiter is queued", || sim.waiting("step") == 1).await;
+    // The last party arrives directly in the table, and its notifications are discarded.
+    let (memory, now) = (sim.memory.clone(), sim.memory.store_now());
     let token = fencelock::store::rt::fresh_token();
     let names = fencelock::store::core::Names::one(name("step"));
     let ttl = fencelock::Ttl::new(secs(60)).unwrap();
     let mut last = fencelock::store::core::AcquireRequest::new(names, token, ttl);
     last.mode = fencelock::store::core::Mode::Meeting { parties: 2 };
-    let answer = line.with_table(|table| {
+    let answer = memory.with_table(|table| {
         let answer = table.acquire(&last, now);
         let _lost = table.take_mail();
         answer
     });
     assert!(matches!(answer, fencelock::store::core::Acquired::Granted(_)), "{answer:?}");
-    sim.pass_by(millis(500), secs(29), "its heart-beat finds out", || first.is_finished()).await;
+    sim.advance_in_steps(millis(500), secs(29), "the heartbeat finds the barrier open", || {
+        first.is_finished()
+    })
+    .await;
     assert!(!first.await.unwrap().unwrap().is_leader());
 }
 
 #[tokio::test]
-async fn a_waiter_at_a_latch_leaves_nothing_behind() {
+async fn latch_waiters_leave_nothing_behind() {
     let sim = Simulation::connected().await;
     let latch = Arc::new(sim.client.latch("ready", 1));
     let waiting: Vec<_> = (0..20)
@@ -171,17 +175,18 @@ async fn a_waiter_at_a_latch_leaves_nothing_behind() {
             tokio::spawn(async move { latch.wait().await })
         })
         .collect();
-    until("all wait", || sim.waiting("ready") == 20).await;
+    until("all waiters are queued", || sim.waiting("ready") == 20).await;
     waiting[0].abort();
-    until("one is gone", || sim.waiting("ready") == 19).await;
-    // What was dropped in the middle of a question is given back until that comes too late.
-    sim.pass_by(secs(1), secs(60), "it is done with", || sim.keeper() == (0, 0)).await;
+    until("one waiter is gone", || sim.waiting("ready") == 19).await;
+    // The keeper cleans up after a dropped request until that request's deadline.
+    sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || sim.keeper_counts() == (0, 0))
+        .await;
     let releases = sim.faulty.calls(Verb::Release);
     latch.count_down().await.unwrap();
     for waiting in waiting.into_iter().skip(1) {
         waiting.await.unwrap().unwrap();
     }
     assert_eq!((sim.waiting("ready"), sim.routes()), (0, 0));
-    until("the keeper has nothing to do", || sim.keeper() == (0, 0)).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), releases, "there is nothing to give back");
+    until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
+    assert_eq!(sim.faulty.calls(Verb::Release), releases, "there is nothing to release");
 }

@@ -8,25 +8,25 @@ use fencelock::{
 use crate::support::{Simulation, millis, poll_once, secs, until};
 
 fn granted<G>(attempt: Result<Attempt<G>, Error>) -> G {
-    attempt.expect("the store works").granted().expect("it is granted")
+    attempt.expect("the store replies").granted().expect("the lock is granted")
 }
 
 type Work<'a> = std::pin::Pin<Box<dyn Future<Output = Result<(), Error>> + 'a>>;
 
 fn is_busy<G>(attempt: Result<Attempt<G>, Error>) -> bool {
-    attempt.expect("the store works").granted().is_none()
+    attempt.expect("the store replies").granted().is_none()
 }
 
 #[tokio::test]
-async fn each_reader_is_renewed_by_itself_and_one_that_dies_keeps_nobody_out() {
+async fn readers_are_renewed_and_expire_independently() {
     let sim = Simulation::connected().await;
     let kept = granted(sim.client.rwlock("k").ttl(secs(3)).try_read().await);
     let dead = sim.client.rwlock("k").ttl(secs(1)).renewal(Renew::Manual);
     let dead = granted(dead.try_read().await);
-    // Held for many times its ttl, beside one that ended.
+    // One reader holds for several TTLs, while the other expires.
     for _ in 0..10 {
         sim.clock.advance(millis(1_200));
-        until("it is renewed", || kept.validity_left() > secs(2)).await;
+        until("the lease is renewed", || kept.validity_left() > secs(2)).await;
     }
     assert!(kept.is_valid() && !dead.is_valid());
     assert_eq!(dead.lost().await, LossReason::Expired);
@@ -38,7 +38,7 @@ async fn each_reader_is_renewed_by_itself_and_one_that_dies_keeps_nobody_out() {
 }
 
 #[tokio::test]
-async fn a_dead_reader_blocks_a_writer_for_no_longer_than_its_ttl() {
+async fn dead_reader_blocks_a_writer_for_no_longer_than_its_ttl() {
     let sim = Simulation::connected().await;
     let dead = sim.client.rwlock("k").ttl(secs(2)).renewal(Renew::Manual);
     let _dead = granted(dead.try_read().await);
@@ -51,15 +51,19 @@ async fn a_dead_reader_blocks_a_writer_for_no_longer_than_its_ttl() {
             async move { lock.write().await.unwrap() }
         });
         drop(writer);
-        sim.pass_by(millis(50), secs(10), "it is granted", || waiting.is_finished()).await;
+        sim.advance_in_steps(millis(50), secs(10), "the lock is granted", || waiting.is_finished())
+            .await;
         waiting.await.unwrap()
     };
     assert!(writer.is_valid());
-    assert!(sim.clock.now().saturating_since(began) < secs(4), "the ttl, and a look");
+    assert!(
+        sim.clock.now().saturating_since(began) < secs(4),
+        "the writer waited for more than the TTL and one check"
+    );
 }
 
 #[tokio::test]
-async fn what_could_wait_for_itself_is_refused_inside_scoped_work_and_a_try_is_not() {
+async fn nested_call_is_rejected_only_if_it_could_deadlock() {
     let sim = Simulation::connected().await;
     let (lock, other) = (sim.client.rwlock("k"), sim.client.rwlock("other"));
     let held = |error: Error| error.is_already_held();
@@ -68,9 +72,9 @@ async fn what_could_wait_for_itself_is_refused_inside_scoped_work_and_a_try_is_n
         assert!(held(lock.write().await.unwrap_err()));
         assert!(held(lock.try_write().await.unwrap_err()));
         assert!(held(sim.client.mutex("k").lock().await.unwrap_err()));
-        assert!(granted(lock.try_read().await).is_valid(), "it waits for nobody");
+        assert!(granted(lock.try_read().await).is_valid(), "a try cannot deadlock");
         assert!(other.read().await.unwrap().is_valid());
-        // Somebody else's task is not inside.
+        // A spawned task is outside the scope.
         let lock = lock.clone();
         let elsewhere = tokio::spawn(async move { lock.read().await.unwrap().is_valid() });
         assert!(elsewhere.await.unwrap());
@@ -107,13 +111,12 @@ async fn what_could_wait_for_itself_is_refused_inside_scoped_work_and_a_try_is_n
     })
     .await
     .unwrap();
-    until("nothing is left", || sim.keeper() == (0, 0)).await;
+    until("nothing is left", || sim.keeper_counts() == (0, 0)).await;
 }
 
-/// Goal: a wait has a limit, also where a part can't be given back. Method: the clock stands still,
-/// so nothing else ends a release that the store does not answer.
+/// The clock does not move, so the unanswered release never times out.
 #[tokio::test]
-async fn a_composite_that_is_refused_does_not_wait_for_a_store_that_hangs() {
+async fn busy_composite_does_not_wait_for_a_hanging_release() {
     let away = Simulation::connected().await;
     let busy = Simulation::connected().await;
     let parts = [Part::from(away.client.mutex("a")), Part::from(busy.client.mutex("b"))];
@@ -129,12 +132,12 @@ async fn a_composite_that_is_refused_does_not_wait_for_a_store_that_hangs() {
             away.faulty.let_go();
             !away.is_held("a")
         };
-        until("it is given back", given_back).await;
+        until("the lock is released", given_back).await;
     }
 }
 
 #[tokio::test]
-async fn scoped_work_of_every_kind_is_dropped_when_its_lease_is_lost() {
+async fn loss_cancels_scoped_work_of_every_type() {
     let sim = Simulation::connected().await;
     let client = &sim.client;
     let all = [Part::from(client.mutex("m")), Part::permits(&client.semaphore("k", 2), 1)];
@@ -149,41 +152,46 @@ async fn scoped_work_of_every_kind_is_dropped_when_its_lease_is_lost() {
     ];
     for mut work in works {
         assert!(poll_once(work.as_mut()).is_none());
-        until("it is held", || sim.is_held("k")).await;
+        until("the lock is held", || sim.is_held("k")).await;
         sim.delete("k");
-        // The next renewal hears of it.
+        // The next renewal notices the loss.
         let lost = async {
             tokio::select! {
                 result = work => result,
-                () = sim.pass_by(secs(1), secs(120), "it ends", || false) => unreachable!(),
+                () = sim.advance_in_steps(secs(1), secs(120), "the task ends", || false) => unreachable!(),
             }
         };
         let error = lost.await.unwrap_err();
         assert!(error.is_lost(), "{error}");
-        until("nothing is left", || sim.keeper() == (0, 0)).await;
+        until("nothing is left", || sim.keeper_counts() == (0, 0)).await;
     }
-    assert!(!sim.is_held("m"), "a part that is not lost is given back");
+    assert!(!sim.is_held("m"), "the parts that were not lost are released");
 }
 
 #[tokio::test]
-async fn everybody_who_holds_it_is_asked_back_and_force_ends_them_all() {
+async fn revoke_and_force_release_reach_every_reader() {
     let sim = Simulation::connected().await;
     let lock = sim.client.rwlock("k");
     let readers: [ReadGuard; 2] = [granted(lock.try_read().await), granted(lock.try_read().await)];
     assert!(matches!(sim.client.revoke("k").await.unwrap(), Revoked::Requested(_)));
-    sim.pass_by(secs(1), secs(30), "renewals tell", || readers.iter().all(ReadGuard::is_revoked))
-        .await;
-    let forced = sim.client.danger().force_release("k").await.unwrap().expect("it was held");
-    assert_eq!(forced.sharing.expect("by two").holders, 2);
+    sim.advance_in_steps(secs(1), secs(30), "renewals deliver the revocation", || {
+        readers.iter().all(ReadGuard::is_revoked)
+    })
+    .await;
+    let forced = sim.client.danger().force_release("k").await.unwrap().expect("the lock was held");
+    assert_eq!(forced.sharing.expect("the lock was shared").holders, 2);
     assert!(granted(lock.try_write().await).is_valid());
     for reader in readers {
-        sim.pass_by(secs(1), secs(60), "it hears of it", || !reader.is_valid()).await;
+        sim.advance_in_steps(secs(1), secs(60), "the reader notices the loss", || {
+            !reader.is_valid()
+        })
+        .await;
         assert!(matches!(reader.release().await, Released::Taken | Released::Expired));
     }
 }
 
 #[tokio::test]
-async fn permits_are_kept_for_a_least_time_and_lost_at_the_most() {
+async fn permits_follow_min_hold_and_max_hold() {
     let sim = Simulation::connected().await;
     let semaphore = sim.client.semaphore("gpu", 2);
     let permit = granted(semaphore.clone().min_hold(secs(5)).try_acquire_many(2).await);
@@ -191,13 +199,13 @@ async fn permits_are_kept_for_a_least_time_and_lost_at_the_most() {
     assert!(is_busy(semaphore.try_acquire().await), "kept");
     sim.clock.advance(millis(5_010));
     let permit = granted(semaphore.clone().max_hold(secs(3)).try_acquire().await);
-    sim.pass_by(millis(100), secs(10), "it is lost", || !permit.is_valid()).await;
+    sim.advance_in_steps(millis(100), secs(10), "the lease is lost", || !permit.is_valid()).await;
     assert_eq!(permit.lost().await, LossReason::MaxHold);
-    until("it is given back", || !sim.is_held("gpu")).await;
+    until("the lock is released", || !sim.is_held("gpu")).await;
 }
 
 #[tokio::test]
-async fn a_name_has_no_more_holders_than_a_store_can_look_at() {
+async fn number_of_holders_is_limited() {
     let sim = Simulation::connected().await;
     let semaphore = sim.client.semaphore("gpu", 5_000);
     let mut permits: Vec<Permit> = Vec::new();
@@ -206,12 +214,12 @@ async fn a_name_has_no_more_holders_than_a_store_can_look_at() {
     }
     let error = semaphore.try_acquire().await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::QueueFull, "{error}");
-    let _given = permits.pop().expect("many").release().await;
+    let _given = permits.pop().expect("there are permits").release().await;
     assert!(granted(semaphore.try_acquire().await).is_valid());
 }
 
 #[tokio::test]
-async fn a_downgrade_is_asked_again_and_a_lost_lock_is_told() {
+async fn downgrade_is_retried_and_reports_a_loss() {
     for fault in [Fault::Pass, Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         let lock = sim.client.rwlock("k");
@@ -219,9 +227,14 @@ async fn a_downgrade_is_asked_again_and_a_lost_lock_is_told() {
         let number = writer.fencing_token().expect("a number");
         sim.faulty.plan(Verb::Downgrade, fault.clone());
         let reader = tokio::spawn(writer.downgrade());
-        sim.pass_by(millis(5), secs(10), "it is done", || reader.is_finished()).await;
+        sim.advance_in_steps(millis(5), secs(10), "the downgrade ends", || reader.is_finished())
+            .await;
         let reader = reader.await.unwrap().unwrap();
-        assert_eq!(reader.shared_token().expect("the same").as_u64(), number.as_u64(), "{fault:?}");
+        assert_eq!(
+            reader.shared_token().expect("the reader has a shared token").as_u64(),
+            number.as_u64(),
+            "{fault:?}"
+        );
         assert!(granted(lock.try_read().await).is_valid(), "{fault:?}");
         assert_eq!(reader.release().await, Released::Held);
     }
@@ -233,11 +246,11 @@ async fn a_downgrade_is_asked_again_and_a_lost_lock_is_told() {
     let writer = granted(lock.try_write().await);
     sim.faulty.plan(Verb::Downgrade, Fault::Fail(StoreErrorKind::Denied));
     assert_eq!(writer.downgrade().await.unwrap_err().kind(), ErrorKind::Denied);
-    until("it was given back", || !sim.is_held("k")).await;
+    until("the lock is released", || !sim.is_held("k")).await;
 }
 
 #[tokio::test]
-async fn a_composite_is_lost_with_its_first_part_and_given_back_from_the_end() {
+async fn composite_is_lost_with_any_part_and_releases_the_others() {
     let sim = Simulation::connected().await;
     let client = &sim.client;
     let all = client.all_of([
@@ -251,29 +264,29 @@ async fn a_composite_is_lost_with_its_first_part_and_given_back_from_the_end() {
         until("every part is renewed", || guard.validity_left() > secs(2)).await;
     }
     sim.delete("b");
-    sim.pass_by(millis(100), secs(12), "it is lost", || !guard.is_valid()).await;
+    sim.advance_in_steps(millis(100), secs(12), "the lease is lost", || !guard.is_valid()).await;
     assert_eq!(guard.lost().await, LossReason::Disappeared);
     assert_eq!(guard.validity_left(), std::time::Duration::ZERO);
     assert_eq!(guard.release().await, Released::Expired);
     assert!(!sim.is_held("a") && !sim.is_held("c"));
 
-    // A part that nobody renews ends while the next one is waited for.
+    // A manually renewed part expires while the next part is awaited.
     let blocker = granted(sim.other().mutex("b").ttl(secs(60)).try_lock().await);
     let short = client.mutex("a").ttl(secs(1)).renewal(Renew::Manual);
     let all = client.all_of([Part::from(short), Part::from(client.mutex("b"))]);
     let waiting = tokio::spawn(async move { all.lock().await });
-    sim.pass_by(millis(100), secs(10), "the first part is over", || {
+    sim.advance_in_steps(millis(100), secs(10), "the first part expires", || {
         sim.waiting("b") == 1 && !sim.is_held("a")
     })
     .await;
     assert_eq!(blocker.release().await, Released::Held);
-    sim.pass_by(millis(100), secs(20), "it ends", || waiting.is_finished()).await;
+    sim.advance_in_steps(millis(100), secs(20), "the task ends", || waiting.is_finished()).await;
     assert!(waiting.await.unwrap().unwrap_err().is_lost());
     until("nothing is left", || !sim.is_held("a") && !sim.is_held("b")).await;
 }
 
 #[tokio::test]
-async fn the_end_of_a_client_is_the_loss_of_what_it_holds_beside_others() {
+async fn close_ends_only_its_own_shares() {
     let sim = Simulation::connected().await;
     let reader = granted(sim.client.rwlock("k").try_read().await);
     let other = granted(sim.other().rwlock("k").try_read().await);

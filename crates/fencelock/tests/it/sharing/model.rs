@@ -24,16 +24,16 @@ const STEP: std::time::Duration = secs(3);
 /// The mode in which a lock is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LockMode {
-    Alone,
+    Mutex,
     Write,
     Read,
     Owned(u8),
     Permits(u32),
 }
 
-/// What is held.
+/// A guard of any lock type.
 enum Grant {
-    Alone(Guard),
+    Mutex(Guard),
     Write(WriteGuard),
     Read(ReadGuard),
     Owned(ReentrantGuard),
@@ -43,7 +43,7 @@ enum Grant {
 impl Grant {
     fn number(&self) -> u64 {
         match self {
-            Self::Alone(guard) => u64::from(guard.fencing_token().expect("a number")),
+            Self::Mutex(guard) => u64::from(guard.fencing_token().expect("a number")),
             Self::Write(guard) => u64::from(guard.fencing_token().expect("a number")),
             Self::Owned(guard) => u64::from(guard.fencing_token().expect("a number")),
             Self::Read(guard) => guard.shared_token().expect("a number").as_u64(),
@@ -53,7 +53,7 @@ impl Grant {
 
     fn is_valid(&self) -> bool {
         match self {
-            Self::Alone(guard) => guard.is_valid(),
+            Self::Mutex(guard) => guard.is_valid(),
             Self::Write(guard) => guard.is_valid(),
             Self::Owned(guard) => guard.is_valid(),
             Self::Read(guard) => guard.is_valid(),
@@ -63,7 +63,7 @@ impl Grant {
 
     async fn renew(&self) -> Result<(), Error> {
         match self {
-            Self::Alone(guard) => guard.renew(TTL).await,
+            Self::Mutex(guard) => guard.renew(TTL).await,
             Self::Write(guard) => guard.renew(TTL).await,
             Self::Owned(guard) => guard.renew(TTL).await,
             Self::Read(guard) => guard.renew(TTL).await,
@@ -73,7 +73,7 @@ impl Grant {
 
     async fn release(self) -> Released {
         match self {
-            Self::Alone(guard) => guard.release().await,
+            Self::Mutex(guard) => guard.release().await,
             Self::Write(guard) => guard.release().await,
             Self::Owned(guard) => guard.release().await,
             Self::Read(guard) => guard.release().await,
@@ -94,10 +94,10 @@ enum Op {
     Pass,
 }
 
-fn ops(asks: impl Strategy<Value = LockMode> + Clone) -> impl Strategy<Value = Vec<Op>> {
+fn ops(modes: impl Strategy<Value = LockMode> + Clone) -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
-        4 => asks.clone().prop_map(Op::Try),
-        4 => asks.prop_map(Op::Wait),
+        4 => modes.clone().prop_map(Op::Try),
+        4 => modes.prop_map(Op::Wait),
         4 => any::<usize>().prop_map(Op::Release),
         1 => any::<usize>().prop_map(Op::GiveUp),
         2 => any::<usize>().prop_map(Op::Downgrade),
@@ -108,10 +108,10 @@ fn ops(asks: impl Strategy<Value = LockMode> + Clone) -> impl Strategy<Value = V
     prop::collection::vec(op, 1..30)
 }
 
-/// A hold, as the model has it.
+/// A hold in the model.
 #[derive(Debug)]
 struct Hold<T> {
-    ask: LockMode,
+    mode: LockMode,
     end: Moment,
     grant: T,
 }
@@ -120,41 +120,42 @@ struct History {
     sim: Simulation,
     limit: u32,
     holds: Vec<Hold<Grant>>,
-    line: VecDeque<(LockMode, JoinHandle<Result<Grant, Error>>)>,
+    queue: VecDeque<(LockMode, JoinHandle<Result<Grant, Error>>)>,
     highest: u64,
 }
 
 impl History {
     async fn new() -> Self {
         let sim = Simulation::connected().await;
-        Self { sim, limit: 4, holds: Vec::new(), line: VecDeque::new(), highest: 0 }
+        Self { sim, limit: 4, holds: Vec::new(), queue: VecDeque::new(), highest: 0 }
     }
 
-    /// The model's rule: what goes beside what.
-    fn fits(&self, ask: LockMode) -> bool {
-        let beside = |hold: &Hold<Grant>| match (ask, hold.ask) {
+    /// Returns whether `mode` is compatible with the current holds.
+    fn fits(&self, mode: LockMode) -> bool {
+        let is_compatible = |hold: &Hold<Grant>| match (mode, hold.mode) {
             (LockMode::Read, LockMode::Read) => true,
-            (LockMode::Owned(asked), LockMode::Owned(held)) => asked == held,
+            (LockMode::Owned(requested), LockMode::Owned(held)) => requested == held,
             (LockMode::Permits(_), LockMode::Permits(_)) => true,
             _ => false,
         };
-        let weight = |ask: LockMode| if let LockMode::Permits(permits) = ask { permits } else { 0 };
-        let used: u32 = self.holds.iter().map(|hold| weight(hold.ask)).sum();
-        self.holds.iter().all(beside) && used + weight(ask) <= self.limit
+        let weight =
+            |mode: LockMode| if let LockMode::Permits(permits) = mode { permits } else { 0 };
+        let used: u32 = self.holds.iter().map(|hold| weight(hold.mode)).sum();
+        self.holds.iter().all(is_compatible) && used + weight(mode) <= self.limit
     }
 
-    /// Whether somebody who asks now is granted it: not before those who wait, but for an owner.
-    fn is_granted(&self, ask: LockMode) -> bool {
-        let reenters = matches!(ask, LockMode::Owned(_)) && !self.holds.is_empty();
-        self.fits(ask) && (self.line.is_empty() || reenters)
+    /// Returns whether a new request is granted at once. Only a re-entry may overtake the queue.
+    fn is_granted(&self, mode: LockMode) -> bool {
+        let reenters = matches!(mode, LockMode::Owned(_)) && !self.holds.is_empty();
+        self.fits(mode) && (self.queue.is_empty() || reenters)
     }
 
-    fn ask(&self, ask: LockMode) -> impl Future<Output = Result<Grant, Error>> + use<> {
+    fn acquire(&self, mode: LockMode) -> impl Future<Output = Result<Grant, Error>> + use<> {
         let client = self.sim.client.clone();
         let limit = self.limit;
         async move {
-            Ok(match ask {
-                LockMode::Alone => Grant::Alone(
+            Ok(match mode {
+                LockMode::Mutex => Grant::Mutex(
                     client.mutex("k").ttl(TTL).renewal(Renew::Manual).strict_fifo().lock().await?,
                 ),
                 LockMode::Write => {
@@ -175,13 +176,13 @@ impl History {
         }
     }
 
-    async fn try_for(&self, ask: LockMode) -> Option<Grant> {
+    async fn try_for(&self, mode: LockMode) -> Option<Grant> {
         let client = &self.sim.client;
         let lock = client.rwlock("k").ttl(TTL).renewal(Renew::Manual);
-        let answer = match ask {
-            LockMode::Alone => {
+        let answer = match mode {
+            LockMode::Mutex => {
                 let mutex = client.mutex("k").ttl(TTL).renewal(Renew::Manual);
-                mutex.try_lock().await.map(|tried| tried.granted().map(Grant::Alone))
+                mutex.try_lock().await.map(|tried| tried.granted().map(Grant::Mutex))
             }
             LockMode::Write => {
                 lock.try_write().await.map(|tried| tried.granted().map(Grant::Write))
@@ -197,47 +198,47 @@ impl History {
                 tried.map(|tried| tried.granted().map(Grant::Permits))
             }
         };
-        answer.expect("nothing fails")
+        answer.expect("the call succeeds")
     }
 
-    fn hold(&mut self, ask: LockMode, grant: Grant) {
+    fn hold(&mut self, mode: LockMode, grant: Grant) {
         let number = grant.number();
-        let same = self.holds.iter().find(|hold| matches!(hold.ask, LockMode::Owned(_)));
+        let same = self.holds.iter().find(|hold| matches!(hold.mode, LockMode::Owned(_)));
         match same {
-            Some(hold) if matches!(ask, LockMode::Owned(_)) => {
+            Some(hold) if matches!(mode, LockMode::Owned(_)) => {
                 assert_eq!(number, hold.grant.number());
             }
-            _ => assert!(number > self.highest, "{ask:?}: numbers grow"),
+            _ => assert!(number > self.highest, "{mode:?}: the number did not increase"),
         }
-        assert!(grant.is_valid(), "{ask:?}");
+        assert!(grant.is_valid(), "{mode:?}");
         self.highest = self.highest.max(number);
         let end = self.sim.clock.now().saturating_add(TTL);
-        self.holds.push(Hold { ask, end, grant });
+        self.holds.push(Hold { mode, end, grant });
     }
 
     /// Returns the next waiter to be granted: the head if it fits, or one whose owner is holding.
     fn next_grant(&self) -> Option<usize> {
-        self.line.iter().enumerate().position(|(index, (ask, _))| {
-            let reenters = matches!(ask, LockMode::Owned(_)) && !self.holds.is_empty();
-            (index == 0 || reenters) && self.fits(*ask)
+        self.queue.iter().enumerate().position(|(index, (mode, _))| {
+            let reenters = matches!(mode, LockMode::Owned(_)) && !self.holds.is_empty();
+            (index == 0 || reenters) && self.fits(*mode)
         })
     }
 
     /// Waits until every waiter that can be granted holds the lock.
     async fn settle(&mut self) {
         while let Some(index) = self.next_grant() {
-            let (ask, waiting) = self.line.remove(index).expect("there is one");
-            until(&format!("{ask:?} is granted"), || waiting.is_finished()).await;
-            let grant = waiting.await.expect("it ends").expect("it is granted");
-            self.hold(ask, grant);
+            let (mode, waiting) = self.queue.remove(index).expect("the index is in range");
+            until(&format!("{mode:?} is granted"), || waiting.is_finished()).await;
+            let grant = waiting.await.expect("the task ends").expect("the lock is granted");
+            self.hold(mode, grant);
         }
-        let length = u32::try_from(self.line.len()).expect("few");
-        until("the line is as it should be", || self.sim.waiting("k") == length).await;
-        for (ask, waiting) in &self.line {
-            assert!(!waiting.is_finished(), "{ask:?} waits");
+        let length = u32::try_from(self.queue.len()).expect("a small number");
+        until("the queue matches the model", || self.sim.waiting("k") == length).await;
+        for (mode, waiting) in &self.queue {
+            assert!(!waiting.is_finished(), "{mode:?} must still be waiting");
         }
         for hold in &self.holds {
-            assert!(hold.grant.is_valid(), "{:?} is held", hold.ask);
+            assert!(hold.grant.is_valid(), "{:?} is held", hold.mode);
         }
     }
 
@@ -245,55 +246,60 @@ impl History {
         match op {
             Op::Try(LockMode::Permits(permits)) | Op::Wait(LockMode::Permits(permits))
                 if permits > self.limit => {}
-            Op::Try(ask) => {
-                let is_granted = self.is_granted(ask);
-                let grant = self.try_for(ask).await;
-                assert_eq!(grant.is_some(), is_granted, "{ask:?} beside {:?}", self.asks());
+            Op::Try(mode) => {
+                let is_granted = self.is_granted(mode);
+                let grant = self.try_for(mode).await;
+                assert_eq!(
+                    grant.is_some(),
+                    is_granted,
+                    "{mode:?} with the holds {:?}",
+                    self.modes()
+                );
                 if let Some(grant) = grant {
-                    self.hold(ask, grant);
+                    self.hold(mode, grant);
                 }
             }
-            Op::Wait(ask) => {
-                let is_granted = self.is_granted(ask);
-                let waiting = tokio::spawn(self.ask(ask));
+            Op::Wait(mode) => {
+                let is_granted = self.is_granted(mode);
+                let waiting = tokio::spawn(self.acquire(mode));
                 if is_granted {
-                    until(&format!("{ask:?} is granted"), || waiting.is_finished()).await;
-                    let grant = waiting.await.expect("it ends").expect("it is granted");
-                    self.hold(ask, grant);
+                    until(&format!("{mode:?} is granted"), || waiting.is_finished()).await;
+                    let grant = waiting.await.expect("the task ends").expect("the lock is granted");
+                    self.hold(mode, grant);
                 } else {
-                    self.line.push_back((ask, waiting));
+                    self.queue.push_back((mode, waiting));
                 }
             }
             Op::Release(index) if !self.holds.is_empty() => {
                 let hold = self.holds.remove(index % self.holds.len());
                 assert_eq!(hold.grant.release().await, Released::Held);
             }
-            Op::GiveUp(index) if !self.line.is_empty() => {
-                let at = index % self.line.len();
-                let (_, waiting) = self.line.remove(at).expect("there is one");
+            Op::GiveUp(index) if !self.queue.is_empty() => {
+                let at = index % self.queue.len();
+                let (_, waiting) = self.queue.remove(at).expect("the index is in range");
                 waiting.abort();
-                assert!(waiting.await.is_err(), "it was dropped");
+                assert!(waiting.await.is_err(), "the waiter was aborted");
             }
             Op::Downgrade(index) if !self.holds.is_empty() => {
                 let hold = self.holds.remove(index % self.holds.len());
-                let (ask, grant) = match (hold.ask, hold.grant) {
+                let (mode, grant) = match (hold.mode, hold.grant) {
                     (LockMode::Write, Grant::Write(guard)) => {
                         let number = u64::from(guard.fencing_token().expect("a number"));
-                        let reader = guard.downgrade().await.expect("it is held");
+                        let reader = guard.downgrade().await.expect("the lock is held");
                         assert_eq!(reader.shared_token().expect("a number").as_u64(), number);
                         (LockMode::Read, Grant::Read(reader))
                     }
                     other => other,
                 };
-                self.holds.push(Hold { ask, end: hold.end, grant });
+                self.holds.push(Hold { mode, end: hold.end, grant });
             }
             Op::Renew(index) if !self.holds.is_empty() => {
                 let at = index % self.holds.len();
-                self.holds[at].grant.renew().await.expect("it is held");
+                self.holds[at].grant.renew().await.expect("the lock is held");
                 self.holds[at].end = self.sim.clock.now().saturating_add(TTL);
             }
             Op::SetLimit(limit) => self.set_limit(limit).await,
-            Op::Pass if self.line.is_empty() => {
+            Op::Pass if self.queue.is_empty() => {
                 self.sim.clock.advance(STEP);
                 let now = self.sim.clock.now();
                 let (over, live) = std::mem::take(&mut self.holds)
@@ -301,7 +307,7 @@ impl History {
                     .partition(|hold: &Hold<Grant>| hold.end <= now);
                 self.holds = live;
                 for hold in over {
-                    assert!(!hold.grant.is_valid(), "{:?} is over", hold.ask);
+                    assert!(!hold.grant.is_valid(), "{:?} has expired", hold.mode);
                     assert_ne!(hold.grant.release().await, Released::Held);
                 }
             }
@@ -310,56 +316,58 @@ impl History {
         self.settle().await;
     }
 
-    /// Whoever waits with the old limit is told of the new one.
+    /// Changes the limit, which fails every waiter that uses the old one.
     async fn set_limit(&mut self, limit: u32) {
         let change = self.sim.client.semaphore("k", limit).set_limit(limit).await;
-        let is_other = |ask: LockMode| !matches!(ask, LockMode::Permits(_));
+        let is_other = |mode: LockMode| !matches!(mode, LockMode::Permits(_));
         if self
             .holds
             .iter()
-            .map(|hold| hold.ask)
-            .chain(self.line.iter().map(|(ask, _)| *ask))
+            .map(|hold| hold.mode)
+            .chain(self.queue.iter().map(|(mode, _)| *mode))
             .any(is_other)
         {
-            assert!(change.is_err(), "it is another kind of lock");
+            assert!(change.is_err(), "the name is used by another type of lock");
             return;
         }
         let used: u32 = self
             .holds
             .iter()
-            .map(|hold| if let LockMode::Permits(permits) = hold.ask { permits } else { 0 })
+            .map(|hold| if let LockMode::Permits(permits) = hold.mode { permits } else { 0 })
             .sum();
-        assert_eq!(change.expect("nothing fails").used, used);
+        assert_eq!(change.expect("the call succeeds").used, used);
         if limit != self.limit {
             self.limit = limit;
-            for (ask, waiting) in std::mem::take(&mut self.line) {
-                until(&format!("{ask:?} is told"), || waiting.is_finished()).await;
-                assert!(waiting.await.expect("it ends").is_err_and(|error| error.is_config()));
+            for (mode, waiting) in std::mem::take(&mut self.queue) {
+                until(&format!("{mode:?} fails on the new limit"), || waiting.is_finished()).await;
+                assert!(
+                    waiting.await.expect("the task ends").is_err_and(|error| error.is_config())
+                );
             }
         }
     }
 
-    fn asks(&self) -> Vec<LockMode> {
-        self.holds.iter().map(|hold| hold.ask).collect()
+    fn modes(&self) -> Vec<LockMode> {
+        self.holds.iter().map(|hold| hold.mode).collect()
     }
 
     async fn end(mut self) {
-        for (_, waiting) in self.line.drain(..) {
+        for (_, waiting) in self.queue.drain(..) {
             waiting.abort();
         }
         for hold in self.holds.drain(..) {
             let _found = hold.grant.release().await;
         }
         let sim = &self.sim;
-        is_done(sim, "k").await;
+        assert_drained(sim, "k").await;
     }
 }
 
-/// A wait that is dropped in the middle of a question leaves a release that is asked for until that
-/// question comes too late: for a second, on the clock.
-async fn is_done(sim: &Simulation, name: &str) {
-    let none = || sim.waiting(name) == 0 && sim.keeper() == (0, 0);
-    sim.pass_by(secs(1), secs(60), "nothing is left", none).await;
+/// Waits until nothing is left. The keeper cleans up after a dropped request until that request's
+/// deadline, so this advances the clock.
+async fn assert_drained(sim: &Simulation, name: &str) {
+    let none = || sim.waiting(name) == 0 && sim.keeper_counts() == (0, 0);
+    sim.advance_in_steps(secs(1), secs(60), "nothing is left", none).await;
 }
 
 fn in_runtime(future: impl Future<Output = ()>) {
@@ -402,7 +410,7 @@ async fn play_latch(ops: Vec<LatchOp>) {
     for op in ops {
         match op {
             LatchOp::Step(step) => {
-                latch.count_down_as([step]).await.expect("it counts");
+                latch.count_down_as([step]).await.expect("the initialised server grants the lock");
                 if model.taken.len() < COUNT as usize && model.taken.insert(step) {
                     model.end = Some(sim.clock.now().saturating_add(TTL));
                 }
@@ -426,20 +434,20 @@ async fn play_latch(ops: Vec<LatchOp>) {
         }
         if model.taken.len() == COUNT as usize {
             for waiting in waiting.drain(..) {
-                until("it is open", || waiting.is_finished()).await;
-                waiting.await.expect("it ends").expect("it is open");
+                until("the latch is open", || waiting.is_finished()).await;
+                waiting.await.expect("the task ends").expect("the latch is open");
             }
         }
-        let length = u32::try_from(waiting.len()).expect("few");
-        until("they wait", || sim.waiting("ready") == length).await;
+        let length = u32::try_from(waiting.len()).expect("a small number");
+        until("the waiters are queued", || sim.waiting("ready") == length).await;
         assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
-        let missing = COUNT - u32::try_from(model.taken.len()).expect("few");
-        assert_eq!(latch.remaining().await.expect("nothing fails"), missing);
+        let missing = COUNT - u32::try_from(model.taken.len()).expect("a small number");
+        assert_eq!(latch.remaining().await.expect("the call succeeds"), missing);
     }
     for waiting in waiting {
         waiting.abort();
     }
-    is_done(&sim, "ready").await;
+    assert_drained(&sim, "ready").await;
 }
 
 async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
@@ -461,8 +469,8 @@ async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
         if waiting.len() == parties as usize {
             let mut passes = Vec::new();
             for waiting in waiting.drain(..) {
-                until("all pass", || waiting.is_finished()).await;
-                passes.push(waiting.await.expect("it ends").expect("it passes"));
+                until("all parties pass", || waiting.is_finished()).await;
+                passes.push(waiting.await.expect("the task ends").expect("the party passes"));
             }
             let leaders = passes.iter().filter(|pass| pass.is_leader()).count();
             assert!(leaders == 1 && passes.last().is_some_and(BarrierPass::is_leader));
@@ -470,17 +478,17 @@ async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
             assert!(passes[0].number() > last);
             last = passes[0].number();
         }
-        let length = u32::try_from(waiting.len()).expect("few");
-        until("they wait", || sim.waiting("step") == length).await;
+        let length = u32::try_from(waiting.len()).expect("a small number");
+        until("the waiters are queued", || sim.waiting("step") == length).await;
         assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
     }
     for waiting in waiting {
         waiting.abort();
     }
-    is_done(&sim, "step").await;
+    assert_drained(&sim, "step").await;
 }
 
-/// Sets of names as bits: each is tried for as one, and given back.
+/// Tries to acquire, or releases, sets of names that are encoded as bits.
 async fn play_composite(ops: Vec<(u8, bool)>) {
     let sim = Simulation::connected().await;
     let client = &sim.client;
@@ -498,14 +506,14 @@ async fn play_composite(ops: Vec<(u8, bool)>) {
             _ => Part::permits(&client.semaphore("d", 2), 2),
         };
         let bits: Vec<u8> = (0..4).rev().filter(|bit| set & (1 << bit) != 0).collect();
-        // The owner is the set, so that the same one may have it twice.
+        // The set is also the owner, so an identical set can re-enter that part.
         let taken = |own: u8, other: u8| {
             let both = own & other;
             if own == other { both & 0b1011 } else { both }
         };
         let is_free = held.iter().all(|(other, _)| taken(set, *other) == 0);
         let all = client.all_of(bits.into_iter().map(part));
-        match all.try_lock().await.expect("nothing fails") {
+        match all.try_lock().await.expect("the call succeeds") {
             Attempt::Granted(guard) => {
                 assert!(is_free && guard.is_valid());
                 held.push((set, guard));
@@ -514,7 +522,7 @@ async fn play_composite(ops: Vec<(u8, bool)>) {
         }
         for (bit, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
             let is_held = held.iter().any(|(set, _)| set & (1 << bit) != 0);
-            assert_eq!(sim.is_held(name), is_held, "{name}: nothing is left of a busy try");
+            assert_eq!(sim.is_held(name), is_held, "{name}: a busy attempt must leave nothing");
         }
     }
 }
@@ -523,27 +531,27 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, max_shrink_time: 60_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_read_write_lock_is_as_its_model(ops in ops(prop_oneof![
-        3 => Just(LockMode::Read), 2 => Just(LockMode::Write), 1 => Just(LockMode::Alone),
+    fn rwlock_matches_its_model(ops in ops(prop_oneof![
+        3 => Just(LockMode::Read), 2 => Just(LockMode::Write), 1 => Just(LockMode::Mutex),
     ])) {
         play(ops);
     }
 
     #[test]
-    fn a_semaphore_is_as_its_model(ops in ops((1..5_u32).prop_map(LockMode::Permits))) {
+    fn semaphore_matches_its_model(ops in ops((1..5_u32).prop_map(LockMode::Permits))) {
         play(ops);
     }
 
     #[test]
-    fn a_reentrant_mutex_is_as_its_model(ops in ops(prop_oneof![
+    fn reentrant_mutex_matches_its_model(ops in ops(prop_oneof![
         3 => Just(LockMode::Owned(1)), 2 => Just(LockMode::Owned(2)), 1 => Just(LockMode::Read),
-        1 => Just(LockMode::Alone),
+        1 => Just(LockMode::Mutex),
     ])) {
         play(ops);
     }
 
     #[test]
-    fn a_latch_is_as_its_model(ops in prop::collection::vec(prop_oneof![
+    fn latch_matches_its_model(ops in prop::collection::vec(prop_oneof![
         4 => (0..5_u8).prop_map(LatchOp::Step), 2 => Just(LatchOp::Wait),
         1 => Just(LatchOp::GiveUp), 3 => Just(LatchOp::Pass),
     ], 1..40)) {
@@ -551,7 +559,7 @@ proptest! {
     }
 
     #[test]
-    fn a_barrier_is_as_its_model(
+    fn barrier_matches_its_model(
         parties in 1..5_u32,
         ops in prop::collection::vec(prop::option::weighted(0.3, any::<usize>()), 1..40),
     ) {
@@ -559,7 +567,7 @@ proptest! {
     }
 
     #[test]
-    fn a_composite_is_as_its_model(
+    fn composite_matches_its_model(
         ops in prop::collection::vec((1..16_u8, prop::bool::weighted(0.4)), 1..40),
     ) {
         in_runtime(play_composite(ops));

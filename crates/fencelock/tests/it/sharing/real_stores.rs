@@ -16,7 +16,7 @@ const TTL: Duration = Duration::from_secs(60);
 async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future)
         .await
-        .unwrap_or_else(|_| panic!("{what}, within {TIMEOUT:?}"))
+        .unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }
 
 fn granted<G>(attempt: Result<Attempt<G>, Error>, what: &str) -> G {
@@ -30,21 +30,21 @@ fn is_busy<G>(attempt: Result<Attempt<G>, Error>, what: &str) -> bool {
     matches!(attempt.unwrap_or_else(|error| panic!("{what}: {error}")), Attempt::Busy(_))
 }
 
-/// Waits until as many wait for a name that is held.
+/// Waits until a held lock has `count` waiters.
 async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
     let waiting = async {
         loop {
-            match client.inspect(name).await.expect("the store works") {
+            match client.inspect(name).await.expect("the store replies") {
                 Inspection::Held(holder) if holder.waiting == count => return,
                 _ => tokio::time::sleep(Duration::from_millis(2)).await,
             }
         }
     };
-    soon(&format!("{count} wait: {what}"), waiting).await;
+    soon(&format!("{count} waiters are queued: {what}"), waiting).await;
 }
 
 #[tokio::test]
-async fn a_store_that_has_no_sharing_says_so_of_every_verb() {
+async fn store_without_sharing_returns_unsupported() {
     let store = TestStore::redis("plain");
     let client = store.client();
     assert!(!client.capabilities().modes.are_shared());
@@ -68,13 +68,13 @@ async fn a_store_that_has_no_sharing_says_so_of_every_verb() {
     for error in errors {
         assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     }
-    // What needs none works.
+    // A composite of mutexes still works.
     let guard = client.all_of([Part::from(client.mutex("k"))]).lock().await.unwrap();
     assert_eq!(guard.release().await, Released::Held);
 }
 
 #[tokio::test]
-async fn readers_share_and_the_line_is_served_in_order() {
+async fn readers_share_and_waiters_are_served_in_order() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -83,11 +83,14 @@ async fn readers_share_and_the_line_is_served_in_order() {
         let second = granted(theirs.try_read().await, &what);
         assert!(second.shared_token() > first.shared_token(), "{what}");
         assert!(is_busy(lock.try_write().await, &what));
-        assert!(is_busy(one.mutex("k").try_lock().await, &what), "a mutex is its writer");
+        assert!(is_busy(one.mutex("k").try_lock().await, &what), "a mutex counts as a writer");
 
         let writer = tokio::spawn(async move { theirs.write().await.unwrap() });
         until_waiting(one, "k", 1, &what).await;
-        assert!(is_busy(lock.try_read().await, &what), "it is behind the writer: {what}");
+        assert!(
+            is_busy(lock.try_read().await, &what),
+            "a new reader queues behind the writer: {what}"
+        );
         let late = {
             let lock = lock.clone();
             tokio::spawn(async move { lock.read().await.unwrap() })
@@ -96,19 +99,19 @@ async fn readers_share_and_the_line_is_served_in_order() {
         assert_eq!(first.release().await, Released::Held, "{what}");
         let before = second.shared_token().unwrap();
         assert_eq!(second.release().await, Released::Held, "{what}");
-        let writer = soon("the writer has it", writer).await.unwrap();
+        let writer = soon("the writer acquires the lock", writer).await.unwrap();
         let fencing_token = writer.fencing_token();
         assert!(!before.is_after(fencing_token.unwrap()), "{what}");
         assert!(check_read(fencing_token, before).is_stale(), "{what}");
         assert_eq!(writer.release().await, Released::Held, "{what}");
-        let late = soon("the reader has it", late).await.unwrap();
+        let late = soon("the reader acquires the lock", late).await.unwrap();
         assert!(check_read(fencing_token, late.shared_token().unwrap()).accepted().is_some());
         assert_eq!(late.release().await, Released::Held, "{what}");
     }
 }
 
 #[tokio::test]
-async fn a_downgrade_lets_readers_in_and_keeps_writers_out() {
+async fn downgrade_lets_readers_in_and_keeps_writers_out() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -118,23 +121,23 @@ async fn a_downgrade_lets_readers_in_and_keeps_writers_out() {
         let waiting = theirs.clone();
         let reader = tokio::spawn(async move { waiting.read().await.unwrap() });
         until_waiting(one, "k", 1, &what).await;
-        let own = soon("it is a reader", writer.downgrade()).await.unwrap();
+        let own = soon("the downgrade completes", writer.downgrade()).await.unwrap();
         assert_eq!(own.shared_token().unwrap().as_u64(), u64::from(fencing_token), "{what}");
-        let reader = soon("the other reads, too", reader).await.unwrap();
+        let reader = soon("the waiting reader acquires the lock", reader).await.unwrap();
         assert!(is_busy(theirs.try_write().await, &what));
         assert!(own.is_valid() && reader.is_valid(), "{what}");
         own.renew(TTL).await.unwrap();
         assert_eq!(own.release().await, Released::Held, "{what}");
         assert!(is_busy(lock.try_write().await, &what));
         drop(reader);
-        let writer = soon("nobody reads any more", lock.write()).await.unwrap();
+        let writer = soon("the readers are gone", lock.write()).await.unwrap();
         assert!(writer.fencing_token().unwrap() > fencing_token, "{what}");
         assert_eq!(writer.release().await, Released::Held, "{what}");
     }
 }
 
 #[tokio::test]
-async fn permits_are_counted_and_a_large_request_keeps_its_place() {
+async fn large_permit_request_keeps_its_position() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -146,7 +149,10 @@ async fn permits_are_counted_and_a_large_request_keeps_its_place() {
         let all = theirs.clone();
         let all = tokio::spawn(async move { all.acquire_many(4).await.unwrap() });
         until_waiting(one, "gpu", 1, &what).await;
-        assert!(is_busy(own.try_acquire().await, &what), "one is free, for who came first: {what}");
+        assert!(
+            is_busy(own.try_acquire().await, &what),
+            "the free permit is kept for the first waiter: {what}"
+        );
         let late = own.clone();
         let late = tokio::spawn(async move { late.acquire().await.unwrap() });
         until_waiting(one, "gpu", 2, &what).await;
@@ -163,7 +169,7 @@ async fn permits_are_counted_and_a_large_request_keeps_its_place() {
 }
 
 #[tokio::test]
-async fn callers_who_disagree_on_the_limit_are_told_both_and_it_can_be_changed() {
+async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -184,23 +190,23 @@ async fn callers_who_disagree_on_the_limit_are_told_both_and_it_can_be_changed()
         until_waiting(one, "gpu", 1, &what).await;
         let change = theirs.set_limit(3).await.unwrap();
         assert_eq!((change.before, change.used), (Some(2), 1), "{what}");
-        // It asked for two of two: somebody has to say what it wants of three.
-        let error = soon("it is told", waiting).await.unwrap().unwrap_err();
+        // The waiter requested permits under the old limit, so it fails.
+        let error = soon("the call returns", waiting).await.unwrap().unwrap_err();
         assert!(error.to_string().contains("limit is 3"), "{what}: {error}");
-        let two = soon("two more", theirs.acquire_many(2)).await.unwrap();
+        let two = soon("two more permits", theirs.acquire_many(2)).await.unwrap();
         let change = own.set_limit(1).await.unwrap();
         assert_eq!((change.before, change.used), (Some(3), 3), "{what}");
-        assert!(two.is_valid() && permit.is_valid(), "what is held stays: {what}");
+        assert!(two.is_valid() && permit.is_valid(), "existing permits stay valid: {what}");
         assert_eq!(two.release().await, Released::Held, "{what}");
         let single = one.semaphore("gpu", 1).ttl(TTL);
         assert!(is_busy(single.try_acquire().await, &what));
         assert_eq!(permit.release().await, Released::Held, "{what}");
-        drop(soon("the only one", single.acquire()).await.unwrap());
+        drop(soon("the only permit", single.acquire()).await.unwrap());
     }
 }
 
 #[tokio::test]
-async fn an_owner_enters_again_and_frees_with_its_last_hold() {
+async fn owner_reenters_and_frees_the_lock_with_its_last_hold() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -231,7 +237,7 @@ async fn an_owner_enters_again_and_frees_with_its_last_hold() {
 }
 
 #[tokio::test]
-async fn a_latch_opens_for_all_who_wait_and_a_step_counts_once() {
+async fn latch_opens_for_all_waiters_and_counts_each_step_once() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -252,9 +258,9 @@ async fn a_latch_opens_for_all_who_wait_and_a_step_counts_once() {
         assert!(error.is_config() && error.to_string().contains("limit is 2"), "{what}: {error}");
         own.count_down().await.unwrap();
         for waiting in waiting {
-            soon("it is open", waiting).await.unwrap();
+            soon("the latch is open", waiting).await.unwrap();
         }
-        soon("it stays open", theirs.wait()).await.unwrap();
+        soon("the latch stays open", theirs.wait()).await.unwrap();
         theirs.count_down().await.unwrap();
         assert_eq!(own.remaining().await.unwrap(), 0, "{what}");
         let error = other.mutex("ready").try_lock().await.map(drop).unwrap_err();
@@ -264,7 +270,7 @@ async fn a_latch_opens_for_all_who_wait_and_a_step_counts_once() {
 }
 
 #[tokio::test]
-async fn a_barrier_lets_nobody_pass_before_all_are_there_and_has_one_leader() {
+async fn barrier_releases_all_parties_with_one_leader() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -277,7 +283,7 @@ async fn a_barrier_lets_nobody_pass_before_all_are_there_and_has_one_leader() {
                 tokio::spawn(async move { barrier.wait().await.unwrap() })
             };
             let waiting = [enter(&own), enter(&theirs)];
-            let third = soon("the third", theirs.wait()).await.unwrap();
+            let third = soon("the third party", theirs.wait()).await.unwrap();
             let mut passes = vec![third];
             for waiting in waiting {
                 passes.push(soon(&what, waiting).await.unwrap());
@@ -291,7 +297,7 @@ async fn a_barrier_lets_nobody_pass_before_all_are_there_and_has_one_leader() {
 }
 
 #[tokio::test]
-async fn a_composite_takes_all_or_nothing() {
+async fn composite_takes_all_or_nothing() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -318,11 +324,11 @@ async fn a_composite_takes_all_or_nothing() {
         let waiting = tokio::spawn(async move { waiting.lock().await.unwrap() });
         until_waiting(one, "a", 1, &what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
-        let next = soon("the other has all", waiting).await.unwrap();
+        let next = soon("the other client acquires all parts", waiting).await.unwrap();
         assert!(next.is_valid(), "{what}");
         assert_eq!(next.release().await, Released::Held, "{what}");
 
-        // The last part is busy: what was taken before it is free again.
+        // If the last part is busy, the earlier parts are released.
         let blocker = granted(other.mutex("z").ttl(TTL).try_lock().await, &what);
         assert!(is_busy(own.try_lock().await, &what));
         let error = own.clone().wait(Wait::Never).lock().await.unwrap_err();
@@ -339,7 +345,7 @@ async fn a_composite_takes_all_or_nothing() {
 }
 
 #[tokio::test]
-async fn a_place_is_kept_over_several_waits() {
+async fn queue_entry_is_kept_across_waits() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -348,23 +354,26 @@ async fn a_place_is_kept_over_several_waits() {
         let mut place = semaphore.enqueue_many(2).await.unwrap();
         assert_eq!(place.position().unwrap().place, 1, "{what}");
         let dropped = tokio::time::timeout(Duration::from_millis(10), place.granted()).await;
-        assert!(dropped.is_err(), "{what}: it is held");
+        assert!(dropped.is_err(), "{what}: the permits are still held");
         until_waiting(other, "gpu", 1, &what).await;
         assert_eq!(held.release().await, Released::Held, "{what}");
-        let permit = soon("its turn", place.granted()).await.unwrap();
+        let permit = soon("the lock is granted", place.granted()).await.unwrap();
         assert_eq!(permit.permits(), 2, "{what}");
         assert_eq!(permit.release().await, Released::Held, "{what}");
         let mut writer = one.rwlock("k").ttl(TTL).enqueue_write().await.unwrap();
         let mut reader = one.rwlock("k").ttl(TTL).enqueue_read().await.unwrap();
-        drop(soon("it writes", writer.granted()).await.unwrap());
-        drop(soon("it reads", reader.granted()).await.unwrap());
+        drop(soon("the writer acquires the lock", writer.granted()).await.unwrap());
+        drop(soon("the reader acquires the lock", reader.granted()).await.unwrap());
         let mut owner = one.reentrant("k", "me").ttl(TTL).enqueue().await.unwrap();
-        assert!(soon("it is ours", owner.granted()).await.unwrap().is_valid(), "{what}");
+        assert!(
+            soon("the owner acquires the lock", owner.granted()).await.unwrap().is_valid(),
+            "{what}"
+        );
     }
 }
 
 #[tokio::test]
-async fn scoped_work_sees_its_kind_and_gives_back() {
+async fn scoped_work_gets_its_handle_and_releases() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -396,7 +405,7 @@ async fn scoped_work_sees_its_kind_and_gives_back() {
 }
 
 #[tokio::test]
-async fn a_leaked_share_outlives_its_guard_and_is_known_by_its_token() {
+async fn leaked_share_is_renewed_and_released_by_token() {
     for store in TestStore::all() {
         let (one, other) = &store.pair();
         let what = one.store_display();
@@ -412,18 +421,18 @@ async fn a_leaked_share_outlives_its_guard_and_is_known_by_its_token() {
 }
 
 #[path = "../../../examples/rwlock.rs"]
-#[allow(dead_code)] // Its `main`.
+#[allow(dead_code)] // Its `main` is not called.
 mod rwlock_example;
 #[path = "../../../examples/semaphore.rs"]
-#[allow(dead_code)] // Its `main`.
+#[allow(dead_code)] // Its `main` is not called.
 mod semaphore_example;
 
 #[tokio::test]
-async fn the_examples_run() {
+async fn examples_run() {
     for store in TestStore::all() {
         let client = &store.client();
         let what = client.store_display();
-        soon(&what, rwlock_example::example(client)).await.expect("it runs");
-        soon(&what, semaphore_example::example(client)).await.expect("it runs");
+        soon(&what, rwlock_example::example(client)).await.expect("the example succeeds");
+        soon(&what, semaphore_example::example(client)).await.expect("the example succeeds");
     }
 }

@@ -8,7 +8,7 @@ use fencelock_testkit::RedisServer;
 const INNER_TTL: Duration = Duration::from_secs(3);
 
 #[tokio::test]
-async fn an_expired_inner_hold_does_not_outlast_the_last_release() {
+async fn expired_inner_hold_does_not_outlast_the_last_release() {
     let server = RedisServer::start();
     let mut cases = Vec::new();
     for dialect in ["native", "redisson", "redisson-fenced"] {

@@ -7,13 +7,13 @@ use fencelock::store::Verb;
 use crate::support::{Simulation, poll_once, secs, take};
 
 #[tokio::test]
-async fn a_waiter_gets_hand_offs_from_a_lost_race_until_the_contention_ends() {
+async fn waiter_gets_hand_offs_from_a_lost_race_until_the_contention_ends() {
     let sim = Simulation::connected().await;
     let (mutex, rival) = (sim.mutex("job").barging(), sim.other().mutex("job"));
     for _ in 0..2 {
         let held = take(rival.clone()).await;
         let mut waiter = pin!(mutex.lock());
-        while !sim.listens("job") {
+        while !sim.is_subscribed("job") {
             assert!(poll_once(&mut waiter).is_none());
             tokio::task::yield_now().await;
         }
@@ -54,13 +54,13 @@ async fn contention_costs_about_one_acquire_per_grant_or_fewer_with_local_waiter
 }
 
 #[tokio::test]
-async fn a_small_request_still_overtakes_after_a_lost_race() {
+async fn small_request_still_overtakes_after_a_lost_race() {
     let sim = Simulation::connected().await;
     let (small, large) =
         (sim.client.semaphore("pool", 2).barging(), sim.other().semaphore("pool", 2));
     let held = large.acquire_many(2).await.unwrap();
     let mut waiter = pin!(small.acquire());
-    while !sim.listens("pool") {
+    while !sim.is_subscribed("pool") {
         assert!(poll_once(&mut waiter).is_none());
         tokio::task::yield_now().await;
     }

@@ -8,12 +8,12 @@ use fencelock_testkit::RedisServer;
 use crate::support::{TIMEOUT, millis, within};
 
 #[tokio::test]
-async fn a_plain_key_that_never_expires_is_waited_for_and_told() {
+async fn plain_key_without_expiry_is_reported_and_waited_for() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "somebody"]);
     let client = Client::builder(server.url()).dialect("plain").build().unwrap();
     let Ok(Attempt::Busy(busy)) = client.mutex("job").try_lock().await else {
-        panic!("it is held");
+        panic!("the lock is held");
     };
     assert_eq!(busy.holder.remaining, None);
     let error = client.mutex("job").wait(millis(300)).lock().await.unwrap_err();
@@ -25,10 +25,10 @@ async fn a_plain_key_that_never_expires_is_waited_for_and_told() {
     assert_eq!(guard.release().await, Released::Held);
 }
 
-/// Goal: who waits for a lock of another library's is told, and does not ask again and again. Method: a
-/// lease far longer than the test, and the requests of the waiter counted.
+/// The lease is far longer than the test, and the waiter's requests are counted to rule out
+/// polling.
 #[tokio::test]
-async fn a_waiter_hears_of_a_lock_that_another_library_gives_back() {
+async fn waiter_is_notified_of_a_redisson_release() {
     let server = RedisServer::start();
     server.cli(&["HSET", "k", "852f3e2f-104b-4219-9d90-e04a2b71bdeb:7", "1"]);
     server.cli(&["PEXPIRE", "k", "600000"]);
@@ -38,23 +38,24 @@ async fn a_waiter_hears_of_a_lock_that_another_library_gives_back() {
         let lock = locks.mutex("k").wait(TIMEOUT);
         async move { lock.lock().await }
     });
-    let listens = || {
+    let is_subscribed = || {
         let answer =
             format!("{:?}", server.cli(&["PUBSUB", "NUMSUB", "redisson_lock__channel:{k}"]));
         answer.contains("int(1)")
     };
     let end = Instant::now() + TIMEOUT;
-    while !listens() {
-        assert!(Instant::now() < end, "it listens");
+    while !is_subscribed() {
+        assert!(Instant::now() < end, "the waiter subscribes");
         tokio::task::yield_now().await;
     }
     server.cli(&["DEL", "k"]);
     server.cli(&["PUBLISH", "redisson_lock__channel:{k}", "0"]);
     let guard = within(waiting).await.unwrap().unwrap();
-    let asked = monitor.take();
-    let asked =
-        asked.iter().filter(|seen| !seen.is_from_script() && seen.name().starts_with("EVAL"));
-    // Busy, busy though it listens, told; and one more where it began to listen in between.
-    assert!((2..=4).contains(&asked.count()));
+    let commands = monitor.take();
+    let commands =
+        commands.iter().filter(|seen| !seen.is_from_script() && seen.name().starts_with("EVAL"));
+    // One attempt before subscribing, one after it and one after the notification, give or take a
+    // race with the subscription.
+    assert!((2..=4).contains(&commands.count()));
     assert_eq!(guard.release().await, Released::Held);
 }

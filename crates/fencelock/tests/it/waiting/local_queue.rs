@@ -18,52 +18,55 @@ use crate::support::{
     until, within,
 };
 
-/// Goal: a guard whose lease is over is in nobody's way, as with a holder in another process.
-/// Method: it is kept, while another task of the same client waits.
 #[tokio::test]
-async fn a_lost_guard_that_is_kept_does_not_keep_the_turn() {
+async fn retained_lost_guard_does_not_block_the_next_task() {
     let sim = Simulation::connected().await;
     let kept = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
     let mutex = sim.mutex("job").ttl(secs(9));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     tokio::task::yield_now().await;
-    sim.pass_by(secs(1), secs(30), "the next has it", || waiter.is_finished()).await;
+    sim.advance_in_steps(secs(1), secs(30), "the next waiter acquires the lock", || {
+        waiter.is_finished()
+    })
+    .await;
     let next = waiter.await.unwrap().unwrap();
     assert!(next.fencing_token() > kept.fencing_token());
     assert!(!kept.is_valid() && next.is_valid());
     drop(kept);
     assert!(next.is_valid());
     next.release().await;
-    until("nothing is left", || sim.keeper() == (0, 0) && !sim.is_held("job")).await;
+    until("nothing is left", || sim.keeper_counts() == (0, 0) && !sim.is_held("job")).await;
 }
 
-/// Goal: what was to be left behind is never passed on. Method: the last renewal is carried out and
-/// its answer lost, while another task waits.
+/// The store executes the leak's final renewal, but the reply is lost while another task waits.
 #[tokio::test]
-async fn a_lease_that_could_not_be_leaked_is_not_passed_on() {
+async fn lease_is_not_passed_after_a_failed_leak() {
     let sim = Simulation::connected().await;
     let guard = sim.mutex("job").ttl(secs(9)).lock().await.unwrap();
     let token = guard.token_hash();
     let mutex = sim.mutex("job").ttl(secs(9));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("the range is there", || sim.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
     tokio::task::yield_now().await;
     sim.faulty.plan(Verb::Renew, Fault::LostReply);
     let leak = tokio::spawn(guard.leak());
-    sim.pass_by(millis(100), secs(5), "it failed", || leak.is_finished()).await;
+    sim.advance_in_steps(millis(100), secs(5), "the leak fails", || leak.is_finished()).await;
     leak.await.unwrap().unwrap_err();
-    sim.pass_by(millis(10), secs(5), "the next has it", || waiter.is_finished()).await;
+    sim.advance_in_steps(millis(10), secs(5), "the next waiter acquires the lock", || {
+        waiter.is_finished()
+    })
+    .await;
     let next = waiter.await.unwrap().unwrap();
-    assert_ne!(next.token_hash(), token, "it is a lease of its own");
+    assert_ne!(next.token_hash(), token, "the waiter has a new lease");
     let before = next.deadline();
-    // In small steps: it may have been handed over for a short claim.
-    sim.pass_by(millis(20), secs(9), "it is renewed", || next.deadline() > before).await;
+    // Use small steps, because a hand-off starts with a short claim.
+    sim.advance_in_steps(millis(20), secs(9), "the lease is renewed", || next.deadline() > before)
+        .await;
     next.release().await;
 }
 
-/// Goal: that somebody waits here is no reason to prolong a lease that nobody shall renew.
 #[tokio::test]
-async fn who_joins_the_line_renews_no_lease_that_its_holder_renews_itself() {
+async fn joining_does_not_renew_a_manual_lease() {
     let sim = Simulation::connected().await;
     let guard = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
     let before = guard.deadline();
@@ -79,9 +82,8 @@ async fn who_joins_the_line_renews_no_lease_that_its_holder_renews_itself() {
     guard.release().await;
 }
 
-/// The same for a holder that got stuck.
 #[tokio::test]
-async fn who_joins_the_line_renews_no_lease_whose_holder_is_stuck() {
+async fn joining_does_not_renew_a_lease_without_progress() {
     let sim = Simulation::connected().await;
     let guard = sim.mutex("job").ttl(secs(9)).progress_within(secs(1)).lock().await.unwrap();
     let before = guard.deadline();
@@ -96,9 +98,8 @@ async fn who_joins_the_line_renews_no_lease_whose_holder_is_stuck() {
     guard.release().await;
 }
 
-/// Goal: whoever takes a lock without renewal has its whole ttl, also from a task of this process.
 #[tokio::test]
-async fn a_lease_that_nobody_renews_is_whole_for_the_next_task_too() {
+async fn next_task_gets_the_full_ttl_of_a_manual_lease() {
     let sim = Simulation::connected().await;
     let guard = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual).lock().await.unwrap();
     let mutex = sim.mutex("job").ttl(secs(9)).renewal(Renew::Manual);
@@ -134,7 +135,7 @@ async fn local_passes_stop_once_a_reply_shows_that_the_record_is_gone() {
         tokio::task::yield_now().await;
         passes += 1;
     }
-    // The client asks for more fencing tokens after using half of the first 64.
+    // The client reserves more fencing tokens after using half of the first 64.
     assert!((2..48).contains(&passes), "{passes}");
 }
 
@@ -182,7 +183,7 @@ async fn is_passed(
 }
 
 #[tokio::test]
-async fn a_lease_is_passed_only_to_a_waiter_with_the_same_options() {
+async fn lease_is_passed_only_to_a_waiter_with_the_same_options() {
     assert!(is_passed(|it| it, async |_, _| {}).await);
     assert!(!is_passed(|it| it.ttl(secs(31)), async |_, _| {}).await);
     assert!(!is_passed(|it| it.max_hold(secs(60)), async |_, _| {}).await);
@@ -190,18 +191,18 @@ async fn a_lease_is_passed_only_to_a_waiter_with_the_same_options() {
 }
 
 #[tokio::test]
-async fn a_lease_is_not_passed_if_its_token_was_exposed() {
+async fn lease_is_not_passed_if_its_token_was_exposed() {
     assert!(!is_passed(|it| it, async |_, guard| _ = guard.token()).await);
     assert!(!is_passed(|it| it, async |_, guard| _ = guard.ticket()).await);
 }
 
 #[tokio::test]
-async fn a_lease_is_not_passed_after_a_refresh() {
+async fn lease_is_not_passed_after_a_refresh() {
     assert!(!is_passed(|it| it, async |_, guard| guard.refresh(secs(30)).await.unwrap()).await);
 }
 
 #[tokio::test]
-async fn a_suspect_lease_is_not_passed() {
+async fn suspect_lease_is_not_passed() {
     let fail_renewal = async |sim: &Simulation, guard: &Guard| {
         sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
         sim.clock.advance(secs(12));
@@ -211,7 +212,7 @@ async fn a_suspect_lease_is_not_passed() {
 }
 
 #[tokio::test]
-async fn a_revoked_lease_is_not_passed() {
+async fn revoked_lease_is_not_passed() {
     let revoke = async |sim: &Simulation, guard: &Guard| {
         sim.other().revoke("job").await.unwrap();
         guard.renew(secs(30)).await.unwrap();
@@ -221,7 +222,7 @@ async fn a_revoked_lease_is_not_passed() {
 }
 
 #[tokio::test]
-async fn a_lease_is_passed_only_during_the_first_half_of_its_ttl() {
+async fn lease_is_passed_only_during_the_first_half_of_its_ttl() {
     for (held, expected) in [(14, true), (15, false)] {
         let hold = async |sim: &Simulation, guard: &Guard| {
             sim.clock.advance(secs(held));
@@ -231,10 +232,10 @@ async fn a_lease_is_passed_only_during_the_first_half_of_its_ttl() {
     }
 }
 
-/// Goal: no exchange whose answer was lost makes two holders. Method: a lease of the file is bound
-/// to its process, so leaking it exchanges its token; another task of the process waits meanwhile.
+/// A SQLite lease is bound to its process, so `leak` exchanges its token. The reply to that
+/// exchange is lost while another task waits.
 #[tokio::test]
-async fn a_leak_without_an_answer_leaves_one_holder() {
+async fn lost_leak_reply_leaves_one_holder() {
     let folder = tempfile::tempdir().unwrap();
     let file = fencelock_sqlite::SqliteStore::open(folder.path().join("locks.db")).unwrap();
     let faulty = FaultyStore::new(file.clone());
@@ -248,22 +249,21 @@ async fn a_leak_without_an_answer_leaves_one_holder() {
     let token = guard.token_hash();
     let end = Instant::now() + TIMEOUT;
     while faulty.calls(Verb::Renew) == 0 {
-        assert!(Instant::now() < end, "it fetches fencing tokens for whoever waits");
+        assert!(Instant::now() < end, "no fencing tokens were reserved for the waiter");
         tokio::time::sleep(millis(1)).await;
     }
     faulty.plan(Verb::ExchangeToken, Fault::LostReply);
     within(guard.leak()).await.unwrap_err();
-    // What the exchange had taken was given back: nobody can have that lease any more.
+    // The exchanged lease was released, and the waiter has a new one.
     let next = within(waiter).await.unwrap();
     assert_ne!(next.token_hash(), token);
     let attempt = other.mutex("job").try_lock().await.unwrap();
-    assert!(matches!(attempt, Attempt::Busy(_)), "{next:?} beside {attempt:?}");
+    assert!(matches!(attempt, Attempt::Busy(_)), "two holders: {next:?} and {attempt:?}");
 }
 
-/// Goal: no lease goes on to a task while it ends with somebody else's process: that one's end
-/// would make a second holder.
+/// If the lease were passed, the other process's exit would free the lock under its new holder.
 #[tokio::test]
-async fn a_lease_that_ends_with_another_process_is_not_passed_on() {
+async fn lease_bound_to_another_process_is_not_passed() {
     use fencelock::store::core::{Binding, ProcessId};
     let folder = tempfile::tempdir().unwrap();
     let client = client_at(format!("sqlite:{}", folder.path().join("locks.db").display()));
@@ -275,16 +275,14 @@ async fn a_lease_that_ends_with_another_process_is_not_passed_on() {
     let token = guard.token_hash();
     let mutex = client.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await.unwrap() });
-    // Time for what would make it possible: the fencing tokens for whoever waits.
+    // Allow time for the reservation of fencing tokens that a pass would need.
     tokio::time::sleep(millis(100)).await;
     guard.release().await;
     assert_ne!(within(waiter).await.unwrap().token_hash(), token);
 }
 
-/// Goal: in one process the order is that of the calls, one task waits at the store, and every
-/// grant has a larger fencing token.
 #[tokio::test]
-async fn the_tasks_of_a_process_are_served_in_order_and_one_waits_at_the_store() {
+async fn tasks_are_served_in_order_through_one_store_entry() {
     let (store, client, other) = memory_clients();
     let guard = take(other.mutex("job")).await;
     let order = Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -298,7 +296,7 @@ async fn the_tasks_of_a_process_are_served_in_order_and_one_waits_at_the_store()
         }));
         tokio::task::yield_now().await;
     }
-    until("it waits", || queue_length(&store, "job") == 1).await;
+    until("the waiter is queued", || queue_length(&store, "job") == 1).await;
     guard.release().await;
     for task in tasks {
         assert_eq!(task.await.unwrap(), fencelock::Released::Held);
@@ -309,10 +307,8 @@ async fn the_tasks_of_a_process_are_served_in_order_and_one_waits_at_the_store()
     assert!(order.windows(2).all(|pair| pair[0].1 < pair[1].1), "{order:?}");
 }
 
-/// Goal: a lease goes around inside a process without a question to the store, and others have
-/// their turn soon after they begin to wait.
 #[tokio::test]
-async fn a_lease_is_passed_on_without_asking_and_given_up_when_others_wait() {
+async fn passes_need_no_requests_and_yield_to_other_clients() {
     let sim = Simulation::connected().await;
     let rounds = Arc::new(AtomicU64::new(0));
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
@@ -331,23 +327,23 @@ async fn a_lease_is_passed_on_without_asking_and_given_up_when_others_wait() {
             }
         }));
     }
-    until("they go around", || rounds.load(Ordering::Relaxed) > 20_000).await;
-    let asked = sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Release);
-    assert!(asked < 2_000, "{asked} questions for 20,000 grants");
+    until("the tasks take turns", || rounds.load(Ordering::Relaxed) > 20_000).await;
+    let requests = sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Release);
+    assert!(requests < 2_000, "{requests} requests for 20,000 grants");
     let other = sim.other();
     let waits = tokio::spawn(async move { other.mutex("job").lock().await });
-    // The clock stands still: it is the number of passes that ends the turn.
+    // The clock does not move, so only the limit on passes can end this client's turn.
     let guard = waits.await.unwrap().unwrap();
     guard.release().await;
     stop.store(true, Ordering::Relaxed);
     for task in tasks {
         task.await.unwrap();
     }
-    until("nothing is left", || sim.keeper() == (0, 0) && !sim.is_held("job")).await;
+    until("nothing is left", || sim.keeper_counts() == (0, 0) && !sim.is_held("job")).await;
 }
 
 #[tokio::test]
-async fn the_first_of_a_line_that_gives_up_leaves_its_place_to_the_next() {
+async fn expired_head_leaves_its_entry_to_the_next_task() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job")).await;
@@ -355,17 +351,18 @@ async fn the_first_of_a_line_that_gives_up_leaves_its_place_to_the_next() {
         let mutex = sim.mutex("job").wait(secs(5));
         async move { mutex.lock().await.map(drop) }
     });
-    until("it waits", || sim.waiting("job") == 1).await;
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
     let second = tokio::spawn({
         let mutex = sim.mutex("job");
         async move { mutex.lock().await }
     });
-    // Somebody else, who came after the first.
+    // Another client enqueues behind the first waiter.
     let mut third = other.mutex("job").enqueue().await.unwrap();
     assert_eq!(sim.waiting("job"), 2);
-    sim.pass_by(millis(100), secs(6), "the first gives up", || first.is_finished()).await;
+    sim.advance_in_steps(millis(100), secs(6), "the first waiter gives up", || first.is_finished())
+        .await;
     assert!(first.await.unwrap().unwrap_err().is_wait_expired());
-    assert_eq!(sim.waiting("job"), 2, "the place was kept");
+    assert_eq!(sim.waiting("job"), 2, "the entry was kept");
     guard.release().await;
     let next = second.await.unwrap().unwrap();
     assert!(poll_once(Box::pin(third.granted()).as_mut()).is_none());
@@ -373,11 +370,11 @@ async fn the_first_of_a_line_that_gives_up_leaves_its_place_to_the_next() {
     third.granted().await.unwrap().release().await;
 }
 
-/// A token that got out could be used by anybody: such a lease is not passed on.
+/// Any code could use an exposed token, so its lease must not be passed.
 #[tokio::test]
-async fn a_lease_whose_token_was_read_is_given_back_to_the_store() {
+async fn next_task_gets_a_new_token_after_one_was_exposed() {
     let sim = Simulation::connected().await;
-    let guard = take_waiting(&sim).await;
+    let guard = lock_with_wait(&sim).await;
     let token = guard.token();
     let next = tokio::spawn({
         let mutex = sim.mutex("job");
@@ -390,13 +387,13 @@ async fn a_lease_whose_token_was_read_is_given_back_to_the_store() {
     next.release().await;
 }
 
-async fn take_waiting(sim: &Simulation) -> Guard {
+async fn lock_with_wait(sim: &Simulation) -> Guard {
     sim.mutex("job").lock().await.unwrap()
 }
 
-/// Goal: what is passed on is over for the holder before, also for handles that outlive the work.
+/// After a pass, the previous holder's handle must be invalid even though the lease continues.
 #[tokio::test]
-async fn a_handle_that_outlives_its_work_is_not_valid() {
+async fn handle_that_outlives_its_work_is_not_valid() {
     let (_store, client, _) = memory_clients();
     let mutex = client.mutex("job");
     let mut handles = Vec::new();

@@ -14,12 +14,12 @@ use fencelock_testkit::{Proxy, RedisServer, eventually};
 use crate::support::{LONG_TIMEOUT, client_at, subscriptions};
 
 const TTL: Duration = Duration::from_secs(60);
-/// No heart-beat comes sooner.
-const HEART_BEAT: Duration = Duration::from_secs(8);
+/// A lower bound on the heartbeat interval.
+const HEARTBEAT: Duration = Duration::from_secs(8);
 const NAME: &str = "job";
 
-fn patient_client(url: &str) -> Client {
-    Client::builder(url).request_timeout(LONG_TIMEOUT).build().expect("the url is right")
+fn tolerant_client(url: &str) -> Client {
+    Client::builder(url).request_timeout(LONG_TIMEOUT).build().expect("a valid URL")
 }
 
 /// A server behind a proxy. The holder connects directly.
@@ -37,40 +37,39 @@ impl Proxied {
         let proxy = Proxy::before(&server);
         let (direct, own) = (client_at(server.url()), client_at(proxy.url()));
         for client in [&direct, &own] {
-            client.connect_now().await.expect("the server answers");
+            client.connect_now().await.expect("the server replies");
         }
         Self { _server: server, proxy, direct, own }
     }
 
     async fn hold(&self) -> Guard {
         let attempt = self.direct.mutex(NAME).ttl(TTL).try_lock().await;
-        attempt.expect("the server answers").granted().expect("nobody holds it")
+        attempt.expect("the server replies").granted().expect("the lock is free")
     }
 
-    /// How many wait.
+    /// Returns the number of waiters.
     async fn waiting(&self) -> u32 {
-        match self.direct.inspect(NAME).await.expect("the server answers") {
+        match self.direct.inspect(NAME).await.expect("the server replies") {
             Inspection::Held(holder) => holder.waiting,
-            other => panic!("it is held: {other:?}"),
+            other => panic!("expected a held lock: {other:?}"),
         }
     }
 
-    /// Waits, with a limit, until so many wait.
+    /// Waits until the lock has `count` waiters.
     async fn until_waiting(&self, count: u32, what: &str) {
         let end = Instant::now() + LONG_TIMEOUT;
         while self.waiting().await != count {
-            assert!(Instant::now() < end, "{count} wait: {what}");
+            assert!(Instant::now() < end, "{count} waiters are queued: {what}");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 }
 
-/// Goal: a wait ends when it should, though the server says nothing to `SUBSCRIBE`, and its place
-/// goes. Method: the command is kept from the server, or its answer and all that follow are swallowed;
-/// a second wait, with less time, has its question behind that. The bound is far below the time of
-/// the first. (What is only a hanging subscription, without the rest, is in `it/queue_faults.rs`.)
+/// The proxy holds back `SUBSCRIBE`, or discards its reply and all later ones. A second, shorter
+/// wait sends its request behind that, and must end in time and leave no entry. `faults.rs` tests a
+/// hanging subscription on its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
+async fn wait_ends_in_time_while_subscribe_is_unanswered() {
     for executed in [false, true] {
         let what = if executed { "no confirmation" } else { "no SUBSCRIBE" };
         let proxied = Proxied::new().await;
@@ -81,7 +80,7 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
             let mutex = proxied.own.mutex(NAME).ttl(TTL).strict_fifo().wait(wait);
             tokio::spawn(async move {
                 let start = Instant::now();
-                let error = mutex.lock().await.map(drop).expect_err("it is held");
+                let error = mutex.lock().await.map(drop).expect_err("the lock is held");
                 (error, start.elapsed())
             })
         };
@@ -92,9 +91,10 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
             proxied.proxy.drop_replies();
             proxied.proxy.release_requests();
         }
-        let (error, took) = wait(Duration::from_millis(300)).await.expect("no panic");
+        let (error, took) =
+            wait(Duration::from_millis(300)).await.expect("the task does not panic");
         println!("{what}: the wait of 300 ms took {took:?}: {error}");
-        // Whose question for a place is lost, too, does not know that the lock is held.
+        // If the acquire request is lost too, the waiter cannot know that the lock is held.
         let kinds = [ErrorKind::WaitExpired, ErrorKind::Unavailable, ErrorKind::Unknown];
         assert!(kinds.contains(&error.kind()), "{what}: {error}");
         assert!(took < LONG_TIMEOUT / 2, "{what}: {took:?}");
@@ -108,10 +108,8 @@ async fn a_wait_ends_in_time_while_subscribe_is_not_answered() {
     }
 }
 
-/// Goal: a place that its waiter never heard of goes with it. Method: the answer to the question is
-/// swallowed on the way; the waiter gives up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_place_whose_answer_is_lost_on_the_way_goes_with_its_waiter() {
+async fn entry_whose_reply_was_lost_is_removed_with_its_waiter() {
     for round in 0..5 {
         // A new client has no clean-up in flight whose reply could be swallowed instead.
         let proxied = Proxied::new().await;
@@ -122,29 +120,27 @@ async fn a_place_whose_answer_is_lost_on_the_way_goes_with_its_waiter() {
         let mutex = proxied.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(800));
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
         proxied.until_waiting(1, &what).await;
-        let error = waiter.await.expect("no panic").expect_err("it is held");
+        let error = waiter.await.expect("the task does not panic").expect_err("the lock is held");
         assert_eq!(error.kind(), ErrorKind::Unknown, "{what}: {error}");
         proxied.proxy.heal();
         proxied.until_waiting(0, &what).await;
         assert_eq!(guard.release().await, Released::Held, "{what}");
-        // Free at once: nobody was handed it.
+        // The lock is free at once, so it was not handed to the abandoned entry.
         let next = proxied.hold().await;
         assert_eq!(next.release().await, Released::Held, "{what}");
     }
 }
 
-/// Goal: nobody is forgotten, however late `SUBSCRIBE`, its confirmation and the message are, and no
-/// two hold the lock. Method: each wait is that of a new client, whose network is slow by a time that
-/// changes all the while; the lock is released at any moment of its beginning. Two hundred waits;
-/// two thousand with `FENCELOCK_SOAK`.
+/// Each wait uses a new client on a network with varying latency, and the lock is released at a
+/// random time while it subscribes. Runs 200 waits, or 2,000 with `FENCELOCK_SOAK`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_is_forgotten_whose_subscription_and_messages_are_late() {
+async fn late_subscriptions_and_notifications_lose_no_wakeup() {
     const LANES: u64 = 20;
     let is_soak = std::env::var_os("FENCELOCK_SOAK").is_some();
     let waits = if is_soak { 2_000 } else { 200 };
     let server = RedisServer::start();
     let proxy = Arc::new(Proxy::before(&server));
-    let direct = patient_client(&server.url());
+    let direct = tolerant_client(&server.url());
     let jitter = Jitter::begin(&proxy);
     let lanes: Vec<_> = (0..LANES)
         .map(|lane| {
@@ -165,29 +161,30 @@ async fn nobody_is_forgotten_whose_subscription_and_messages_are_late() {
     }
     drop(jitter);
     println!("{waits} waits: each was served within {longest:?} of the release");
-    eventually(LONG_TIMEOUT, "nobody listens", || subscriptions(&server) == 0);
+    eventually(LONG_TIMEOUT, "no subscription is left", || subscriptions(&server) == 0);
     let keys: u64 = redis::cmd("DBSIZE").query(&mut server.connect()).expect("a number");
     assert!(keys <= LANES, "{keys} keys");
 }
 
-/// One wait. How long after the release it ended.
+/// Runs one wait, and returns how long after the release it ended.
 async fn late(direct: &Client, url: &str, lane: u64, random: &mut Random) -> Duration {
     let name = format!("job:{lane}");
     let mutex = direct.mutex(name.as_str()).ttl(TTL);
-    let holder = mutex.try_lock().await.expect("the server answers").granted().expect("it is free");
+    let holder =
+        mutex.try_lock().await.expect("the server replies").granted().expect("the lock is free");
     let token = holder.fencing_token();
-    let own = patient_client(url);
+    let own = tolerant_client(url);
     let mutex = own.mutex(name.as_str()).ttl(TTL);
     let waiter = tokio::spawn(async move {
-        let guard = mutex.lock().await.expect("the server answers");
+        let guard = mutex.lock().await.expect("the server replies");
         (guard, Instant::now())
     });
     tokio::time::sleep(Duration::from_millis(random.below(160))).await;
-    assert!(!waiter.is_finished() && holder.is_valid(), "two hold it");
+    assert!(!waiter.is_finished() && holder.is_valid(), "two holds overlap");
     let start = Instant::now();
     assert_eq!(holder.release().await, Released::Held);
-    let waited = tokio::time::timeout(HEART_BEAT, waiter).await.expect("it is not forgotten");
-    let (guard, at) = waited.expect("no panic");
+    let waited = tokio::time::timeout(HEARTBEAT, waiter).await.expect("the waiter is notified");
+    let (guard, at) = waited.expect("the task does not panic");
     assert!(guard.fencing_token() > token && guard.is_valid(), "{guard:?}");
     assert_eq!(guard.release().await, Released::Held);
     own.close().await;
@@ -226,7 +223,7 @@ impl Drop for Jitter {
     }
 }
 
-/// Reproducible choices: splitmix64.
+/// A seeded splitmix64 generator.
 struct Random(u64);
 
 impl Random {

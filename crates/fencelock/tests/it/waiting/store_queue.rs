@@ -8,103 +8,114 @@ use fencelock::{
 use crate::support::{Simulation, millis, poll_once, secs, take, until};
 
 #[tokio::test]
-async fn a_release_starts_the_next_process_and_asks_nothing_for_it() {
+async fn hand_off_needs_no_request_from_the_waiter() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job")).await;
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it waits", || sim.waiting("job") == 1).await;
-    // The second question told the store where it listens.
-    until("it listens", || sim.faulty.calls(Verb::Acquire) >= 2).await;
-    let asked = sim.faulty.calls(Verb::Acquire);
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
+    // The second request registers the subscription.
+    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    let requests = sim.faulty.calls(Verb::Acquire);
     let first = guard.fencing_token();
     assert_eq!(guard.release().await, fencelock::Released::Held);
     let next = waiter.await.unwrap().unwrap();
     assert!(next.fencing_token() > first);
-    assert_eq!(sim.faulty.calls(Verb::Acquire), asked, "the message was enough");
+    assert_eq!(sim.faulty.calls(Verb::Acquire), requests, "the hand-off needed no request");
     assert!(next.is_valid());
-    // The claim is short; the keeper makes the whole ttl of it.
+    // The claim is short, and the keeper extends it to the full TTL.
     assert!(next.validity_left() <= secs(3));
     sim.clock.advance(millis(60));
-    until("it is renewed", || next.validity_left() > secs(20)).await;
+    until("the lease is renewed", || next.validity_left() > secs(20)).await;
     assert_eq!(next.release().await, fencelock::Released::Held);
 }
 
 #[tokio::test]
-async fn a_lease_that_nobody_renews_is_whole_when_it_is_handed_over() {
+async fn manual_lease_has_its_full_ttl_after_a_hand_off() {
     let sim = Simulation::connected().await;
     let guard = take(sim.other().mutex("job")).await;
     let mutex = sim.mutex("job").ttl(secs(40)).renewal(Renew::Manual);
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it listens", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
     guard.release().await;
     let next = waiter.await.unwrap().unwrap();
     assert!(next.validity_left() > secs(39), "{next:?}");
     next.release().await;
 }
 
-/// Goal: no message is needed. Method: the subscription is refused, so that nobody is told.
 #[tokio::test]
-async fn who_hears_nothing_is_served_all_the_same() {
+async fn waiter_without_a_subscription_is_served() {
     let sim = Simulation::connected().await;
     let guard = take(sim.other().mutex("job")).await;
     let denied = Fault::Fail(StoreErrorKind::Denied);
     sim.faulty.plan(Verb::Listen, denied);
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it was refused", || sim.faulty.calls(Verb::Listen) == 1).await;
+    until("the subscription is refused", || sim.faulty.calls(Verb::Listen) == 1).await;
     guard.release().await;
-    sim.pass_by(millis(20), secs(2), "it asks", || waiter.is_finished()).await;
+    sim.advance_in_steps(millis(20), secs(2), "the waiter polls and acquires the lock", || {
+        waiter.is_finished()
+    })
+    .await;
     waiter.await.unwrap().unwrap().release().await;
 }
 
 #[tokio::test]
-async fn a_holder_that_died_is_missed_when_its_lease_ends() {
+async fn waiter_acquires_when_a_dead_holders_lease_expires() {
     let sim = Simulation::connected().await;
-    sim.taken_by_another("job");
+    sim.hold_as_other("job");
     let mutex = sim.mutex("job").ttl(secs(30));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("it listens", || sim.faulty.calls(Verb::Acquire) >= 2).await;
-    // The heart-beat keeps the place for an hour.
-    let left = sim.left("job");
-    sim.pass_by(secs(3), left - secs(4), "an hour has passed", || false_until(&sim, "job")).await;
+    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    // Heartbeats keep the entry alive for an hour.
+    let left = sim.ttl_left("job");
+    sim.advance_in_steps(secs(3), left - secs(4), "an hour has passed", || {
+        is_near_expiry(&sim, "job")
+    })
+    .await;
     assert_eq!(sim.waiting("job"), 1);
     assert!(!waiter.is_finished());
-    let end = sim.left("job");
-    sim.pass_by(millis(5), end + millis(50), "it has the lock", || waiter.is_finished()).await;
+    let end = sim.ttl_left("job");
+    sim.advance_in_steps(millis(5), end + millis(50), "the waiter acquires the lock", || {
+        waiter.is_finished()
+    })
+    .await;
     waiter.await.unwrap().unwrap().release().await;
 }
 
-/// Whether less than five seconds are left of the lease.
-fn false_until(sim: &Simulation, name: &str) -> bool {
-    sim.left(name) < secs(5)
+/// Returns whether the lease has less than five seconds left.
+fn is_near_expiry(sim: &Simulation, name: &str) -> bool {
+    sim.ttl_left(name) < secs(5)
 }
 
 #[tokio::test]
-async fn a_claim_that_nobody_took_up_goes_on_to_the_next() {
+async fn unaccepted_claim_passes_to_the_next_waiter() {
     let sim = Simulation::connected().await;
     let guard = take(sim.other().mutex("job")).await;
-    // Enqueued and then never polled again: a frozen process.
+    // This waiter is never polled again, like a frozen process.
     let frozen = sim.other();
     let mut queued = Box::pin(frozen.mutex("job").claim(millis(500)).enqueue().await.unwrap());
     let mut waits = Box::pin(queued.granted());
     assert!(poll_once(waits.as_mut()).is_none());
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("both wait", || sim.waiting("job") == 2).await;
-    until("it listens", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    until("both waiters are queued", || sim.waiting("job") == 2).await;
+    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
     guard.release().await;
-    until("the frozen one has it", || sim.waiting("job") == 1).await;
+    until("the lock is handed to the frozen waiter", || sim.waiting("job") == 1).await;
     assert!(!waiter.is_finished());
-    // It was told when the claim ends: no heart-beat is waited for.
-    sim.pass_by(millis(10), millis(600), "the next has it", || waiter.is_finished()).await;
+    // The next waiter knows when the claim ends, so it does not wait for a heartbeat.
+    sim.advance_in_steps(millis(10), millis(600), "the next waiter acquires the lock", || {
+        waiter.is_finished()
+    })
+    .await;
     drop(waits);
     waiter.await.unwrap().unwrap().release().await;
 }
 
 #[tokio::test]
-async fn an_enqueued_place_is_kept_while_the_wait_is_dropped() {
+async fn enqueued_entry_survives_dropped_waits() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let guard = take(other.mutex("job")).await;
@@ -122,11 +133,11 @@ async fn an_enqueued_place_is_kept_while_the_wait_is_dropped() {
     first.release().await;
     behind.granted().await.unwrap().release().await;
     drop(queued);
-    until("nothing is left", || sim.keeper() == (0, 0)).await;
+    until("nothing is left", || sim.keeper_counts() == (0, 0)).await;
 }
 
 #[tokio::test]
-async fn the_first_entry_of_a_client_keeps_its_position_without_a_wait() {
+async fn first_entry_of_a_client_keeps_its_position_without_a_wait() {
     for limit in [secs(0), secs(60)] {
         let sim = Simulation::connected().await;
         let other = sim.other();
@@ -140,7 +151,7 @@ async fn the_first_entry_of_a_client_keeps_its_position_without_a_wait() {
 }
 
 #[tokio::test]
-async fn an_entry_can_be_polled_with_a_wait_of_zero() {
+async fn entry_can_be_polled_with_a_wait_of_zero() {
     let sim = Simulation::connected().await;
     let mutex = sim.mutex("job").ttl(secs(600)).wait(secs(0));
     let holder = mutex.enqueue().await.unwrap().granted().await.unwrap();
@@ -155,7 +166,7 @@ async fn an_entry_can_be_polled_with_a_wait_of_zero() {
 }
 
 #[tokio::test]
-async fn a_wait_of_zero_registers_a_new_subscription() {
+async fn wait_of_zero_registers_a_new_subscription() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let holder = take(other.mutex("job").ttl(secs(600))).await;
@@ -182,7 +193,7 @@ async fn enqueue_succeeds_if_only_the_registration_of_its_subscription_fails() {
 }
 
 #[tokio::test]
-async fn a_closed_client_ends_every_wait() {
+async fn closed_client_ends_every_wait() {
     let sim = Simulation::connected().await;
     let _guard = take(sim.other().mutex("job")).await;
     let mut tasks = Vec::new();
@@ -192,7 +203,7 @@ async fn a_closed_client_ends_every_wait() {
         tasks.push(tokio::spawn(async move { mutex.lock().await.map(drop) }));
         tokio::task::yield_now().await;
     }
-    until("two wait at the store", || sim.waiting("job") == 2).await;
+    until("two waiters are queued at the store", || sim.waiting("job") == 2).await;
     sim.client.clone().close().await;
     for task in tasks {
         let error = task.await.unwrap().unwrap_err();

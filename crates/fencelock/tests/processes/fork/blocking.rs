@@ -11,7 +11,7 @@ use fencelock::{
     store::{FaultyStore, Verb},
 };
 
-/// What the child found, as its exit code: zero is all well.
+/// Runs the checks in the child, and returns zero or the number of the check that failed.
 fn child(client: blocking::Client, guard: blocking::Guard, calls: impl Fn() -> u64) -> i32 {
     let before = calls();
     let is_closed = |error: fencelock::Error| error.kind() == ErrorKind::Closed;
@@ -49,7 +49,7 @@ fn child(client: blocking::Client, guard: blocking::Guard, calls: impl Fn() -> u
 }
 
 #[test]
-fn no_blocking_call_hangs_in_the_child_of_a_fork() {
+fn blocking_calls_do_not_hang_in_the_child() {
     fencelock_testkit::in_own_process(scenario);
 }
 
@@ -70,7 +70,7 @@ fn scenario() {
 
     // SAFETY: the child calls nothing that needs another thread, and leaves by `_exit`.
     let pid = unsafe { libc::fork() };
-    assert!(pid >= 0, "the system forks");
+    assert!(pid >= 0, "fork failed");
     if pid == 0 {
         let code = child(client, guard, calls);
         // SAFETY: it ends the child without running what the parent registered for its exit.
@@ -80,14 +80,14 @@ fn scenario() {
     // SAFETY: `status` lives as long as the call.
     let waited = unsafe { libc::waitpid(pid, &raw mut status, 0) };
     assert_eq!(waited, pid);
-    assert!(libc::WIFEXITED(status), "the child ended by itself: {status}");
-    assert_eq!(libc::WEXITSTATUS(status), 0, "what the child found");
+    assert!(libc::WIFEXITED(status), "the child did not exit normally: {status}");
+    assert_eq!(libc::WEXITSTATUS(status), 0, "a check failed in the child");
 
-    // The lease of the parent goes on, and so does the thread that drives its calls.
+    // The parent's lease is still renewed, and its driver thread still runs.
     for _ in 0..2 {
         let before = guard.deadline();
-        assert!(guard.deadline_changed(before) > before, "it is renewed");
+        assert!(guard.deadline_changed(before) > before, "the lease is renewed");
     }
-    assert!(!guard.revoked_within(Duration::from_millis(1)), "a timer of the runtime");
+    assert!(!guard.revoked_within(Duration::from_millis(1)), "the driver's timers still work");
     assert_eq!(guard.release(), Released::Held);
 }

@@ -12,7 +12,7 @@ use fencelock::{
 
 use crate::support::runtime;
 
-/// What the child found, as its exit code: zero is all well.
+/// Runs the checks in the child, and returns zero or the number of the check that failed.
 fn child(client: Client, guard: fencelock::Guard, calls: impl Fn() -> u64) -> i32 {
     let before = calls();
     if guard.is_valid() || !guard.validity_left().is_zero() {
@@ -48,7 +48,7 @@ fn child(client: Client, guard: fencelock::Guard, calls: impl Fn() -> u64) -> i3
 }
 
 #[test]
-fn the_child_of_a_fork_has_no_lock_and_gives_none_back() {
+fn child_neither_holds_nor_releases_an_inherited_lock() {
     fencelock_testkit::in_own_process(scenario);
 }
 
@@ -69,7 +69,7 @@ fn scenario() {
 
     // SAFETY: the child calls nothing that needs another thread, and leaves by `_exit`.
     let pid = unsafe { libc::fork() };
-    assert!(pid >= 0, "the system forks");
+    assert!(pid >= 0, "fork failed");
     if pid == 0 {
         let code = child(client, guard, calls);
         // SAFETY: it ends the child without running what the parent registered for its exit.
@@ -79,15 +79,15 @@ fn scenario() {
     // SAFETY: `status` lives as long as the call.
     let waited = unsafe { libc::waitpid(pid, &raw mut status, 0) };
     assert_eq!(waited, pid);
-    assert!(libc::WIFEXITED(status), "the child ended by itself: {status}");
-    assert_eq!(libc::WEXITSTATUS(status), 0, "what the child found");
+    assert!(libc::WIFEXITED(status), "the child did not exit normally: {status}");
+    assert_eq!(libc::WEXITSTATUS(status), 0, "a check failed in the child");
 
-    // The lease of the parent goes on: it lives longer than its ttl.
+    // The parent's lease is still renewed.
     let before = guard.deadline();
     let renewed = runtime.block_on(async {
         tokio::time::timeout(Duration::from_secs(10), guard.deadline_changed(before)).await
     });
-    assert!(renewed.is_ok_and(|deadline| deadline > before), "it is renewed");
+    assert!(renewed.is_ok_and(|deadline| deadline > before), "the lease is renewed");
     assert!(guard.is_valid());
     assert_eq!(runtime.block_on(guard.release()), Released::Held);
 }

@@ -22,16 +22,16 @@ use tokio::runtime::Runtime;
 use crate::support::runtime;
 
 const SOON: Duration = Duration::from_secs(5);
-/// Renewed many times while this runs.
+/// Short enough to be renewed many times during the test.
 const TTL: Duration = Duration::from_millis(900);
 
 type Wait = Pin<Box<dyn Future<Output = Result<Guard, Error>>>>;
 
-/// Polls so that whatever can be done is done, and it waits.
+/// Polls `wait` until it is queued and subscribed.
 async fn begun(wait: &mut Wait) {
     for _ in 0..20 {
         let once = poll_fn(|context| Poll::Ready(wait.as_mut().poll(context).is_pending()));
-        assert!(once.await, "somebody else has it");
+        assert!(once.await, "the step must not run");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -41,19 +41,19 @@ fn wait_for(client: &Client, name: &str) -> Wait {
     Box::pin(async move { mutex.lock().await })
 }
 
-/// All that the process has when it forks.
+/// The guards and waits that the process has when it forks.
 struct Parent {
     client: Client,
-    /// Held, with a task behind it.
+    /// A held lock, with a local waiter behind it.
     guard: Guard,
     behind_guard: Wait,
-    /// Waits at the store, with a task behind it.
+    /// A waiter in the store's queue, with a local waiter behind it.
     first: Wait,
     behind_first: Wait,
     queued: Queued,
 }
 
-/// What the child found, as its exit code: zero is all well.
+/// Runs the checks in the child, and returns zero or the number of the check that failed.
 fn child(parent: Parent, calls: impl Fn() -> u64) -> i32 {
     let before = calls();
     let Parent { client, guard, behind_guard, first, behind_first, mut queued } = parent;
@@ -103,7 +103,7 @@ fn forked(runtime: &Runtime, own: &Client, other: &Client, calls: impl Fn() -> u
 
     // SAFETY: the child calls nothing that needs another thread, and leaves by `_exit`.
     let pid = unsafe { libc::fork() };
-    assert!(pid >= 0, "the system forks");
+    assert!(pid >= 0, "fork failed");
     if pid == 0 {
         let code = child(parent, calls);
         // SAFETY: it ends the child without running what the parent registered for its exit.
@@ -113,24 +113,24 @@ fn forked(runtime: &Runtime, own: &Client, other: &Client, calls: impl Fn() -> u
     // SAFETY: `status` lives as long as the call.
     let waited = unsafe { libc::waitpid(pid, &raw mut status, 0) };
     assert_eq!(waited, pid);
-    assert!(libc::WIFEXITED(status), "the child ended by itself: {status}");
-    assert_eq!(libc::WEXITSTATUS(status), 0, "what the child found");
+    assert!(libc::WIFEXITED(status), "the child did not exit normally: {status}");
+    assert_eq!(libc::WEXITSTATUS(status), 0, "a check failed in the child");
 
     let Parent { guard, behind_guard, first, behind_first, mut queued, .. } = parent;
     runtime.block_on(async {
         let seen = other.inspect("waited").await.unwrap();
         assert!(matches!(&seen, Inspection::Held(holder) if holder.waiting == 2), "{seen:?}");
-        // The lease of the parent goes on: it lives longer than its ttl.
+        // The parent's lease is still renewed.
         for _ in 0..3 {
             let seen = guard.deadline();
-            assert!(within(guard.deadline_changed(seen)).await > seen, "it is renewed");
+            assert!(within(guard.deadline_changed(seen)).await > seen, "the lease is renewed");
         }
         let fencing = guard.fencing_token();
         assert_eq!(guard.release().await, Released::Held);
         let passed = within(behind_guard).await.unwrap();
         assert!(passed.fencing_token() > fencing);
         passed.release().await;
-        // The places are as they were.
+        // The parent's queue entries are intact.
         assert_eq!(blocker.release().await, Released::Held);
         assert_eq!(within(first).await.unwrap().release().await, Released::Held);
         let (rest, place) =
@@ -142,11 +142,11 @@ fn forked(runtime: &Runtime, own: &Client, other: &Client, calls: impl Fn() -> u
 }
 
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(SOON, future).await.expect("it ends")
+    tokio::time::timeout(SOON, future).await.expect("the task ends")
 }
 
 #[test]
-fn the_child_of_a_fork_gives_up_no_place_and_no_turn() {
+fn child_leaves_the_parents_waits_intact() {
     fencelock_testkit::in_own_process(scenario);
 }
 

@@ -9,7 +9,7 @@ use crate::waiting::child::{Child, LIMIT};
 const PROCESSES: usize = 3;
 const WAITERS: usize = 12;
 
-/// Waiters of several processes take their places one after the other, and are served like that.
+/// Queues waiters from several processes one at a time, and asserts that they are served in order.
 fn served_in_order(server: &RedisServer, mode: &str) {
     let mut children: Vec<Child> =
         (0..PROCESSES).map(|_| Child::start(&server.url_as("app", "secret"))).collect();
@@ -18,9 +18,9 @@ fn served_in_order(server: &RedisServer, mode: &str) {
     for number in 0..WAITERS {
         let child = &mut children[number % PROCESSES];
         child.lock(&number.to_string(), "job", mode, LIMIT);
-        let places = if mode == "strict" { number } else { number.min(PROCESSES - 1) };
-        eventually(LIMIT, "it has a place", || {
-            child.waiting("job") == u64::try_from(places + 1).expect("few")
+        let ahead = if mode == "strict" { number } else { number.min(PROCESSES - 1) };
+        eventually(LIMIT, "the waiter is queued", || {
+            child.waiting("job") == u64::try_from(ahead + 1).expect("a small number")
         });
     }
     children[0].release("first");
@@ -45,16 +45,16 @@ fn server(rules: &str) -> RedisServer {
 }
 
 #[test]
-fn who_may_not_subscribe_is_served_in_order() {
+fn order_is_kept_without_subscribe() {
     served_in_order(&server("-subscribe -psubscribe -ssubscribe"), "strict");
 }
 
 #[test]
-fn who_is_never_told_because_scripts_may_not_publish_is_served_in_order() {
+fn order_is_kept_without_publish() {
     served_in_order(&server("-publish -spublish"), "strict");
 }
 
 #[test]
-fn who_may_use_no_channel_is_served_in_order() {
+fn order_is_kept_without_channels() {
     served_in_order(&server("resetchannels"), "strict");
 }

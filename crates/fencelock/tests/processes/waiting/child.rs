@@ -66,7 +66,7 @@ impl Child {
 
     fn spawn(url: &str, manner: &str) -> Self {
         let (input, writer) = std::io::pipe().expect("a pipe");
-        let mut command = Command::new(std::env::current_exe().expect("this binary"));
+        let mut command = Command::new(std::env::current_exe().expect("the path of this binary"));
         command
             .args([
                 "--exact",
@@ -89,7 +89,7 @@ impl Child {
     }
 
     pub(crate) fn send(&mut self, command: fmt::Arguments<'_>) {
-        writeln!(self.input, "{command}").expect("the driver listens");
+        writeln!(self.input, "{command}").expect("the driver reads its input");
     }
 
     /// Starts acquiring a lock. `mode` is `default`, `strict` or `barging`.
@@ -114,7 +114,7 @@ impl Child {
     /// Returns all events so far.
     pub(crate) fn events(&self) -> Vec<Event> {
         let text = self.process.stderr();
-        // The last line may be on its way.
+        // The last line may be incomplete.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         whole.lines().filter_map(Event::read).collect()
     }
@@ -136,7 +136,7 @@ impl Child {
             );
             found.is_some()
         });
-        found.expect("it was found")
+        found.expect("the event was found")
     }
 
     /// Sends a numbered query and waits for its reply.
@@ -158,12 +158,12 @@ impl Child {
     /// process-bound leases, the first waiter keeps polling for dead holders.
     #[track_caller]
     pub(crate) fn until_subscribed(&mut self, name: &str) {
-        eventually(LIMIT, "it asks no more", || {
+        eventually(LIMIT, "the driver stops polling", || {
             let before = self.requests();
             std::thread::sleep(SILENCE);
             before >= 5 || (before >= 1 && self.requests() == before)
         });
-        // Answered behind the last of them.
+        // This reply arrives after those to all earlier requests.
         self.waiting(name);
     }
 

@@ -13,11 +13,11 @@ use crate::{
 };
 
 const TTL: Duration = Duration::from_secs(2);
-/// No heart-beat comes sooner.
-const HEART_BEAT: Duration = Duration::from_secs(8);
+/// A lower bound on the heartbeat interval.
+const HEARTBEAT: Duration = Duration::from_secs(8);
 /// The default claim is the whole of a TTL this short.
 const CLAIM: Duration = TTL;
-/// What a starved machine may add.
+/// The extra delay that a loaded machine may cause.
 const SLACK: Duration = Duration::from_millis(1_500);
 
 /// Starts a holder and a subscribed waiter.
@@ -38,17 +38,16 @@ fn waiter(url: &str, id: &str, position: u64) -> Child {
     child
 }
 
-/// Waits until a server knows of the end of a process.
+/// Waits until a Redis server has only `left` subscriptions, and so has seen a process exit.
 fn until_gone(store: &TestStore, left: usize) {
     if let TestStore::Redis(server, _) = store {
         eventually(LIMIT, "the server sees the closed socket", || subscriptions(server) == left);
     }
 }
 
-/// Goal: who died is missed when the lease is over, and by nobody before. Method: the holder is
-/// frozen first, so that what is left of its lease is known when it is killed.
+/// The holder is frozen first, so that its remaining TTL is known when it is killed.
 #[test]
-fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
+fn killed_holder_is_replaced_when_its_lease_ends() {
     for store in TestStore::with_queue() {
         let (holder, mut waiter) = held(&store.url(), TTL);
         holder.freeze();
@@ -66,23 +65,22 @@ fn a_holder_that_is_killed_is_followed_when_its_lease_ends() {
             late / 1_000
         );
         assert!(since_kill < TTL + SLACK, "{since_kill:?}");
-        // A file knows which process is dead; a server waits for the end of the lease.
+        // SQLite detects a dead process, but Redis must wait for the lease to expire.
         assert!(!store.is_redis() || late > -2_000_000, "{late} ns");
         assert_eq!(waiter.release("b").1.rest, "Held");
     }
 }
 
-/// What is left of the lease of `job`.
+/// Returns the remaining TTL of `job`.
 fn remaining(child: &mut Child) -> Duration {
     let micros = child.ask("remaining", "job").rest;
     Duration::from_micros(micros.parse().expect("a number"))
 }
 
-/// Goal: the next is told by the release itself, and neither claim nor heart-beat is waited for.
-/// Method: what is granted by a message needs no question, however late a starved machine is; and
-/// where there was one, it came before a claim could have ended.
+/// The release must skip the dead waiter and notify the next. That waiter then either sends no
+/// request, or acquires the lock before a claim could have expired.
 #[test]
-fn the_first_in_line_that_is_killed_costs_no_delay() {
+fn killed_first_waiter_causes_no_delay() {
     for store in TestStore::with_queue() {
         let (mut holder, first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
@@ -93,17 +91,16 @@ fn the_first_in_line_that_is_killed_costs_no_delay() {
         assert_eq!(released.rest, "Held");
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
-        println!("{}: killed head of the line: {delay:?} after the release", store.url());
+        println!("{}: killed first waiter: {delay:?} after the release", store.url());
         let more = second.requests() - asked;
         assert!(more == 0 || delay < CLAIM, "{more} requests, {delay:?}");
-        assert!(delay < HEART_BEAT, "{delay:?}");
+        assert!(delay < HEARTBEAT, "{delay:?}");
         second.release("c");
     }
 }
 
-/// Goal: the dead before it in the line do not keep anybody from seeing the end of a lease.
 #[test]
-fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
+fn second_waiter_acquires_after_holder_and_first_are_killed() {
     for store in TestStore::with_queue() {
         let (holder, first) = held(&store.url(), TTL);
         let mut second = waiter(&store.url(), "c", 2);
@@ -120,16 +117,15 @@ fn a_holder_and_the_first_in_line_that_are_killed_are_followed_by_the_second() {
     }
 }
 
-/// Goal: a grant that nobody takes up ends with the claim. Method: the first in line is frozen, so
-/// that it is granted the lock and can do nothing, and then killed.
+/// The first waiter is frozen, so it cannot accept its hand-off, and is then killed.
 #[test]
-fn who_is_killed_when_just_granted_costs_the_claim() {
+fn waiter_killed_during_a_hand_off_costs_one_claim() {
     for store in TestStore::with_queue() {
         let (mut holder, first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
         first.freeze();
         let (releasing, _) = holder.release("a");
-        assert_eq!(second.waiting("job"), 1, "the frozen one was granted the lock");
+        assert_eq!(second.waiting("job"), 1, "the lock was handed to the frozen waiter");
         first.kill();
         let granted = second.granted("c");
         let delay = granted.after(&releasing);
@@ -140,9 +136,8 @@ fn who_is_killed_when_just_granted_costs_the_claim() {
     }
 }
 
-/// Goal: who slept through the end of its lease is told, does nothing, and keeps nobody out.
 #[test]
-fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
+fn frozen_holder_learns_of_its_loss() {
     for store in TestStore::with_queue() {
         let (mut holder, mut waiter) = held(&store.url(), Duration::from_secs(1));
         let first = holder.granted("a");
@@ -155,14 +150,13 @@ fn a_holder_that_was_frozen_is_told_that_the_lock_is_lost() {
         println!("{}: thawed holder: lost, {}", store.url(), lost.rest);
         let (_, released) = holder.release("a");
         assert!(["Taken", "Expired"].contains(&released.rest.as_str()), "{released:?}");
-        assert!(waiter.is_valid("b"), "the other's lock is its own");
+        assert!(waiter.is_valid("b"), "the new holder's lease is intact");
         assert_eq!(waiter.release("b").1.rest, "Held");
     }
 }
 
-/// Goal: who slept through its turn does not believe that it has the lock, and has it later.
 #[test]
-fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
+fn waiter_frozen_during_its_turn_queues_again() {
     for store in TestStore::with_queue() {
         let (mut holder, mut first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
@@ -171,15 +165,15 @@ fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
             let (releasing, _) = holder.release("a");
             let granted = second.granted("c");
             println!(
-                "{}: frozen waiter: the next {:?} after",
+                "{}: frozen waiter: the next acquired after {:?}",
                 store.url(),
                 granted.after(&releasing)
             );
             first.thaw();
             granted
         };
-        // It asks, and has a place again.
-        eventually(LIMIT, "it waits again", || second.waiting("job") == 1);
+        // The thawed waiter joins the queue again.
+        eventually(LIMIT, "the waiter is queued again", || second.waiting("job") == 1);
         assert!(first.seen("granted", "b").is_none());
         assert!(second.is_valid("c"));
         let (releasing, _) = second.release("c");
@@ -190,9 +184,8 @@ fn a_waiter_that_was_frozen_in_its_turn_has_another_one() {
     }
 }
 
-/// The frozen server: nobody is lost whose lease still stands, and the line goes on.
 #[test]
-fn a_server_that_was_frozen_goes_on_where_it_was() {
+fn hand_off_completes_after_a_server_freeze() {
     let server = RedisServer::start();
     let (mut holder, mut first) = held(&server.url(), LIMIT);
     server.stop_signal();

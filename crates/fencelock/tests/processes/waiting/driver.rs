@@ -37,7 +37,7 @@ use tokio::sync::{oneshot, watch};
 /// Returns the system-wide monotonic time in nanoseconds.
 pub(crate) fn now() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
-    let part = |value: i64| u64::try_from(value).expect("it counts from the start");
+    let part = |value: i64| u64::try_from(value).expect("monotonic time is not negative");
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
 
@@ -51,7 +51,7 @@ fn emit_at(at: u64, kind: &str, id: &str, rest: impl std::fmt::Display) {
 }
 
 #[test]
-#[ignore = "the other processes of these tests"]
+#[ignore = "runs only as a child process of these tests"]
 fn driver() {
     let Ok(url) = std::env::var("FENCELOCK_TEST_DRIVER") else { return };
     let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -61,9 +61,9 @@ fn driver() {
         Driver::new(&url, std::env::var("FENCELOCK_TEST_MANNER").as_deref() == Ok("plain"));
     emit("ready", "driver", "");
     for line in std::io::stdin().lock().lines() {
-        driver.execute(&line.expect("text"));
+        driver.execute(&line.expect("a line of text"));
     }
-    // At once: nothing is given back.
+    // Exit without releasing anything.
     std::process::exit(0);
 }
 
@@ -91,7 +91,7 @@ impl Driver {
             let client = Client::builder(url)
                 .request_timeout(Duration::from_secs(10))
                 .build()
-                .expect("the url is right");
+                .expect("a valid URL");
             (client, Arc::new(|| 0_u64) as Calls)
         } else {
             counted(url)
@@ -111,12 +111,12 @@ impl Driver {
         match words[..] {
             ["lock", id, name, mode, ttl] => self.lock(id, name, mode, millis(ttl)),
             ["release", id] => {
-                let held = self.guards.lock().unwrap().remove(id).expect("it is held");
+                let held = self.guards.lock().unwrap().remove(id).expect("the lock is held");
                 let _ = held.release.send(());
             }
             ["valid", n, id] => {
                 let (send, receive) = oneshot::channel();
-                (self.guards.lock().unwrap().get(id).expect("it was held").is_valid)(send);
+                (self.guards.lock().unwrap().get(id).expect("the lock was held").is_valid)(send);
                 let n = n.to_owned();
                 tokio::spawn(async move { emit("valid", &n, receive.await.unwrap()) });
             }
@@ -137,12 +137,12 @@ impl Driver {
         let (client, what) = (self.client.clone(), what.to_owned());
         let (n, name) = (n.to_owned(), name.to_owned());
         tokio::spawn(async move {
-            let found = client.inspect(name.as_str()).await.expect("the store answers");
+            let found = client.inspect(name.as_str()).await.expect("the store replies");
             let Inspection::Held(holder) = found else { return emit(&what, &n, 0) };
             if what == "waiting" {
                 return emit(&what, &n, holder.waiting);
             }
-            emit(&what, &n, holder.remaining.expect("a lease that ends").as_micros());
+            emit(&what, &n, holder.remaining.expect("the lease has a TTL").as_micros());
         });
     }
 
@@ -189,7 +189,7 @@ impl Driver {
             let (id, served) = (id.to_owned(), Arc::clone(&served));
             let (mut gate, called) = (self.gate.subscribe(), Arc::clone(&self.called));
             let future = async move {
-                gate.wait_for(|open| *open).await.expect("the driver lives");
+                gate.wait_for(|open| *open).await.expect("the driver is alive");
                 drop(gate);
                 called.fetch_add(1, Ordering::Relaxed);
                 let guard = match mutex.lock().await {
@@ -226,10 +226,11 @@ impl Driver {
         tokio::spawn(async move {
             let mut times = Vec::new();
             for _ in 0..rounds {
-                let guard = mutex.lock().await.expect("the store works");
+                let guard = mutex.lock().await.expect("the store replies");
                 let acquired = now();
                 tokio::time::sleep(hold).await;
-                let token = guard.fencing_token().expect("native locks have one");
+                let token =
+                    guard.fencing_token().expect("the native dialect issues fencing tokens");
                 let releasing = now();
                 guard.release().await;
                 times.push(format!("{token}:{acquired}:{releasing}"));
@@ -249,15 +250,15 @@ fn keep(id: &str, at: u64, guard: Guard, guards: &Mutex<HashMap<String, Held>>) 
     emit_at(at, "granted", id, token);
     let id = id.to_owned();
     tokio::spawn(async move {
-        let mut told = false;
+        let mut is_reported = false;
         loop {
             tokio::select! {
                 _ = &mut released => break,
                 Some(answer) = asked.recv() => {
                     let _ = answer.send(guard.is_valid());
                 }
-                reason = guard.lost(), if !told => {
-                    told = true;
+                reason = guard.lost(), if !is_reported => {
+                    is_reported = true;
                     emit("lost", &id, format!("{reason:?}"));
                 }
             }
@@ -280,10 +281,10 @@ pub(crate) fn ordered(mutex: fencelock::Mutex, mode: &str) -> fencelock::Mutex {
 /// Creates a client that counts its requests.
 fn counted(url: &str) -> (Client, Calls) {
     if let Some(path) = url.strip_prefix("sqlite:") {
-        return count(fencelock_sqlite::SqliteStore::open(path).expect("the path is right"));
+        return count(fencelock_sqlite::SqliteStore::open(path).expect("a valid path"));
     }
-    let url = url.parse().expect("the url is right");
-    count(fencelock_redis::RedisStore::builder(url).build().expect("the settings are right"))
+    let url = url.parse().expect("a valid URL");
+    count(fencelock_redis::RedisStore::builder(url).build().expect("valid settings"))
 }
 
 fn count<S: Store + Clone + 'static>(store: S) -> (Client, Calls) {
@@ -304,5 +305,7 @@ fn millis(text: &str) -> Duration {
 fn rss() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("/proc is mounted");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    number::<u64>(line.and_then(|line| line.split_whitespace().next()).expect("kilobytes")) * 1024
+    number::<u64>(
+        line.and_then(|line| line.split_whitespace().next()).expect("a size in kilobytes"),
+    ) * 1024
 }

@@ -8,19 +8,18 @@ use crate::waiting::child::Child;
 
 const ROUNDS: usize = 40;
 
-/// Goal: a hand-off takes the release to the server and a message from it, and nothing else.
-/// Method: two processes take turns through a proxy, and the median of their hand-offs is compared
-/// with the round trips of the same minute. With a slow network a second round trip would show
-/// however busy the machine is; the figure of a fast one is printed.
+/// Two processes take turns through a proxy, and their median hand-off is compared with the median
+/// round trip. On the slow network, a second round trip would show even on a loaded machine. The
+/// result for the fast network is only printed.
 #[test]
-fn a_hand_off_takes_one_round_trip() {
+fn hand_off_takes_one_round_trip() {
     let _figure = measure(Duration::from_millis(1), Duration::from_millis(20));
     let trips = measure(Duration::from_millis(20), Duration::from_millis(100));
     assert!(trips < 1.6, "{trips}");
 }
 
-/// Each way takes so long, and a holder keeps the lock for `hold`: long enough for the other to be
-/// in line again.
+/// Returns the hand-off time in round trips. `hold` must be long enough for the other process to
+/// queue again.
 fn measure(one_way: Duration, hold: Duration) -> f64 {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server);
@@ -49,7 +48,7 @@ fn measure(one_way: Duration, hold: Duration) -> f64 {
             hand_offs.push(Duration::from_nanos(acquired - releasing));
         }
     }
-    assert!(hand_offs.len() > ROUNDS / 2, "they took turns: {} times", hand_offs.len());
+    assert!(hand_offs.len() > ROUNDS / 2, "only {} hand-offs changed the process", hand_offs.len());
     let hand_off = median(hand_offs);
     let trips = hand_off.as_secs_f64() / round_trip.as_secs_f64();
     println!("a hand-off takes {hand_off:?}, a round trip {round_trip:?}: {trips:.2} round trips");
@@ -57,8 +56,9 @@ fn measure(one_way: Duration, hold: Duration) -> f64 {
 }
 
 fn round_trips(proxy: &Proxy) -> Vec<Duration> {
-    let mut connection =
-        redis::Client::open(proxy.url()).and_then(|client| client.get_connection()).expect("one");
+    let mut connection = redis::Client::open(proxy.url())
+        .and_then(|client| client.get_connection())
+        .expect("the client connects");
     let mut ping = || {
         let start = Instant::now();
         let _: String = redis::cmd("PING").query(&mut connection).expect("a pong");

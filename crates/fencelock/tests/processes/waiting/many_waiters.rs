@@ -14,13 +14,12 @@ use crate::{
 };
 
 const TASKS: u64 = 10_000;
-/// In which no heart-beat is due, on a machine that is not starved.
+/// An interval in which no heartbeat is due, unless the machine is overloaded.
 const SILENCE: Duration = Duration::from_secs(3);
-/// What a task costs beyond its future: by the resident memory of its process, before the tasks call
-/// `lock` and when all of them wait. The figures are printed.
-const BYTES_A_TASK: u64 = 1024;
-/// And a name, which has a place at the store, and a line in the process.
-const BYTES_A_NAME: u64 = 12 * 1024;
+/// The limit on resident memory per waiting task, in addition to its future.
+const BYTES_PER_TASK: u64 = 1024;
+/// The limit per name, which needs a local queue and an entry in the store.
+const BYTES_PER_NAME: u64 = 12 * 1024;
 /// The holder, the waiters and the test have one each. A client's keeper opens another once it has to
 /// renew a lease or clean up after a request that timed out.
 const CONNECTIONS: RangeInclusive<u64> = 3..=5;
@@ -51,7 +50,7 @@ fn serial() -> MutexGuard<'static, ()> {
 
 fn wait_for(tasks: u64, names: u64) {
     let server = RedisServer::start();
-    // Not renewed while it is counted.
+    // The leases must not be renewed while requests are counted.
     let ttl = Duration::from_secs(600);
     let mut holder = Child::plain(&server.url());
     for name in 0..names {
@@ -67,19 +66,19 @@ fn wait_for(tasks: u64, names: u64) {
     let before = rss(&mut child);
     child.ask("begin", "");
     let mut connection = server.connect();
-    eventually(LIMIT, "one waits for each name at the store", || {
+    eventually(LIMIT, "each name has a waiter at the store", || {
         (0..names).all(|name| {
-            // Nothing but its own connection is in the way of the count.
+            // Reuse one connection, so that this check does not change the connection count.
             let key = format!("fencelock:job:{name}");
             redis::cmd("TYPE").arg(key).query::<String>(&mut connection).expect("a type") == "hash"
         })
     });
-    // Each tells the store where it listens, with a second question; then there is silence.
-    let mut asked = 0;
-    eventually(LIMIT, "all have asked", || {
+    // Each waiter registers its subscription with a second request, and then sends nothing.
+    let mut requests = 0;
+    eventually(LIMIT, "all requests are sent", || {
         std::thread::sleep(Duration::from_millis(100));
-        let before = std::mem::replace(&mut asked, Counts::of(&mut connection).scripts);
-        before == asked
+        let before = std::mem::replace(&mut requests, Counts::of(&mut connection).scripts);
+        before == requests
     });
     let after = rss(&mut child);
     let each = after.saturating_sub(before) / tasks;
@@ -89,18 +88,18 @@ fn wait_for(tasks: u64, names: u64) {
     std::thread::sleep(SILENCE);
     let second = count();
     let scripts = second.scripts - first.scripts;
-    // The first INFO counts itself when it is over.
+    // The count includes the first INFO.
     let commands = second.commands - first.commands - 1;
     println!(
         "{tasks} tasks wait for {names} names: {each} bytes each beyond the task (its future has \
          {future}); {} connections; {commands} commands, {scripts} of them requests, in {SILENCE:?}",
         second.clients
     );
-    let most = tasks * BYTES_A_TASK + names * BYTES_A_NAME;
+    let most = tasks * BYTES_PER_TASK + names * BYTES_PER_NAME;
     assert!(after - before < most, "{} bytes", after - before);
     assert!(CONNECTIONS.contains(&second.clients), "{} connections", second.clients);
     assert_eq!(subscriptions(&server), 1);
-    // The heart-beat of those who wait at the store comes every ten seconds at the most.
+    // Each waiter at the store sends at most one heartbeat in ten seconds.
     assert!(scripts <= names, "{scripts} requests");
 
     for name in 0..names {
@@ -120,8 +119,8 @@ fn waiters_behind_a_holder(server: &RedisServer, ttl: Duration) -> (Child, Child
     let mut child = Child::plain(&server.url());
     child.send(format_args!("many strict {STRICT} job strict"));
     child.send(format_args!("many default {} job default", TASKS - STRICT));
-    eventually(LIMIT, "all wait", || holder.waiting("job") == STRICT + 1);
-    eventually(LIMIT, "they listen", || subscriptions(server) == 1);
+    eventually(LIMIT, "all waiters are queued", || holder.waiting("job") == STRICT + 1);
+    eventually(LIMIT, "the waiters subscribe", || subscriptions(server) == 1);
     let clients = Counts::of(&mut server.connect()).clients;
     assert!(CONNECTIONS.contains(&clients), "{clients} connections");
     (holder, child)
@@ -136,13 +135,13 @@ fn all_are_served(child: &Child) {
 }
 
 #[test]
-fn ten_thousand_tasks_are_served_though_their_subscription_is_killed() {
+fn waiters_are_served_after_their_subscription_is_killed() {
     let _serial = serial();
     let server = RedisServer::start();
     let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
     for _ in 0..3 {
         server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        eventually(LIMIT, "they listen again", || subscriptions(&server) == 1);
+        eventually(LIMIT, "the waiters resubscribe", || subscriptions(&server) == 1);
     }
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     holder.send(format_args!("release a"));
@@ -151,7 +150,7 @@ fn ten_thousand_tasks_are_served_though_their_subscription_is_killed() {
 }
 
 #[test]
-fn ten_thousand_tasks_are_served_by_a_server_that_was_restarted() {
+fn waiters_are_served_after_a_server_restart() {
     let _serial = serial();
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let (mut holder, child) = waiters_behind_a_holder(&server, LIMIT);
@@ -162,7 +161,7 @@ fn ten_thousand_tasks_are_served_by_a_server_that_was_restarted() {
 }
 
 #[test]
-fn ten_thousand_tasks_are_served_when_their_holder_is_frozen() {
+fn waiters_are_served_when_their_holder_is_frozen() {
     let _serial = serial();
     let server = RedisServer::start();
     let (mut holder, child) = waiters_behind_a_holder(&server, Duration::from_secs(3));

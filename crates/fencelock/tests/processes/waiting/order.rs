@@ -30,7 +30,7 @@ impl Queue {
             let at = number % processes.len();
             processes[at].lock(&format!("w{number}"), "job", "strict", LIMIT);
             let here = number as u64 + 1;
-            eventually(LIMIT, "it has its place", || holder.waiting("job") == here);
+            eventually(LIMIT, "the waiter is queued", || holder.waiting("job") == here);
         }
         Self { holder, processes, waiters }
     }
@@ -39,7 +39,8 @@ impl Queue {
         &self.processes[number % self.processes.len()]
     }
 
-    /// Gives the lock from each to the next, but those who are gone; their grants in order.
+    /// Releases the lock from each live waiter to the next, and returns their grants in queue
+    /// order.
     fn serve(&mut self, is_gone: impl Fn(usize) -> bool) -> Vec<Event> {
         assert_eq!(self.holder.release("a").1.rest, "Held");
         let mut grants = Vec::new();
@@ -53,7 +54,7 @@ impl Queue {
     }
 }
 
-/// In the order of the line; so the numbers grow, too.
+/// Asserts that grant times and fencing tokens increase.
 fn assert_in_order(grants: &[Event]) {
     for pair in grants.windows(2) {
         let [one, next] = pair else { unreachable!() };
@@ -61,10 +62,9 @@ fn assert_in_order(grants: &[Event]) {
     }
 }
 
-/// Goal: who came first is served first, whichever process it is in. Method: each comes when the one before
-/// has its place, and writes down when it was granted, by the clock of the machine.
+/// Each waiter starts once the previous one is queued, and records its grant on the system clock.
 #[test]
-fn waiters_of_four_processes_are_served_in_the_order_in_which_they_came() {
+fn waiters_of_four_processes_are_served_in_arrival_order() {
     for store in TestStore::with_queue() {
         let mut queue = Queue::behind_a_holder(&store.url(), 4, 40);
         let grants = queue.serve(|_| false);
@@ -73,14 +73,14 @@ fn waiters_of_four_processes_are_served_in_the_order_in_which_they_came() {
     }
 }
 
-/// Goal: the dead are passed over, and the order of the living stays. Method: of the processes, each of which
-/// has one waiter, every fifth is killed; five hundred in the long form.
+/// Each process has one waiter, and every fifth is killed. Uses 30 processes, or 500 with
+/// `FENCELOCK_SOAK`.
 #[test]
-fn those_behind_killed_processes_keep_their_order() {
+fn survivors_keep_their_order_when_waiters_are_killed() {
     let many = if std::env::var_os("FENCELOCK_SOAK").is_some() { 500 } else { 30 };
     let server = RedisServer::start();
     let mut queue = Queue::behind_a_holder(&server.url(), many, many);
-    eventually(LIMIT, "they listen", || subscriptions(&server) == many);
+    eventually(LIMIT, "the waiters subscribe", || subscriptions(&server) == many);
     let is_killed = |number: usize| number % 5 == 2;
     let killed = (0..many).filter(|number| is_killed(*number));
     let killed = killed.map(|number| queue.process(number).kill()).count();
@@ -88,13 +88,14 @@ fn those_behind_killed_processes_keep_their_order() {
     assert_in_order(&queue.serve(is_killed));
 }
 
-/// Goal: a hand-over costs at most two requests, and waiting nothing but the heart-beat, however many wait.
+/// A hand-off costs at most two requests and waiting costs only heartbeats, however long the queue
+/// is.
 #[test]
-fn a_thousand_waiters_of_ten_processes_cost_two_requests_each() {
+fn thousand_waiters_cost_two_requests_each() {
     const PROCESSES: u64 = 10;
     const EACH: u64 = 100;
-    /// Of a waiter at the store.
-    const HEART_BEAT: Duration = Duration::from_secs(10);
+    /// The heartbeat interval of a waiter in the store's queue.
+    const HEARTBEAT: Duration = Duration::from_secs(10);
     let server = RedisServer::start();
     let mut connection = server.connect();
     let mut holder = Child::plain(&server.url());
@@ -104,23 +105,23 @@ fn a_thousand_waiters_of_ten_processes_cost_two_requests_each() {
     for process in &mut processes {
         process.send(format_args!("many all {EACH} job strict"));
     }
-    eventually(LIMIT, "all wait", || holder.waiting("job") == PROCESSES * EACH);
-    eventually(LIMIT, "all listen", || subscriptions(&server) as u64 == PROCESSES);
+    eventually(LIMIT, "all waiters are queued", || holder.waiting("job") == PROCESSES * EACH);
+    eventually(LIMIT, "all processes subscribe", || subscriptions(&server) as u64 == PROCESSES);
     let mut before = Counts::of(&mut connection);
-    assert_eq!(before.clients, PROCESSES + 2, "one of each process, the holder, and who counts");
-    // Those that began to listen last ask once more, so that their place says where they do.
-    eventually(LIMIT, "nobody asks any more", || {
-        let asked = before.scripts;
+    assert_eq!(before.clients, PROCESSES + 2, "one for each process, the holder and this test");
+    // Waiters that queued before their process subscribed send one more request to register it.
+    eventually(LIMIT, "the requests stop", || {
+        let requests = before.scripts;
         before = Counts::of(&mut connection);
-        before.scripts == asked
+        before.scripts == requests
     });
     let began = holder.release("a").0;
     let last =
         processes.iter().map(|process| process.wait("served", "all")).max_by_key(|end| end.at);
-    let took = last.expect("there are some").after(&began);
-    let asked = Counts::of(&mut connection).scripts - before.scripts;
-    println!("{} hand-overs in {took:?}, {asked} requests", PROCESSES * EACH);
-    let beats = PROCESSES * EACH * (1 + took.as_secs() / HEART_BEAT.as_secs());
-    let late = if took < HEART_BEAT / 2 { 0 } else { beats };
-    assert!(asked <= 2 * PROCESSES * EACH + 1 + late, "{asked} requests in {took:?}");
+    let took = last.expect("the list is not empty").after(&began);
+    let requests = Counts::of(&mut connection).scripts - before.scripts;
+    println!("{} hand-offs in {took:?}, {requests} requests", PROCESSES * EACH);
+    let heartbeats = PROCESSES * EACH * (1 + took.as_secs() / HEARTBEAT.as_secs());
+    let late = if took < HEARTBEAT / 2 { 0 } else { heartbeats };
+    assert!(requests <= 2 * PROCESSES * EACH + 1 + late, "{requests} requests in {took:?}");
 }

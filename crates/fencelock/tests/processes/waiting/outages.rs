@@ -10,7 +10,7 @@ use crate::{
 };
 
 const PROCESSES: usize = 2;
-/// Of each order in each process.
+/// The number of tasks per ordering and process.
 const TASKS: usize = 50;
 
 /// Two processes, each with 50 tasks in the store's queue and 50 in its local queue.
@@ -30,13 +30,13 @@ impl Waiters {
             child.send(format_args!("many strict {TASKS} job strict"));
             child.send(format_args!("many default {TASKS} job default"));
         }
-        let places = u64::try_from(PROCESSES * (TASKS + 1)).expect("few");
-        eventually(LIMIT, "all wait", || holder.waiting("job") == places);
-        eventually(LIMIT, "all listen", || subscriptions(server) == PROCESSES);
+        let entries = u64::try_from(PROCESSES * (TASKS + 1)).expect("a small number");
+        eventually(LIMIT, "all waiters are queued", || holder.waiting("job") == entries);
+        eventually(LIMIT, "all processes subscribe", || subscriptions(server) == PROCESSES);
         Self { holder, children }
     }
 
-    /// Everybody has had the lock, however long it took.
+    /// Waits until every task has held the lock.
     fn all_are_served(&self, what: &str) {
         let start = Instant::now();
         for child in &self.children {
@@ -51,14 +51,14 @@ impl Waiters {
 }
 
 #[test]
-fn nobody_is_forgotten_when_subscriptions_are_killed() {
+fn waiters_are_served_after_subscriptions_are_killed() {
     let server = RedisServer::start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     for _ in 0..3 {
         server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        eventually(LIMIT, "they listen again", || subscriptions(&server) == PROCESSES);
+        eventually(LIMIT, "the waiters resubscribe", || subscriptions(&server) == PROCESSES);
     }
-    // And once more where the release finds nobody.
+    // Kill them again, so that the release finds no subscriber.
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     waiters.holder.send(format_args!("release a"));
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
@@ -66,21 +66,21 @@ fn nobody_is_forgotten_when_subscriptions_are_killed() {
 }
 
 #[test]
-fn nobody_is_forgotten_by_a_server_that_forgot_everything() {
+fn waiters_are_served_after_a_restart_without_persistence() {
     let server = RedisServer::start();
-    // Renewed every five seconds: it is told by then.
+    // The holder renews every five seconds, and so learns of its loss by then.
     let waiters = Waiters::behind_a_holder(&server, Duration::from_secs(15));
     server.kill();
     server.restart();
-    // The lock went with the rest.
+    // The restart has also removed the lock.
     waiters.all_are_served("restarted empty");
     let lost = waiters.holder.wait("lost", "a").rest;
-    // Seen by the next renewal, and perhaps by then of somebody else.
+    // A waiter may hold the lock by the time of the next renewal.
     assert!(["Disappeared", "Taken"].contains(&lost.as_str()), "{lost}");
 }
 
 #[test]
-fn nobody_is_forgotten_by_a_server_that_was_restarted() {
+fn waiters_are_served_after_a_restart_with_persistence() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.restart();
@@ -92,7 +92,7 @@ fn nobody_is_forgotten_by_a_server_that_was_restarted() {
 }
 
 #[test]
-fn nobody_is_forgotten_when_scripts_are() {
+fn waiters_are_served_after_a_script_flush() {
     let server = RedisServer::start();
     let mut waiters = Waiters::behind_a_holder(&server, LIMIT);
     server.cli(&["SCRIPT", "FLUSH"]);

@@ -9,23 +9,22 @@ use crate::{
 
 const PROCESSES: usize = 8;
 const HOLD: Duration = Duration::from_secs(2);
-const LOOKS_A_SECOND: f64 = 10.0;
-/// No waiter looks by itself so soon: a claim lasts seconds, the heart-beat some ten seconds.
-const HEART_BEAT: Duration = Duration::from_secs(8);
+const MAX_REQUESTS_PER_SECOND: f64 = 10.0;
+/// A lower bound on the heartbeat interval, so a waiter that is served sooner was notified.
+const HEARTBEAT: Duration = Duration::from_secs(8);
 
-/// Goal: waiting costs nothing, and a release wakes the next without a look of its own. Method:
-/// the requests of each process are counted.
+/// Counts each process's requests, both while it waits and during its hand-off.
 #[test]
-fn processes_that_wait_for_a_file_look_seldom_and_are_woken() {
+fn waiters_rarely_poll_and_are_notified() {
     let store = TestStore::sqlite();
     let mut holder = Child::start(&store.url());
     holder.lock("first", "job", "default", LIMIT);
     holder.granted("first");
     let mut children: Vec<Child> = (0..PROCESSES).map(|_| Child::start(&store.url())).collect();
     for (number, child) in children.iter_mut().enumerate() {
-        child.lock("it", "job", "default", LIMIT);
+        child.lock("waiter", "job", "default", LIMIT);
         child.until_subscribed("job");
-        assert_eq!(child.waiting("job"), u64::try_from(number + 1).expect("few"));
+        assert_eq!(child.waiting("job"), u64::try_from(number + 1).expect("a small number"));
     }
     let before: Vec<u64> = children.iter_mut().map(Child::requests).collect();
     let start = Instant::now();
@@ -33,20 +32,20 @@ fn processes_that_wait_for_a_file_look_seldom_and_are_woken() {
     let idle: Vec<u64> = children.iter_mut().map(Child::requests).collect();
     let span = start.elapsed();
     for (after, before) in idle.iter().zip(&before) {
-        let a_second = (after - before) as f64 / span.as_secs_f64();
+        let per_second = (after - before) as f64 / span.as_secs_f64();
         println!("{} requests in {span:?} of waiting", after - before);
-        assert!(a_second <= LOOKS_A_SECOND, "{a_second} requests a second");
+        assert!(per_second <= MAX_REQUESTS_PER_SECOND, "{per_second} requests per second");
     }
     let mut releasing = holder.release("first").0;
-    let mut told = 0;
-    for (child, asked) in children.iter_mut().zip(idle) {
-        let granted = child.granted("it");
+    let mut notified = 0;
+    for (child, requests) in children.iter_mut().zip(idle) {
+        let granted = child.granted("waiter");
         println!("the next process has the lock {:?} after the release", granted.after(&releasing));
-        assert!(granted.after(&releasing) < HEART_BEAT);
-        told += u32::from(child.requests() == asked);
-        releasing = child.release("it").0;
+        assert!(granted.after(&releasing) < HEARTBEAT);
+        notified += u32::from(child.requests() == requests);
+        releasing = child.release("waiter").0;
     }
-    // The first in line may have looked meanwhile; without messages each would have to.
-    println!("{told} of {PROCESSES} had the lock without another question");
-    assert!(told > 0);
+    // The first waiter may have polled in between. Without notifications, all would have to.
+    println!("{notified} of {PROCESSES} acquired the lock without another request");
+    assert!(notified > 0);
 }
