@@ -27,6 +27,17 @@ impl Watched {
         Self { sim, skewed, faulty, client }
     }
 
+    /// Advances the clock, and waits until the keeper has sent the renewals that are then due.
+    async fn step(&self, by: Duration) {
+        self.sim.clock.advance(by);
+        // The keeper sends due renewals before releases. The first release can join a tick that
+        // read the clock before it advanced, but the second cannot.
+        for _ in 0..2 {
+            drop(take(self.client.mutex("probe")).await);
+            until("the keeper has caught up", || !self.sim.is_held("probe")).await;
+        }
+    }
+
     async fn take(&self, prefix: &str, count: usize, ttl: Duration) -> Vec<Guard> {
         let mut guards = Vec::with_capacity(count);
         for number in 0..count {
@@ -64,12 +75,12 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
             guards.push(take(mutex).await);
             left -= 1;
         }
-        clock.advance(STEP);
+        watched.step(STEP).await;
         until("all are renewed in time", all(&guards, in_time)).await;
     }
     let settled = clock.now().saturating_add(secs(11));
     while clock.now() < settled.saturating_add(secs(20)) {
-        clock.advance(STEP);
+        watched.step(STEP).await;
         until("all are renewed in time", all(&guards, in_time)).await;
     }
     assert!(guards.iter().all(|guard| guard.state() == LeaseState::Held));
