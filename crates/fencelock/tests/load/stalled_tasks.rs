@@ -6,7 +6,7 @@ use std::{cell::Cell, sync::mpsc, thread, time::Duration};
 
 use fencelock::{Client, Registry, RegistrySettings, Renew, store::rt};
 
-use crate::support::{LONG_TIMEOUT, TestStore, started, until_async, waiting};
+use crate::support::{LONG_TIMEOUT, TestStore, started, until, until_async, waiting};
 
 const WAIT: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(600);
@@ -43,12 +43,14 @@ async fn unpolled_followers_are_skipped_and_served_when_polled_again() {
     for store in TestStore::with_queue() {
         let mutex = store.tolerant_client().mutex("job").ttl(TTL);
         let guard = mutex.lock().await.unwrap();
+        let deadline = guard.deadline();
         let mut parked = Vec::new();
         for _ in 0..500 {
             parked.push(started(mutex.run(|_| async {})).await);
         }
-        // Let the client reserve fencing tokens, so that the release passes the lease on.
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        // The release passes the lease on only if fencing tokens are reserved. The request that
+        // reserves them also renews the lease.
+        until("fencing tokens are reserved", || guard.deadline() > deadline).await;
         guard.release().await;
         mutex.clone().wait(WAIT).run(|_| async {}).await.unwrap();
         for result in futures_util::future::join_all(parked).await {
