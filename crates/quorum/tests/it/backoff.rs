@@ -2,7 +2,7 @@
 
 use fencelock_store::{Fault, StoreErrorKind, Verb, rt};
 
-use crate::world::{World, ms};
+use crate::support::{World, ms};
 
 /// Goal: a node that is down must cost a busy client no more the longer it is down. Method: sixty
 /// locks are taken and given back meanwhile, and three seconds go by.

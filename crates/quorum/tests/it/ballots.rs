@@ -12,7 +12,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{TTL, World, assert_no_quorum, builder, fenced, granted, ms, name, request};
+use crate::support::{TTL, World, assert_no_quorum, builder, fenced, granted, ms, name, request};
 
 #[tokio::test]
 async fn a_minority_that_is_away_hinders_nothing() {

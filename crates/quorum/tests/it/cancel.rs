@@ -3,7 +3,7 @@
 
 use fencelock_store::{Fault, Store as _, Verb, core::ReleaseRequest, rt};
 
-use crate::world::{World, name, poll_times, request};
+use crate::support::{World, name, poll_times, request};
 
 /// More polls than any acquire below needs.
 const POLLS: u32 = 12;

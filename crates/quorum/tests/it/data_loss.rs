@@ -10,7 +10,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{World, builder, fenced, ms, name, request};
+use crate::support::{World, builder, fenced, ms, name, request};
 
 #[tokio::test]
 async fn a_node_that_forgot_the_lease_is_healed_at_the_next_renewal() {
@@ -19,7 +19,7 @@ async fn a_node_that_forgot_the_lease_is_healed_at_the_next_renewal() {
     let mut asked = request(token);
     asked.metadata = fencelock_store::core::Metadata::new(*b"who=me").expect("short");
     let grant = world.store.acquire(&asked, world.by()).await.expect("all answer");
-    let fence = fenced(&crate::world::granted(grant.answer));
+    let fence = fenced(&crate::support::granted(grant.answer));
     // One after the other forgets; without healing, the second one would end the lease.
     for node in [0, 1, 2, 0] {
         world.clock.advance(ms(10_000));
@@ -161,7 +161,7 @@ async fn a_node_that_was_restarted_is_granted_nothing_until_no_old_lease_can_run
     assert!(matches!(renewed, Renewed::NotHeld(_)), "one of three was left: {renewed:?}");
     world.clock.advance(ms(61_100));
     let answer = other.acquire(&request(rt::fresh_token()), by()).await.expect("all answer").answer;
-    let _ = crate::world::granted(answer);
+    let _ = crate::support::granted(answer);
 }
 
 /// The counterexample to the case above: it is the quarantine that keeps the two apart.
@@ -176,7 +176,7 @@ async fn without_quarantine_a_restarted_node_makes_two_majorities() {
     world.nodes[1].inner().restart();
     let asked = request(rt::fresh_token());
     let answer = other.acquire(&asked, world.by()).await.expect("all answer").answer;
-    let _ = crate::world::granted(answer);
+    let _ = crate::support::granted(answer);
 }
 
 /// A node that lost its highest fencing token does not bring smaller ones back: the next follows

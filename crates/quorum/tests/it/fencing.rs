@@ -9,7 +9,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{World, fenced, granted, ms, name, poll_times, request};
+use crate::support::{World, fenced, granted, ms, name, poll_times, request};
 
 /// The run that breaks "each node counts, the client takes the highest": one slow node each time.
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn a_number_that_no_majority_accepts_is_no_grant_and_leaves_nothing() {
     let (result, ()) = tokio::join!(world.acquire(token), async {
         world.clock.advance(ms(250));
     });
-    crate::world::assert_no_quorum(result);
+    crate::support::assert_no_quorum(result);
     assert_eq!(world.held_on(token), []);
 }
 

@@ -6,7 +6,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{World, assert_no_quorum, ms};
+use crate::support::{World, assert_no_quorum, ms};
 
 /// Two are held by another, and one loses its answer: the lock is busy, and what the third granted
 /// unseen is gone. (redisson #1606, redlock-rb #3)

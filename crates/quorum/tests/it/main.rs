@@ -8,6 +8,6 @@ mod data_loss;
 mod fencing;
 mod lost_replies;
 mod reentrant;
-mod split;
+mod split_votes;
+mod support;
 mod wakeups;
-mod world;

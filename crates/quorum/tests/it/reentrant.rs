@@ -8,7 +8,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{World, assert_no_quorum, fenced, granted, ms, name, poll_times, request};
+use crate::support::{World, assert_no_quorum, fenced, granted, ms, name, poll_times, request};
 
 const DOWN: Fault = Fault::Fail(StoreErrorKind::Unavailable);
 

@@ -9,7 +9,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{TTL, World, granted, ms, name, poll_times, request};
+use crate::support::{TTL, World, granted, ms, name, poll_times, request};
 
 /// Records the wakeups that it receives.
 #[derive(Debug, Default)]
@@ -121,7 +121,7 @@ async fn a_ballot_without_a_majority_of_answers_leaves_no_place() {
     world.break_nodes(0..3, &Fault::Fail(StoreErrorKind::Unavailable));
     let asked = waits(subscription.listener);
     let result = world.store.acquire(&asked, world.by()).await;
-    crate::world::assert_no_quorum(result.map(|reply| reply.answer));
+    crate::support::assert_no_quorum(result.map(|reply| reply.answer));
     world.until("the places were given up", || queue_lengths(&world) == vec![0; 5]).await;
 }
 

@@ -36,11 +36,11 @@ impl Harness for Files {
     async fn fresh(&self) -> SqliteStore {
         self.made.set(self.made.get() + 1);
         let path = self.folder.path().join(format!("{}.db", self.made.get()));
-        crate::common::manual(&path, &self.clock)
+        crate::support::manual(&path, &self.clock)
     }
 
     async fn another(&self, store: &SqliteStore) -> SqliteStore {
-        crate::common::manual(store.path(), &self.clock)
+        crate::support::manual(store.path(), &self.clock)
     }
 
     async fn advance(&self, store: &SqliteStore, by: Duration) {
@@ -56,7 +56,7 @@ impl Harness for Files {
     async fn plant_foreign(&self, store: &SqliteStore, name: &LockName) -> bool {
         let _ = store.connect(fencelock_core::Moment::NEVER).await.unwrap();
         let forever = i64::MAX;
-        crate::common::open_raw(store.path())
+        crate::support::open_raw(store.path())
             .execute(
                 "INSERT OR REPLACE INTO lock VALUES (?1, 'turnstile', 1, zeroblob(16), NULL, 0, \
                  ?2, ?2, zeroblob(16), 0, ?2, x'', NULL, NULL, ?2, NULL, NULL, 0, 0, 0, NULL)",
@@ -67,7 +67,7 @@ impl Harness for Files {
     }
 
     async fn read_foreign(&self, store: &SqliteStore, name: &LockName) -> Option<Vec<u8>> {
-        let sql = crate::common::open_raw(store.path());
+        let sql = crate::support::open_raw(store.path());
         let mut select = sql
             .prepare(
                 "SELECT concat_ws('|', kind, held, hex(token), fencing_token, fence_by_token, \

@@ -260,7 +260,7 @@ fn mode(name: u8, choice: usize) -> Mode {
 }
 
 fn lock(number: u8) -> LockName {
-    crate::common::name(&format!("n{number}"))
+    crate::support::name(&format!("n{number}"))
 }
 
 /// Compares every page of a listing.
@@ -337,14 +337,14 @@ fn run(steps: Vec<Step>) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let clock = ManualClock::new();
-    let stores = [crate::common::manual(&path, &clock), crate::common::manual(&path, &clock)];
+    let stores = [crate::support::manual(&path, &clock), crate::support::manual(&path, &clock)];
     let mut table = LockTable::default();
     table.set_gone(GONE_LISTENER);
-    let file = crate::common::open_raw(&path);
+    let file = crate::support::open_raw(&path);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut at = 0;
-        let (subscriber, subscription) = crate::common::Subscriber::listen(&stores[0]).await;
+        let (subscriber, subscription) = crate::support::Subscriber::listen(&stores[0]).await;
         let listener = subscription.listener;
         let fixture = Fixture {
             names: (0..NAMES).map(lock).collect(),

@@ -1,14 +1,22 @@
 //! Tests the SQLite store on real files.
 #![allow(clippy::unwrap_used)]
 
-mod common;
+mod binding;
+mod capacity;
+mod checkpoint;
 mod conformance;
+mod crashes;
+mod creation;
 mod differential;
-mod file;
-mod growth;
+mod exclusion;
+mod foreign_rows;
+mod migration;
 mod permissions;
-mod processes;
 mod queue;
+mod reboot;
 mod scheduling;
+mod shared_locks;
 mod subscriptions;
+mod support;
+mod sweep;
 mod wal;

@@ -14,7 +14,7 @@ use fencelock_store::{
     doctor::{Check, DiagnoseRequest, Status},
 };
 
-use crate::common::{Subscriber, name, soon, take};
+use crate::support::{Subscriber, name, soon, take};
 
 #[tokio::test]
 async fn files_are_shared_only_in_a_group_folder() {

@@ -3,12 +3,13 @@
 use std::{path::Path, task::Poll, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Moment, ReleaseRequest, Released, RenewRequest, Renewed,
+    AcquireRequest, Acquired, InspectRequest, Inspection, Moment, ReleaseRequest, Released,
+    RenewRequest, Renewed,
 };
 use fencelock_sqlite::SqliteStore;
-use fencelock_store::{BoxFuture, Clock, ManualClock, Store, StoreErrorKind, rt};
+use fencelock_store::{BoxFuture, Clock, ManualClock, Outcome, Store, StoreErrorKind, rt};
 
-use crate::common::{is_free, name, open_raw, soon, take, ttl};
+use crate::support::{is_free, name, open_raw, soon, take, ttl};
 
 fn request(lock: &str) -> AcquireRequest {
     AcquireRequest::new(name(lock), rt::fresh_token(), ttl(600_000))
@@ -150,4 +151,100 @@ async fn timeout_behind_own_requests_does_not_blame_other_processes() {
     assert!(matches!(first.await.unwrap().answer, Acquired::Granted(_)));
     let error = late.await.unwrap_err();
     assert!(error.to_string().contains("behind other requests of this process"), "{error}");
+}
+
+#[tokio::test]
+async fn a_busy_file_ends_with_by_and_is_used_as_soon_as_it_is_free() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("locks.db");
+    let store = SqliteStore::open(&path).unwrap();
+    let _ = store.connect(soon()).await.unwrap();
+    let blocker = open_raw(&path);
+    blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
+    let start = Clock::Monotonic.now();
+    let by = start.saturating_add(Duration::from_millis(50));
+    let error = store.acquire(&request, by).await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
+    assert!(error.to_string().contains("the file is busy"), "{error}");
+    assert!(Clock::Monotonic.now() >= by);
+    // Looking needs no turn.
+    let look = InspectRequest::new(name("x"));
+    assert!(matches!(store.inspect(&look, soon()).await.unwrap().answer, Inspection::Free { .. }));
+    let waiting = store.acquire(&request, soon());
+    tokio::pin!(waiting);
+    assert!(rt::timeout(Duration::from_millis(5), &mut waiting).await.is_none());
+    blocker.execute_batch("COMMIT").unwrap();
+    assert!(matches!(waiting.await.unwrap().answer, Acquired::Granted(_)));
+}
+
+#[tokio::test]
+async fn requests_of_one_runtime_keep_their_order_while_the_file_is_busy() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("locks.db");
+    let store = SqliteStore::open(&path).unwrap();
+    let _ = store.connect(soon()).await.unwrap();
+    let blocker = open_raw(&path);
+    blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let first = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
+    let release = ReleaseRequest::new(name("x"), first.token);
+    let second = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
+    let unblock = async {
+        rt::sleep(Duration::from_millis(30)).await;
+        blocker.execute_batch("COMMIT").unwrap();
+    };
+    let (a, b, c, ()) = tokio::join!(
+        store.acquire(&first, soon()),
+        store.release(&release, soon()),
+        store.acquire(&second, soon()),
+        unblock,
+    );
+    assert!(matches!(a.unwrap().answer, Acquired::Granted(_)));
+    assert_eq!(b.unwrap().answer, Released::Held);
+    assert!(matches!(c.unwrap().answer, Acquired::Granted(_)));
+}
+
+#[test]
+fn a_task_that_its_runtime_leaves_waiting_does_not_hold_up_another_runtime() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("locks.db");
+    let store = SqliteStore::open(&path).unwrap();
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (stuck, other) = (runtime(), runtime());
+    let _ = other.block_on(store.connect(soon())).unwrap();
+    let blocker = open_raw(&path);
+    blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
+    let mut waiting = store.acquire(&request, soon());
+    let short = Duration::from_millis(5);
+    assert!(stuck.block_on(async { rt::timeout(short, &mut waiting).await }).is_none());
+    blocker.execute_batch("COMMIT").unwrap();
+    assert!(other.block_on(is_free(&store, "y")));
+    assert!(matches!(stuck.block_on(waiting).unwrap().answer, Acquired::Granted(_)));
+}
+
+#[tokio::test]
+async fn a_closed_store_says_so_and_no_time_left_is_no_try() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("locks.db")).unwrap();
+    let error = store.connect(Moment::START).await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
+    assert!(!folder.path().join("locks.db").exists());
+    let _ = take(&store, "x", 1_000).await;
+    store.close().await;
+    let error = store.clone().connect(soon()).await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Closed, Outcome::NotDone));
+}
+
+#[test]
+fn outside_of_a_runtime_it_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("locks.db")).unwrap();
+    let request = AcquireRequest::new(name("k"), rt::fresh_token(), ttl(1_000));
+    let mut future = store.acquire(&request, soon());
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    match future.as_mut().poll(&mut context) {
+        Poll::Ready(Err(error)) => assert_eq!(error.kind(), StoreErrorKind::Config),
+        other => panic!("{other:?}"),
+    }
 }

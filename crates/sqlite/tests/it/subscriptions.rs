@@ -1,9 +1,22 @@
-//! Tests dropping a subscription, and shutting down the runtime that reads it.
+//! Tests wakeup sockets: their folder, delivery and shutdown.
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{
+    fs,
+    os::unix::{fs::PermissionsExt as _, net::UnixDatagram},
+    path::{Path, PathBuf},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
-use crate::common::Subscriber;
+use fencelock_core::{Acquired, ListenerId, Moment, Released, Wakeup};
 use fencelock_sqlite::SqliteStore;
+use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
+
+use crate::support::{
+    Database, Subscriber, acquire, idle_listener, is_free, manual, mode, open_raw, queue,
+    queued_request, release, take, waiting,
+};
 
 /// Longer than anything takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -36,4 +49,256 @@ fn a_runtime_ends_whose_subscription_was_dropped_while_it_slept() {
         told.recv_timeout(LIMIT).expect("the runtime comes to an end");
         reader.join().unwrap();
     }
+}
+
+fn socket(database: &Path, listener: ListenerId) -> PathBuf {
+    wake_folder(database).join(listener.to_string())
+}
+
+fn wake_folder(database: &Path) -> PathBuf {
+    let mut path = database.as_os_str().to_owned();
+    path.push(".wake");
+    path.into()
+}
+
+#[tokio::test]
+async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told() {
+    let db = Database::new();
+    let store = db.store();
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let (first, _) = take(&store, "x", 60_000).await;
+    let request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
+    queue(&store, &request).await;
+    let copy = db.folder.path().join("copy.db");
+    open_raw(&db.path()).execute("VACUUM INTO ?1", [copy.to_str().unwrap()]).unwrap();
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).unwrap();
+    let copied = manual(&copy, &db.clock);
+    assert_eq!(waiting(&copied, "x").await, 1);
+    assert_eq!(release(&copied, "x", first).await, Released::Held);
+    assert!(is_free(&copied, "x").await);
+    assert_eq!(subscriber.received(), []);
+    assert_eq!(release(&store, "x", first).await, Released::Held);
+    subscriber.wait_for_grant(request.token).await;
+}
+
+#[tokio::test]
+async fn the_folder_of_wakeups_is_private_and_made_by_the_first_listener() {
+    let db = Database::new();
+    let store = db.store();
+    let _ = take(&store, "x", 1_000).await;
+    assert!(!wake_folder(&db.path()).exists());
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    assert_eq!(mode(&wake_folder(&db.path())), 0o700);
+    let file = socket(&db.path(), subscription.listener);
+    assert!(file.exists());
+    drop(subscription);
+    assert!(!file.exists(), "it went with the subscription");
+    assert_eq!(subscriber.breaks(), 0);
+}
+
+#[tokio::test]
+async fn listening_before_anything_else_makes_the_file() {
+    let db = Database::new();
+    let _subscription = Subscriber::listen(&db.store()).await;
+    assert!(db.path().exists());
+    let store = db.store();
+    store.close().await;
+    let error =
+        store.listen(std::sync::Arc::new(Subscriber::default()), Moment::NEVER).await.unwrap_err();
+    assert_eq!(error.kind(), StoreErrorKind::Closed);
+}
+
+#[tokio::test]
+async fn where_no_socket_can_be_made_it_says_so_and_waiters_that_ask_are_served() {
+    let db = Database::new();
+    let store = db.store();
+    let _ = store.connect(Moment::NEVER).await.unwrap();
+    let folder = wake_folder(&db.path());
+    let refused = || async {
+        let sink = std::sync::Arc::new(Subscriber::default());
+        let error = store.listen(sink, Moment::NEVER).await.unwrap_err();
+        assert_eq!(
+            (error.kind(), error.outcome()),
+            (StoreErrorKind::Unsupported, Outcome::NotDone)
+        );
+        assert!(error.to_string().contains("cannot create a wakeup socket"), "{error}");
+    };
+    fs::write(&folder, "a file").unwrap();
+    refused().await;
+    fs::remove_file(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).unwrap();
+    refused().await;
+    fs::remove_dir(&folder).unwrap();
+    std::os::unix::fs::symlink(db.folder.path(), &folder).unwrap();
+    refused().await;
+    let (first, _) = take(&store, "x", 60_000).await;
+    let request = queued_request("x", rt::fresh_token(), None);
+    assert_eq!(queue(&store, &request).await, 1);
+    let _ = release(&store, "x", first).await;
+    assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
+}
+
+#[tokio::test]
+async fn on_linux_a_path_that_is_too_long_for_a_socket_works() {
+    let db = Database::new();
+    let path = db.folder.path().join("long".repeat(50)).join("longer".repeat(30));
+    assert!(path.as_os_str().len() > 300);
+    let store = manual(&path, &db.clock);
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let (first, _) = take(&store, "x", 60_000).await;
+    let request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
+    queue(&store, &request).await;
+    let _ = release(&manual(&path, &db.clock), "x", first).await;
+    subscriber.wait_for_grant(request.token).await;
+    drop(subscription);
+    assert_eq!(fs::read_dir(wake_folder(&path)).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn whoever_reaches_the_file_by_a_link_tells_the_same_waiters() {
+    let db = Database::new();
+    let store = db.store();
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let (first, _) = take(&store, "x", 60_000).await;
+    let request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
+    queue(&store, &request).await;
+    let links = tempfile::tempdir().unwrap();
+    let link = links.path().join("link.db");
+    std::os::unix::fs::symlink(db.path(), &link).unwrap();
+    let by_link = manual(&link, &db.clock);
+    let _ = release(&by_link, "x", first).await;
+    subscriber.wait_for_grant(request.token).await;
+    let _other = Subscriber::listen(&by_link).await;
+    assert_eq!(fs::read_dir(links.path()).unwrap().count(), 1, "only the link");
+}
+
+#[tokio::test]
+async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
+    let db = Database::new();
+    let store = db.store();
+    let (first, grant) = take(&store, "x", 60_000).await;
+    let dropped = {
+        let (there, _) = idle_listener(&store).await;
+        let request = queued_request("x", rt::fresh_token(), Some(there.listener));
+        queue(&store, &request).await;
+        request
+    };
+    // As a killed process leaves it: the socket's file, and nobody behind it.
+    let dead = ListenerId::from_u64(7);
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let file = socket(&db.path(), dead);
+    drop(UnixDatagram::bind(&file).unwrap());
+    let killed = queued_request("x", rt::fresh_token(), Some(dead));
+    queue(&store, &killed).await;
+    let next = queued_request("x", rt::fresh_token(), Some(subscription.listener));
+    assert_eq!(queue(&store, &next).await, 3);
+    let _ = release(&store, "x", first).await;
+    let hand_off = subscriber.wait_for_grant(next.token).await;
+    assert_eq!(hand_off.fencing_token, grant.fence.token().and_then(|fence| fence.next()));
+    assert!(!file.exists(), "whoever finds it refused removes it");
+    // They are not in the line any more.
+    assert_eq!(queue(&store, &dropped).await, 1);
+    assert_eq!(queue(&store, &killed).await, 2);
+}
+
+#[tokio::test]
+async fn what_is_no_message_is_ignored_by_the_listener() {
+    let db = Database::new();
+    let store = db.store();
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let to = socket(&db.path(), subscription.listener);
+    let stranger = UnixDatagram::unbound().unwrap();
+    for nonsense in [&b""[..], b"\x01", b"\x02g", &[1; 18], &[b'x'; 2_000]] {
+        stranger.send_to(nonsense, &to).unwrap();
+    }
+    let (first, _) = take(&store, "x", 60_000).await;
+    let request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
+    queue(&store, &request).await;
+    let _ = release(&store, "x", first).await;
+    let hand_off = subscriber.wait_for_grant(request.token).await;
+    assert_eq!(subscriber.received(), [Wakeup::Granted(hand_off)]);
+    assert_eq!(subscriber.breaks(), 0);
+}
+
+#[tokio::test]
+async fn a_listener_whose_folder_vanishes_or_moves_is_told_once() {
+    for step in ["remove", "move"] {
+        let db = Database::new();
+        let store = db.store();
+        let (subscriber, subscription) = Subscriber::listen(&store).await;
+        let folder = wake_folder(&db.path());
+        match step {
+            "remove" => fs::remove_dir_all(&folder).unwrap(),
+            _ => fs::rename(&folder, db.folder.path().join("elsewhere")).unwrap(),
+        }
+        subscriber.until("the subscription breaks", |sink| sink.breaks() == 1).await;
+        let (again, new) = Subscriber::listen(&store).await;
+        drop(subscription);
+        let (first, _) = take(&store, "x", 60_000).await;
+        let request = queued_request("x", rt::fresh_token(), Some(new.listener));
+        queue(&store, &request).await;
+        let _ = release(&store, "x", first).await;
+        again.wait_for_grant(request.token).await;
+        assert_eq!((subscriber.breaks(), again.breaks()), (1, 0), "{step}");
+    }
+}
+
+#[test]
+fn the_end_of_its_runtime_breaks_a_subscription_once_and_leaves_nothing_behind() {
+    let db = Database::new();
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let first = runtime();
+    let store = db.store();
+    let (subscriber, subscription) = first.block_on(Subscriber::listen(&store));
+    let file = socket(&db.path(), subscription.listener);
+    assert!(file.exists());
+    drop(first);
+    assert_eq!(subscriber.breaks(), 1);
+    assert!(!file.exists());
+    drop(subscription);
+    assert_eq!(subscriber.breaks(), 1);
+    // A subscription that was dropped first is not broken by the end.
+    let second = runtime();
+    let (subscriber, subscription) = second.block_on(Subscriber::listen(&store));
+    drop(subscription);
+    drop(second);
+    assert_eq!(subscriber.breaks(), 0);
+}
+
+#[test]
+fn a_runtime_without_io_can_not_listen_and_says_so() {
+    let db = Database::new();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    runtime.block_on(async {
+        let store = db.store();
+        let sink = std::sync::Arc::new(Subscriber::default());
+        let error = store.listen(sink, Moment::NEVER).await.unwrap_err();
+        assert_eq!(error.kind(), StoreErrorKind::Unsupported);
+        let _ = take(&store, "x", 1_000).await;
+    });
+    assert_eq!(fs::read_dir(wake_folder(&db.path())).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_new_listener_clears_old_dead_sockets_away_and_nothing_else() {
+    let db = Database::new();
+    let store = db.store();
+    let (_subscriber, living) = Subscriber::listen(&store).await;
+    let [old, new] = [8, 9].map(|id| socket(&db.path(), ListenerId::from_u64(id)));
+    let other = wake_folder(&db.path()).join("somebody else's");
+    fs::write(&other, "").unwrap();
+    for file in [&old, &new] {
+        drop(UnixDatagram::bind(file).unwrap());
+    }
+    let long_ago = rustix::fs::Timespec { tv_sec: 1_000, tv_nsec: 0 };
+    let times = rustix::fs::Timestamps { last_access: long_ago, last_modification: long_ago };
+    let alive = socket(&db.path(), living.listener);
+    for file in [&old, &other, &alive] {
+        rustix::fs::utimensat(rustix::fs::CWD, file, &times, rustix::fs::AtFlags::empty()).unwrap();
+    }
+    let _another = Subscriber::listen(&store).await;
+    assert!(!old.exists());
+    assert!(new.exists(), "it may be in the making");
+    assert!(other.exists() && alive.exists());
 }

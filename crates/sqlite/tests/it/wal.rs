@@ -14,7 +14,7 @@ use fencelock_sqlite::SqliteStore;
 use fencelock_store::{Clock, Store, rt};
 use tempfile::TempDir;
 
-use crate::common::{acquire, name, open_raw, release, soon, take, ttl};
+use crate::support::{acquire, name, open_raw, release, soon, take, ttl};
 
 const REMOVALS: [&[&str]; 3] = [&["-wal"], &["-shm"], &["-wal", "-shm"]];
 

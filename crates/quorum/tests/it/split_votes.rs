@@ -6,7 +6,7 @@ use fencelock_store::{
     rt,
 };
 
-use crate::world::{World, builder, name};
+use crate::support::{World, builder, name};
 
 async fn is_listed(world: &World) -> bool {
     let mut request = ListRequest::new("");

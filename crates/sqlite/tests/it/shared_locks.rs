@@ -15,7 +15,7 @@ use fencelock_core::{
 use fencelock_sqlite::{SqliteStore, Surroundings, process::Presence};
 use fencelock_store::{ManualClock, Store, rt};
 
-use crate::common::{
+use crate::support::{
     Subscriber, acquire, name, open_raw, queue, queued_request, release, take, ttl,
 };
 

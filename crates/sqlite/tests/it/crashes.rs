@@ -1,0 +1,144 @@
+//! Tests recovery after holders and waiters are killed.
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use fencelock_core::{ListRequest, Released};
+use fencelock_sqlite::{SqliteStore, process};
+use fencelock_store::{Clock, Store, rt};
+
+use crate::support::{
+    Subscriber,
+    child::{
+        bound_request, file, has_signalled, integrity, kill, release_held, start, start_waiters,
+        times, wait_for_lock, wait_until,
+    },
+    is_free, name, open_raw, queue, queued_request, release, soon, take,
+};
+
+/// Goal: killed waiters cost no delay. Method: the first, second and fourth of five are killed
+/// while they wait, some of them known by their process, some only by their socket; the ttls are far
+/// longer than the patience of the test.
+#[tokio::test]
+async fn killed_waiters_are_passed_over_and_the_next_has_the_lock_at_the_release() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(file(folder.path())).unwrap();
+    let (token, _) = take(&store, "x", 600_000).await;
+    let roles = ["wait", "wait-unbound", "wait", "wait-unbound", "wait"];
+    let mut line = start_waiters(folder.path(), &roles);
+    for index in [0, 1, 3] {
+        kill(&mut line[index]);
+    }
+    release_held(&store, name("x").into(), token).await.unwrap();
+    wait_until(|| has_signalled(folder.path(), "holds", &line[2]));
+    let sockets = || fs::read_dir(folder.path().join("new/locks.db.wake")).unwrap().count();
+    assert_eq!(sockets(), 2, "of the living");
+    // A killed holder: it is found out by whoever looks.
+    kill(&mut line[2]);
+    let look = queued_request("x", rt::fresh_token(), None);
+    assert_eq!(queue(&store, &look).await, 1);
+    wait_until(|| has_signalled(folder.path(), "holds", &line[4]));
+    kill(&mut line[4]);
+    assert_eq!(release(&store, "x", look.token).await, Released::Withdrawn);
+    assert!(is_free(&store, "x").await);
+}
+
+#[test]
+fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut children: Vec<_> = (0..6).map(|_| start("line", folder.path())).collect();
+    let end = Instant::now() + Duration::from_secs(times(3, 120) as u64);
+    let mut kills = 0;
+    while Instant::now() < end {
+        let pause = Duration::from_micros(u64::from(rt::chance() % 30_000));
+        std::thread::sleep(pause);
+        let index = rt::chance() as usize % children.len();
+        kill(&mut children[index]);
+        children[index] = start("line", folder.path());
+        kills += 1;
+    }
+    children.iter_mut().for_each(kill);
+    assert!(kills > 20, "{kills}");
+    let path = file(folder.path());
+    rt::block_on(async {
+        let store = SqliteStore::open(&path).unwrap();
+        let (subscriber, subscription) = Subscriber::listen(&store).await;
+        for lock in ["shared", "other"] {
+            // Whatever they left behind, all of it is bound to processes that are gone.
+            let mut request = bound_request(lock, Some(subscription.listener));
+            wait_for_lock(&store, &subscriber, &mut request).await;
+            release_held(&store, request.names, request.token).await.unwrap();
+        }
+    });
+    assert_eq!(integrity(&path), "ok");
+    let count = |question: &str| -> i64 {
+        open_raw(&path).query_row(question, [], |row| row.get(0)).unwrap()
+    };
+    assert_eq!(count("SELECT count(*) FROM place"), 0);
+    assert_eq!(count("SELECT sum(waiting) FROM lock"), 0);
+    assert!(
+        count("SELECT count(*) FROM lock WHERE fencing_token NOTNULL") > 0,
+        "they got somewhere"
+    );
+}
+
+#[test]
+fn processes_killed_at_any_instant_leave_a_sound_file_and_free_locks() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut children: Vec<_> = (0..6).map(|_| start("churn", folder.path())).collect();
+    let end = Instant::now() + Duration::from_secs(times(3, 120) as u64);
+    let mut kills = 0;
+    while Instant::now() < end {
+        // The pause is part of what is tested: another one each time.
+        let pause = Duration::from_micros(u64::from(rt::chance() % 30_000));
+        std::thread::sleep(pause);
+        let index = rt::chance() as usize % children.len();
+        children[index].kill().unwrap();
+        children[index].wait().unwrap();
+        children[index] = start("churn", folder.path());
+        kills += 1;
+    }
+    for child in &mut children {
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+    assert!(kills > 20, "{kills}");
+    let path = file(folder.path());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let store = SqliteStore::open(&path).unwrap();
+        assert!(is_free(&store, "shared").await);
+        let page = store.list(&ListRequest::new(""), soon()).await.unwrap();
+        assert_eq!(page.answer.locks, [], "all were bound to processes that are gone");
+    });
+    assert_eq!(integrity(&path), "ok");
+}
+
+#[tokio::test]
+async fn on_linux_a_killed_holder_is_gone_at_once_where_bound_and_after_its_ttl_where_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut child = start("hold", folder.path());
+    let patience = Instant::now() + Duration::from_secs(20);
+    while !folder.path().join("held").exists() {
+        assert!(Instant::now() < patience);
+        rt::sleep(Duration::from_millis(2)).await;
+    }
+    let store = SqliteStore::open(file(folder.path())).unwrap();
+    assert!(!is_free(&store, "bound").await, "its process lives");
+    child.kill().unwrap();
+    // Not reaped: a zombie is gone too.
+    while process::presence(process::find(child.id()).unwrap()) != process::Presence::Gone {
+        assert!(Instant::now() < patience);
+        rt::sleep(Duration::from_millis(1)).await;
+    }
+    assert!(is_free(&store, "bound").await);
+    let killed = Clock::Monotonic.now();
+    while !is_free(&store, "unbound").await {
+        assert!(Instant::now() < patience);
+        rt::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(Clock::Monotonic.now().saturating_since(killed) < Duration::from_millis(1_200));
+    child.wait().unwrap();
+}
