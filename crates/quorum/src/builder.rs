@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_lease_is_kept_out_for_as_long_as_the_clocks_may_differ() {
+    fn quarantine_allows_for_clock_drift() {
         let of = |seconds, ppm| {
             quarantine(Duration::from_secs(seconds), Drift::DEFAULT.rate_ppm(ppm)).as_secs()
         };

@@ -9,7 +9,7 @@ use fencelock_quorum::QuorumStore;
 use fencelock_store::{MemoryStore, Store};
 use tracing::{Event, Metadata, Subscriber, field, span, subscriber::set_default};
 
-/// Keeps everything that is traced in this thread.
+/// Records the events of this thread.
 #[derive(Clone, Default)]
 struct Traced(Arc<Mutex<Vec<String>>>);
 
@@ -29,7 +29,7 @@ impl Subscriber for Traced {
     fn event(&self, event: &Event<'_>) {
         let mut text = Text(format!("{} {} ", event.metadata().level(), event.metadata().target()));
         event.record(&mut text);
-        self.0.lock().expect("nothing panics").push(text.0);
+        self.0.lock().expect("an unpoisoned mutex").push(text.0);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
@@ -43,23 +43,23 @@ impl Subscriber for Traced {
 }
 
 #[test]
-fn a_quorum_of_two_is_said_once_to_survive_nothing() {
+fn quorum_of_two_warns_once() {
     let traced = Traced::default();
     let _traced = set_default(traced.clone());
     let builder = |count| {
         let nodes = (0..count).map(|_| Arc::new(MemoryStore::new()) as Arc<dyn Store>);
         QuorumStore::builder(nodes)
     };
-    let said = || traced.0.lock().expect("nothing panics").clone();
+    let warnings = || traced.0.lock().expect("an unpoisoned mutex").clone();
     for count in [1, 3, 4, 5] {
-        let _store = builder(count).build().expect("the settings can work");
+        let _store = builder(count).build().expect("valid settings");
     }
-    let _chosen = builder(2).quorum(2).build().expect("the settings can work");
-    assert_eq!(said(), [""; 0]);
+    let _chosen = builder(2).quorum(2).build().expect("valid settings");
+    assert_eq!(warnings(), [""; 0]);
     for _ in 0..3 {
-        let _store = builder(2).build().expect("the settings can work");
+        let _store = builder(2).build().expect("valid settings");
     }
-    let [notice] = &said()[..] else { panic!("not once: {:?}", said()) };
+    let [notice] = &warnings()[..] else { panic!("expected one warning: {:?}", warnings()) };
     assert!(notice.starts_with("WARN fencelock_quorum::notice "), "{notice}");
     for part in ["quorum(2: memory:, memory:)", "tolerates no failure"] {
         assert!(notice.contains(part), "{notice}");

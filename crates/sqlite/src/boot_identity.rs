@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_asks_is_alive_and_an_earlier_owner_of_its_id_is_gone() {
+    fn caller_is_alive_and_earlier_owner_of_its_pid_is_gone() {
         let here = Surroundings::of_this_process().expect("Linux");
         let own = process::current().expect("Linux");
         assert_eq!(here.presence(own), Presence::PerhapsAlive);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_real_ones_are_the_same_twice() {
+    fn system_identity_is_stable() {
         let first = Surroundings::of_this_process().expect("Linux");
         let second = Surroundings::of_this_process().expect("Linux");
         assert_eq!(first.boot, second.boot);

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn each_code_becomes_the_kind_that_says_what_to_do() {
+    fn result_codes_map_to_error_kinds() {
         use StoreErrorKind::{Config, Denied, Full, Protocol, Unavailable};
         for (code, kind) in [
             (ffi::SQLITE_BUSY, Unavailable),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_commit_is_unknown_unless_there_was_no_room() {
+    fn failed_commit_has_unknown_outcome_unless_the_disk_is_full() {
         assert_eq!(failed(ffi::SQLITE_IOERR_WRITE, Phase::Committing).outcome(), Outcome::Unknown);
         assert_eq!(failed(ffi::SQLITE_IOERR_FSYNC, Phase::Committing).outcome(), Outcome::Unknown);
         assert_eq!(failed(ffi::SQLITE_BUSY, Phase::Committing).outcome(), Outcome::Unknown);

@@ -51,34 +51,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_alive_and_a_later_one_with_its_id_would_not_be_it() {
-        let own = current().expect("/proc shows us");
+    fn start_time_distinguishes_processes_with_one_pid() {
+        let own = current().expect("/proc lists this process");
         assert_eq!(presence(own), Presence::PerhapsAlive);
         let earlier = ProcessId { started: own.started - 1, ..own };
         assert_eq!(presence(earlier), Presence::Gone);
     }
 
     #[test]
-    fn an_impossible_id_is_not_gone() {
+    fn invalid_pid_is_not_reported_as_exited() {
         for pid in [0, u32::MAX] {
             assert_eq!(presence(ProcessId { pid, started: 1 }), Presence::PerhapsAlive);
         }
     }
 
     #[test]
-    fn a_child_is_gone_once_it_ended_even_before_it_is_reaped() {
+    fn exited_child_is_gone_before_it_is_reaped() {
         let mut child = std::process::Command::new("cat")
             .stdin(std::process::Stdio::piped())
             .spawn()
             .expect("a child");
-        let id = find(child.id()).expect("it runs");
+        let id = find(child.id()).expect("a running child");
         assert_eq!(presence(id), Presence::PerhapsAlive);
         drop(child.stdin.take());
         let pid = Pid::from_child(&child);
         let ended = rustix::process::WaitIdOptions::EXITED | rustix::process::WaitIdOptions::NOWAIT;
-        rustix::process::waitid(rustix::process::WaitId::Pid(pid), ended).expect("it ends");
+        rustix::process::waitid(rustix::process::WaitId::Pid(pid), ended).expect("the child exits");
         assert_eq!(presence(id), Presence::Gone, "a zombie");
-        child.wait().expect("it is reaped");
+        child.wait().expect("the child is reaped");
         assert_eq!(presence(id), Presence::Gone);
     }
 }

@@ -310,20 +310,20 @@ mod tests {
         LockName::new("x").expect("a name")
     }
 
-    async fn ask(store: &SqliteStore, listener: Option<ListenerId>) -> (Token, Acquired) {
+    async fn acquire(store: &SqliteStore, listener: Option<ListenerId>) -> (Token, Acquired) {
         let ttl = Ttl::from_millis(60_000).expect("a ttl");
         let token = rt::fresh_token();
         let mut request = AcquireRequest::new(names(), token, ttl);
         request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
         request.listener = listener;
-        (token, store.acquire(&request, Moment::NEVER).await.expect("it answers").answer)
+        (token, store.acquire(&request, Moment::NEVER).await.expect("a reply").answer)
     }
 
     async fn holder(store: &SqliteStore) -> Option<Token> {
         let request = InspectRequest::new(names());
-        match store.inspect(&request, Moment::NEVER).await.expect("it answers").answer {
+        match store.inspect(&request, Moment::NEVER).await.expect("a reply").answer {
             Inspection::Held(holder) => {
-                let hex = holder.proof.expect("it has a token");
+                let hex = holder.proof.expect("the holder's token");
                 Token::from_hex(hex.reveal()).ok()
             }
             _ => None,
@@ -333,19 +333,21 @@ mod tests {
     /// Two of three waiters die between the hand-off and its notification. The third must get the
     /// lock without delay, even if another connection is writing.
     #[test]
-    fn what_was_handed_to_waiters_that_died_in_that_moment_is_passed_on() {
+    fn hand_off_to_a_waiter_that_just_died_goes_to_the_next() {
         for in_use in [false, true] {
             let folder = tempfile::tempdir().expect("a folder");
             let path = folder.path().join("locks.db");
             rt::block_on(async {
                 let store = SqliteStore::open(&path).expect("a path");
-                let (first, _) = ask(&store, None).await;
+                let (first, _) = acquire(&store, None).await;
                 let mut tokens = Vec::new();
                 let mut subscribers = Vec::new();
                 for _ in 0..3 {
-                    let subscriber =
-                        store.listen(Arc::new(NullSink), Moment::NEVER).await.expect("an ear");
-                    let (token, answer) = ask(&store, Some(subscriber.listener)).await;
+                    let subscriber = store
+                        .listen(Arc::new(NullSink), Moment::NEVER)
+                        .await
+                        .expect("a subscription");
+                    let (token, answer) = acquire(&store, Some(subscriber.listener)).await;
                     assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
                     tokens.push(token);
                     subscribers.push(subscriber);
@@ -354,18 +356,20 @@ mod tests {
                 let step = |transaction: &Transaction<'_>| {
                     transaction.release(store.inner.rules, &release)
                 };
-                let done =
-                    store.inner.attempt(&Call::Release(first), &step).expect("nobody is in it");
+                let done = store
+                    .inner
+                    .attempt(&Call::Release(first), &step)
+                    .expect("the file is not busy");
                 assert_eq!(holder(&store).await, Some(tokens[0]));
                 subscribers.drain(..2);
-                let other = rusqlite::Connection::open(&path).expect("it opens");
+                let other = rusqlite::Connection::open(&path).expect("a connection");
                 if in_use {
-                    other.execute_batch("BEGIN IMMEDIATE").expect("it begins");
+                    other.execute_batch("BEGIN IMMEDIATE").expect("a transaction");
                 }
                 store.inner.deliver(done.outbox);
                 if in_use {
                     assert_eq!(holder(&store).await, Some(tokens[0]));
-                    other.execute_batch("COMMIT").expect("it ends");
+                    other.execute_batch("COMMIT").expect("a commit");
                     while holder(&store).await != Some(tokens[2]) {
                         rt::yield_now().await;
                     }

@@ -76,11 +76,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_to_its_limit_and_begins_anew_after_an_answer() {
+    fn pause_grows_to_its_limit_and_resets_after_a_reply() {
         let (backoff, now) = (Backoff::default(), Moment::START);
         let pause = || {
             backoff.failed(now);
-            backoff.state().expect("it fails").pause.as_millis()
+            backoff.state().expect("a recorded failure").pause.as_millis()
         };
         let grown: Vec<_> = (0..7).map(|_| pause()).collect();
         assert_eq!(grown, [20, 40, 80, 160, 320, 500, 500]);
@@ -90,17 +90,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_turns_gives_up_at_its_own_end() {
+    async fn waiting_for_a_turn_ends_at_the_deadline() {
         let (backoff, manual) = (Backoff::default(), ManualClock::new());
         let clock = Clock::Manual(manual.clone());
         let end = manual.now().saturating_add(Duration::from_millis(1));
-        let nobody = backoff.turn(&clock, end).await;
-        assert!(matches!(nobody, Some(None)), "nothing failed: no turns are taken");
+        let turn = backoff.turn(&clock, end).await;
+        assert!(matches!(turn, Some(None)), "a healthy node needs no turn");
         backoff.failed(manual.now());
         let mut waiting = std::pin::pin!(backoff.turn(&clock, end));
         let early = rt::first(waiting.as_mut(), rt::yield_now()).await;
-        assert!(early.is_none(), "it waits for the pause");
+        assert!(early.is_none(), "the retry waits for the pause");
         manual.advance(Duration::from_millis(1));
-        assert!(waiting.await.is_none(), "its end came before the end of the pause");
+        assert!(waiting.await.is_none(), "the deadline passed during the pause");
     }
 }

@@ -158,28 +158,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_is_seen_by_what_is_open_and_forgotten_with_it() {
+    fn release_is_visible_only_while_requests_are_in_flight() {
         let in_flight = Arc::new(InFlightRequests::default());
         let token = Token::from_bytes([7; Token::BYTES]);
         assert!(in_flight.begin_release(token).is_none());
         let first = in_flight.begin(token);
-        assert!(!first.is_releasing(), "what was given back before is over");
+        assert!(!first.is_releasing(), "an earlier release is not remembered");
         let second = in_flight.begin(token);
         assert!(in_flight.begin_release(token).is_some());
         assert!(first.is_releasing() && second.is_releasing());
         drop(first);
-        assert!(in_flight.begin(token).is_releasing(), "one of them is still open");
+        assert!(in_flight.begin(token).is_releasing(), "one request is still in flight");
         drop(second);
         assert!(in_flight.is_empty());
         assert!(!in_flight.begin(token).is_releasing());
     }
 
     #[test]
-    fn a_node_whose_release_found_the_lease_is_not_asked_again() {
+    fn release_is_not_repeated_where_it_found_the_lease() {
         let in_flight = Arc::new(InFlightRequests::default());
         let token = Token::from_bytes([7; Token::BYTES]);
         let open = in_flight.begin(token);
-        let back = in_flight.begin_release(token).expect("it is open");
+        let back = in_flight.begin_release(token).expect("a request in flight");
         for node in 0..4 {
             back.ask(node);
         }

@@ -275,7 +275,7 @@ mod tests {
     /// A release must start after every push. The test delays the first release's reply, creates
     /// the lease after that release, and pushes again.
     #[tokio::test]
-    async fn what_is_pushed_while_the_same_is_swept_is_swept_behind_it() {
+    async fn push_during_a_sweep_sends_another_release() {
         let store = FaultyStore::new(MemoryStore::new());
         let node = Arc::new(Node::new(Arc::new(store.clone()), Duration::ZERO));
         let sweeper = Sweeper::new(Duration::from_secs(60));
@@ -292,20 +292,19 @@ mod tests {
         };
         let free = async || {
             let inspect_request = InspectRequest::new(name.clone());
-            let seen =
-                store.inner().inspect(&inspect_request, by).await.expect("it answers").answer;
+            let seen = store.inner().inspect(&inspect_request, by).await.expect("a reply").answer;
             matches!(seen, Inspection::Free { .. })
         };
         // A call is counted before it runs, so wait for its effect on a lease instead.
         let late = AcquireRequest::new(name.clone(), token, Ttl::MAX);
-        let _first = store.inner().acquire(&late, by).await.expect("it answers");
+        let _first = store.inner().acquire(&late, by).await.expect("a reply");
         store.plan(Verb::Release, Fault::HoldReply);
         push();
         while !free().await {
             rt::yield_now().await;
         }
         store.inner().with_table(|table| table.delete(&name));
-        let granted = store.inner().acquire(&late, by).await.expect("it answers").answer;
+        let granted = store.inner().acquire(&late, by).await.expect("a reply").answer;
         assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
         push();
         push();
@@ -313,12 +312,12 @@ mod tests {
         assert!(!free().await);
         store.let_go();
         sweeper.state.emptied().await;
-        assert!(free().await, "the second release found it");
-        assert_eq!(store.calls(Verb::Release), 2, "one for all that was pushed meanwhile");
+        assert!(free().await, "the second release removed the lease");
+        assert_eq!(store.calls(Verb::Release), 2, "pushes during a sweep share one release");
     }
 
     #[test]
-    fn what_satisfies_two_waits_for_the_later_of_them() {
+    fn combined_condition_waits_for_the_later_deadline() {
         let at = |micros| After::Stray(Some(StoreTime::from_micros(micros)));
         assert_eq!(After::Anything.and(After::Anything), After::Anything);
         assert_eq!(After::Anything.and(at(1)), at(1));

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_lasts_as_long_as_the_last_that_it_needs() {
+    fn majority_lasts_until_the_last_needed_lease_expires() {
         let durations: Vec<_> = [5, 1, 9, 7].map(Duration::from_secs).into();
         assert_eq!(majority(durations.clone(), 1), Duration::from_secs(9));
         assert_eq!(majority(durations.clone(), 3), Duration::from_secs(5));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_common_value_wins_and_of_equals_the_first() {
+    fn most_common_prefers_the_first_in_a_tie() {
         assert_eq!(most_common([1, 2, 2].into_iter()), Some(2));
         assert_eq!(most_common([3, 1, 1, 3].into_iter()), Some(3));
         assert_eq!(most_common([0u8; 0].into_iter()), None);

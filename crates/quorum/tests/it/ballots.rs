@@ -12,253 +12,259 @@ use fencelock_store::{
     rt,
 };
 
-use crate::support::{TTL, World, assert_no_quorum, builder, fenced, granted, ms, name, request};
+use crate::support::{
+    Fixture, TTL, assert_no_quorum, builder, fencing_token, granted, ms, name, request,
+};
 
 #[tokio::test]
-async fn a_minority_that_is_away_hinders_nothing() {
-    let away = Fault::Fail(StoreErrorKind::Unavailable);
+async fn unavailable_minority_blocks_no_operation() {
+    let down = Fault::Fail(StoreErrorKind::Unavailable);
     let silent = Fault::LostRequest;
     for (count, broken, fault) in
-        [(5, 2, &away), (5, 2, &silent), (3, 1, &silent), (4, 1, &silent), (7, 3, &away)]
+        [(5, 2, &down), (5, 2, &silent), (3, 1, &silent), (4, 1, &silent), (7, 3, &down)]
     {
-        let world = World::new(count);
-        world.break_nodes(0..broken, fault);
+        let fixture = Fixture::new(count);
+        fixture.break_nodes(0..broken, fault);
         let token = rt::fresh_token();
-        // The clock stands still: nobody waits for those that say nothing.
-        let grant = world.take(token).await;
-        fenced(&grant);
+        // The clock is frozen, so waiting for an unresponsive node would hang.
+        let grant = fixture.take(token).await;
+        fencing_token(&grant);
         assert_eq!(grant.remaining, TTL);
-        world.clock.advance(ms(5_000));
-        let renewed = world.renew(token).await.expect("a majority answers");
+        fixture.clock.advance(ms(5_000));
+        let renewed = fixture.renew(token).await.expect("a majority replies");
         assert_eq!(renewed.remaining(), Some(TTL));
-        let look = InspectRequest::new(name());
-        let seen = world.store.inspect(&look, world.by()).await.expect("a majority answers");
+        let inspect = InspectRequest::new(name());
+        let seen = fixture.store.inspect(&inspect, fixture.by()).await.expect("a majority replies");
         assert!(matches!(seen.answer, Inspection::Held(_)), "{seen:?}");
-        assert_eq!(world.release(token).await.expect("a majority answers"), Released::Held);
+        assert_eq!(fixture.release(token).await.expect("a majority replies"), Released::Held);
     }
 }
 
 #[tokio::test]
-async fn without_a_majority_each_node_is_named_with_its_answer_and_nothing_is_left() {
-    let world = World::new(5);
-    world.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
-    world.nodes[2].plan_for_all(Some(Fault::Fail(StoreErrorKind::Full)));
+async fn no_quorum_error_lists_each_node_and_grants_are_released() {
+    let fixture = Fixture::new(5);
+    fixture.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
+    fixture.nodes[2].plan_for_all(Some(Fault::Fail(StoreErrorKind::Full)));
     let token = rt::fresh_token();
-    // At once, since they say so themselves.
-    let error = assert_no_quorum(world.acquire(token).await);
+    // The nodes return errors, so no timeout is needed.
+    let error = assert_no_quorum(fixture.acquire(token).await);
     assert_eq!(error.outcome(), Outcome::NotDone);
     let text = error.to_string();
     assert!(text.contains("2 of 5 servers are available (3 needed)"), "{text}");
-    for node in &world.nodes {
+    for node in &fixture.nodes {
         assert!(text.contains(&node.to_string()), "{node} is missing: {text}");
     }
     assert_eq!(text.matches("injected failure").count(), 3, "{text}");
     assert_eq!(text.matches("granted and released").count(), 2, "{text}");
-    world.clear_faults();
-    assert_eq!(world.held_on(token), []);
-    // And the name is free for the next.
-    world.hold(rt::fresh_token()).await;
+    fixture.clear_faults();
+    assert_eq!(fixture.held_on(token), []);
+    // The next caller can acquire the lock.
+    fixture.hold(rt::fresh_token()).await;
 }
 
 #[tokio::test]
-async fn silence_of_a_majority_ends_with_the_limit_of_a_node() {
-    let world = World::new(5);
-    world.break_nodes(0..3, &Fault::LostRequest);
-    let (token, started) = (rt::fresh_token(), world.clock.now());
-    let (result, ()) = tokio::join!(world.acquire(token), async {
-        world.clock.advance(ms(249));
+async fn unresponsive_majority_fails_at_the_node_timeout() {
+    let fixture = Fixture::new(5);
+    fixture.break_nodes(0..3, &Fault::LostRequest);
+    let (token, started) = (rt::fresh_token(), fixture.clock.now());
+    let (result, ()) = tokio::join!(fixture.acquire(token), async {
+        fixture.clock.advance(ms(249));
         rt::yield_now().await;
-        world.clock.advance(ms(1));
+        fixture.clock.advance(ms(1));
     });
     let error = assert_no_quorum(result);
-    assert_eq!(error.outcome(), Outcome::NotDone, "what it left is taken back, so it is not done");
-    assert_eq!(world.clock.now().saturating_since(started), ms(250));
-    assert_eq!(world.held_on(token), []);
-    // Renewals and releases can't be undone: nobody knows.
+    assert_eq!(error.outcome(), Outcome::NotDone, "the partial grants are rolled back");
+    assert_eq!(fixture.clock.now().saturating_since(started), ms(250));
+    assert_eq!(fixture.held_on(token), []);
+    // Renewals and releases cannot be undone, so their outcome is unknown.
     for result in [
-        tokio::join!(world.renew(token), async { world.clock.advance(ms(250)) }).0.map(|_| ()),
-        tokio::join!(world.release(token), async { world.clock.advance(ms(250)) }).0.map(|_| ()),
+        tokio::join!(fixture.renew(token), async { fixture.clock.advance(ms(250)) }).0.map(|_| ()),
+        tokio::join!(fixture.release(token), async { fixture.clock.advance(ms(250)) })
+            .0
+            .map(|_| ()),
     ] {
         assert_eq!(assert_no_quorum(result).outcome(), Outcome::Unknown);
     }
 }
 
 #[tokio::test]
-async fn the_same_failure_everywhere_is_said_as_what_it_is() {
-    let world = World::new(3);
-    world.break_nodes(0..3, &Fault::Fail(StoreErrorKind::Denied));
-    let error = world.acquire(rt::fresh_token()).await.expect_err("all refuse");
-    assert_eq!(error.kind(), StoreErrorKind::Denied, "waiting does not help: {error}");
+async fn error_kind_shared_by_all_nodes_is_preserved() {
+    let fixture = Fixture::new(3);
+    fixture.break_nodes(0..3, &Fault::Fail(StoreErrorKind::Denied));
+    let error = fixture.acquire(rt::fresh_token()).await.expect_err("all nodes deny access");
+    assert_eq!(error.kind(), StoreErrorKind::Denied, "the error is permanent: {error}");
 }
 
 #[tokio::test]
-async fn a_split_vote_is_busy_and_leaves_nothing() {
-    let world = World::new(4);
+async fn split_vote_is_busy_and_rolled_back() {
+    let fixture = Fixture::new(4);
     let other = rt::fresh_token();
-    world.occupy(0, other).await;
-    world.occupy(1, other).await;
+    fixture.occupy(0, other).await;
+    fixture.occupy(1, other).await;
     let token = rt::fresh_token();
-    // Two of four are no majority, for neither of them.
-    let answer = world.acquire(token).await.expect("a majority answers");
+    // Neither client has a majority with two of four nodes.
+    let answer = fixture.acquire(token).await.expect("a majority replies");
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
-    assert_eq!((world.held_on(token), world.held_on(other)), (vec![], vec![0, 1]));
+    assert_eq!((fixture.held_on(token), fixture.held_on(other)), (vec![], vec![0, 1]));
 }
 
 #[tokio::test]
-async fn busy_says_when_enough_nodes_may_be_free() {
-    let world = World::new(3);
-    world.occupy(0, rt::fresh_token()).await;
-    world.clock.advance(ms(10_000));
-    world.occupy(1, rt::fresh_token()).await;
-    let answer = world.acquire(rt::fresh_token()).await.expect("a majority answers");
-    let Acquired::Busy(busy) = answer else { panic!("two of three are taken: {answer:?}") };
-    assert_eq!(busy.holder.remaining, Some(ms(20_000)), "one more is enough");
-    // All three by others: two have to end.
-    world.occupy(2, rt::fresh_token()).await;
-    let answer = world.acquire(rt::fresh_token()).await.expect("a majority answers");
-    let Acquired::Busy(busy) = answer else { panic!("all are taken: {answer:?}") };
+async fn busy_reports_when_a_majority_may_be_free() {
+    let fixture = Fixture::new(3);
+    fixture.occupy(0, rt::fresh_token()).await;
+    fixture.clock.advance(ms(10_000));
+    fixture.occupy(1, rt::fresh_token()).await;
+    let answer = fixture.acquire(rt::fresh_token()).await.expect("a majority replies");
+    let Acquired::Busy(busy) = answer else { panic!("expected busy: {answer:?}") };
+    assert_eq!(busy.holder.remaining, Some(ms(20_000)), "one more free node makes a majority");
+    // With all three nodes held, two leases must expire.
+    fixture.occupy(2, rt::fresh_token()).await;
+    let answer = fixture.acquire(rt::fresh_token()).await.expect("a majority replies");
+    let Acquired::Busy(busy) = answer else { panic!("expected busy: {answer:?}") };
     assert_eq!(busy.holder.remaining, Some(ms(30_000)));
 }
 
 #[tokio::test]
-async fn a_slow_minority_is_part_of_the_lease_when_it_comes() {
-    let world = World::new(5);
+async fn late_grants_join_the_lease() {
+    let fixture = Fixture::new(5);
     for node in [3, 4] {
-        world.nodes[node].plan(Verb::Acquire, Fault::HoldRequest);
+        fixture.nodes[node].plan(Verb::Acquire, Fault::HoldRequest);
     }
     let token = rt::fresh_token();
-    world.hold(token).await;
-    assert_eq!(world.held_on(token), [0, 1, 2]);
+    fixture.hold(token).await;
+    assert_eq!(fixture.held_on(token), [0, 1, 2]);
     for node in [3, 4] {
-        world.nodes[node].let_go();
+        fixture.nodes[node].let_go();
     }
-    world.until("the late grants came", || world.held_on(token) == [0, 1, 2, 3, 4]).await;
-    // They are not taken back, and they count: three others may go now.
-    world.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
-    let renewed = world.renew(token).await.expect("a majority answers");
+    fixture.until("the late grants arrive", || fixture.held_on(token) == [0, 1, 2, 3, 4]).await;
+    // The late grants count, so two of the first three nodes can fail.
+    fixture.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
+    let renewed = fixture.renew(token).await.expect("a majority replies");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }
 
-/// Nearly each release comes before the last answers to its acquire, on the same connections.
+/// A release is often sent before the slowest nodes have replied to the acquire.
 #[tokio::test]
-async fn a_late_grant_is_given_back_once_more_only_where_the_release_did_not_find_it() {
+async fn late_grant_is_released_again_only_if_the_release_missed_it() {
     for (fault, releases) in [(Fault::HoldReply, 1), (Fault::HoldRequest, 2)] {
-        let world = World::new(5);
-        let (token, late) = (rt::fresh_token(), &world.nodes[4]);
+        let fixture = Fixture::new(5);
+        let (token, late) = (rt::fresh_token(), &fixture.nodes[4]);
         late.plan(Verb::Acquire, fault);
-        world.hold(token).await;
-        assert_eq!(world.release(token).await.expect("all answer"), Released::Held);
+        fixture.hold(token).await;
+        assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Held);
         late.let_go();
-        world.until("it was swept", || late.calls(Verb::Release) >= releases).await;
+        fixture.until("the release is sent", || late.calls(Verb::Release) >= releases).await;
         for _ in 0..100 {
             rt::yield_now().await;
         }
-        let is_swept = || format!("{:?}", world.store).contains("sweeping: 0");
-        world.until("all was swept", is_swept).await;
+        let is_swept = || format!("{:?}", fixture.store).contains("sweeping: 0");
+        fixture.until("the sweeper is idle", is_swept).await;
         assert_eq!(late.calls(Verb::Release), releases);
-        world.until("it is free", || world.held_on(token).is_empty()).await;
+        fixture.until("the lock is free", || fixture.held_on(token).is_empty()).await;
     }
 }
 
 #[tokio::test]
-async fn a_lease_that_is_shorter_than_the_collecting_takes_is_not_granted_and_cleaned() {
-    let world = World::new(5);
+async fn ballot_that_outlasts_the_ttl_is_rolled_back() {
+    let fixture = Fixture::new(5);
     for node in [2, 3, 4] {
-        world.nodes[node].plan(Verb::Acquire, Fault::HoldReply);
+        fixture.nodes[node].plan(Verb::Acquire, Fault::HoldReply);
     }
     let token = rt::fresh_token();
-    let mut asked = request(token);
-    asked.ttl = Ttl::new(ms(100)).expect("a ttl");
-    let (result, ()) = tokio::join!(world.store.acquire(&asked, world.by()), async {
-        world.clock.advance(ms(100));
+    let mut attempt = request(token);
+    attempt.ttl = Ttl::new(ms(100)).expect("a ttl");
+    let (result, ()) = tokio::join!(fixture.store.acquire(&attempt, fixture.by()), async {
+        fixture.clock.advance(ms(100));
     });
     assert_no_quorum(result);
-    assert_eq!(world.held_on(token), []);
+    assert_eq!(fixture.held_on(token), []);
 }
 
 #[tokio::test]
-async fn a_ttl_that_no_quarantine_covers_is_refused() {
-    let world = World::new(3);
-    let mut asked = request(rt::fresh_token());
-    asked.ttl = Ttl::new(Duration::from_secs(61)).expect("a ttl");
-    let error = world.store.acquire(&asked, world.by()).await.expect_err("it is too long");
+async fn ttl_above_the_maximum_is_rejected() {
+    let fixture = Fixture::new(3);
+    let mut attempt = request(rt::fresh_token());
+    attempt.ttl = Ttl::new(Duration::from_secs(61)).expect("a ttl");
+    let error =
+        fixture.store.acquire(&attempt, fixture.by()).await.expect_err("the ttl is too long");
     assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
-    assert_eq!(world.nodes[0].calls(Verb::Acquire), 0);
+    assert_eq!(fixture.nodes[0].calls(Verb::Acquire), 0);
 }
 
 #[tokio::test]
-async fn a_larger_quorum_needs_more_and_a_smaller_one_is_refused() {
-    let world = World::new(5);
-    let all = builder(&world.nodes).quorum(4).build().expect("four of five can work");
-    world.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
-    let asked = request(rt::fresh_token());
-    assert_no_quorum(all.acquire(&asked, world.by()).await);
-    // The token of a lost ballot is used up.
-    let asked = request(rt::fresh_token());
-    let _ = granted(world.store.acquire(&asked, world.by()).await.expect("three are left").answer);
+async fn larger_quorum_is_enforced_and_invalid_settings_are_rejected() {
+    let fixture = Fixture::new(5);
+    let all = builder(&fixture.nodes).quorum(4).build().expect("valid settings");
+    fixture.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
+    let attempt = request(rt::fresh_token());
+    assert_no_quorum(all.acquire(&attempt, fixture.by()).await);
+    // The token of a lost ballot cannot be reused.
+    let attempt = request(rt::fresh_token());
+    let _ = granted(
+        fixture.store.acquire(&attempt, fixture.by()).await.expect("three nodes reply").answer,
+    );
     for wrong in [0, 1, 2, 6] {
-        let error = builder(&world.nodes).quorum(wrong).build().expect_err("no majority");
+        let error = builder(&fixture.nodes).quorum(wrong).build().expect_err("no majority");
         assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
     }
-    let twice = [world.nodes[0].clone(), world.nodes[0].clone()];
-    assert_eq!(builder(&twice).build().expect_err("one node").kind(), StoreErrorKind::Config);
-    let short = builder(&world.nodes).quarantine(Duration::from_secs(1)).build();
-    assert_eq!(short.expect_err("leases outlive it").kind(), StoreErrorKind::Config);
+    let twice = [fixture.nodes[0].clone(), fixture.nodes[0].clone()];
+    assert_eq!(builder(&twice).build().expect_err("a duplicate").kind(), StoreErrorKind::Config);
+    let short = builder(&fixture.nodes).quarantine(Duration::from_secs(1)).build();
+    assert_eq!(short.expect_err("the quarantine is too short").kind(), StoreErrorKind::Config);
     assert_eq!(builder(&[]).build().expect_err("no node").kind(), StoreErrorKind::Config);
 }
 
 #[tokio::test]
-async fn one_server_by_two_names_is_no_majority() {
+async fn duplicate_server_is_a_config_error() {
     let clock = ManualClock::new();
     let (one, other) = (MemoryStore::manual(clock.clone()), MemoryStore::manual(clock.clone()));
     let nodes: [Arc<dyn Store>; 3] =
         [Arc::new(one.clone()), Arc::new(one.clone()), Arc::new(other)];
-    let store = QuorumStore::builder(nodes).build().expect("nothing was asked yet");
+    let store = QuorumStore::builder(nodes).build().expect("valid settings");
     let by = clock.now().saturating_add(ms(1_000));
     let error = store.acquire(&request(rt::fresh_token()), by).await.map(|reply| reply.answer);
     let error = error.expect_err("one server has two votes");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
     assert!(error.to_string().contains("are one server"), "{error}");
-    let seen = one.inspect(&InspectRequest::new(name()), by).await.expect("it answers").answer;
-    assert!(matches!(seen, Inspection::Free { .. }), "it was given back: {seen:?}");
+    let seen = one.inspect(&InspectRequest::new(name()), by).await.expect("a reply").answer;
+    assert!(matches!(seen, Inspection::Free { .. }), "the grant was not released: {seen:?}");
 }
 
-/// Goal: one lease of a batch that asks for more than the quorum allows is not prolonged, and all
-/// others are. Method: in the middle of two, at the first lease of a batch, and alone.
+/// The lease with the excessive ttl is tried in the middle of a batch, at its start, and alone.
 #[tokio::test]
-async fn a_lease_that_asks_for_too_much_spoils_no_other_renewal() {
-    let world = World::new(3);
-    let store = builder(&world.nodes).max_ttl(TTL).build().expect("the settings can work");
-    let [first, greedy, last] = ["first", "greedy", "last"].map(|at| {
+async fn excessive_ttl_does_not_affect_other_renewals_in_the_batch() {
+    let fixture = Fixture::new(3);
+    let store = builder(&fixture.nodes).max_ttl(TTL).build().expect("valid settings");
+    let [first, excessive, last] = ["first", "greedy", "last"].map(|at| {
         let mut lease = request(rt::fresh_token());
         lease.names = LockName::new(at).expect("a name").into();
         lease
     });
-    for lease in [&first, &greedy, &last] {
-        let _ = granted(store.acquire(lease, world.by()).await.expect("all answer").answer);
+    for lease in [&first, &excessive, &last] {
+        let _ = granted(store.acquire(lease, fixture.by()).await.expect("all nodes reply").answer);
     }
-    world.clock.advance(ms(1_000));
+    fixture.clock.advance(ms(1_000));
     let renewal = |lease: &AcquireRequest, ttl: Duration| {
         RenewRequest::new(lease.names.clone(), lease.token, Ttl::new(ttl).expect("a ttl"))
     };
     let too_long = TTL + ms(1);
     for batch in [
-        vec![renewal(&first, TTL), renewal(&greedy, too_long), renewal(&last, TTL)],
-        vec![renewal(&greedy, too_long), renewal(&last, TTL)],
+        vec![renewal(&first, TTL), renewal(&excessive, too_long), renewal(&last, TTL)],
+        vec![renewal(&excessive, too_long), renewal(&last, TTL)],
     ] {
-        let renewed = store.renew(&batch, world.by()).await.expect("all answer").answer;
+        let renewed = store.renew(&batch, fixture.by()).await.expect("all nodes reply").answer;
         assert_eq!(renewed.len(), batch.len());
-        for (asked, renewed) in batch.iter().zip(&renewed) {
-            match asked.token == greedy.token {
+        for (attempt, renewed) in batch.iter().zip(&renewed) {
+            match attempt.token == excessive.token {
                 true => assert_eq!(*renewed, Renewed::Unknown),
                 false => assert_eq!(renewed.remaining(), Some(TTL)),
             }
         }
     }
-    let alone = [renewal(&greedy, too_long)];
-    let error = store.renew(&alone, world.by()).await.expect_err("there is nothing to ask");
+    let alone = [renewal(&excessive, too_long)];
+    let error = store.renew(&alone, fixture.by()).await.expect_err("no valid renewal");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Config, Outcome::NotDone));
-    let unchanged = [renewal(&greedy, TTL)];
-    let renewed = store.renew(&unchanged, world.by()).await.expect("all answer").answer;
-    assert_eq!(renewed[0].remaining(), Some(TTL), "it was not lost");
+    let unchanged = [renewal(&excessive, TTL)];
+    let renewed = store.renew(&unchanged, fixture.by()).await.expect("all nodes reply").answer;
+    assert_eq!(renewed[0].remaining(), Some(TTL), "the lease is still held");
 }

@@ -3,12 +3,12 @@
 
 use fencelock_store::{Fault, Store as _, Verb, core::ReleaseRequest, rt};
 
-use crate::support::{World, name, poll_times, request};
+use crate::support::{Fixture, name, poll_times, request};
 
 /// More polls than any acquire below needs.
 const POLLS: u32 = 12;
 
-/// Which nodes do what to the acquire.
+/// The faults to inject into the acquire, by node.
 const PLANS: [&[(usize, Fault)]; 4] = [
     &[],
     &[(0, Fault::HoldRequest), (1, Fault::HoldReply)],
@@ -17,95 +17,97 @@ const PLANS: [&[(usize, Fault)]; 4] = [
 ];
 
 #[tokio::test]
-async fn an_acquire_that_is_dropped_at_any_poll_leaves_nothing_behind_its_release() {
+async fn release_cleans_up_an_acquire_dropped_at_any_poll() {
     for plan in PLANS {
         for polls in 0..POLLS {
-            let world = World::new(3);
-            // A grant just before makes a second round necessary: more places to be dropped at.
+            let fixture = Fixture::new(3);
+            // A recent grant forces a second round, which adds points at which to drop the future.
             let first = rt::fresh_token();
-            world.hold(first).await;
-            let _ = world.release(first).await.expect("all answer");
-            // Without a poll nothing is sent, and the faults would meet the next one.
+            fixture.hold(first).await;
+            let _ = fixture.release(first).await.expect("all nodes reply");
+            // An unpolled future sends nothing, so the faults would affect the next acquire.
             for (node, fault) in plan.iter().filter(|_| polls > 0) {
-                world.nodes[*node].plan(Verb::Acquire, fault.clone());
+                fixture.nodes[*node].plan(Verb::Acquire, fault.clone());
             }
-            let asked = request(rt::fresh_token());
-            let mut acquire = world.store.acquire(&asked, world.by());
+            let attempt = request(rt::fresh_token());
+            let mut acquire = fixture.store.acquire(&attempt, fixture.by());
             let ended = poll_times(&mut acquire, polls).await;
             drop(acquire);
-            let release = ReleaseRequest::new(name(), asked.token);
-            let (released, ()) = tokio::join!(world.store.release(&release, world.by()), async {
-                for node in &world.nodes {
-                    node.let_go();
-                }
-            });
-            let _ = released.expect("all answer");
-            // The calls that were left behind end now,
+            let release = ReleaseRequest::new(name(), attempt.token);
+            let (released, ()) =
+                tokio::join!(fixture.store.release(&release, fixture.by()), async {
+                    for node in &fixture.nodes {
+                        node.let_go();
+                    }
+                });
+            let _ = released.expect("all nodes reply");
+            // Let the detached requests finish.
             for _ in 0..50 {
                 rt::yield_now().await;
             }
-            // and what they still brought about goes again.
-            let what = format!("all is free after {polls} polls ({}) {plan:?}", ended.is_some());
-            world.until(&what, || world.held_on(asked.token).is_empty()).await;
-            world.hold(rt::fresh_token()).await;
+            // Any grants that they created must be released.
+            let what =
+                format!("all nodes are free after {polls} polls ({}) {plan:?}", ended.is_some());
+            fixture.until(&what, || fixture.held_on(attempt.token).is_empty()).await;
+            fixture.hold(rt::fresh_token()).await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_release_that_is_dropped_goes_on_by_itself() {
+async fn dropped_release_completes_in_the_background() {
     for polls in 1..4 {
-        let world = World::new(3);
+        let fixture = Fixture::new(3);
         let token = rt::fresh_token();
-        world.hold(token).await;
-        world.break_nodes([0, 1], &Fault::LostRequest);
+        fixture.hold(token).await;
+        fixture.break_nodes([0, 1], &Fault::LostRequest);
         let request = ReleaseRequest::new(name(), token);
-        let mut release = world.store.release(&request, world.by());
+        let mut release = fixture.store.release(&request, fixture.by());
         assert!(poll_times(&mut release, polls).await.is_none());
         drop(release);
-        world.clear_faults();
-        world.clock.advance(std::time::Duration::from_millis(250));
-        world.until("it is free everywhere", || world.held_on(token).is_empty()).await;
+        fixture.clear_faults();
+        fixture.clock.advance(std::time::Duration::from_millis(250));
+        fixture.until("all nodes are free", || fixture.held_on(token).is_empty()).await;
     }
 }
 
 #[tokio::test]
-async fn the_same_request_again_after_a_drop_finds_its_lease() {
-    let world = World::new(3);
-    world.nodes[0].plan(Verb::Acquire, Fault::HoldReply);
-    world.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
-    let asked = request(rt::fresh_token());
-    let mut acquire = world.store.acquire(&asked, world.by());
+async fn retry_of_a_dropped_acquire_finds_its_lease() {
+    let fixture = Fixture::new(3);
+    fixture.nodes[0].plan(Verb::Acquire, Fault::HoldReply);
+    fixture.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
+    let attempt = request(rt::fresh_token());
+    let mut acquire = fixture.store.acquire(&attempt, fixture.by());
     assert!(poll_times(&mut acquire, 2).await.is_none());
     drop(acquire);
-    // Dropping takes nothing back: that is up to whoever dropped it.
-    let first = world.take(asked.token).await;
-    let second = world.take(asked.token).await;
+    // Dropping the future releases nothing. That is the caller's job.
+    let first = fixture.take(attempt.token).await;
+    let second = fixture.take(attempt.token).await;
     assert_eq!(first, second);
-    for node in &world.nodes {
+    for node in &fixture.nodes {
         node.let_go();
     }
     for _ in 0..50 {
         rt::yield_now().await;
     }
-    assert_eq!(world.held_on(asked.token), [0, 1, 2]);
+    assert_eq!(fixture.held_on(attempt.token), [0, 1, 2]);
 }
 
-/// The runtime that asked is gone before the node answers: the release is sent all the same, by a
-/// thread of the store.
+/// The caller's runtime shuts down before the node replies, so the store's own thread must send
+/// the release.
 #[test]
-fn a_runtime_that_ends_leaves_the_rest_to_the_store() {
-    let world = World::new(3);
+fn rollback_completes_after_runtime_shutdown() {
+    let fixture = Fixture::new(3);
     let other = rt::fresh_token();
     let token = rt::fresh_token();
     rt::block_on(async {
-        world.occupy(0, other).await;
-        world.occupy(1, other).await;
-        world.nodes[2].plan(Verb::Acquire, Fault::LostReply);
-        world.nodes[2].plan(Verb::Release, Fault::HoldRequest);
-        let answer = world.acquire(token).await.expect("two answer");
+        fixture.occupy(0, other).await;
+        fixture.occupy(1, other).await;
+        fixture.nodes[2].plan(Verb::Acquire, Fault::LostReply);
+        fixture.nodes[2].plan(Verb::Release, Fault::HoldRequest);
+        let answer = fixture.acquire(token).await.expect("two nodes reply");
         assert!(matches!(answer, fencelock_store::core::Acquired::Busy(_)), "{answer:?}");
-        assert_eq!(world.held_on(token), [2]);
+        assert_eq!(fixture.held_on(token), [2]);
     });
-    rt::block_on(world.until("the third is free", || world.held_on(token).is_empty()));
+    rt::block_on(fixture.until("the third node is free", || fixture.held_on(token).is_empty()));
 }

@@ -11,27 +11,27 @@ use fencelock_store::{
 };
 
 /// A quorum of `count` memory stores, of which `needed` must hold a lock.
-struct QuorumFixture {
+struct QuorumHarness {
     count: usize,
     needed: usize,
     /// The nodes of the most recently created store.
     nodes: RefCell<Vec<MemoryStore>>,
 }
 
-impl QuorumFixture {
+impl QuorumHarness {
     fn new(count: usize, needed: usize) -> Self {
         Self { count, needed, nodes: RefCell::default() }
     }
 
     fn quorum(&self, nodes: &[MemoryStore]) -> QuorumStore {
         let nodes = nodes.iter().map(|node| Arc::new(node.clone()) as Arc<dyn Store>);
-        // The suite has leases of a day.
+        // The suite uses leases of up to a day.
         let builder = QuorumStore::builder(nodes).max_ttl(Ttl::MAX.into()).quorum(self.needed);
-        builder.build().expect("the settings can work")
+        builder.build().expect("valid settings")
     }
 }
 
-impl Harness for QuorumFixture {
+impl Harness for QuorumHarness {
     type Store = QuorumStore;
 
     fn timing(&self) -> Timing {
@@ -51,7 +51,7 @@ impl Harness for QuorumFixture {
     }
 
     async fn advance(&self, store: &QuorumStore, by: Duration) {
-        let Clock::Manual(clock) = store.clock() else { panic!("it is on a manual clock") };
+        let Clock::Manual(clock) = store.clock() else { panic!("expected a manual clock") };
         clock.advance(by);
     }
 
@@ -88,32 +88,32 @@ macro_rules! quorum_suite {
     };
 }
 
-mod of_three {
+mod two_of_three {
     use super::*;
 
-    quorum_suite!(QuorumFixture::new(3, 2));
+    quorum_suite!(QuorumHarness::new(3, 2));
 }
 
-mod of_five {
+mod three_of_five {
     use super::*;
 
-    quorum_suite!(QuorumFixture::new(5, 3));
+    quorum_suite!(QuorumHarness::new(5, 3));
 }
 
-mod of_an_even_number {
+mod three_of_four {
     use super::*;
 
-    quorum_suite!(QuorumFixture::new(4, 3));
+    quorum_suite!(QuorumHarness::new(4, 3));
 }
 
-mod of_all_of_three {
+mod three_of_three {
     use super::*;
 
-    quorum_suite!(QuorumFixture::new(3, 3));
+    quorum_suite!(QuorumHarness::new(3, 3));
 }
 
-mod of_one {
+mod one_of_one {
     use super::*;
 
-    quorum_suite!(QuorumFixture::new(1, 1));
+    quorum_suite!(QuorumHarness::new(1, 1));
 }

@@ -9,62 +9,62 @@ use fencelock_store::{
     rt,
 };
 
-use crate::support::{World, fenced, granted, ms, name, poll_times, request};
+use crate::support::{Fixture, fencing_token, granted, ms, name, poll_times, request};
 
-/// The run that breaks "each node counts, the client takes the highest": one slow node each time.
+/// This sequence would repeat a token if each node counted and the client took the highest count.
 #[tokio::test]
-async fn one_slow_node_each_time_does_not_make_two_equal_tokens() {
-    let world = World::new(3);
+async fn tokens_increase_when_a_different_node_fails_each_time() {
+    let fixture = Fixture::new(3);
     let mut last: Option<FencingToken> = None;
     for slow in [2, 0, 1, 2, 1, 0, 0, 1, 2] {
-        world.nodes[slow].plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+        fixture.nodes[slow].plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
         let token = rt::fresh_token();
-        let fence = fenced(&world.take(token).await);
-        // The clock stands still: only what the nodes remember makes it larger.
+        let fence = fencing_token(&fixture.take(token).await);
+        // The clock is frozen, so only the nodes' records can increase the token.
         assert!(last < Some(fence), "{last:?} {fence}");
         last = Some(fence);
-        assert_eq!(world.release(token).await.expect("two answer"), Released::Held);
-        world.clear_faults();
+        assert_eq!(fixture.release(token).await.expect("two nodes reply"), Released::Held);
+        fixture.clear_faults();
     }
 }
 
 #[tokio::test]
-async fn a_fresh_number_costs_no_second_round_and_an_old_one_costs_one() {
-    let world = World::new(3);
-    let raises = || world.nodes.iter().map(|node| node.calls(Verb::RaiseFence)).sum::<u64>();
+async fn only_a_stale_proposal_needs_a_second_round() {
+    let fixture = Fixture::new(3);
+    let raises = || fixture.nodes.iter().map(|node| node.calls(Verb::RaiseFence)).sum::<u64>();
     let first = rt::fresh_token();
-    world.hold(first).await;
-    let _ = world.release(first).await.expect("all answer");
+    fixture.hold(first).await;
+    let _ = fixture.release(first).await.expect("all nodes reply");
     assert_eq!(raises(), 0);
-    // In the same microsecond the nodes have that number already.
+    // Within the same microsecond, the nodes have already accepted the proposed token.
     let second = rt::fresh_token();
-    world.hold(second).await;
-    let _ = world.release(second).await.expect("all answer");
+    fixture.hold(second).await;
+    let _ = fixture.release(second).await.expect("all nodes reply");
     assert_eq!(raises(), 3);
-    world.clock.advance(ms(1));
-    world.hold(rt::fresh_token()).await;
+    fixture.clock.advance(ms(1));
+    fixture.hold(rt::fresh_token()).await;
     assert_eq!(raises(), 3);
 }
 
 #[tokio::test]
-async fn a_number_that_no_majority_accepts_is_no_grant_and_leaves_nothing() {
-    let world = World::new(3);
+async fn grant_is_rolled_back_if_no_majority_accepts_the_token() {
+    let fixture = Fixture::new(3);
     let first = rt::fresh_token();
-    world.hold(first).await;
-    let _ = world.release(first).await.expect("all answer");
-    for node in &world.nodes[..2] {
+    fixture.hold(first).await;
+    let _ = fixture.release(first).await.expect("all nodes reply");
+    for node in &fixture.nodes[..2] {
         node.plan(Verb::RaiseFence, Fault::LostRequest);
     }
     let token = rt::fresh_token();
-    let (result, ()) = tokio::join!(world.acquire(token), async {
-        world.clock.advance(ms(250));
+    let (result, ()) = tokio::join!(fixture.acquire(token), async {
+        fixture.clock.advance(ms(250));
     });
     crate::support::assert_no_quorum(result);
-    assert_eq!(world.held_on(token), []);
+    assert_eq!(fixture.held_on(token), []);
 }
 
 #[tokio::test]
-async fn nodes_whose_clocks_differ_by_seconds_agree_on_growing_numbers() {
+async fn tokens_increase_despite_clock_skew() {
     let clocks: Vec<_> = (0..3).map(|_| ManualClock::new()).collect();
     clocks[1].advance(ms(3_000));
     clocks[2].advance(ms(7_000));
@@ -72,63 +72,63 @@ async fn nodes_whose_clocks_differ_by_seconds_agree_on_growing_numbers() {
     let of = |order: [usize; 3]| {
         let nodes = order.map(|node| Arc::new(nodes[node].clone()) as Arc<dyn Store>);
         let builder = QuorumStore::builder(nodes).node_timeout(ms(60_000));
-        builder.build().expect("it can work")
+        builder.build().expect("valid settings")
     };
-    // Each client follows another clock.
+    // Each client uses the clock of a different node.
     let clients = [of([0, 1, 2]), of([1, 2, 0]), of([2, 0, 1])];
     let mut last: Option<FencingToken> = None;
     for round in 0..30 {
         let client = &clients[(round * 7 + round / 3) % 3];
         let by = client.clock().now().saturating_add(ms(60_000));
-        let asked = request(rt::fresh_token());
-        let answer = client.acquire(&asked, by).await.expect("all answer").answer;
-        let fence = fenced(&granted(answer));
+        let attempt = request(rt::fresh_token());
+        let answer = client.acquire(&attempt, by).await.expect("all nodes reply").answer;
+        let fence = fencing_token(&granted(answer));
         assert!(last < Some(fence), "{last:?} {fence}");
         last = Some(fence);
-        let release = ReleaseRequest::new(asked.names, asked.token);
-        let _ = client.release(&release, by).await.expect("all answer");
+        let release = ReleaseRequest::new(attempt.names, attempt.token);
+        let _ = client.release(&release, by).await.expect("all nodes reply");
     }
 }
 
 #[tokio::test]
-async fn a_floor_is_kept_and_one_too_far_ahead_is_refused() {
-    let world = World::new(3);
-    let now = world.nodes[0].inner().current().store_now().wall.as_micros();
+async fn floor_is_respected_unless_too_far_ahead() {
+    let fixture = Fixture::new(3);
+    let now = fixture.nodes[0].inner().current().store_now().wall.as_micros();
     let floor = |ahead_us: u64| FencingToken::new(now + ahead_us).expect("in range");
-    let mut asked = request(rt::fresh_token());
-    asked.floor = Some(floor(5_000_000));
-    let reply = world.store.acquire(&asked, world.by()).await.expect("all answer");
-    assert!(fenced(&granted(reply.answer)) > floor(5_000_000));
-    let _ = world.release(asked.token).await.expect("all answer");
-    let mut asked = request(rt::fresh_token());
-    asked.floor = Some(floor(60_000_000));
-    let reply = world.store.acquire(&asked, world.by()).await.expect("all answer");
+    let mut attempt = request(rt::fresh_token());
+    attempt.floor = Some(floor(5_000_000));
+    let reply = fixture.store.acquire(&attempt, fixture.by()).await.expect("all nodes reply");
+    assert!(fencing_token(&granted(reply.answer)) > floor(5_000_000));
+    let _ = fixture.release(attempt.token).await.expect("all nodes reply");
+    let mut attempt = request(rt::fresh_token());
+    attempt.floor = Some(floor(60_000_000));
+    let reply = fixture.store.acquire(&attempt, fixture.by()).await.expect("all nodes reply");
     let refused = fencelock_store::core::Refusal::FenceAhead;
     assert_eq!(reply.answer, fencelock_store::core::Acquired::Refused(refused));
-    assert_eq!(world.held_on(asked.token), []);
+    assert_eq!(fixture.held_on(attempt.token), []);
 }
 
 #[tokio::test]
 async fn a_delayed_proposal_does_not_undercut_a_forgotten_token() {
-    let world = World::new(3);
+    let fixture = Fixture::new(3);
     let [mut delayed, mut prompt] = [(); 2].map(|()| request(rt::fresh_token()));
     (delayed.retain, prompt.retain) = (Retain::NOTHING, Retain::NOTHING);
-    world.nodes.iter().for_each(|node| node.plan(Verb::Acquire, Fault::HoldRequest));
-    let mut waiting = world.store.acquire(&delayed, world.by());
+    fixture.nodes.iter().for_each(|node| node.plan(Verb::Acquire, Fault::HoldRequest));
+    let mut waiting = fixture.store.acquire(&delayed, fixture.by());
     assert!(poll_times(&mut waiting, 3).await.is_none());
 
-    world.clock.advance(ms(10));
-    let reply = world.store.acquire(&prompt, world.by()).await.expect("all reply");
-    let earlier = fenced(&granted(reply.answer));
+    fixture.clock.advance(ms(10));
+    let reply = fixture.store.acquire(&prompt, fixture.by()).await.expect("all nodes reply");
+    let earlier = fencing_token(&granted(reply.answer));
     let mut release = ReleaseRequest::new(prompt.names.clone(), prompt.token);
     release.retain = Retain::NOTHING;
-    let _ = world.store.release(&release, world.by()).await.expect("all reply");
-    world.clock.advance(ms(10));
+    let _ = fixture.store.release(&release, fixture.by()).await.expect("all nodes reply");
+    fixture.clock.advance(ms(10));
     // Retention may be rounded up, so make sure that the records are gone.
-    for node in &world.nodes {
+    for node in &fixture.nodes {
         node.inner().current().with_table(|table| table.delete(&name()));
         node.let_go();
     }
-    let later = fenced(&granted(waiting.await.expect("all reply").answer));
+    let later = fencing_token(&granted(waiting.await.expect("all nodes reply").answer));
     assert!(later > earlier, "{later} after {earlier}");
 }

@@ -6,135 +6,137 @@ use fencelock_store::{
     rt,
 };
 
-use crate::support::{World, assert_no_quorum, ms};
+use crate::support::{Fixture, assert_no_quorum, ms};
 
-/// Two are held by another, and one loses its answer: the lock is busy, and what the third granted
-/// unseen is gone. (redisson #1606, redlock-rb #3)
+/// Another client holds two nodes, and a third node's reply is lost. The acquire reports a busy
+/// lock, and the third node's grant is released. See redisson #1606 and redlock-rb #3.
 #[tokio::test]
-async fn a_grant_that_was_never_seen_is_released_when_the_ballot_is_lost() {
-    let world = World::new(5);
+async fn unacknowledged_grant_of_a_lost_ballot_is_released() {
+    let fixture = Fixture::new(5);
     let other = rt::fresh_token();
-    world.occupy(0, other).await;
-    world.occupy(1, other).await;
-    world.nodes[2].plan(Verb::Acquire, Fault::LostReply);
+    fixture.occupy(0, other).await;
+    fixture.occupy(1, other).await;
+    fixture.nodes[2].plan(Verb::Acquire, Fault::LostReply);
     // Its first release is lost, too.
-    world.nodes[2].plan(Verb::Release, Fault::LostRequest);
+    fixture.nodes[2].plan(Verb::Release, Fault::LostRequest);
     let token = rt::fresh_token();
-    let (answer, ()) = tokio::join!(world.acquire(token), async {
-        assert_eq!(world.held_on(token), [2, 3, 4]);
-        world.clock.advance(ms(250));
+    let (answer, ()) = tokio::join!(fixture.acquire(token), async {
+        assert_eq!(fixture.held_on(token), [2, 3, 4]);
+        fixture.clock.advance(ms(250));
     });
-    let answer = answer.expect("four of five answer");
+    let answer = answer.expect("four nodes reply");
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
-    assert_eq!(world.held_on(token), [2], "those that answered are free at once");
-    world.until("the third is free", || world.held_on(token).is_empty()).await;
-    assert_eq!(world.held_on(other), [0, 1], "nobody else was touched");
+    assert_eq!(fixture.held_on(token), [2], "nodes that replied are released at once");
+    fixture.until("the third node is free", || fixture.held_on(token).is_empty()).await;
+    assert_eq!(fixture.held_on(other), [0, 1], "the other holder is unaffected");
 }
 
 #[tokio::test]
-async fn a_grant_that_comes_after_the_ballot_was_lost_is_released() {
-    let world = World::new(5);
+async fn grant_that_arrives_after_a_lost_ballot_is_released() {
+    let fixture = Fixture::new(5);
     let other = rt::fresh_token();
     for node in 0..3 {
-        world.occupy(node, other).await;
+        fixture.occupy(node, other).await;
     }
-    world.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
+    fixture.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
     let token = rt::fresh_token();
-    let answer = world.acquire(token).await.expect("a majority answers");
+    let answer = fixture.acquire(token).await.expect("a majority replies");
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
-    // The release was there before the request: as on another connection.
-    assert_eq!(world.nodes[4].calls(Verb::Release), 1);
-    world.nodes[4].let_go();
-    let came = || world.nodes[4].calls(Verb::Release) >= 2 && world.held_on(token).is_empty();
-    world.until("the late grant is released", came).await;
+    // The release overtook the acquire, as it can on another connection.
+    assert_eq!(fixture.nodes[4].calls(Verb::Release), 1);
+    fixture.nodes[4].let_go();
+    let is_released =
+        || fixture.nodes[4].calls(Verb::Release) >= 2 && fixture.held_on(token).is_empty();
+    fixture.until("the late grant is released", is_released).await;
 }
 
 #[tokio::test]
-async fn a_grant_that_comes_after_the_lease_was_released_is_released() {
-    let world = World::new(5);
-    world.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
+async fn grant_that_arrives_after_the_release_is_released() {
+    let fixture = Fixture::new(5);
+    fixture.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
     let token = rt::fresh_token();
-    world.hold(token).await;
-    assert_eq!(world.release(token).await.expect("a majority answers"), Released::Held);
-    assert_eq!(world.nodes[4].calls(Verb::Release), 1);
-    world.nodes[4].let_go();
-    let came = || world.nodes[4].calls(Verb::Release) >= 2 && world.held_on(token).is_empty();
-    world.until("the late grant is released", came).await;
+    fixture.hold(token).await;
+    assert_eq!(fixture.release(token).await.expect("a majority replies"), Released::Held);
+    assert_eq!(fixture.nodes[4].calls(Verb::Release), 1);
+    fixture.nodes[4].let_go();
+    let is_released =
+        || fixture.nodes[4].calls(Verb::Release) >= 2 && fixture.held_on(token).is_empty();
+    fixture.until("the late grant is released", is_released).await;
 }
 
 #[tokio::test]
-async fn a_node_that_was_silent_when_the_lease_was_released_is_released_when_it_speaks() {
-    let world = World::new(3);
+async fn release_is_retried_until_the_node_replies() {
+    let fixture = Fixture::new(3);
     let token = rt::fresh_token();
-    world.hold(token).await;
-    world.break_nodes([1], &Fault::LostRequest);
-    assert_eq!(world.release(token).await.expect("a majority answers"), Released::Held);
-    assert_eq!(world.held_on(token), [1]);
-    world.until("it was asked again", || world.nodes[1].calls(Verb::Release) > 1).await;
-    world.clear_faults();
-    world.until("it is free", || world.held_on(token).is_empty()).await;
+    fixture.hold(token).await;
+    fixture.break_nodes([1], &Fault::LostRequest);
+    assert_eq!(fixture.release(token).await.expect("a majority replies"), Released::Held);
+    assert_eq!(fixture.held_on(token), [1]);
+    fixture.until("the release is retried", || fixture.nodes[1].calls(Verb::Release) > 1).await;
+    fixture.clear_faults();
+    fixture.until("the lock is free", || fixture.held_on(token).is_empty()).await;
 }
 
 #[tokio::test]
-async fn nobody_knows_whether_a_release_that_a_minority_answers_was_of_a_held_lease() {
-    let world = World::new(5);
+async fn release_with_a_minority_of_replies_has_unknown_outcome() {
+    let fixture = Fixture::new(5);
     let token = rt::fresh_token();
-    world.hold(token).await;
-    world.break_nodes(0..3, &Fault::LostReply);
-    let (result, ()) = tokio::join!(world.release(token), async {
-        world.clock.advance(ms(250));
+    fixture.hold(token).await;
+    fixture.break_nodes(0..3, &Fault::LostReply);
+    let (result, ()) = tokio::join!(fixture.release(token), async {
+        fixture.clock.advance(ms(250));
     });
     assert_eq!(assert_no_quorum(result).outcome(), Outcome::Unknown);
-    world.clear_faults();
-    // Whoever asks again hears it, since nodes remember.
-    assert_eq!(world.release(token).await.expect("all answer"), Released::Held);
+    fixture.clear_faults();
+    // The nodes remember the release, so a retry gets its result.
+    assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Held);
 }
 
 #[tokio::test]
-async fn a_release_tells_a_lease_that_ended_from_one_that_was_taken() {
-    let world = World::new(5);
+async fn release_distinguishes_expired_from_taken() {
+    let fixture = Fixture::new(5);
     let token = rt::fresh_token();
-    assert_eq!(world.release(token).await.expect("all answer"), Released::Expired);
-    world.hold(token).await;
-    world.clock.advance(ms(30_000));
-    assert_eq!(world.release(token).await.expect("all answer"), Released::Expired);
-    // A contender that lost a ballot has one of them: nobody was granted the lock.
-    world.occupy(0, rt::fresh_token()).await;
-    assert_eq!(world.release(token).await.expect("all answer"), Released::Expired);
+    assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Expired);
+    fixture.hold(token).await;
+    fixture.clock.advance(ms(30_000));
+    assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Expired);
+    // A contender with only one node does not hold the lock.
+    fixture.occupy(0, rt::fresh_token()).await;
+    assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Expired);
     let next = rt::fresh_token();
-    world.occupy(1, next).await;
-    world.occupy(2, next).await;
-    assert_eq!(world.release(token).await.expect("all answer"), Released::Taken);
+    fixture.occupy(1, next).await;
+    fixture.occupy(2, next).await;
+    assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Taken);
 }
 
-/// The lease is gone where it counts, and what the rest has would hold others up.
+/// A majority has lost the lease, and the remaining grants would delay other clients.
 #[tokio::test]
-async fn what_is_left_of_a_lost_lease_is_given_back() {
-    let world = World::new(5);
+async fn remainder_of_a_lost_lease_is_released() {
+    let fixture = Fixture::new(5);
     let token = rt::fresh_token();
-    world.hold(token).await;
+    fixture.hold(token).await;
     for node in 0..3 {
-        world.nodes[node].inner().forget();
+        fixture.nodes[node].inner().forget();
     }
-    let renewed = world.renew(token).await.expect("all answer");
+    let renewed = fixture.renew(token).await.expect("all nodes reply");
     assert!(matches!(renewed, Renewed::NotHeld(_)), "{renewed:?}");
-    world.until("the rest is free", || world.held_on(token).is_empty()).await;
+    fixture.until("the remaining nodes are free", || fixture.held_on(token).is_empty()).await;
 }
 
 #[tokio::test]
-async fn a_renewal_that_too_few_answer_is_unknown_and_ends_nothing() {
-    let world = World::new(5);
+async fn undecided_renewal_is_unknown_and_keeps_the_lease() {
+    let fixture = Fixture::new(5);
     let token = rt::fresh_token();
-    world.hold(token).await;
-    world.clock.advance(ms(10_000));
-    world.break_nodes(0..2, &Fault::LostRequest);
-    world.nodes[2].inner().forget();
-    // Two extended, one forgot it, two say nothing: neither yes nor no.
-    let (renewed, ()) = tokio::join!(world.renew(token), async {
-        world.clock.advance(ms(250));
+    fixture.hold(token).await;
+    fixture.clock.advance(ms(10_000));
+    fixture.break_nodes(0..2, &Fault::LostRequest);
+    fixture.nodes[2].inner().forget();
+    // Two nodes extend the lease, one has lost it and two do not reply, so nothing is decided.
+    let (renewed, ()) = tokio::join!(fixture.renew(token), async {
+        fixture.clock.advance(ms(250));
     });
-    assert_eq!(renewed.expect("three answer"), Renewed::Unknown);
-    world.clear_faults();
-    let renewed = world.renew(token).await.expect("all answer");
+    assert_eq!(renewed.expect("three nodes reply"), Renewed::Unknown);
+    fixture.clear_faults();
+    let renewed = fixture.renew(token).await.expect("all nodes reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
 }

@@ -6,12 +6,12 @@ use fencelock_store::{
     rt,
 };
 
-use crate::support::{World, builder, name};
+use crate::support::{Fixture, builder, name};
 
-async fn is_listed(world: &World) -> bool {
+async fn is_listed(fixture: &Fixture) -> bool {
     let mut request = ListRequest::new("");
     loop {
-        let page = world.store.list(&request, world.by()).await.expect("a page").answer;
+        let page = fixture.store.list(&request, fixture.by()).await.expect("a page").answer;
         if !page.locks.is_empty() || page.next.is_none() {
             return !page.locks.is_empty();
         }
@@ -24,24 +24,24 @@ async fn is_listed(world: &World) -> bool {
 async fn a_lock_is_reported_free_exactly_when_it_can_be_acquired() {
     for (nodes, needed) in [(3, 2), (3, 3), (4, 3), (5, 3)] {
         for subset in 0..1_u32 << nodes {
-            let mut world = World::new(nodes);
-            world.store = builder(&world.nodes).quorum(needed).build().expect("valid settings");
+            let mut fixture = Fixture::new(nodes);
+            fixture.store = builder(&fixture.nodes).quorum(needed).build().expect("valid settings");
             for node in (0..nodes).filter(|node| subset >> node & 1 == 1) {
-                world.occupy(node, rt::fresh_token()).await;
+                fixture.occupy(node, rt::fresh_token()).await;
             }
             let token = rt::fresh_token();
-            let is_free = matches!(world.acquire(token).await, Ok(Acquired::Granted(_)));
-            let _ = world.release(token).await.expect("a reply");
+            let is_free = matches!(fixture.acquire(token).await, Ok(Acquired::Granted(_)));
+            let _ = fixture.release(token).await.expect("a reply");
             let case = format!("{needed} of {nodes}, held on {subset:b}");
 
-            let seen = world.store.inspect(&InspectRequest::new(name()), world.by()).await;
+            let seen = fixture.store.inspect(&InspectRequest::new(name()), fixture.by()).await;
             match seen.expect("a reply").answer {
                 Inspection::Held(holder) => assert!(!is_free && holder.proof.is_none(), "{case}"),
                 other => assert!(is_free, "{case}: {other:?}"),
             }
-            assert_eq!(is_listed(&world).await, !is_free, "{case}");
+            assert_eq!(is_listed(&fixture).await, !is_free, "{case}");
             let forced =
-                world.store.force_release(&ForceReleaseRequest::new(name()), world.by()).await;
+                fixture.store.force_release(&ForceReleaseRequest::new(name()), fixture.by()).await;
             assert_eq!(forced.expect("a reply").answer == Forced::WasFree, is_free, "{case}");
         }
     }

@@ -38,18 +38,18 @@ pub(crate) fn request(token: Token) -> AcquireRequest {
 pub(crate) type Node = FaultyStore<VolatileStore>;
 
 /// A set of nodes and one quorum client.
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) clock: ManualClock,
     pub(crate) nodes: Vec<Node>,
     pub(crate) store: QuorumStore,
 }
 
-impl World {
+impl Fixture {
     pub(crate) fn new(count: usize) -> Self {
         let clock = ManualClock::new();
         let node = |_| FaultyStore::new(VolatileStore::new(&clock));
         let nodes: Vec<_> = (0..count).map(node).collect();
-        let store = builder(&nodes).build().expect("the settings can work");
+        let store = builder(&nodes).build().expect("valid settings");
         Self { clock, nodes, store }
     }
 
@@ -59,7 +59,7 @@ impl World {
 
     /// Creates another client of the same nodes.
     pub(crate) fn another(&self) -> QuorumStore {
-        builder(&self.nodes).build().expect("the settings can work")
+        builder(&self.nodes).build().expect("valid settings")
     }
 
     /// Injects `fault` into every call to `nodes` until [`Self::clear_faults`] is called.
@@ -81,7 +81,7 @@ impl World {
     }
 
     pub(crate) async fn take(&self, token: Token) -> Grant {
-        granted(self.acquire(token).await.expect("a majority answers"))
+        granted(self.acquire(token).await.expect("a majority replies"))
     }
 
     /// Acquires the lock and discards the grant.
@@ -92,7 +92,7 @@ impl World {
     pub(crate) async fn renew(&self, token: Token) -> Result<Renewed, StoreError> {
         let batch = [RenewRequest::new(name(), token, Ttl::new(TTL).expect("a ttl"))];
         let reply = self.store.renew(&batch, self.by()).await?;
-        Ok(reply.answer.into_iter().next().expect("one answer"))
+        Ok(reply.answer.into_iter().next().expect("one result"))
     }
 
     pub(crate) async fn release(&self, token: Token) -> Result<Released, StoreError> {
@@ -103,7 +103,7 @@ impl World {
     /// Acquires the lock on one node, bypassing the quorum.
     pub(crate) async fn occupy(&self, node: usize, token: Token) {
         let inner = self.nodes[node].inner();
-        let reply = inner.acquire(&request(token), self.by()).await.expect("it answers");
+        let reply = inner.acquire(&request(token), self.by()).await.expect("a reply");
         let _ = granted(reply.answer);
     }
 
@@ -111,10 +111,10 @@ impl World {
     pub(crate) fn holder(&self, node: usize) -> Option<Token> {
         let store = self.nodes[node].inner().current();
         let now = store.store_now();
-        let look = InspectRequest::new(name());
-        match store.with_table(|table| table.inspect(&look, now)) {
+        let inspect = InspectRequest::new(name());
+        match store.with_table(|table| table.inspect(&inspect, now)) {
             Inspection::Held(holder) => {
-                let proof = holder.proof.expect("an inspection shows it");
+                let proof = holder.proof.expect("the holder's token");
                 Token::from_hex(proof.reveal()).ok()
             }
             _ => None,
@@ -128,17 +128,17 @@ impl World {
 
     /// Waits for background work to satisfy a condition, and panics if it never does. The clock
     /// advances only enough for retries to run.
-    pub(crate) async fn until(&self, what: &str, so: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, what: &str, condition: impl Fn() -> bool) {
         for _ in 0..MAX_POLLS {
-            if so() {
+            if condition() {
                 return;
             }
-            // The sweeper sleeps on the same clock: far less than any lease in all.
+            // The sweeper sleeps on this clock. The total advance is shorter than any lease.
             self.clock.advance(Duration::from_micros(50));
             rt::yield_now().await;
             std::thread::yield_now();
         }
-        panic!("it never came about that {what}");
+        panic!("timed out waiting until {what}");
     }
 }
 
@@ -153,12 +153,12 @@ pub(crate) fn builder(nodes: &[Node]) -> QuorumStoreBuilder {
 pub(crate) fn granted(answer: Acquired) -> Grant {
     match answer {
         Acquired::Granted(grant) => grant,
-        other => panic!("it was not granted: {other:?}"),
+        other => panic!("the lock was not granted: {other:?}"),
     }
 }
 
 #[track_caller]
-pub(crate) fn fenced(grant: &Grant) -> FencingToken {
+pub(crate) fn fencing_token(grant: &Grant) -> FencingToken {
     match grant.fence {
         Fence::Token(token) => token,
         other => panic!("there is no fencing token: {other:?}"),
@@ -167,7 +167,7 @@ pub(crate) fn fenced(grant: &Grant) -> FencingToken {
 
 #[track_caller]
 pub(crate) fn assert_no_quorum<A: fmt::Debug>(result: Result<A, StoreError>) -> StoreError {
-    let error = result.expect_err("too few answer");
+    let error = result.expect_err("too few nodes reply");
     assert_eq!(error.kind(), StoreErrorKind::NoQuorum, "{error}");
     error
 }
@@ -202,12 +202,12 @@ impl VolatileStore {
     }
 
     pub(crate) fn current(&self) -> MemoryStore {
-        self.now.lock().expect("nothing panics").clone()
+        self.now.lock().expect("an unpoisoned mutex").clone()
     }
 
     /// Starts a new incarnation with no records.
     pub(crate) fn restart(&self) {
-        *self.now.lock().expect("nothing panics") = MemoryStore::manual(self.clock.clone());
+        *self.now.lock().expect("an unpoisoned mutex") = MemoryStore::manual(self.clock.clone());
     }
 
     /// Deletes all records but keeps the incarnation, as `FLUSHALL` does.
@@ -223,15 +223,15 @@ impl fmt::Display for VolatileStore {
 }
 
 macro_rules! forward {
-    ($($verb:ident($request:ty) -> $answer:ty;)*) => {
+    ($($operation:ident($request:ty) -> $answer:ty;)*) => {
         $(
-            fn $verb<'a>(
+            fn $operation<'a>(
                 &'a self,
                 request: &'a $request,
                 by: Moment,
             ) -> BoxFuture<'a, StoreResult<$answer>> {
                 let store = self.current();
-                Box::pin(async move { store.$verb(request, by).await })
+                Box::pin(async move { store.$operation(request, by).await })
             }
         )*
     };

@@ -17,33 +17,33 @@ fn options() -> Options {
 }
 
 #[test]
-fn a_connection_of_another_process_or_to_another_file_is_not_used() {
+fn connection_is_unusable_after_fork_or_rename() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("locks.db");
-    let mut connection = Connection::open(&path, &options()).expect("it opens");
+    let mut connection = Connection::open(&path, &options()).expect("a connection");
     assert!(connection.is_usable(&path));
     // Simulate a forked child.
     connection.opened_by += 1;
     assert!(!connection.is_usable(&path));
     connection.opened_by -= 1;
-    std::fs::rename(&path, folder.path().join("moved.db")).expect("it moves");
+    std::fs::rename(&path, folder.path().join("moved.db")).expect("a rename");
     assert!(!connection.is_usable(&path));
     assert!(matches!(Connection::open_existing(&path, &options()), Err(Failure::NotOpen)));
     assert!(!path.exists());
 }
 
 #[test]
-fn the_length_of_the_log_is_told_once_for_each_commit() {
+fn log_length_is_reported_once_per_commit() {
     let folder = tempfile::tempdir().expect("a folder");
     let connection =
-        Connection::open(&folder.path().join("locks.db"), &options()).expect("it opens");
+        Connection::open(&folder.path().join("locks.db"), &options()).expect("a connection");
     let insert = "INSERT INTO lock VALUES (x'00', 'mutex', 0, NULL, NULL, 0, 0, 0, x'', 0, 0, \
                   x'', NULL, NULL, 0, NULL, NULL, 0, 0, 0, NULL)";
     let steps: [(&str, bool); 3] = [("SELECT 1", false), (insert, true), ("SELECT 1", false)];
     for (sql, writes) in steps {
         let step = |transaction: &Transaction<'_>| transaction.sql.prepare(sql)?.exists([]);
         let done = connection.attempt(Access::Write, &Clock::Monotonic, &step);
-        done.expect("it commits");
+        done.expect("a commit");
         assert_eq!(connection.take_log_frames() > 0, writes, "{sql}");
     }
 }
@@ -55,7 +55,8 @@ fn each_durability_requests_full_syncs() {
         [(Durability::Power, "fullfsync"), (Durability::Process, "checkpoint_fullfsync")]
     {
         let options = Options { durability, ..options() };
-        let connection = Connection::open(&folder.path().join("db"), &options).expect("it opens");
+        let connection =
+            Connection::open(&folder.path().join("db"), &options).expect("a connection");
         assert_eq!(connection.sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
     }
 }
@@ -63,7 +64,8 @@ fn each_durability_requests_full_syncs() {
 /// Counts SQLite's instructions for cycles of acquire, renew and release among `holders`.
 fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut connection = Connection::open(&folder.path().join("db"), &options()).expect("it opens");
+    let mut connection =
+        Connection::open(&folder.path().join("db"), &options()).expect("a connection");
     let steps = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&steps);
     let count = move || counter.fetch_add(1, Ordering::Relaxed) == u32::MAX;
@@ -89,7 +91,7 @@ fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
         }
         Ok(steps.load(Ordering::Relaxed))
     };
-    connection.attempt(Access::Write, &Clock::Monotonic, &cost).expect("it commits").answer
+    connection.attempt(Access::Write, &Clock::Monotonic, &cost).expect("a commit").answer
 }
 
 #[test]
@@ -111,12 +113,12 @@ fn share_costs_no_more_among_1000_holders_than_among_10() {
 fn statements_are_prepared_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let connection =
-        Connection::open(&folder.path().join("locks.db"), &options()).expect("it opens");
+        Connection::open(&folder.path().join("locks.db"), &options()).expect("a connection");
     let planned_again = || {
         let again = rusqlite::StatementStatus::RePrepare;
         let sql = "SELECT name FROM lock WHERE sweep_at_us < ?1";
-        let mut statement = connection.sql.prepare_cached(sql).expect("it is cached");
-        assert!(!statement.exists([connection.take_log_frames()]).expect("it runs"));
+        let mut statement = connection.sql.prepare_cached(sql).expect("a cached statement");
+        assert!(!statement.exists([connection.take_log_frames()]).expect("a result"));
         statement.get_status(again)
     };
     planned_again();

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_not_be_a_path_is_refused_with_a_sentence() {
+    fn invalid_paths_are_rejected() {
         for path in ["", ":memory:", "/tmp/", "/", "..", "a\0b"] {
             let error = parse(Path::new(path)).expect_err(path);
             assert_eq!(error.kind(), StoreErrorKind::Config);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_path_is_fixed_to_the_present_folder() {
+    fn relative_path_is_resolved_against_the_current_folder() {
         let path = parse(Path::new("x.db")).expect("a path");
         assert_eq!(path, std::env::current_dir().expect("a folder").join("x.db"));
         assert!(parse(Path::new("file:x?mode=memory")).expect("a path").is_absolute());
@@ -282,7 +282,7 @@ mod tests {
     /// Simulates processes that open a new file concurrently, by creating and removing it while
     /// another thread inspects the path.
     #[test]
-    fn a_file_that_comes_and_goes_is_never_taken_for_a_broken_link() {
+    fn concurrently_created_file_is_not_reported_as_a_dangling_link() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("locks.db");
         std::thread::scope(|scope| {
@@ -292,7 +292,7 @@ mod tests {
                 fs::write(&path, "").expect("written");
                 fs::remove_file(&path).expect("removed");
             }
-            inspections.join().expect("no panic").expect("it is a file, or nothing");
+            inspections.join().expect("no panic").expect("a file or a missing path");
         });
         std::os::unix::fs::symlink(folder.path().join("nowhere"), &path).expect("a link");
         let error = inspect(&path).expect_err("a broken link");
@@ -300,9 +300,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_created_on_a_file_system_that_is_refused() {
+    fn proc_file_system_is_rejected() {
         let path = Path::new("/proc/fencelock/x.db");
-        let error = check_file_system(path).expect_err("not for files");
+        let error = check_file_system(path).expect_err("an unsupported file system");
         assert_eq!(error.kind(), StoreErrorKind::Config);
         assert!(error.to_string().contains("a proc file system"), "{error}");
     }

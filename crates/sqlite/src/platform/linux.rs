@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_stat() {
+    fn malformed_stat_is_rejected() {
         for text in ["", "1 (x", "1 (x) S", "1 (x) S 0 0 0"] {
             assert_eq!(Stat::parse(text.as_bytes()), None, "{text}");
         }

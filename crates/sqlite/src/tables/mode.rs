@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_come_back() {
+    fn modes_round_trip() {
         let owner = |bytes: &[u8]| Owner::new(bytes).expect("a short owner");
         for all in [
             Mode::Exclusive,
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn crowds_come_back() {
+    fn shared_lock_state_round_trips() {
         let mut full = Crowd { limit: Some(7), ..Crowd::default() };
         full.owner = Owner::new(b"job".to_vec()).ok();
         full.spent = (0..32).map(|number| Token::from_bytes([number; Token::BYTES])).collect();

@@ -11,7 +11,7 @@ use fencelock_store::{ManualClock, Store, StoreErrorKind, rt};
 
 use crate::support::{
     Database, acquire, here, idle_listener, is_free, is_held_by, name, open_raw, queue,
-    queued_request, release, soon, take, ttl, within,
+    queued_request, release, soon, store_in, take, ttl,
 };
 
 fn processes(pids: &[u32]) -> Binding {
@@ -26,7 +26,7 @@ async fn bind(store: &SqliteStore, binding: Binding) {
 }
 
 #[tokio::test]
-async fn a_bound_lease_is_free_once_all_its_processes_are_gone_and_we_can_tell() {
+async fn lease_ends_when_all_processes_are_known_to_have_exited() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let clock = ManualClock::new();
@@ -36,7 +36,7 @@ async fn a_bound_lease_is_free_once_all_its_processes_are_gone_and_we_can_tell()
             if pids.contains(&process.pid) { Presence::Gone } else { Presence::PerhapsAlive }
         })
     };
-    let holder = within(&path, &clock, gone(&[]));
+    let holder = store_in(&path, &clock, gone(&[]));
     bind(&holder, processes(&[10, 11])).await;
     let cases = [
         (gone(&[]), false),
@@ -50,26 +50,26 @@ async fn a_bound_lease_is_free_once_all_its_processes_are_gone_and_we_can_tell()
     ];
     for (surroundings, free) in cases {
         let text = format!("{surroundings:?}");
-        let store = within(&path, &clock, surroundings);
+        let store = store_in(&path, &clock, surroundings);
         assert_eq!(is_free(&store, "x").await, free, "{text}");
     }
-    let store = within(&path, &clock, gone(&[10, 11]));
+    let store = store_in(&path, &clock, gone(&[10, 11]));
     bind(&store, Binding::Processes(Vec::new())).await;
-    assert!(!is_free(&store, "x").await, "no process at all is not all of them gone");
+    assert!(!is_free(&store, "x").await, "an empty process list means unbound");
 }
 
 #[tokio::test]
-async fn a_lease_that_is_renewed_from_another_time_namespace_is_bound_no_more() {
-    // Start times are shown in the reader's namespace: there every process seems to be another.
+async fn renewal_from_another_time_namespace_unbinds_the_lease() {
+    // Start times depend on the reader's time namespace, so no process matches in another one.
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let clock = ManualClock::new();
     let mut request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
     request.binding = processes(&[10]);
-    let answer = acquire(&within(&path, &clock, here()), &request).await.unwrap();
+    let answer = acquire(&store_in(&path, &clock, here()), &request).await.unwrap();
     assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
     let elsewhere = here().time_namespace(2).processes(|_| Presence::Gone);
-    let elsewhere = within(&path, &clock, elsewhere);
+    let elsewhere = store_in(&path, &clock, elsewhere);
     let batch = [RenewRequest::new(name("x"), request.token, ttl(10_000))];
     clock.advance(Duration::from_millis(1));
     let answer = elsewhere.renew(&batch, Moment::NEVER).await.unwrap().answer;
@@ -78,7 +78,7 @@ async fn a_lease_that_is_renewed_from_another_time_namespace_is_bound_no_more() 
 }
 
 #[tokio::test]
-async fn a_lease_that_was_handed_on_is_not_bound_to_its_old_processes() {
+async fn token_exchange_replaces_the_binding() {
     let folder = tempfile::tempdir().unwrap();
     let clock = ManualClock::new();
     let all_gone =
@@ -87,7 +87,7 @@ async fn a_lease_that_was_handed_on_is_not_bound_to_its_old_processes() {
                 if process.pid == 10 { Presence::Gone } else { Presence::PerhapsAlive }
             },
         );
-    let store = within(&folder.path().join("locks.db"), &clock, all_gone);
+    let store = store_in(&folder.path().join("locks.db"), &clock, all_gone);
     let mut request = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(10_000));
     request.binding = processes(&[12]);
     let _ = acquire(&store, &request).await.unwrap();
@@ -96,8 +96,8 @@ async fn a_lease_that_was_handed_on_is_not_bound_to_its_old_processes() {
     exchange.binding = Binding::Unbound;
     let answer = store.exchange_token(&exchange, Moment::NEVER).await.unwrap().answer;
     assert!(matches!(answer, Exchanged::Granted(_)));
-    let look = "SELECT count(*) FROM lock WHERE processes IS NULL";
-    let unbound: i64 = open_raw(store.path()).query_row(look, [], |row| row.get(0)).unwrap();
+    let inspect = "SELECT count(*) FROM lock WHERE processes IS NULL";
+    let unbound: i64 = open_raw(store.path()).query_row(inspect, [], |row| row.get(0)).unwrap();
     assert_eq!(unbound, 1);
 }
 
@@ -113,9 +113,9 @@ async fn too_many_processes_are_unsupported() {
 }
 
 #[tokio::test]
-async fn a_waiter_whose_processes_are_gone_is_passed_over_at_once() {
+async fn release_skips_waiter_whose_processes_exited() {
     let db = Database::new();
-    let (there, _) = idle_listener(&db.store()).await;
+    let (idle, _) = idle_listener(&db.store()).await;
     let bound = |pid| Binding::Processes(vec![ProcessId { pid, started: 5 }]);
     let gone = || {
         here().processes(|process| match process.pid {
@@ -123,7 +123,7 @@ async fn a_waiter_whose_processes_are_gone_is_passed_over_at_once() {
             _ => Presence::PerhapsAlive,
         })
     };
-    for (surroundings, passed_over) in [
+    for (surroundings, skipped) in [
         (gone(), true),
         (here(), false),
         (gone().pid_namespace(Some(2)), false),
@@ -133,7 +133,7 @@ async fn a_waiter_whose_processes_are_gone_is_passed_over_at_once() {
         let before = db.store_in(here());
         let (first, _) = take(&before, "x", 60_000).await;
         let [second, third] = [10, 11].map(|pid| {
-            let mut request = queued_request("x", rt::fresh_token(), Some(there.listener));
+            let mut request = queued_request("x", rt::fresh_token(), Some(idle.listener));
             request.binding = bound(pid);
             request
         });
@@ -141,7 +141,7 @@ async fn a_waiter_whose_processes_are_gone_is_passed_over_at_once() {
         assert_eq!(queue(&before, &third).await, 2);
         let store = db.store_in(surroundings);
         assert_eq!(release(&store, "x", first).await, Released::Held);
-        let next = if passed_over { &third } else { &second };
+        let next = if skipped { &third } else { &second };
         assert!(is_held_by(&store, "x", next.token).await, "{text}");
         for request in [&second, &third] {
             let _ = release(&store, "x", request.token).await;
@@ -152,16 +152,16 @@ async fn a_waiter_whose_processes_are_gone_is_passed_over_at_once() {
 }
 
 #[tokio::test]
-async fn a_lease_that_was_handed_over_is_bound_to_its_waiter() {
+async fn hand_off_binds_the_lease_to_the_waiter() {
     let db = Database::new();
     let store = db.store_in(here());
-    let (there, _) = idle_listener(&store).await;
+    let (idle, _) = idle_listener(&store).await;
     let mut first = AcquireRequest::new(name("x"), rt::fresh_token(), ttl(60_000));
     first.binding = Binding::Processes(vec![ProcessId { pid: 9, started: 5 }]);
     let _ = acquire(&store, &first).await.unwrap();
-    let mut bound = queued_request("x", rt::fresh_token(), Some(there.listener));
+    let mut bound = queued_request("x", rt::fresh_token(), Some(idle.listener));
     bound.binding = Binding::Processes(vec![ProcessId { pid: 10, started: 5 }]);
-    let unbound = queued_request("x", rt::fresh_token(), Some(there.listener));
+    let unbound = queued_request("x", rt::fresh_token(), Some(idle.listener));
     queue(&store, &bound).await;
     queue(&store, &unbound).await;
     let only = |pid: u32| {
@@ -171,9 +171,12 @@ async fn a_lease_that_was_handed_over_is_bound_to_its_waiter() {
         db.store_in(here().processes(view))
     };
     let _ = release(&store, "x", first.token).await;
-    assert!(is_held_by(&only(9), "x", bound.token).await, "the one before may be gone");
-    assert!(!is_held_by(&only(10), "x", bound.token).await, "it ended with its process");
-    assert!(!is_free(&only(10), "x").await, "and whoever looks hands it on");
+    assert!(
+        is_held_by(&only(9), "x", bound.token).await,
+        "the previous holder's exit has no effect"
+    );
+    assert!(!is_held_by(&only(10), "x", bound.token).await, "the lease ended with its process");
+    assert!(!is_free(&only(10), "x").await, "the next request triggers a hand-off");
     assert!(is_held_by(&only(10), "x", unbound.token).await);
     assert_eq!(db.query_number("SELECT count(*) FROM lock WHERE processes IS NULL"), 1);
 }

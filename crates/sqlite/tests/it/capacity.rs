@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn a_full_file_refuses_new_names_only_and_recovers() {
+async fn full_file_rejects_only_new_names() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::builder(&path).pages_max(12).build().unwrap();
@@ -32,9 +32,9 @@ async fn a_full_file_refuses_new_names_only_and_recovers() {
     };
     let (request, error) = refused;
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
-    let look = InspectRequest::new(request.names.as_slice()[0].clone());
-    let seen = store.inspect(&look, soon()).await.unwrap().answer;
-    assert_eq!(seen, Inspection::Free { fencing_token: None }, "nothing is half done");
+    let inspect = InspectRequest::new(request.names.as_slice()[0].clone());
+    let seen = store.inspect(&inspect, soon()).await.unwrap().answer;
+    assert_eq!(seen, Inspection::Free { fencing_token: None }, "the failed acquire left no record");
     for held in &held {
         let renew = [RenewRequest::new(held.names.clone(), held.token, ttl(60_000))];
         let answer = store.renew(&renew, soon()).await.unwrap().answer;
@@ -42,47 +42,44 @@ async fn a_full_file_refuses_new_names_only_and_recovers() {
         let release = ReleaseRequest::new(held.names.clone(), held.token);
         assert_eq!(store.release(&release, soon()).await.unwrap().answer, Released::Held);
     }
-    let roomier = SqliteStore::builder(&path).pages_max(1_000).build().unwrap();
-    assert!(matches!(
-        roomier.acquire(&request, soon()).await.unwrap().answer,
-        Acquired::Granted(_)
-    ));
+    let larger = SqliteStore::builder(&path).pages_max(1_000).build().unwrap();
+    assert!(matches!(larger.acquire(&request, soon()).await.unwrap().answer, Acquired::Granted(_)));
 }
 
 #[tokio::test]
-async fn a_file_without_room_refuses_a_place_and_nothing_of_it_is_there() {
+async fn full_file_rejects_new_waiters_and_serves_existing_ones() {
     let db = Database::new();
     let store =
         SqliteStore::builder(db.path()).manual(db.clock.clone()).pages_max(40).build().unwrap();
     let (first, _) = take(&store, "x", 60_000).await;
-    let mut line = Vec::new();
+    let mut waiters = Vec::new();
     let error = loop {
         let mut request = queued_request("x", rt::fresh_token(), None);
         request.metadata = fencelock_core::Metadata::new(vec![1; 500]).unwrap();
         match acquire(&store, &request).await {
-            Ok(_) => line.push(request),
+            Ok(_) => waiters.push(request),
             Err(error) => break error,
         }
-        assert!(line.len() < 1_000);
+        assert!(waiters.len() < 1_000);
     };
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
-    let length = i64::try_from(line.len()).unwrap();
+    let length = i64::try_from(waiters.len()).unwrap();
     assert!(length > 5);
     assert_eq!(db.query_number("SELECT count(*) FROM place"), length);
     assert_eq!(db.query_number("SELECT waiting FROM lock"), length);
-    // Those in the line are served all the same.
+    // The existing waiters still get the lock.
     let mut holder = first;
-    for request in line {
+    for request in waiters {
         assert_eq!(release(&store, "x", holder).await, Released::Held);
         assert!(is_held_by(&store, "x", request.token).await);
         holder = request.token;
     }
 }
 
-/// On a file system of 4 MiB of its own; with user namespaces this needs no rights.
+/// Uses a private 4 MiB file system, which a user namespace can mount without privileges.
 #[test]
 #[ignore = "needs user namespaces"]
-fn a_full_disk_refuses_new_names_only_and_the_store_works_on_needs_namespaces() {
+fn full_disk_rejects_only_new_names_needs_namespaces() {
     let folder = tempfile::tempdir().unwrap();
     let script = "mkdir new && mount -t tmpfs -o size=4m none new && exec \"$0\" \"$@\"";
     let test = env::current_exe().unwrap();
@@ -90,7 +87,7 @@ fn a_full_disk_refuses_new_names_only_and_the_store_works_on_needs_namespaces() 
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", script])
         .current_dir(folder.path())
         .arg(test)
-        .args(["--exact", "support::child::as_a_child", "--ignored", "--nocapture"])
+        .args(["--exact", "support::child::run_role", "--ignored", "--nocapture"])
         .env(ROLE, "full")
         .env(FOLDER, folder.path())
         .status()

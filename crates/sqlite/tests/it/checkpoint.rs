@@ -9,7 +9,7 @@ use fencelock_store::Store;
 use crate::support::{is_free, name, soon, take};
 
 #[tokio::test]
-async fn both_durabilities_share_a_file_and_the_log_survives_the_close() {
+async fn durability_modes_share_a_file_and_close_keeps_a_short_log() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::builder(&path).durability(Durability::Power).build().unwrap();
@@ -23,8 +23,8 @@ async fn both_durabilities_share_a_file_and_the_log_survives_the_close() {
 }
 
 #[tokio::test]
-async fn the_log_does_not_grow_for_ever() {
-    // 18,000 commits of a frame or more, without a break in which nobody writes.
+async fn log_size_is_bounded_under_constant_writes() {
+    // Make 18,000 commits of at least one frame each, without a pause.
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
@@ -35,14 +35,13 @@ async fn the_log_does_not_grow_for_ever() {
     }
     let log = fs::metadata(folder.path().join("locks.db-wal")).unwrap().len();
     assert!(log < 16_500 * 1_060, "{log} bytes");
-    assert!(log >= 500 * 1_024, "the test wrote too little to see it: {log} bytes");
+    assert!(log >= 500 * 1_024, "the test wrote too little to reach the limit: {log} bytes");
 }
 
-/// Goal: programs that live for one lock do not leave a log that each of them has to read from its
-/// beginning. Method: 60 frames by one store, 60 more by the next; only the second close empties
-/// the log.
+/// Short-lived programs must not leave a long log for the next one to read. Two stores write 60
+/// frames each, and only the second close empties the log.
 #[tokio::test]
-async fn a_long_log_is_brought_into_the_file_at_a_clean_close() {
+async fn close_checkpoints_a_long_log() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let log = || fs::metadata(folder.path().join("locks.db-wal")).unwrap().len();

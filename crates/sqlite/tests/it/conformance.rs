@@ -52,7 +52,7 @@ impl Harness for Files {
         store.store_now()
     }
 
-    /// A held turnstile: a record of a kind that this store does not keep.
+    /// Inserts a held lock of a kind that this store does not support.
     async fn plant_foreign(&self, store: &SqliteStore, name: &LockName) -> bool {
         let _ = store.connect(fencelock_core::Moment::NEVER).await.unwrap();
         let forever = i64::MAX;

@@ -18,37 +18,36 @@ use crate::support::{
     is_free, name, open_raw, queue, queued_request, release, soon, take,
 };
 
-/// Goal: killed waiters cost no delay. Method: the first, second and fourth of five are killed
-/// while they wait, some of them known by their process, some only by their socket; the ttls are far
-/// longer than the patience of the test.
+/// The first, second and fourth of five waiters are killed. One is detected by its process, and the
+/// others by their sockets. The ttls are much longer than the test's timeout.
 #[tokio::test]
-async fn killed_waiters_are_passed_over_and_the_next_has_the_lock_at_the_release() {
+async fn release_skips_killed_waiters() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(file(folder.path())).unwrap();
     let (token, _) = take(&store, "x", 600_000).await;
     let roles = ["wait", "wait-unbound", "wait", "wait-unbound", "wait"];
-    let mut line = start_waiters(folder.path(), &roles);
+    let mut waiters = start_waiters(folder.path(), &roles);
     for index in [0, 1, 3] {
-        kill(&mut line[index]);
+        kill(&mut waiters[index]);
     }
     release_held(&store, name("x").into(), token).await.unwrap();
-    wait_until(|| has_signalled(folder.path(), "holds", &line[2]));
+    wait_until(|| has_signalled(folder.path(), "holds", &waiters[2]));
     let sockets = || fs::read_dir(folder.path().join("new/locks.db.wake")).unwrap().count();
-    assert_eq!(sockets(), 2, "of the living");
-    // A killed holder: it is found out by whoever looks.
-    kill(&mut line[2]);
-    let look = queued_request("x", rt::fresh_token(), None);
-    assert_eq!(queue(&store, &look).await, 1);
-    wait_until(|| has_signalled(folder.path(), "holds", &line[4]));
-    kill(&mut line[4]);
-    assert_eq!(release(&store, "x", look.token).await, Released::Withdrawn);
+    assert_eq!(sockets(), 2, "only live waiters have sockets");
+    // The next request detects a killed holder.
+    kill(&mut waiters[2]);
+    let next = queued_request("x", rt::fresh_token(), None);
+    assert_eq!(queue(&store, &next).await, 1);
+    wait_until(|| has_signalled(folder.path(), "holds", &waiters[4]));
+    kill(&mut waiters[4]);
+    assert_eq!(release(&store, "x", next.token).await, Released::Withdrawn);
     assert!(is_free(&store, "x").await);
 }
 
 #[test]
-fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() {
+fn randomly_killed_waiters_leave_file_intact_and_locks_free() {
     let folder = tempfile::tempdir().unwrap();
-    let mut children: Vec<_> = (0..6).map(|_| start("line", folder.path())).collect();
+    let mut children: Vec<_> = (0..6).map(|_| start("churn-queued", folder.path())).collect();
     let end = Instant::now() + Duration::from_secs(times(3, 120) as u64);
     let mut kills = 0;
     while Instant::now() < end {
@@ -56,7 +55,7 @@ fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() 
         std::thread::sleep(pause);
         let index = rt::chance() as usize % children.len();
         kill(&mut children[index]);
-        children[index] = start("line", folder.path());
+        children[index] = start("churn-queued", folder.path());
         kills += 1;
     }
     children.iter_mut().for_each(kill);
@@ -66,32 +65,31 @@ fn processes_killed_in_lines_at_any_instant_leave_a_sound_file_and_free_locks() 
         let store = SqliteStore::open(&path).unwrap();
         let (subscriber, subscription) = Subscriber::listen(&store).await;
         for lock in ["shared", "other"] {
-            // Whatever they left behind, all of it is bound to processes that are gone.
+            // All remaining leases and queue entries are bound to processes that have exited.
             let mut request = bound_request(lock, Some(subscription.listener));
             wait_for_lock(&store, &subscriber, &mut request).await;
             release_held(&store, request.names, request.token).await.unwrap();
         }
     });
     assert_eq!(integrity(&path), "ok");
-    let count = |question: &str| -> i64 {
-        open_raw(&path).query_row(question, [], |row| row.get(0)).unwrap()
-    };
+    let count =
+        |sql: &str| -> i64 { open_raw(&path).query_row(sql, [], |row| row.get(0)).unwrap() };
     assert_eq!(count("SELECT count(*) FROM place"), 0);
     assert_eq!(count("SELECT sum(waiting) FROM lock"), 0);
     assert!(
         count("SELECT count(*) FROM lock WHERE fencing_token NOTNULL") > 0,
-        "they got somewhere"
+        "the children acquired at least one lock"
     );
 }
 
 #[test]
-fn processes_killed_at_any_instant_leave_a_sound_file_and_free_locks() {
+fn randomly_killed_holders_leave_file_intact_and_locks_free() {
     let folder = tempfile::tempdir().unwrap();
     let mut children: Vec<_> = (0..6).map(|_| start("churn", folder.path())).collect();
     let end = Instant::now() + Duration::from_secs(times(3, 120) as u64);
     let mut kills = 0;
     while Instant::now() < end {
-        // The pause is part of what is tested: another one each time.
+        // A random pause varies the point at which the child is killed.
         let pause = Duration::from_micros(u64::from(rt::chance() % 30_000));
         std::thread::sleep(pause);
         let index = rt::chance() as usize % children.len();
@@ -117,26 +115,26 @@ fn processes_killed_at_any_instant_leave_a_sound_file_and_free_locks() {
 }
 
 #[tokio::test]
-async fn on_linux_a_killed_holder_is_gone_at_once_where_bound_and_after_its_ttl_where_not() {
+async fn on_linux_killed_holder_loses_bound_lease_at_once_and_unbound_after_ttl() {
     let folder = tempfile::tempdir().unwrap();
     let mut child = start("hold", folder.path());
-    let patience = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while !folder.path().join("held").exists() {
-        assert!(Instant::now() < patience);
+        assert!(Instant::now() < deadline);
         rt::sleep(Duration::from_millis(2)).await;
     }
     let store = SqliteStore::open(file(folder.path())).unwrap();
-    assert!(!is_free(&store, "bound").await, "its process lives");
+    assert!(!is_free(&store, "bound").await, "the holder is still running");
     child.kill().unwrap();
-    // Not reaped: a zombie is gone too.
+    // The child is not reaped, because a zombie must also count as exited.
     while process::presence(process::find(child.id()).unwrap()) != process::Presence::Gone {
-        assert!(Instant::now() < patience);
+        assert!(Instant::now() < deadline);
         rt::sleep(Duration::from_millis(1)).await;
     }
     assert!(is_free(&store, "bound").await);
     let killed = Clock::Monotonic.now();
     while !is_free(&store, "unbound").await {
-        assert!(Instant::now() < patience);
+        assert!(Instant::now() < deadline);
         rt::sleep(Duration::from_millis(10)).await;
     }
     assert!(Clock::Monotonic.now().saturating_since(killed) < Duration::from_millis(1_200));

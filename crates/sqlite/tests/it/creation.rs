@@ -8,15 +8,15 @@ use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 
 use crate::support::{
     child::{assert_all_succeed, file, integrity, start, times},
-    is_free, mode, name, open_raw, refusal, soon, take, ttl,
+    is_free, mode, name, open_error, open_raw, soon, take, ttl,
 };
 
 #[tokio::test]
-async fn folder_and_file_are_private_and_made_by_the_first_call() {
+async fn first_call_creates_private_folder_and_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a/b/locks.db");
     let store = SqliteStore::open(&path).unwrap();
-    assert!(!folder.path().join("a").exists(), "making a store touches nothing");
+    assert!(!folder.path().join("a").exists(), "opening a store creates no files");
     assert_eq!(store.to_string(), format!("sqlite:{}", path.display()));
     let _ = store.connect(soon()).await.unwrap();
     assert_eq!(mode(path.parent().unwrap()), 0o700);
@@ -33,7 +33,7 @@ async fn folder_and_file_are_private_and_made_by_the_first_call() {
 }
 
 #[tokio::test]
-async fn what_a_killed_creator_left_is_cleared_away() {
+async fn leftovers_of_killed_creator_are_removed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let new = folder.path().join("locks.db.new");
@@ -45,25 +45,25 @@ async fn what_a_killed_creator_left_is_cleared_away() {
     fs::hard_link(&path, &new).unwrap();
     let _ = take(&SqliteStore::open(&path).unwrap(), "y", 1_000).await;
     assert!(!new.exists());
-    fs::write(&new, "somebody else's").unwrap();
+    fs::write(&new, "unrelated").unwrap();
     let _ = take(&SqliteStore::open(&path).unwrap(), "z", 1_000).await;
-    assert!(new.exists(), "it is not the same file");
+    assert!(new.exists(), "an unrelated file is kept");
 }
 
 #[tokio::test]
-async fn a_file_system_that_is_not_for_locks_is_refused_before_anything_is_made() {
-    let (kind, message) = refusal(Path::new("/proc/fencelock/locks.db")).await;
+async fn unsupported_file_system_is_rejected() {
+    let (kind, message) = open_error(Path::new("/proc/fencelock/locks.db")).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("a proc file system may not support file locks"), "{message}");
 }
 
 #[tokio::test]
-async fn what_is_no_lock_file_is_left_alone_and_named() {
+async fn other_files_are_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let text = folder.path().join("text");
     fs::write(&text, "not a database, but long enough to be looked at as one".repeat(40)).unwrap();
     let before = fs::read(&text).unwrap();
-    let (kind, message) = refusal(&text).await;
+    let (kind, message) = open_error(&text).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("not a lock file created by fencelock"), "{message}");
     assert_eq!(fs::read(&text).unwrap(), before);
@@ -71,27 +71,27 @@ async fn what_is_no_lock_file_is_left_alone_and_named() {
     let other = folder.path().join("other.db");
     open_raw(&other).execute_batch("CREATE TABLE users (id)").unwrap();
     let before = fs::read(&other).unwrap();
-    let (kind, message) = refusal(&other).await;
+    let (kind, message) = open_error(&other).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("belongs to another program"), "{message}");
     assert_eq!(fs::read(&other).unwrap(), before);
 
-    let (kind, message) = refusal(folder.path()).await;
+    let (kind, message) = open_error(folder.path()).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("this is not a file"), "{message}");
 
-    let (kind, message) = refusal(&text.join("locks.db")).await;
+    let (kind, message) = open_error(&text.join("locks.db")).await;
     assert_eq!(kind, StoreErrorKind::Config, "{message}");
 
     let link = folder.path().join("link");
     std::os::unix::fs::symlink("nowhere", &link).unwrap();
-    let (kind, message) = refusal(&link).await;
+    let (kind, message) = open_error(&link).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("dangling symbolic link"), "{message}");
 }
 
 #[tokio::test]
-async fn an_empty_file_becomes_a_lock_file() {
+async fn empty_file_is_initialized() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     fs::write(&path, "").unwrap();
@@ -103,7 +103,7 @@ async fn an_empty_file_becomes_a_lock_file() {
 }
 
 #[tokio::test]
-async fn a_damaged_file_is_said_to_be_damaged() {
+async fn damaged_file_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let _ = SqliteStore::open(&path).unwrap().connect(soon()).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_damaged_file_is_said_to_be_damaged() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_replaced_is_opened_anew() {
+async fn replaced_file_is_reopened() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
@@ -129,7 +129,7 @@ async fn a_file_that_was_replaced_is_opened_anew() {
     let other = SqliteStore::open(&path).unwrap();
     assert!(!before.eq(&other.connect(soon()).await.unwrap().incarnation));
     let _ = take(&other, "x", 60_000).await;
-    assert!(!is_free(&store, "x").await, "both look at the file that is there now");
+    assert!(!is_free(&store, "x").await, "both stores use the new file");
     assert_eq!(
         store.connect(soon()).await.unwrap().incarnation,
         other.connect(soon()).await.unwrap().incarnation
@@ -137,11 +137,11 @@ async fn a_file_that_was_replaced_is_opened_anew() {
 }
 
 #[test]
-fn processes_that_open_a_new_file_at_once_all_succeed() {
+fn concurrent_creators_all_succeed() {
     for round in 0..times(6, 300) {
         let folder = tempfile::tempdir().unwrap();
         if round % 2 == 1 {
-            // An empty file is laid out in place.
+            // An empty file is initialized in place.
             fs::create_dir(folder.path().join("new")).unwrap();
             fs::write(file(folder.path()), "").unwrap();
         }

@@ -24,7 +24,7 @@ enum Step {
         prefix: Vec<u8>,
         limit: usize,
     },
-    /// Another process takes over: the next steps go through another store.
+    /// Sends the following steps through the other store, as a second process would.
     Switch,
 }
 
@@ -65,7 +65,7 @@ fn queue() -> impl Strategy<Value = Queue> {
         })
 }
 
-/// How many names there are.
+/// The number of lock names.
 const NAMES: u8 = 4;
 /// The index of the subscribed listener.
 const CONNECTED: usize = 0;
@@ -88,7 +88,7 @@ fn fence_offset() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0i64), -100_000i64..100_000, Just(10_000_000), Just(10_000_001)]
 }
 
-/// Mostly in the future.
+/// Generates deadlines, most of them in the future.
 fn deadline() -> impl Strategy<Value = i64> {
     prop_oneof![Just(-1i64), Just(0), Just(1), Just(1_000_000), Just(1_000_000)]
 }
@@ -208,11 +208,11 @@ fn shared_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// How many tokens there are.
+/// The number of tokens.
 const TOKENS: u8 = 64;
 
-/// Generates steps that keep three names so crowded that the store loads only some of the shares.
-fn crowded_step() -> impl Strategy<Value = Step> {
+/// Generates steps that give three names so many holders that the store loads only some shares.
+fn many_holders_step() -> impl Strategy<Value = Step> {
     let name = || prop_oneof![2 => Just(0u8), 4 => Just(1), 1 => Just(2)];
     let ttl = || prop_oneof![1 => 10u64..1_000, 9 => 1_000u64..60_000];
     let lease = || args(name().prop_map(|name| vec![name]), 0..TOKENS, ttl());
@@ -243,7 +243,7 @@ const MODES: usize = 8;
 fn mode(name: u8, choice: usize) -> Mode {
     let owned = |by: &str| Mode::Owned(Owner::new(by).unwrap());
     match (name, choice) {
-        // One of another kind now and then.
+        // Occasionally use a mode of another kind.
         (_, 0) => Mode::Exclusive,
         (0, 1..=3) => Mode::Shared,
         (0, 4 | 5) => owned("a"),
@@ -288,8 +288,8 @@ fn mirror_sweep(file: &rusqlite::Connection, table: &mut LockTable, now: StoreNo
             let place = table.remove_first(&name).unwrap();
             assert!(forgotten && place.is_lapsed(now.lease), "{name:?} lost {place:?}");
         }
-        let line: Vec<_> = table.line(&name).map(|place| *place.token.as_bytes()).collect();
-        assert_eq!(kept, line, "{name:?}");
+        let expected: Vec<_> = table.line(&name).map(|place| *place.token.as_bytes()).collect();
+        assert_eq!(kept, expected, "{name:?}");
     }
 }
 
@@ -306,17 +306,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
-    fn every_verb_answers_as_the_table_does(steps in prop::collection::vec(step(), 1..60)) {
+    fn operations_match_the_table(steps in prop::collection::vec(step(), 1..60)) {
         run(steps);
     }
 
     #[test]
-    fn lines_move_as_those_of_the_table_do(steps in prop::collection::vec(queue_step(), 20..120)) {
+    fn queues_match_the_table(steps in prop::collection::vec(queue_step(), 20..120)) {
         run(steps);
     }
 
     #[test]
-    fn names_are_held_together_as_in_the_table(
+    fn shared_locks_match_the_table(
         steps in prop::collection::vec(shared_step(), 20..120)
     ) {
         run(steps);
@@ -327,7 +327,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases() / 5, ..ProptestConfig::default() })]
 
     #[test]
-    fn crowded_names_match_the_table(steps in prop::collection::vec(crowded_step(), 400..800)) {
+    fn locks_with_many_holders_match_the_table(steps in prop::collection::vec(many_holders_step(), 400..800)) {
         run(steps);
     }
 }

@@ -52,7 +52,7 @@ async fn tasks_on_several_threads_exclude_each_other() {
 }
 
 #[test]
-fn eight_processes_that_read_add_one_and_write_count_exactly() {
+fn polling_processes_lose_no_update() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("number"), "0").unwrap();
     assert_all_succeed((0..8).map(|_| start("count", folder.path())).collect());
@@ -61,12 +61,12 @@ fn eight_processes_that_read_add_one_and_write_count_exactly() {
 }
 
 #[test]
-fn eight_processes_that_take_turns_count_exactly() {
+fn queued_processes_lose_no_update() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("number"), "0").unwrap();
     assert_all_succeed((0..8).map(|_| start("turns", folder.path())).collect());
     let number = fs::read_to_string(folder.path().join("number")).unwrap();
     assert_eq!(number, (8 * times(40, 2_000)).to_string());
     let sockets = fs::read_dir(folder.path().join("new/locks.db.wake")).unwrap();
-    assert_eq!(sockets.count(), 0, "they went with their subscriptions");
+    assert_eq!(sockets.count(), 0, "the subscriptions removed their sockets");
 }

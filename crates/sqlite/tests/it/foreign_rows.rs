@@ -13,7 +13,7 @@ use fencelock_store::{ManualClock, Store, rt};
 use crate::support::{acquire, is_free, manual, name, open_raw, take, ttl};
 
 #[tokio::test]
-async fn a_held_lock_of_another_kind_is_foreign_to_every_verb_until_it_ends() {
+async fn unknown_kind_is_foreign_until_it_expires() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let clock = ManualClock::new();
@@ -42,7 +42,7 @@ async fn a_held_lock_of_another_kind_is_foreign_to_every_verb_until_it_ends() {
         store.force_release(&request, by).await.unwrap().answer,
         Forced::Foreign(kind.clone())
     );
-    // Beside it, what is ours is freed.
+    // The release still frees the other name in the set.
     let (other, _) = take(&store, "a", 10_000).await;
     let request = ReleaseRequest::new(names(), other);
     assert_eq!(store.release(&request, by).await.unwrap().answer, Released::Taken);
@@ -50,11 +50,11 @@ async fn a_held_lock_of_another_kind_is_foreign_to_every_verb_until_it_ends() {
     let page = store.list(&ListRequest::new("s"), by).await.unwrap().answer;
     assert_eq!(page.locks, [(name("s"), Inspection::Foreign(kind))]);
     clock.advance(Duration::from_secs(10));
-    assert!(is_free(&store, "s").await, "its lease is over");
+    assert!(is_free(&store, "s").await, "the foreign lease expired");
 }
 
 #[tokio::test]
-async fn an_unreadable_row_is_foreign_and_stays() {
+async fn unreadable_row_is_foreign() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();

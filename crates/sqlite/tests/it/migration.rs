@@ -7,27 +7,26 @@ use fencelock_sqlite::{SqliteStore, process::Presence};
 use fencelock_store::{ManualClock, Outcome, Store, StoreErrorKind, rt};
 
 use crate::support::{
-    here, is_free, manual, name, open_raw, queue, queued_request, refusal, release, soon, take,
-    within,
+    here, is_free, manual, name, open_error, open_raw, queue, queued_request, release, soon,
+    store_in, take,
 };
 
 #[tokio::test]
-async fn a_newer_layout_is_refused_with_both_versions() {
+async fn newer_layout_is_rejected_with_both_versions() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let _ = SqliteStore::open(&path).unwrap().connect(soon()).await.unwrap();
     open_raw(&path).execute_batch("PRAGMA user_version = 7").unwrap();
-    let (kind, message) = refusal(&path).await;
+    let (kind, message) = open_error(&path).await;
     assert_eq!(kind, StoreErrorKind::Config);
     assert!(message.contains("layout version 7, but this program supports version 3"), "{message}");
     let layout: i64 =
         open_raw(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap();
-    assert_eq!(layout, 7, "it was left alone");
+    assert_eq!(layout, 7, "the file is unchanged");
 }
 
-/// A file of layout 1, as the program of that layout wrote it: on the boot `[1; 16]`, at 1,003,600 s
-/// of a clock for everything, "held" and "bound" for a minute by the tokens of 1 and 2, and "free"
-/// by that of 3.
+/// A file written by the program that used layout 1, in boot `[1; 16]` with all clocks at
+/// 1,003,600 s. Tokens 1 and 2 hold "held" and "bound" for a minute. Token 3 has released "free".
 const LAYOUT_1: &[u8] = include_bytes!("../fixtures/layout-1.db");
 
 fn layout_1(folder: &Path) -> (std::path::PathBuf, ManualClock) {
@@ -38,7 +37,7 @@ fn layout_1(folder: &Path) -> (std::path::PathBuf, ManualClock) {
     (path, clock)
 }
 
-/// What the program of layout 2 made of a file of layout 1.
+/// The migration from layout 1 to layout 2, followed by one waiter.
 const TO_LAYOUT_2: &str = "
     ALTER TABLE lock ADD COLUMN first_fence INTEGER;
     ALTER TABLE lock ADD COLUMN listener    INTEGER;
@@ -60,15 +59,14 @@ const TO_LAYOUT_2: &str = "
     UPDATE lock SET waiting = 1 WHERE name = CAST('held' AS BLOB);
     PRAGMA user_version = 2;";
 
-/// Goal: what somebody holds and waits for in a file of layout 2 is kept.
 #[tokio::test]
-async fn a_file_of_the_second_layout_keeps_its_locks_and_lines() {
+async fn layout_2_keeps_locks_and_queues() {
     let folder = tempfile::tempdir().unwrap();
     let (path, clock) = layout_1(folder.path());
     open_raw(&path).execute_batch(TO_LAYOUT_2).unwrap();
-    let store = within(&path, &clock, here());
-    let look = InspectRequest::new(name("held"));
-    let seen = store.inspect(&look, Moment::NEVER).await.unwrap().answer;
+    let store = store_in(&path, &clock, here());
+    let inspect = InspectRequest::new(name("held"));
+    let seen = store.inspect(&inspect, Moment::NEVER).await.unwrap().answer;
     assert!(matches!(&seen, Inspection::Held(holder) if holder.waiting == 1), "{seen:?}");
     let token = |number| Token::from_bytes([number; 16]);
     assert_eq!(release(&store, "held", token(1)).await, Released::Held);
@@ -91,16 +89,16 @@ fn columns(path: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_file_of_the_layout_before_is_brought_to_this_one_with_all_that_is_in_it() {
+async fn layout_1_keeps_all_records() {
     let folder = tempfile::tempdir().unwrap();
     let (path, clock) = layout_1(folder.path());
     let gone = here().processes(|process| {
         assert_eq!((process.pid, process.started), (10, 5));
         Presence::Gone
     });
-    let store = within(&path, &clock, gone);
-    let look = InspectRequest::new(name("held"));
-    match store.inspect(&look, Moment::NEVER).await.unwrap().answer {
+    let store = store_in(&path, &clock, gone);
+    let inspect = InspectRequest::new(name("held"));
+    match store.inspect(&inspect, Moment::NEVER).await.unwrap().answer {
         Inspection::Held(holder) => {
             assert_eq!(holder.remaining, Some(Duration::from_secs(60)));
             assert_eq!(holder.fencing_token, FencingToken::new(1_003_600_000_000).ok());
@@ -112,7 +110,7 @@ async fn a_file_of_the_layout_before_is_brought_to_this_one_with_all_that_is_in_
     assert!(is_free(&store, "bound").await, "its process is gone");
     let token = |number| Token::from_bytes([number; 16]);
     assert_eq!(release(&store, "free", token(3)).await, Released::Held);
-    // What is new works on it.
+    // Queues work on the migrated file.
     let request = queued_request("held", rt::fresh_token(), None);
     assert_eq!(queue(&store, &request).await, 1);
     assert_eq!(release(&store, "held", token(1)).await, Released::Held);
@@ -123,13 +121,13 @@ async fn a_file_of_the_layout_before_is_brought_to_this_one_with_all_that_is_in_
 }
 
 #[test]
-fn a_file_of_the_layout_before_may_be_opened_by_many_at_once() {
+fn concurrent_openers_all_succeed() {
     for _ in 0..5 {
         let folder = tempfile::tempdir().unwrap();
         let (path, clock) = layout_1(folder.path());
         std::thread::scope(|scope| {
             for number in 0..6 {
-                let store = within(&path, &clock, here());
+                let store = store_in(&path, &clock, here());
                 scope.spawn(move || {
                     rt::block_on(async {
                         let _ = take(&store, &format!("mine-{number}"), 1_000).await;
@@ -142,20 +140,20 @@ fn a_file_of_the_layout_before_may_be_opened_by_many_at_once() {
     }
 }
 
-/// Goal: no half of the step to this layout. Method: its last part, the table of places, fails.
+/// The last step of the migration, which creates the `place` table, is made to fail.
 #[tokio::test]
-async fn a_file_of_the_layout_before_that_can_not_be_changed_stays_as_it_is() {
+async fn failed_migration_is_rolled_back() {
     let folder = tempfile::tempdir().unwrap();
     let (path, clock) = layout_1(folder.path());
     open_raw(&path).execute_batch("CREATE TABLE place (mine)").unwrap();
     let before = columns(&path);
-    let error = within(&path, &clock, here()).connect(Moment::NEVER).await.unwrap_err();
+    let error = store_in(&path, &clock, here()).connect(Moment::NEVER).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::NotDone);
     let layout = || -> i64 {
         open_raw(&path).query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap()
     };
     assert_eq!((layout(), columns(&path)), (1, before));
     open_raw(&path).execute_batch("DROP TABLE place").unwrap();
-    assert!(!is_free(&within(&path, &clock, here()), "held").await);
+    assert!(!is_free(&store_in(&path, &clock, here()), "held").await);
     assert_eq!(layout(), 3);
 }

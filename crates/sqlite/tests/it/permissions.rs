@@ -55,7 +55,7 @@ const SERVICE: u32 = 65_534;
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn what_root_creates_belongs_to_the_users_of_the_folder_needs_root() {
+async fn files_created_by_root_belong_to_the_folder_owner_needs_root() {
     for (user, group, folder_mode, file, mode) in [
         (SERVICE, SERVICE, 0o755, "db", 0o600),
         (SERVICE, SERVICE, 0o700, "state/fencelock/db", 0o600),

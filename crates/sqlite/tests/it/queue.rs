@@ -11,17 +11,17 @@ use fencelock_store::{Capabilities, Store, rt};
 use crate::support::{
     Database, Subscriber, acquire,
     child::{file, has_signalled, kill, release_held, start_waiters, wait_until},
-    is_free, is_held_by, name, open_raw, queue, queued_request, release, take, ttl, waiting,
+    is_free, is_held_by, name, open_raw, queue, queue_length, queued_request, release, take, ttl,
 };
 
 #[tokio::test]
-async fn it_can_do_all_of_it() {
-    let can: Capabilities = Database::new().store().capabilities();
-    assert!(can.queue && can.wakeups && can.binding);
+async fn capabilities_include_queue_wakeups_and_binding() {
+    let capabilities: Capabilities = Database::new().store().capabilities();
+    assert!(capabilities.queue && capabilities.wakeups && capabilities.binding);
 }
 
 #[tokio::test]
-async fn a_waiter_is_told_what_stands_in_the_file() {
+async fn hand_off_wakeup_matches_the_stored_lease() {
     let db = Database::new();
     let (holder, other) = (db.store(), db.store());
     let (subscriber, subscription) = Subscriber::listen(&other).await;
@@ -31,12 +31,12 @@ async fn a_waiter_is_told_what_stands_in_the_file() {
     assert_eq!(queue(&other, &request).await, 1);
     assert_eq!(queue(&other, &queued_request("x", rt::fresh_token(), None)).await, 2);
     db.clock.advance(Duration::from_secs(5));
-    let asked = other.store_now().lease;
-    assert_eq!(queue(&other, &request).await, 1, "the place is kept");
+    let refreshed_at = other.store_now().lease;
+    assert_eq!(queue(&other, &request).await, 1, "the position is unchanged");
     db.clock.advance(Duration::from_secs(1));
     assert_eq!(release(&holder, "x", first).await, Released::Held);
     let hand_off = subscriber.wait_for_grant(request.token).await;
-    assert_eq!((hand_off.seen, hand_off.at), (asked, other.store_now().lease));
+    assert_eq!((hand_off.seen, hand_off.at), (refreshed_at, other.store_now().lease));
     assert_eq!((hand_off.claim, hand_off.waiting), (Duration::from_secs(10), 1));
     let fence = hand_off.fencing_token.unwrap();
     assert!(Some(fence) > grant.fence.token());
@@ -49,7 +49,7 @@ async fn a_waiter_is_told_what_stands_in_the_file() {
 }
 
 #[tokio::test]
-async fn a_holder_hears_of_waiters_and_of_a_wish_to_have_it_back() {
+async fn holder_is_notified_of_waiters_and_revocation() {
     let db = Database::new();
     let store = db.store();
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -67,7 +67,7 @@ async fn a_holder_hears_of_waiters_and_of_a_wish_to_have_it_back() {
 }
 
 #[tokio::test]
-async fn a_line_whose_lock_was_deleted_by_hand_is_cleared() {
+async fn queue_recovers_from_manually_deleted_rows() {
     let db = Database::new();
     let store = db.store();
     let _ = take(&store, "x", 60_000).await;
@@ -76,9 +76,9 @@ async fn a_line_whose_lock_was_deleted_by_hand_is_cleared() {
     let _ = take(&store, "x", 60_000).await;
     let request = queued_request("x", rt::fresh_token(), None);
     assert_eq!(queue(&store, &request).await, 1);
-    // And the other way round.
+    // Now delete the queue entries and keep the lock row.
     open_raw(&db.path()).execute("DELETE FROM place", []).unwrap();
-    assert_eq!(queue(&store, &request).await, 2, "the row of the lock says so");
+    assert_eq!(queue(&store, &request).await, 2, "the lock row still counts the deleted entry");
     db.clock.advance(Duration::from_secs(60));
     assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
     let _ = release(&store, "x", request.token).await;
@@ -87,34 +87,34 @@ async fn a_line_whose_lock_was_deleted_by_hand_is_cleared() {
 }
 
 #[tokio::test]
-async fn a_long_line_keeps_its_order_and_its_members_know_their_places() {
+async fn long_queue_keeps_order_and_positions() {
     let db = Database::new();
     let store = db.store();
     let (mut holder, _) = take(&store, "x", 60_000).await;
-    let line: Vec<_> = (0..300).map(|_| queued_request("x", rt::fresh_token(), None)).collect();
-    for (index, request) in line.iter().enumerate() {
+    let waiters: Vec<_> = (0..300).map(|_| queued_request("x", rt::fresh_token(), None)).collect();
+    for (index, request) in waiters.iter().enumerate() {
         assert_eq!(queue(&store, request).await as usize, index + 1);
-        // Others arrive at another name in between.
+        // Interleave waiters for another name.
         if index == 0 {
             let _ = take(&store, "y", 60_000).await;
         }
         queue(&store, &queued_request("y", rt::fresh_token(), None)).await;
     }
-    let withdrawn = &line[100];
+    let withdrawn = &waiters[100];
     assert_eq!(release(&store, "x", withdrawn.token).await, Released::Withdrawn);
-    assert_eq!(queue(&store, &line[99]).await, 100);
-    assert_eq!(queue(&store, &line[101]).await, 101);
-    assert_eq!(waiting(&store, "x").await, 299);
-    for request in line.iter().filter(|request| request.token != withdrawn.token) {
+    assert_eq!(queue(&store, &waiters[99]).await, 100);
+    assert_eq!(queue(&store, &waiters[101]).await, 101);
+    assert_eq!(queue_length(&store, "x").await, 299);
+    for request in waiters.iter().filter(|request| request.token != withdrawn.token) {
         assert_eq!(release(&store, "x", holder).await, Released::Held);
         assert!(is_held_by(&store, "x", request.token).await);
         holder = request.token;
     }
-    assert_eq!(waiting(&store, "x").await, 0);
+    assert_eq!(queue_length(&store, "x").await, 0);
 }
 
 #[tokio::test]
-async fn a_set_waits_in_one_line_and_its_turn_is_kept_for_it() {
+async fn set_waits_in_one_queue_and_its_turn_is_reserved() {
     let db = Database::new();
     let store = db.store();
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -128,22 +128,21 @@ async fn a_set_waits_in_one_line_and_its_turn_is_kept_for_it() {
     assert_eq!(db.query_number("SELECT count(*) FROM place"), 1);
     let _ = release(&store, "a", a).await;
     subscriber.assert_receives(&[Wakeup::Turn(request.token)]).await;
-    assert!(!is_free(&store, "a").await, "it is kept for the set");
-    assert_eq!(queue(&store, &request).await, 1, "now it waits for the other");
-    assert!(is_free(&store, "a").await, "and holds nothing meanwhile");
+    assert!(!is_free(&store, "a").await, "the name is reserved for the set");
+    assert_eq!(queue(&store, &request).await, 1, "the set now waits for the other name");
+    assert!(is_free(&store, "a").await, "a waiting set holds nothing");
     let _ = release(&store, "b", b).await;
     subscriber.until("all wakeups arrive", |sink| sink.received().len() == 2).await;
     assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
 }
 
-/// Goal: waiting asks nothing, of the file or otherwise. Method: what the kernel counts of eight
-/// processes while they wait for a lock that is held for a second.
+/// Counts the context switches of eight waiters while the lock is held for a second.
 #[tokio::test]
-async fn processes_in_a_line_sleep_until_they_are_told() {
+async fn waiting_processes_do_not_poll() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(file(folder.path())).unwrap();
     let (token, _) = take(&store, "x", 600_000).await;
-    let mut line = start_waiters(folder.path(), &["wait"; 8]);
+    let mut waiters = start_waiters(folder.path(), &["wait"; 8]);
     let wakes = |child: &Child| -> u64 {
         let tasks = fs::read_dir(format!("/proc/{}/task", child.id())).unwrap();
         let count = |task: fs::DirEntry| -> u64 {
@@ -152,7 +151,7 @@ async fn processes_in_a_line_sleep_until_they_are_told() {
             if status.contains("fencelock-log") {
                 return 0;
             }
-            let lines = status.lines().filter_map(|line| line.split_once("ctxt_switches:"));
+            let lines = status.lines().filter_map(|waiters| waiters.split_once("ctxt_switches:"));
             lines
                 .filter(|(kind, _)| *kind == "voluntary_")
                 .map(|(_, count)| count.trim().parse::<u64>().unwrap())
@@ -162,15 +161,15 @@ async fn processes_in_a_line_sleep_until_they_are_told() {
     };
     // The last one may just be going to sleep.
     rt::sleep(Duration::from_millis(200)).await;
-    let before: Vec<u64> = line.iter().map(wakes).collect();
+    let before: Vec<u64> = waiters.iter().map(wakes).collect();
     let log = || fs::metadata(file(folder.path()).with_file_name("locks.db-wal")).unwrap().len();
     let log_before = log();
     rt::sleep(Duration::from_secs(1)).await;
     let woken: Vec<u64> =
-        line.iter().map(wakes).zip(&before).map(|(after, before)| after - before).collect();
+        waiters.iter().map(wakes).zip(&before).map(|(after, before)| after - before).collect();
     assert!(woken.iter().all(|&count| count <= 3), "{woken:?}");
     assert_eq!(log(), log_before);
     release_held(&store, name("x").into(), token).await.unwrap();
-    wait_until(|| has_signalled(folder.path(), "holds", &line[0]));
-    line.iter_mut().for_each(kill);
+    wait_until(|| has_signalled(folder.path(), "holds", &waiters[0]));
+    waiters.iter_mut().for_each(kill);
 }

@@ -154,7 +154,7 @@ async fn timeout_behind_own_requests_does_not_blame_other_processes() {
 }
 
 #[tokio::test]
-async fn a_busy_file_ends_with_by_and_is_used_as_soon_as_it_is_free() {
+async fn busy_file_is_retried_until_the_deadline() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
@@ -168,9 +168,12 @@ async fn a_busy_file_ends_with_by_and_is_used_as_soon_as_it_is_free() {
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Unavailable, Outcome::NotDone));
     assert!(error.to_string().contains("the file is busy"), "{error}");
     assert!(Clock::Monotonic.now() >= by);
-    // Looking needs no turn.
-    let look = InspectRequest::new(name("x"));
-    assert!(matches!(store.inspect(&look, soon()).await.unwrap().answer, Inspection::Free { .. }));
+    // A read does not need the write lock.
+    let inspect = InspectRequest::new(name("x"));
+    assert!(matches!(
+        store.inspect(&inspect, soon()).await.unwrap().answer,
+        Inspection::Free { .. }
+    ));
     let waiting = store.acquire(&request, soon());
     tokio::pin!(waiting);
     assert!(rt::timeout(Duration::from_millis(5), &mut waiting).await.is_none());
@@ -179,7 +182,7 @@ async fn a_busy_file_ends_with_by_and_is_used_as_soon_as_it_is_free() {
 }
 
 #[tokio::test]
-async fn requests_of_one_runtime_keep_their_order_while_the_file_is_busy() {
+async fn requests_of_one_runtime_keep_their_order() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
@@ -205,7 +208,7 @@ async fn requests_of_one_runtime_keep_their_order_while_the_file_is_busy() {
 }
 
 #[test]
-fn a_task_that_its_runtime_leaves_waiting_does_not_hold_up_another_runtime() {
+fn stalled_runtime_does_not_block_another() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let store = SqliteStore::open(&path).unwrap();
@@ -224,7 +227,7 @@ fn a_task_that_its_runtime_leaves_waiting_does_not_hold_up_another_runtime() {
 }
 
 #[tokio::test]
-async fn a_closed_store_says_so_and_no_time_left_is_no_try() {
+async fn expired_deadline_and_closed_store_fail_without_executing() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("locks.db")).unwrap();
     let error = store.connect(Moment::START).await.unwrap_err();
@@ -237,7 +240,7 @@ async fn a_closed_store_says_so_and_no_time_left_is_no_try() {
 }
 
 #[test]
-fn outside_of_a_runtime_it_says_so() {
+fn call_outside_a_runtime_is_a_config_error() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("locks.db")).unwrap();
     let request = AcquireRequest::new(name("k"), rt::fresh_token(), ttl(1_000));

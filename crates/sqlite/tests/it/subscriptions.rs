@@ -15,38 +15,38 @@ use fencelock_store::{Outcome, Store, StoreErrorKind, rt};
 
 use crate::support::{
     Database, Subscriber, acquire, idle_listener, is_free, manual, mode, open_raw, queue,
-    queued_request, release, take, waiting,
+    queue_length, queued_request, release, take,
 };
 
-/// Longer than anything takes on a busy machine.
+/// A timeout that allows for a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A socket that was shut is always ready and has nothing: whoever tries again and again to read it
-/// never comes to an end. It has to be seen shut before the task hears that it is over, which is a
-/// matter of luck, so there are several rounds.
+/// A socket that was shut down is always readable but has no data, so a reader that retries would
+/// spin forever. The reader must see the shutdown before it is cancelled, which is a race, so the
+/// test runs several rounds.
 #[test]
-fn a_runtime_ends_whose_subscription_was_dropped_while_it_slept() {
+fn runtime_shuts_down_after_an_idle_subscription_is_dropped() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("locks.db")).unwrap();
     for _ in 0..30 {
-        let (give, given) = mpsc::channel();
-        let (tell, told) = mpsc::channel();
-        let (end, ended) = tokio::sync::oneshot::channel::<()>();
+        let (send_subscription, subscriptions) = mpsc::channel();
+        let (signal_stopped, stopped) = mpsc::channel();
+        let (stop, stop_requested) = tokio::sync::oneshot::channel::<()>();
         let store = store.clone();
         let reader = thread::spawn(move || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             let runtime = builder.enable_all().build().unwrap();
             runtime.block_on(async {
                 let (_subscriber, subscription) = Subscriber::listen(&store).await;
-                give.send(subscription).unwrap();
-                ended.await.unwrap();
+                send_subscription.send(subscription).unwrap();
+                stop_requested.await.unwrap();
             });
             drop(runtime);
-            tell.send(()).unwrap();
+            signal_stopped.send(()).unwrap();
         });
-        drop(given.recv_timeout(LIMIT).unwrap());
-        end.send(()).unwrap();
-        told.recv_timeout(LIMIT).expect("the runtime comes to an end");
+        drop(subscriptions.recv_timeout(LIMIT).unwrap());
+        stop.send(()).unwrap();
+        stopped.recv_timeout(LIMIT).expect("the runtime shuts down");
         reader.join().unwrap();
     }
 }
@@ -62,7 +62,7 @@ fn wake_folder(database: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told() {
+async fn copy_of_the_file_does_not_notify_the_original_waiters() {
     let db = Database::new();
     let store = db.store();
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -73,7 +73,7 @@ async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told()
     open_raw(&db.path()).execute("VACUUM INTO ?1", [copy.to_str().unwrap()]).unwrap();
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).unwrap();
     let copied = manual(&copy, &db.clock);
-    assert_eq!(waiting(&copied, "x").await, 1);
+    assert_eq!(queue_length(&copied, "x").await, 1);
     assert_eq!(release(&copied, "x", first).await, Released::Held);
     assert!(is_free(&copied, "x").await);
     assert_eq!(subscriber.received(), []);
@@ -82,7 +82,7 @@ async fn in_a_copy_of_the_file_nobody_waits_and_nobody_of_the_original_is_told()
 }
 
 #[tokio::test]
-async fn the_folder_of_wakeups_is_private_and_made_by_the_first_listener() {
+async fn first_listener_creates_a_private_socket_folder() {
     let db = Database::new();
     let store = db.store();
     let _ = take(&store, "x", 1_000).await;
@@ -92,12 +92,12 @@ async fn the_folder_of_wakeups_is_private_and_made_by_the_first_listener() {
     let file = socket(&db.path(), subscription.listener);
     assert!(file.exists());
     drop(subscription);
-    assert!(!file.exists(), "it went with the subscription");
+    assert!(!file.exists(), "the subscription removed its socket");
     assert_eq!(subscriber.breaks(), 0);
 }
 
 #[tokio::test]
-async fn listening_before_anything_else_makes_the_file() {
+async fn listen_creates_the_file_and_fails_after_close() {
     let db = Database::new();
     let _subscription = Subscriber::listen(&db.store()).await;
     assert!(db.path().exists());
@@ -109,7 +109,7 @@ async fn listening_before_anything_else_makes_the_file() {
 }
 
 #[tokio::test]
-async fn where_no_socket_can_be_made_it_says_so_and_waiters_that_ask_are_served() {
+async fn unusable_socket_folder_is_reported_and_polling_still_works() {
     let db = Database::new();
     let store = db.store();
     let _ = store.connect(Moment::NEVER).await.unwrap();
@@ -140,7 +140,7 @@ async fn where_no_socket_can_be_made_it_says_so_and_waiters_that_ask_are_served(
 }
 
 #[tokio::test]
-async fn on_linux_a_path_that_is_too_long_for_a_socket_works() {
+async fn on_linux_path_longer_than_a_socket_address_works() {
     let db = Database::new();
     let path = db.folder.path().join("long".repeat(50)).join("longer".repeat(30));
     assert!(path.as_os_str().len() > 300);
@@ -156,7 +156,7 @@ async fn on_linux_a_path_that_is_too_long_for_a_socket_works() {
 }
 
 #[tokio::test]
-async fn whoever_reaches_the_file_by_a_link_tells_the_same_waiters() {
+async fn release_through_a_symlink_notifies_the_same_waiters() {
     let db = Database::new();
     let store = db.store();
     let (subscriber, subscription) = Subscriber::listen(&store).await;
@@ -174,17 +174,17 @@ async fn whoever_reaches_the_file_by_a_link_tells_the_same_waiters() {
 }
 
 #[tokio::test]
-async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
+async fn release_skips_dropped_and_dead_listeners() {
     let db = Database::new();
     let store = db.store();
     let (first, grant) = take(&store, "x", 60_000).await;
     let dropped = {
-        let (there, _) = idle_listener(&store).await;
-        let request = queued_request("x", rt::fresh_token(), Some(there.listener));
+        let (idle, _) = idle_listener(&store).await;
+        let request = queued_request("x", rt::fresh_token(), Some(idle.listener));
         queue(&store, &request).await;
         request
     };
-    // As a killed process leaves it: the socket's file, and nobody behind it.
+    // A killed process leaves a socket file without a receiver.
     let dead = ListenerId::from_u64(7);
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let file = socket(&db.path(), dead);
@@ -196,21 +196,21 @@ async fn dropped_and_dead_listeners_are_passed_over_in_the_same_step() {
     let _ = release(&store, "x", first).await;
     let hand_off = subscriber.wait_for_grant(next.token).await;
     assert_eq!(hand_off.fencing_token, grant.fence.token().and_then(|fence| fence.next()));
-    assert!(!file.exists(), "whoever finds it refused removes it");
-    // They are not in the line any more.
+    assert!(!file.exists(), "the sender removes a dead socket");
+    // The skipped waiters were removed from the queue.
     assert_eq!(queue(&store, &dropped).await, 1);
     assert_eq!(queue(&store, &killed).await, 2);
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_ignored_by_the_listener() {
+async fn malformed_datagrams_are_ignored() {
     let db = Database::new();
     let store = db.store();
     let (subscriber, subscription) = Subscriber::listen(&store).await;
     let to = socket(&db.path(), subscription.listener);
-    let stranger = UnixDatagram::unbound().unwrap();
-    for nonsense in [&b""[..], b"\x01", b"\x02g", &[1; 18], &[b'x'; 2_000]] {
-        stranger.send_to(nonsense, &to).unwrap();
+    let sender = UnixDatagram::unbound().unwrap();
+    for malformed in [&b""[..], b"\x01", b"\x02g", &[1; 18], &[b'x'; 2_000]] {
+        sender.send_to(malformed, &to).unwrap();
     }
     let (first, _) = take(&store, "x", 60_000).await;
     let request = queued_request("x", rt::fresh_token(), Some(subscription.listener));
@@ -222,7 +222,7 @@ async fn what_is_no_message_is_ignored_by_the_listener() {
 }
 
 #[tokio::test]
-async fn a_listener_whose_folder_vanishes_or_moves_is_told_once() {
+async fn removing_or_moving_the_folder_breaks_the_subscription_once() {
     for step in ["remove", "move"] {
         let db = Database::new();
         let store = db.store();
@@ -245,7 +245,7 @@ async fn a_listener_whose_folder_vanishes_or_moves_is_told_once() {
 }
 
 #[test]
-fn the_end_of_its_runtime_breaks_a_subscription_once_and_leaves_nothing_behind() {
+fn runtime_shutdown_breaks_the_subscription_once_and_removes_its_socket() {
     let db = Database::new();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let first = runtime();
@@ -258,7 +258,7 @@ fn the_end_of_its_runtime_breaks_a_subscription_once_and_leaves_nothing_behind()
     assert!(!file.exists());
     drop(subscription);
     assert_eq!(subscriber.breaks(), 1);
-    // A subscription that was dropped first is not broken by the end.
+    // Shutdown does not break a subscription that was already dropped.
     let second = runtime();
     let (subscriber, subscription) = second.block_on(Subscriber::listen(&store));
     drop(subscription);
@@ -267,7 +267,7 @@ fn the_end_of_its_runtime_breaks_a_subscription_once_and_leaves_nothing_behind()
 }
 
 #[test]
-fn a_runtime_without_io_can_not_listen_and_says_so() {
+fn listen_without_an_io_driver_is_unsupported() {
     let db = Database::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
@@ -281,24 +281,24 @@ fn a_runtime_without_io_can_not_listen_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_new_listener_clears_old_dead_sockets_away_and_nothing_else() {
+async fn new_listener_removes_only_old_dead_sockets() {
     let db = Database::new();
     let store = db.store();
-    let (_subscriber, living) = Subscriber::listen(&store).await;
+    let (_subscriber, live) = Subscriber::listen(&store).await;
     let [old, new] = [8, 9].map(|id| socket(&db.path(), ListenerId::from_u64(id)));
-    let other = wake_folder(&db.path()).join("somebody else's");
+    let other = wake_folder(&db.path()).join("unrelated");
     fs::write(&other, "").unwrap();
     for file in [&old, &new] {
         drop(UnixDatagram::bind(file).unwrap());
     }
     let long_ago = rustix::fs::Timespec { tv_sec: 1_000, tv_nsec: 0 };
     let times = rustix::fs::Timestamps { last_access: long_ago, last_modification: long_ago };
-    let alive = socket(&db.path(), living.listener);
+    let alive = socket(&db.path(), live.listener);
     for file in [&old, &other, &alive] {
         rustix::fs::utimensat(rustix::fs::CWD, file, &times, rustix::fs::AtFlags::empty()).unwrap();
     }
     let _another = Subscriber::listen(&store).await;
     assert!(!old.exists());
-    assert!(new.exists(), "it may be in the making");
+    assert!(new.exists(), "a recent socket may still be starting");
     assert!(other.exists() && alive.exists());
 }

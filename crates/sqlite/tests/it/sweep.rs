@@ -13,7 +13,7 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn forgotten_rows_are_swept_while_new_ones_are_made() {
+async fn expired_rows_are_swept_by_new_grants() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
     let clock = ManualClock::new();
@@ -59,7 +59,7 @@ async fn backward_clock_step_lowers_only_the_token_of_a_forgotten_name() {
 }
 
 #[tokio::test]
-async fn the_sweep_forgets_lines_of_the_dead_and_no_lock_that_is_waited_for() {
+async fn expired_queues_are_swept_and_live_ones_kept() {
     let db = Database::new();
     let store = db.store();
     for lock in ["dead", "waited-for"] {

@@ -21,7 +21,7 @@ pub(crate) const FOLDER: &str = "FENCELOCK_TEST_FOLDER";
 
 pub(crate) fn start(role: &str, folder: &Path) -> Child {
     Command::new(env::current_exe().unwrap())
-        .args(["--exact", "support::child::as_a_child", "--ignored", "--nocapture"])
+        .args(["--exact", "support::child::run_role", "--ignored", "--nocapture"])
         .env(ROLE, role)
         .env(FOLDER, folder)
         .stdin(Stdio::piped())
@@ -49,8 +49,8 @@ pub(crate) fn integrity(path: &Path) -> String {
 }
 
 #[test]
-#[ignore = "what the child processes of the other tests do"]
-fn as_a_child() {
+#[ignore = "runs as a child process of the other tests"]
+fn run_role() {
     let role = env::var(ROLE).unwrap();
     let folder = PathBuf::from(env::var_os(FOLDER).unwrap());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -65,13 +65,13 @@ fn as_a_child() {
             "wait" => wait_in_queue(&store, &folder, own_binding()).await,
             "wait-unbound" => wait_in_queue(&store, &folder, Binding::Unbound).await,
             "turns" => take_turns(&store, &folder, times(40, 2_000)).await,
-            "line" => churn_in_queue(&store).await,
+            "churn-queued" => churn_in_queue(&store).await,
             other => panic!("{other}"),
         }
     });
 }
 
-/// Adds one to a number in a file so often, under the lock.
+/// Increments a counter file `rounds` times, polling for the lock.
 async fn count(store: &SqliteStore, folder: &Path, rounds: usize) {
     let number = folder.join("number");
     for _ in 0..rounds {
@@ -92,14 +92,14 @@ async fn count(store: &SqliteStore, folder: &Path, rounds: usize) {
     }
 }
 
-/// Waits until its input ends, so that all begin together.
+/// Opens the file once standard input closes, so that all children start together.
 async fn open_first(store: &SqliteStore) {
     std::io::read_to_string(std::io::stdin()).unwrap();
     let request = AcquireRequest::new(name("first"), rt::fresh_token(), ttl(60_000));
     let _ = store.acquire(&request, soon()).await.unwrap();
 }
 
-/// Takes and gives back for ever.
+/// Acquires and releases locks in an endless loop.
 async fn churn(store: &SqliteStore) {
     let mine = format!("mine-{}", std::process::id());
     loop {
@@ -126,7 +126,7 @@ async fn hold(store: &SqliteStore, folder: &Path) {
     std::io::read_to_string(std::io::stdin()).unwrap();
 }
 
-/// A request that waits, bound to this process.
+/// Returns a request that enqueues and is bound to this process.
 pub(crate) fn bound_request(lock: &str, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = queued_request(lock, rt::fresh_token(), listener);
     request.binding = own_binding();
@@ -149,12 +149,12 @@ async fn wait_in_queue(store: &SqliteStore, folder: &Path, binding: Binding) {
     let mut request = bound_request("x", Some(subscription.listener));
     request.binding = binding;
     assert!(queue(store, &request).await > 0);
-    let say = |what: &str| fs::write(folder.join(format!("{what}-{}", std::process::id())), "");
-    say("waits").unwrap();
-    // Nothing but what it is told wakes it.
+    let signal = |what: &str| fs::write(folder.join(format!("{what}-{}", std::process::id())), "");
+    signal("waits").unwrap();
+    // Wait for a wakeup without polling.
     subscriber.until_unbounded(|sink| !sink.received().is_empty()).await;
     subscriber.wait_for_grant(request.token).await;
-    say("holds").unwrap();
+    signal("holds").unwrap();
     std::future::pending::<()>().await;
 }
 
@@ -188,7 +188,7 @@ pub(crate) async fn wait_for_lock(
     }
 }
 
-/// Adds one to a number in a file so often, each time when its turn comes.
+/// Increments a counter file `rounds` times, queueing for the lock.
 async fn take_turns(store: &SqliteStore, folder: &Path, rounds: usize) {
     let number = folder.join("number");
     let (subscriber, subscription) = Subscriber::listen(store).await;
@@ -208,8 +208,8 @@ async fn churn_in_queue(store: &SqliteStore) {
     loop {
         for lock in ["shared", "other"] {
             let mut request = bound_request(lock, Some(subscription.listener));
-            // What a waiter costs that is killed at the very moment of its grant; being bound, it
-            // costs nothing when somebody looks.
+            // The claim limits the delay if a waiter is killed just as it is granted the lock.
+            // Because the lease is bound, any other request ends it sooner.
             request.place.as_mut().unwrap().claim = ttl(200);
             wait_for_lock(store, &subscriber, &mut request).await;
             release_held(store, request.names, request.token).await.unwrap();
@@ -220,7 +220,7 @@ async fn churn_in_queue(store: &SqliteStore) {
 /// Fills a small disk, then renews and releases a lock without any free space.
 async fn fill(store: &SqliteStore) {
     let ballast = file(&PathBuf::from(env::var_os(FOLDER).unwrap())).with_file_name("ballast");
-    // The log gets its length, and has started over once.
+    // Grow the log to its full length, and let it restart once.
     for _ in 0..400 {
         let (token, _) = take(store, "held", 60_000).await;
         release_held(store, name("held").into(), token).await.unwrap();
@@ -278,11 +278,11 @@ pub(crate) async fn release_held(
     Ok(())
 }
 
-/// Waits for a condition that another process brings about.
+/// Waits for another process to make a condition true.
 pub(crate) fn wait_until(what: impl Fn() -> bool) {
-    let patience = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while !what() {
-        assert!(Instant::now() < patience);
+        assert!(Instant::now() < deadline);
         std::thread::sleep(Duration::from_millis(1));
     }
 }

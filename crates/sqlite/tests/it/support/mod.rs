@@ -43,7 +43,7 @@ pub(crate) async fn acquire(
     Ok(store.acquire(request, Moment::NEVER).await?.answer)
 }
 
-/// Takes a lock that is free.
+/// Acquires a lock that must be free.
 pub(crate) async fn take(store: &SqliteStore, lock: &str, millis: u64) -> (Token, Grant) {
     let token = rt::fresh_token();
     match acquire(store, &AcquireRequest::new(name(lock), token, ttl(millis))).await.unwrap() {
@@ -85,7 +85,7 @@ pub(crate) fn queued_request(
 pub(crate) async fn queue(store: &SqliteStore, request: &AcquireRequest) -> u32 {
     match acquire(store, request).await.unwrap() {
         Acquired::Queued(queued) => queued.position,
-        other => panic!("there was no place: {other:?}"),
+        other => panic!("the request was not queued: {other:?}"),
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-pub(crate) async fn refusal(path: &Path) -> (StoreErrorKind, String) {
+pub(crate) async fn open_error(path: &Path) -> (StoreErrorKind, String) {
     let error = SqliteStore::open(path).unwrap().connect(soon()).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::NotDone);
     (error.kind(), error.to_string())
@@ -108,7 +108,11 @@ pub(crate) fn here() -> Surroundings {
     Surroundings::made_up([1; 16])
 }
 
-pub(crate) fn within(path: &Path, clock: &ManualClock, surroundings: Surroundings) -> SqliteStore {
+pub(crate) fn store_in(
+    path: &Path,
+    clock: &ManualClock,
+    surroundings: Surroundings,
+) -> SqliteStore {
     SqliteStore::builder(path).manual(clock.clone()).surroundings(surroundings).build().unwrap()
 }
 
@@ -148,7 +152,7 @@ pub(crate) async fn is_held_by(store: &SqliteStore, lock: &str, token: Token) ->
     }
 }
 
-pub(crate) async fn waiting(store: &SqliteStore, lock: &str) -> u32 {
+pub(crate) async fn queue_length(store: &SqliteStore, lock: &str) -> u32 {
     let request = InspectRequest::new(name(lock));
     match store.inspect(&request, Moment::NEVER).await.unwrap().answer {
         Inspection::Held(holder) => holder.waiting,
