@@ -119,7 +119,9 @@ pub use self::{
     },
 };
 #[cfg(feature = "redis")]
-pub use fencelock_redis::{Credentials, CredentialsProvider, url_from_connection_info};
+pub use fencelock_redis::url_from_connection_info;
+#[cfg(any(feature = "postgres", feature = "redis"))]
+pub use fencelock_store::{Credentials, CredentialsProvider};
 
 /// The interface for custom stores, and test helpers: an in-memory store, a manual clock and fault
 /// injection.

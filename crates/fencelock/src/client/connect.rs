@@ -19,8 +19,9 @@ use crate::{engine::Settings, types::Error};
 ///
 /// URL forms include `redis://host:port/db`, `rediss://host:port/db`,
 /// `redis+sentinel://host1,host2/service`, `redis+cluster://host1,host2/`,
-/// `redis+unix:///path/to/socket`, `sqlite:path` and `memory:`. The client connects on first use,
-/// or when you call [`Client::connect_now`].
+/// `redis+unix:///path/to/socket`, `postgres://user@host:port/database` (with the `postgres`
+/// feature), `sqlite:path` and `memory:`. The client connects on first use, or when you call
+/// [`Client::connect_now`].
 ///
 /// # Examples
 ///
@@ -57,13 +58,13 @@ impl IntoFuture for Connect {
 #[derive(Clone)]
 #[must_use = "a builder does nothing until you call `build`"]
 pub struct ClientBuilder {
-    url: String,
-    password: Option<String>,
+    pub(super) url: String,
+    pub(super) password: Option<String>,
     dialect: Option<String>,
-    key_prefix: Option<String>,
+    pub(super) key_prefix: Option<String>,
     guard: RestartGuard,
-    #[cfg(feature = "redis")]
-    pub(super) access: super::redis_access::RedisAccess,
+    #[cfg(any(feature = "postgres", feature = "redis"))]
+    pub(super) access: super::access::Access,
     /// Whether the request timeout was set here, which overrides the URL.
     pub(super) has_request_timeout: bool,
     pub(crate) settings: Settings,
@@ -99,7 +100,7 @@ impl ClientBuilder {
             dialect: None,
             key_prefix: None,
             guard: RestartGuard::Off,
-            #[cfg(feature = "redis")]
+            #[cfg(any(feature = "postgres", feature = "redis"))]
             access: Default::default(),
             has_request_timeout: false,
             settings: Settings::default(),
@@ -175,15 +176,7 @@ impl ClientBuilder {
     ///
     /// Returns `Config` if the URL or a setting is invalid.
     pub fn build(mut self) -> Result<Client, Error> {
-        let (request_timeout, discovery) = url_limits(&self.url);
-        self.settings.discovery = discovery;
-        #[cfg(feature = "redis")]
-        if let Ok(url) = self.url.parse::<fencelock_redis::RedisUrl>() {
-            self.settings.needs_warm_up = url.has_host_name();
-        }
-        if let Some(limit) = request_timeout.filter(|_| !self.has_request_timeout) {
-            self.settings.request_timeout = limit;
-        }
+        self.apply_url();
         self.check()?;
         let address = Address::parse(&self.url)?;
         let store = self.open(&address)?;
@@ -193,6 +186,25 @@ impl ClientBuilder {
             _ => Some(store.to_string()),
         };
         Ok(Client::assemble(store, self.settings, identity.as_deref()))
+    }
+
+    /// Takes over the time limits that the URL sets or implies.
+    pub(super) fn apply_url(&mut self) {
+        let (request_timeout, discovery) = url_limits(&self.url);
+        self.settings.discovery = discovery;
+        #[cfg(feature = "redis")]
+        if let Ok(url) = self.url.parse::<fencelock_redis::RedisUrl>() {
+            self.settings.needs_warm_up = url.has_host_name();
+        }
+        if let Some(limit) = request_timeout.filter(|_| !self.has_request_timeout) {
+            self.settings.request_timeout = limit;
+        }
+        #[cfg(feature = "postgres")]
+        if let Ok(builder) = fencelock_postgres::PostgresStore::builder(&self.url) {
+            self.settings.discovery = builder.discovery_time();
+            // A login takes several round trips and a new server process.
+            self.settings.needs_warm_up = true;
+        }
     }
 
     /// Validates the settings that do not depend on the store.
@@ -219,6 +231,10 @@ impl ClientBuilder {
     pub(crate) fn open_node(&self, address: &Address<'_>) -> Result<Arc<dyn Store>, Error> {
         match address {
             Address::Redis(url) => self.redis(url, Password::OfUrl),
+            Address::Postgres(_) => Err(Error::config(
+                "a postgres: store cannot be part of a quorum; for failover, list its hosts in one \
+                 URL, as in postgres://host1,host2/database",
+            )),
             _ => self.open(address),
         }
     }
@@ -226,25 +242,30 @@ impl ClientBuilder {
     fn open(&self, address: &Address<'_>) -> Result<Arc<dyn Store>, Error> {
         match address {
             Address::Redis(url) => self.redis(url, Password::OfBuilder),
+            Address::Postgres(url) => self.postgres(url),
             Address::Sqlite(path) => {
-                self.refuse_redis_settings("sqlite")?;
+                self.refuse_server_settings("sqlite")?;
                 sqlite(path)
             }
             Address::Memory => {
-                self.refuse_redis_settings("memory")?;
+                self.refuse_server_settings("memory")?;
                 Ok(Arc::new(MemoryStore::new()))
             }
         }
     }
 
-    fn refuse_redis_settings(&self, scheme: &str) -> Result<(), Error> {
+    fn refuse_server_settings(&self, scheme: &str) -> Result<(), Error> {
         if self.password.is_some() {
             return Err(Error::config(format!("a {scheme}: store has no password")));
         }
-        #[cfg(feature = "redis")]
+        #[cfg(any(feature = "postgres", feature = "redis"))]
         if self.access != Default::default() {
             return Err(Error::config(format!("a {scheme}: store has no credentials or TLS")));
         }
+        self.refuse_redis_settings(scheme)
+    }
+
+    pub(super) fn refuse_redis_settings(&self, scheme: &str) -> Result<(), Error> {
         if self.guard != RestartGuard::Off {
             return Err(Error::config(format!("a {scheme}: store has no restart guard")));
         }
@@ -257,6 +278,16 @@ impl ClientBuilder {
                 "a {scheme}: store has no dialect {other:?}, only native"
             ))),
         }
+    }
+
+    #[cfg(not(feature = "postgres"))]
+    fn postgres(&self, _: &str) -> Result<Arc<dyn Store>, Error> {
+        Err(Error::config("PostgreSQL support is not compiled in; enable the `postgres` feature"))
+    }
+
+    #[cfg(feature = "postgres")]
+    fn postgres(&self, url: &str) -> Result<Arc<dyn Store>, Error> {
+        Ok(Arc::new(self.postgres_store(url)?))
     }
 
     #[cfg(not(feature = "redis"))]
@@ -295,7 +326,7 @@ impl ClientBuilder {
         };
         let url: fencelock_redis::RedisUrl = url.parse().map_err(Error::from_store)?;
         let kept = own != Password::OfBuilder && url.has_password();
-        let mut builder = self.access.apply(RedisStore::builder(url));
+        let mut builder = self.access.apply_to_redis(RedisStore::builder(url));
         if own != Password::OfBuilder {
             builder = builder.one_of_many();
         }

@@ -21,6 +21,19 @@ pub fn store_url(input: &[u8]) {
             assert!(error.is_config() && !format!("{error} {error:?}").contains(secret), "{error}");
         }
     }
+    #[cfg(feature = "postgres")]
+    for url in [
+        format!("postgres://user:{secret}{text}@host/db"),
+        format!("postgres://user:{text}{secret}@host/db"),
+        format!("postgres://host/db?password={secret}{text}"),
+    ] {
+        // After a bare `@`, `/` or `?`, the rest of a password can be a valid part of the URL.
+        let is_ambiguous = text.contains(['@', '/', '?']);
+        match fencelock_postgres::PostgresStore::builder(&url) {
+            Ok(builder) => assert!(is_ambiguous || !format!("{builder:?}").contains(secret)),
+            Err(error) => assert!(!format!("{error} {error:?}").contains(secret), "{error}"),
+        }
+    }
 }
 
 /// Checks that another client's metadata is safe to print, and survives a round trip.

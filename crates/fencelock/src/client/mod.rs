@@ -1,5 +1,7 @@
 //! The client, which owns a store and the keeper thread that renews its leases.
 
+#[cfg(any(feature = "postgres", feature = "redis"))]
+mod access;
 mod conditional;
 mod connect;
 mod danger;
@@ -8,10 +10,10 @@ pub mod fuzz;
 #[cfg(feature = "redis")]
 mod initialise;
 mod one_shot;
+#[cfg(feature = "postgres")]
+mod postgres;
 #[cfg(feature = "quorum")]
 mod quorum;
-#[cfg(feature = "redis")]
-mod redis_access;
 mod revoke;
 mod scan;
 mod url;

@@ -7,6 +7,8 @@ use crate::types::Error;
 pub(crate) enum Address<'a> {
     /// The whole url.
     Redis(&'a str),
+    /// The whole url.
+    Postgres(&'a str),
     /// The path of the file.
     Sqlite(&'a str),
     Memory,
@@ -14,7 +16,7 @@ pub(crate) enum Address<'a> {
 
 const SCHEMES: &str = "redis://host:port/db, rediss://host:port/db, \
      redis+sentinel://host,host/service, redis+cluster://host,host/, redis+unix:///path, \
-     sqlite:path, memory:";
+     postgres://user@host:port/database, sqlite:path, memory:";
 
 impl<'a> Address<'a> {
     pub(crate) fn parse(url: &'a str) -> Result<Self, Error> {
@@ -33,6 +35,7 @@ impl<'a> Address<'a> {
             // The Redis store reports any variant that it does not support.
             "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis+cluster"
             | "rediss+cluster" | "redis+unix" | "redis+socket" | "unix" => Ok(Self::Redis(url)),
+            "postgres" | "postgresql" => Ok(Self::Postgres(url)),
             "sqlite" => {
                 // Only three slashes are an absolute path; two would make the first folder a host.
                 let path = match rest.strip_prefix("//") {
@@ -93,6 +96,9 @@ mod tests {
         for url in ["redis://h/", "REDIS://h", "redis+unix:///s", "unix:///s", "redis+cluster://h"]
         {
             assert_eq!(Address::parse(url).ok(), Some(Address::Redis(url)));
+        }
+        for url in ["postgres://a,b/db", "PostgreSQL://"] {
+            assert_eq!(Address::parse(url).ok(), Some(Address::Postgres(url)));
         }
     }
 

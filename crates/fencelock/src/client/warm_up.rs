@@ -24,8 +24,8 @@ impl Client {
     /// up to `dns_timeout`, and retries a slow connection within the
     /// [connect timeout](crate::ClientBuilder::connect_timeout).
     ///
-    /// It does nothing unless the store is a quorum or its URL has a host name. A failure is left
-    /// for the next call to report.
+    /// It does nothing unless the store is a quorum or PostgreSQL, or its URL has a host name. A
+    /// failure is left for the next call to report.
     ///
     /// # Cancel safety
     ///

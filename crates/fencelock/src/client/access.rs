@@ -1,18 +1,38 @@
 //! Builder settings for rotating credentials and in-memory certificates.
 
-use fencelock_redis::{CredentialsProvider, RedisStoreBuilder};
+#[cfg(feature = "redis")]
+use fencelock_redis::RedisStoreBuilder;
+use fencelock_store::CredentialsProvider;
 
 use super::ClientBuilder;
 
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct RedisAccess {
+pub(super) struct Access {
     pub(super) provider: Option<CredentialsProvider>,
     authority: Option<Vec<u8>>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl RedisAccess {
-    pub(super) fn apply(&self, mut builder: RedisStoreBuilder) -> RedisStoreBuilder {
+impl Access {
+    #[cfg(feature = "redis")]
+    pub(super) fn apply_to_redis(&self, mut builder: RedisStoreBuilder) -> RedisStoreBuilder {
+        if let Some(provider) = &self.provider {
+            builder = builder.credentials(provider.clone());
+        }
+        if let Some(pem) = &self.authority {
+            builder = builder.certificate_authority_pem(pem);
+        }
+        if let Some((certificate, key)) = &self.identity {
+            builder = builder.client_certificate_pem(certificate, key);
+        }
+        builder
+    }
+
+    #[cfg(feature = "postgres")]
+    pub(super) fn apply_to_postgres(
+        &self,
+        mut builder: fencelock_postgres::Builder,
+    ) -> fencelock_postgres::Builder {
         if let Some(provider) = &self.provider {
             builder = builder.credentials(provider.clone());
         }
@@ -27,21 +47,24 @@ impl RedisAccess {
 }
 
 impl ClientBuilder {
-    /// Takes the Redis credentials from `provider`, overriding any fixed password.
+    /// Takes the store's credentials from `provider`, overriding any fixed password.
     pub fn credentials(mut self, provider: CredentialsProvider) -> Self {
         self.access.provider = Some(provider);
         self
     }
 
-    /// Trusts these PEM certificates instead of the system's. Requires a `rediss://` URL.
+    /// Trusts these PEM certificates instead of the default ones.
     ///
-    /// Pass the server's own certificate to pin it.
+    /// Pass the server's own certificate to pin it. Redis requires a `rediss://` URL. On
+    /// PostgreSQL, the default `sslmode` becomes `verify-full`.
     pub fn certificate_authority_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
         self.access.authority = Some(pem.as_ref().to_vec());
         self
     }
 
-    /// Sets the client's PEM certificate chain and private key. Requires a `rediss://` URL.
+    /// Sets the client's PEM certificate chain and private key.
+    ///
+    /// Redis requires a `rediss://` URL. On PostgreSQL, the default `sslmode` becomes `require`.
     pub fn client_certificate_pem(
         mut self,
         certificate: impl AsRef<[u8]>,
@@ -52,7 +75,7 @@ impl ClientBuilder {
     }
 }
 
-#[cfg(feature = "quorum")]
+#[cfg(all(feature = "quorum", feature = "redis"))]
 impl super::QuorumBuilder {
     /// Chooses each server's credentials provider by the index of its URL.
     ///

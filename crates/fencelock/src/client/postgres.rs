@@ -1,0 +1,52 @@
+//! Opens a PostgreSQL store, and creates its table on request.
+
+use fencelock_postgres::PostgresStore;
+use fencelock_store::Store;
+
+use super::{ClientBuilder, url::Address};
+use crate::types::{Error, ErrorKind};
+
+impl ClientBuilder {
+    /// Creates the table of a PostgreSQL store, like `fencelock init`. Returns `false` if the table
+    /// already exists.
+    ///
+    /// The first acquire does the same, so this is needed only if the clients' role may not create
+    /// tables.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Config` for an invalid URL or setting, `Unsupported` if the store is not
+    /// PostgreSQL, or the store's error if the request fails.
+    ///
+    /// # Cancel safety
+    ///
+    /// A cancelled call may still have created the table.
+    pub async fn create_table(mut self) -> Result<bool, Error> {
+        self.apply_url();
+        self.check()?;
+        let Address::Postgres(url) = Address::parse(&self.url)? else {
+            return Err(Error::new(ErrorKind::Unsupported, "only a PostgreSQL store has a table"));
+        };
+        let (store, settings) = (self.postgres_store(url)?, &self.settings);
+        let by = [settings.discovery, settings.connect_timeout, settings.request_timeout]
+            .into_iter()
+            .fold(store.clock().now(), |by, span| by.saturating_add(span));
+        let created = store.create_table(by).await;
+        store.close().await;
+        created.map_err(Error::from_non_acquire)
+    }
+
+    pub(super) fn postgres_store(&self, url: &str) -> Result<PostgresStore, Error> {
+        if self.key_prefix.is_some() {
+            return Err(Error::config(
+                "a postgres: store has no key prefix; separate locks with ?schema=NAME in the URL",
+            ));
+        }
+        self.refuse_redis_settings("postgres")?;
+        let mut builder = PostgresStore::builder(url).map_err(Error::from_store)?;
+        if let Some(password) = &self.password {
+            builder = builder.password(password);
+        }
+        self.access.apply_to_postgres(builder).build().map_err(Error::from_store)
+    }
+}
