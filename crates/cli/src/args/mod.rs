@@ -31,7 +31,8 @@ use self::options::{
     version,
     about,
     long_about = "Run a command under a lock. By default the lock is kept in a local SQLite file \
-and covers one user on one machine. Pass --store redis://... to share it between machines.",
+and covers one user on one machine. Pass --store redis://... or postgres://... to share it between \
+machines.",
     after_help = "Example: fencelock run NAME -- COMMAND\nSee `fencelock COMMAND --help` for \
 options and exit codes.",
     after_long_help = help::overview(),
@@ -410,15 +411,19 @@ pub(crate) struct Revoke {
     pub(crate) output: OutputArgs,
 }
 
-/// Initialise new Redis servers for a quorum
+/// Initialise new Redis servers for a quorum, or a PostgreSQL database
 ///
 /// A server that has just started may have lost locks, so it cannot vote until the maximum TTL has
 /// passed. `init` marks each --store as new, which lets it vote immediately. Exits with 75 if a
 /// server was in use before a recent restart, or is empty while another one holds locks.
+///
+/// On PostgreSQL, `init` creates the table. The first lock does the same, so this is needed only if
+/// the clients' role may not create tables.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock init --store redis://a --store redis://b --store redis://c
   FENCELOCK_STORE='redis://a redis://b redis://c' fencelock init --json
+  fencelock init --store postgres://admin@db.example/app
 "))]
 #[command(mut_arg("max_ttl", |arg| arg.hide_short_help(false)))]
 pub(crate) struct Init {

@@ -123,9 +123,10 @@ pub(crate) struct StoreArgs {
     /// Store URL [default: a local SQLite file]
     ///
     /// One of redis://HOST:PORT/DB, rediss://HOST:PORT/DB (TLS),
-    /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET or
-    /// sqlite:/PATH. Repeat the flag for a quorum of independent servers. Other local users can see
-    /// a password passed here, so prefer FENCELOCK_STORE or --store-password-file.
+    /// redis+sentinel://HOST,HOST/SERVICE/DB, redis+cluster://HOST,HOST, redis+unix:///SOCKET,
+    /// postgres://USER@HOST:PORT/DATABASE (as for psql) or sqlite:/PATH. Repeat the flag for a
+    /// quorum of independent Redis servers. Other local users can see a password passed here, so
+    /// prefer FENCELOCK_STORE or --store-password-file.
     #[arg(long, value_name = "URL")]
     pub(super) store: Vec<String>,
     /// Read the store's password from FILE

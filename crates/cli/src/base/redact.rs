@@ -67,7 +67,7 @@ fn query_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
 }
 
 /// The query parameters that contain secrets.
-const SECRETS: [&str; 3] = ["pass=", "password=", "sentinel_pass="];
+const SECRETS: [&str; 4] = ["pass=", "password=", "sentinel_pass=", "sslpassword="];
 
 /// The punctuation that may follow a URL in a message.
 const CLOSING: [char; 5] = ['`', '\'', '"', ')', ','];
@@ -77,9 +77,7 @@ pub(crate) fn without_password(url: &str) -> String {
     // In `unix:/path`, a later `://` belongs to the path or an option.
     let parts = url.split_once("://").filter(|(scheme, _)| !scheme.contains(':'));
     let Some((scheme, rest)) = parts else { return without_query(url) };
-    // An `@` in the path or in an option does not end the credentials.
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let rest = match authority.rfind('@') {
+    let rest = match credentials_end(url, rest) {
         Some(at) => {
             let (user_info, host) = rest.split_at(at);
             match user_info.split_once(':') {
@@ -91,6 +89,29 @@ pub(crate) fn without_password(url: &str) -> String {
         None => rest.to_owned(),
     };
     without_query(&format!("{scheme}://{rest}"))
+}
+
+/// Finds the `@` that ends the credentials in `rest`, the part of `url` after `://`.
+fn credentials_end(url: &str, rest: &str) -> Option<usize> {
+    // An `@` in the path or in an option does not count. libpq allows `?` and `#` in a password.
+    if is_postgres(url) {
+        rest.split('/').next()?.find('@')
+    } else {
+        rest.split(['/', '?', '#']).next()?.rfind('@')
+    }
+}
+
+/// Splits a valid URL at the `?` that starts its options.
+pub(crate) fn split_query(url: &str) -> (&str, &str) {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let start = credentials_end(url, rest).map_or(0, |at| url.len() - rest.len() + at);
+    url[start..].find('?').map_or((url, ""), |at| (&url[..start + at], &url[start + at + 1..]))
+}
+
+/// Returns whether `url` selects the PostgreSQL store.
+pub(crate) fn is_postgres(url: &str) -> bool {
+    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+    ["postgres", "postgresql"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
 }
 
 fn without_query(url: &str) -> String {
@@ -158,6 +179,9 @@ mod tests {
             ("redis+sentinel://me:x@a,b/m?db=1&sentinel_pass=y", "redis+sentinel://me@a,b/m?db=1"),
             ("redis+sentinel://a:1/m?sentinel_pass=x@y", "redis+sentinel://a:1/m"),
             ("rediss://h:1?ca=/a@b", "rediss://h:1?ca=/a@b"),
+            ("postgres://me:s3?c#ret@a,b/db?schema=s", "postgres://me@a,b/db?schema=s"),
+            ("postgresql://me@h?password=s3@cret&port=1", "postgresql://me@h?port=1"),
+            ("postgres:///db?host=/run&user=a@b", "postgres:///db?host=/run&user=a@b"),
             ("sqlite:/var/lib/a@b:c.db", "sqlite:/var/lib/a@b:c.db"),
         ] {
             assert_eq!(without_password(url), handed_on);

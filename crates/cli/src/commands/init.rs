@@ -1,4 +1,5 @@
 //! `init`: marks Redis servers as new, so that they can vote at once, and records the maximum ttl.
+//! On PostgreSQL, it creates the table.
 //!
 //! Servers are initialised concurrently and independently. `peers` finds those that only look new.
 
@@ -16,6 +17,7 @@ use crate::base::duration;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::locking::context::{self, Context};
+use crate::locking::store::Node;
 use crate::view::{self, escape_invisible, millis};
 
 /// One server's result, as a line of JSON. The fields are a stable interface.
@@ -50,9 +52,12 @@ pub(super) fn execute(arguments: &Init) -> Result<u8, Failure> {
     let max_ttl = context.max_ttl();
     if let Some(local) = context.store.nodes().iter().find(|node| !node.is_remote()) {
         return Err(Failure::usage(format!(
-            "init is only for Redis servers, named with --store; `{}` needs no set-up",
+            "init is only for Redis and PostgreSQL servers, named with --store; `{}` needs no set-up",
             context.store.label(local)
         )));
+    }
+    if context.store.nodes().iter().any(Node::is_postgres) {
+        return create_table(&context);
     }
     let if_used = if arguments.yes { IfUsed::Accept } else { IfUsed::Refuse };
     context::block_on(async {
@@ -111,6 +116,29 @@ pub(super) fn execute(arguments: &Init) -> Result<u8, Failure> {
         // Each server's failure has been printed.
         worst.map_or(Ok(0), |code| Err(Failure::silent(code)))
     })
+}
+
+fn create_table(context: &Context) -> Result<u8, Failure> {
+    // This rejects an invalid URL, and a quorum.
+    drop(context.store.open()?);
+    let node = &context.store.nodes()[0];
+    let builder = context.store.builder(node, context.store.selected_dialect());
+    let result =
+        context::block_on(async { builder.create_table().await.map_err(|it| context.failure(&it)) });
+    let (state, text) = match result {
+        Ok(true) => ("initialised", "created the table"),
+        Ok(false) => ("unchanged", "the table already exists"),
+        Err(_) => ("failed", ""),
+    };
+    let error = result.as_ref().err().and_then(Failure::message).map(str::to_owned);
+    let store = context.store.label(node);
+    let line = Line { store, state, max_ttl_ms: None, counts_in_ms: None, error };
+    line.print(context)?;
+    result?;
+    if !context.settings.json {
+        view::print(&format!("{}: {text}\n", line.store))?;
+    }
+    Ok(0)
 }
 
 fn warn_of_other_clients(context: &Context, max_ttl: Duration) {

@@ -13,7 +13,7 @@ use fencelock::{Client, ClientBuilder, CredentialsProvider, ErrorKind};
 
 use crate::base::console::Console;
 use crate::base::failure::Failure;
-use crate::base::redact::{without_lone_user, without_password};
+use crate::base::redact::{is_postgres, without_lone_user, without_password};
 use crate::settings::{Config, Dialect, Origin, Settings, Sourced, sqlite_path};
 
 /// A store that was chosen and not yet opened.
@@ -71,14 +71,18 @@ impl Store {
             return Err(store.refuse_local(&distributed.origin));
         }
         if let Some(dialect) = &settings.dialect {
-            if dialect.value != Dialect::NATIVE && !store.is_remote() {
+            if dialect.value != Dialect::NATIVE && !store.is_redis() {
                 let what = format!("`{}` requires a Redis store", dialect.value.name());
                 return Err(dialect.origin.fail(&what));
             }
             store.dialect = Some(dialect.clone());
         }
         if let Some(prefix) = &settings.key_prefix {
-            if !store.is_remote() {
+            if store.nodes.iter().any(Node::is_postgres) {
+                let what = "requires a Redis store; on PostgreSQL, add ?schema=NAME to the URL";
+                return Err(prefix.origin.fail(what));
+            }
+            if !store.is_redis() {
                 return Err(prefix.origin.fail("requires a Redis store"));
             }
             if let Some(why) = store.selected_dialect().refuses_prefix(&prefix.value) {
@@ -91,10 +95,10 @@ impl Store {
         Ok(store)
     }
 
-    /// Removes user names that have no password. They are never sent to a server, and may be a
-    /// password missing its colon, which messages would print.
+    /// Removes Redis user names that have no password. They are never sent to a server, and may be
+    /// a password missing its colon, which messages would print.
     fn forget_lone_users(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| node.is_remote() && node.password.is_none())
+        for node in self.nodes.iter_mut().filter(|node| node.is_redis() && node.password.is_none())
         {
             if let Some(url) = without_lone_user(&node.url) {
                 // The server assumes the default user, so that name is not lost.
@@ -142,7 +146,7 @@ impl Store {
                 if let Some(max_ttl) = &self.max_ttl {
                     builder = builder.max_ttl(max_ttl.value).verify_max_ttl();
                 }
-                if !self.is_remote() {
+                if !self.is_redis() {
                     return builder.build();
                 }
                 let builder = builder.dialect(dialect.name());
@@ -174,7 +178,7 @@ impl Store {
         if let Some(timeout) = self.connect_timeout {
             builder = builder.connect_timeout(timeout);
         }
-        if node.is_remote() {
+        if node.is_redis() {
             builder = builder.dialect(dialect.name());
             if let Some(prefix) = prefix {
                 builder = builder.key_prefix(prefix);
@@ -235,7 +239,7 @@ impl Store {
     pub(crate) fn dialects(&self) -> Vec<Dialect> {
         match self.dialect() {
             Some(dialect) => vec![dialect],
-            None if self.is_remote() => vec![Dialect::NATIVE, Dialect::PLAIN],
+            None if self.is_redis() => vec![Dialect::NATIVE, Dialect::PLAIN],
             None => vec![Dialect::NATIVE],
         }
     }
@@ -264,6 +268,10 @@ impl Store {
         self.nodes.iter().all(Node::is_remote)
     }
 
+    fn is_redis(&self) -> bool {
+        self.nodes.iter().all(Node::is_redis)
+    }
+
     /// Returns the failure for a local store under `--distributed`.
     fn refuse_local(&self, distributed: &Origin) -> Failure {
         let why = format!("is local to this machine, which {distributed} forbids");
@@ -271,13 +279,13 @@ impl Store {
             Some(origin) => {
                 let local = self.nodes.iter().find(|node| !node.is_remote());
                 let url = local.map(|node| self.label(node)).unwrap_or_default();
-                origin.fail(&format!("`{url}` {why}; use a Redis store"))
+                origin.fail(&format!("`{url}` {why}; use a Redis or PostgreSQL store"))
             }
             None => Failure::new(
                 distributed.exit(),
                 format!(
-                    "no store is set, and the default store {why}; select a Redis store with \
-                     --store or FENCELOCK_STORE"
+                    "no store is set, and the default store {why}; select a Redis or PostgreSQL \
+                     store with --store or FENCELOCK_STORE"
                 ),
             ),
         }
@@ -293,7 +301,7 @@ impl Store {
         if !self.nodes.iter().any(Node::is_remote) {
             // A general setting in the environment or a file is harmless here.
             return match origin {
-                origin @ Origin::Flag(_) => Err(origin.fail("requires a Redis store")),
+                origin @ Origin::Flag(_) => Err(origin.fail("requires a Redis or PostgreSQL store")),
                 _ => Ok(()),
             };
         }
@@ -314,6 +322,14 @@ impl Node {
     /// Returns whether the node can be shared with other machines.
     pub(crate) fn is_remote(&self) -> bool {
         ![SQLITE, MEMORY].iter().any(|scheme| starts_with(&self.url, scheme))
+    }
+
+    pub(crate) fn is_postgres(&self) -> bool {
+        is_postgres(&self.url)
+    }
+
+    fn is_redis(&self) -> bool {
+        self.is_remote() && !self.is_postgres()
     }
 
     fn exported_url(&self) -> String {

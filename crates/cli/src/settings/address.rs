@@ -5,7 +5,7 @@ use std::path::absolute;
 
 use fencelock::Client;
 
-use crate::base::redact::{without_lone_user, without_password};
+use crate::base::redact::{is_postgres, split_query, without_lone_user, without_password};
 
 /// Returns whether both lists address the same store, or the same quorum in any order.
 pub(super) fn same_store(one: &[String], other: &[String]) -> bool {
@@ -42,7 +42,10 @@ fn address(url: &str) -> String {
         return absolute(path).map_or_else(|_| url.to_owned(), |path| path.display().to_string());
     }
     let (base, mut options) = split_options(url);
-    options.retain(|option| ["db", "virtual_host", "ssl", "tls"].contains(&option_name(option)));
+    // PostgreSQL's name for a store already omits what does not select the table.
+    if !is_postgres(url) {
+        options.retain(|option| ["db", "virtual_host", "ssl", "tls"].contains(&option_name(option)));
+    }
     // Building a client only parses the URL; it does not connect.
     match Client::builder(join_options(base, &options)).build() {
         Ok(client) => {
@@ -54,7 +57,7 @@ fn address(url: &str) -> String {
 }
 
 fn split_options(url: &str) -> (&str, Vec<&str>) {
-    let (base, query) = url.split_once('?').unwrap_or((url, ""));
+    let (base, query) = split_query(url);
     (base, query.split('&').filter(|option| !option.is_empty()).collect())
 }
 
@@ -81,6 +84,8 @@ mod tests {
                 "redis+sentinel://a,b/m?sentinel_pass=pw",
                 Some("redis+sentinel://a,b/m?sentinel_pass=pw"),
             ),
+            ("postgres://me@h/db", "postgresql://me:p?w@h/db", Some("postgresql://me:p?w@h/db")),
+            ("postgres://me@h/db?schema=a", "postgres://me:pw@h/db?schema=b", None),
             ("redis://h?db=1", "redis://:pw@h", None),
             ("redis://h", "rediss://:pw@h", None),
             ("redis://h", "redis://:pw@other", None),

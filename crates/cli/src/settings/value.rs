@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::key::suggest;
-use crate::base::redact::redact;
+use crate::base::redact::{is_postgres, redact};
 use crate::base::{duration, stray};
 use crate::child::ForwardTo;
 
@@ -157,8 +157,12 @@ fn has_commas_between(text: &str) -> bool {
 fn scheme_of(url: &str) -> String {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();
-    // In a host list, `valkey:6379` is a host.
-    if rest.starts_with('/') { scheme.replace("valkey", "redis") } else { scheme }
+    // In a host list, `valkey:6379` and `postgres:5432` are hosts.
+    match rest.starts_with('/') {
+        true => scheme.replace("valkey", "redis"),
+        false if is_postgres(url) => String::new(),
+        false => scheme,
+    }
 }
 
 pub(super) fn path(text: &str) -> Result<String, String> {
@@ -310,14 +314,16 @@ const SCHEMES: &[&str] = &[
     "redis+unix",
     "redis+socket",
     "unix",
+    "postgres",
+    "postgresql",
     "sqlite",
     "memory",
 ];
 /// Schemes used by other tools, with their equivalents here.
-const SYNONYMS: &[(&str, &str)] = &[("file", "sqlite"), ("tls", "rediss")];
+const SYNONYMS: &[(&str, &str)] = &[("file", "sqlite"), ("pg", "postgres"), ("pgsql", "postgres"), ("tls", "rediss")];
 const STORES: &str = "use `redis://HOST:PORT`, `rediss://HOST:PORT`, \
                       `redis+sentinel://HOST1,HOST2/SERVICE`, `redis+cluster://HOST1,HOST2`, \
-                      `redis+unix:///PATH` or `sqlite:/PATH`";
+                      `redis+unix:///PATH`, `postgres://USER@HOST:PORT/DATABASE` or `sqlite:/PATH`";
 
 #[cfg(test)]
 mod tests;
