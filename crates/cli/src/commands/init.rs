@@ -123,8 +123,9 @@ fn create_table(context: &Context) -> Result<u8, Failure> {
     drop(context.store.open()?);
     let node = &context.store.nodes()[0];
     let builder = context.store.builder(node, context.store.selected_dialect());
-    let result =
-        context::block_on(async { builder.create_table().await.map_err(|it| context.failure(&it)) });
+    let result = context::block_on(async {
+        builder.create_table().await.map_err(|it| context.failure(&it))
+    });
     let (state, text) = match result {
         Ok(true) => ("initialised", "created the table"),
         Ok(false) => ("unchanged", "the table already exists"),

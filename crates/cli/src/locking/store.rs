@@ -301,7 +301,9 @@ impl Store {
         if !self.nodes.iter().any(Node::is_remote) {
             // A general setting in the environment or a file is harmless here.
             return match origin {
-                origin @ Origin::Flag(_) => Err(origin.fail("requires a Redis or PostgreSQL store")),
+                origin @ Origin::Flag(_) => {
+                    Err(origin.fail("requires a Redis or PostgreSQL store"))
+                }
                 _ => Ok(()),
             };
         }

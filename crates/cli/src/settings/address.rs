@@ -44,7 +44,8 @@ fn address(url: &str) -> String {
     let (base, mut options) = split_options(url);
     // PostgreSQL's name for a store already omits what does not select the table.
     if !is_postgres(url) {
-        options.retain(|option| ["db", "virtual_host", "ssl", "tls"].contains(&option_name(option)));
+        options
+            .retain(|option| ["db", "virtual_host", "ssl", "tls"].contains(&option_name(option)));
     }
     // Building a client only parses the URL; it does not connect.
     match Client::builder(join_options(base, &options)).build() {

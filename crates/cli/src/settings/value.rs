@@ -320,7 +320,8 @@ const SCHEMES: &[&str] = &[
     "memory",
 ];
 /// Schemes used by other tools, with their equivalents here.
-const SYNONYMS: &[(&str, &str)] = &[("file", "sqlite"), ("pg", "postgres"), ("pgsql", "postgres"), ("tls", "rediss")];
+const SYNONYMS: &[(&str, &str)] =
+    &[("file", "sqlite"), ("pg", "postgres"), ("pgsql", "postgres"), ("tls", "rediss")];
 const STORES: &str = "use `redis://HOST:PORT`, `rediss://HOST:PORT`, \
                       `redis+sentinel://HOST1,HOST2/SERVICE`, `redis+cluster://HOST1,HOST2`, \
                       `redis+unix:///PATH`, `postgres://USER@HOST:PORT/DATABASE` or `sqlite:/PATH`";
