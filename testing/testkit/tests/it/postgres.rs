@@ -14,7 +14,7 @@ fn kill_ends_every_process_and_restart_recovers_needs_postgres() {
     let pids = server.sql("SELECT pid FROM pg_stat_activity");
     server.freeze();
     server.kill();
-    assert!(pids.lines().all(|pid| !process_exists(pid.parse().unwrap())), "{pids}");
+    assert!(pids.lines().all(|pid| !process_exists(pid.parse().expect("a PID"))), "{pids}");
     server.restart();
     assert_eq!(server.sql("SELECT n, current_setting('work_mem') FROM t"), "7|5MB");
     assert!(server.log().contains("automatic recovery"), "{}", server.log());
