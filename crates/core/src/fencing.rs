@@ -43,7 +43,7 @@ impl FencingToken {
 
     /// Adds `count`, returning `None` if the result exceeds [`FencingToken::MAX`].
     #[must_use]
-    pub fn plus(self, count: u32) -> Option<Self> {
+    pub fn checked_add(self, count: u32) -> Option<Self> {
         Self::new(self.as_u64().checked_add(u64::from(count))?).ok()
     }
 

@@ -21,7 +21,7 @@ impl Proof {
 
     /// Builds the redislock value for a random token: its base64url form, then the metadata.
     #[must_use]
-    pub fn of_value(token: Token, metadata: &Metadata) -> Self {
+    pub fn from_value(token: Token, metadata: &Metadata) -> Self {
         Self([token.reveal_base64url().as_bytes(), metadata.as_bytes()].concat())
     }
 

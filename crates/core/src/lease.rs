@@ -126,7 +126,7 @@ impl Lease {
     /// `left` counts from `sent`, the send time of the last request that received a reply. `received`
     /// is when the wakeup arrived.
     #[must_use]
-    pub fn handed(
+    pub fn handed_off(
         ttl: Ttl,
         claim: Duration,
         left: Duration,
@@ -399,7 +399,14 @@ mod tests {
     #[test]
     fn a_term_below_half_the_ttl_is_a_claim_until_a_renewal_leaves_it_short() {
         let handed = |claim| {
-            Lease::handed(lease().ttl(), millis(claim), millis(900), Drift::DEFAULT, at(1), at(50))
+            Lease::handed_off(
+                lease().ttl(),
+                millis(claim),
+                millis(900),
+                Drift::DEFAULT,
+                at(1),
+                at(50),
+            )
         };
         assert!(!handed(500).is_claim());
         let mut lease = handed(499);

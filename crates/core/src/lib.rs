@@ -20,6 +20,7 @@ extern crate std;
 
 mod backoff;
 mod chosen;
+mod compat;
 mod drift;
 mod fencing;
 mod holder;
@@ -51,7 +52,7 @@ pub use self::{
     mode::{Kind, Mode, Owner, OwnerError},
     name::{LockName, Names, NamesError, ParseNameError},
     offset::{ClockStep, StoreOffset},
-    queue::{HandOff, Lines, ListenerId, Place, PlaceRequest, Told, Wakeup},
+    queue::{Delivery, EnqueueRequest, HandOff, ListenerId, QueueEntry, QueueStorage, Wakeup},
     record::{Record, RecordState},
     renewal::RenewalSchedule,
     reply::{
@@ -65,9 +66,17 @@ pub use self::{
         RenewRequest, Retain, RevokeRequest, SetLimitRequest, ShortenRequest,
     },
     rules::Rules,
-    sharing::{Crowd, Share},
+    sharing::{Share, SharedHolders},
     table::LockTable,
     time::{Moment, StoreNow, StoreTime},
     token::{ParseTokenError, Token},
     ttl::{Ttl, TtlError},
+};
+#[doc(hidden)]
+pub use self::{
+    queue::{
+        Delivery as Told, EnqueueRequest as PlaceRequest, QueueEntry as Place,
+        QueueStorage as Lines,
+    },
+    sharing::SharedHolders as Crowd,
 };

@@ -95,7 +95,7 @@ impl Mode {
     /// Returns `true` if all counts are at least 1, the permits fit the limit, and the limit does
     /// not exceed its maximum.
     #[must_use]
-    pub const fn is_possible(&self) -> bool {
+    pub const fn is_valid(&self) -> bool {
         match self {
             Self::Permits { permits, limit } => {
                 *permits >= 1 && *permits <= *limit && *limit <= Self::MAX_LIMIT

@@ -45,7 +45,7 @@ impl StoreOffset {
     /// Adds a reply's timestamp, and returns the clock step if only a step can explain it.
     ///
     /// Ignores the reply if its request was in flight when a backward step was detected.
-    pub fn handle_answer(
+    pub fn handle_reply(
         &mut self,
         at: StoreTime,
         sent: Moment,
@@ -121,11 +121,11 @@ mod tests {
     #[test]
     fn a_step_is_seen_in_either_direction() {
         let mut offset = StoreOffset::new();
-        assert_eq!(offset.handle_answer(store(1_000), at(10), at(12)), None);
-        assert_eq!(offset.handle_answer(store(1_010), at(20), at(22)), None);
-        let forward = offset.handle_answer(store(32_020), at(30), at(32));
+        assert_eq!(offset.handle_reply(store(1_000), at(10), at(12)), None);
+        assert_eq!(offset.handle_reply(store(1_010), at(20), at(22)), None);
+        let forward = offset.handle_reply(store(32_020), at(30), at(32));
         assert!(matches!(forward, Some(ClockStep::Forward(by)) if by > Duration::from_secs(30)));
-        let back = offset.handle_answer(store(1_030), at(40), at(42));
+        let back = offset.handle_reply(store(1_030), at(40), at(42));
         assert!(matches!(back, Some(ClockStep::Back(by)) if by > Duration::from_secs(30)));
     }
 
@@ -134,11 +134,11 @@ mod tests {
         // Requests on different connections need not execute in the order that they were sent.
         for sent in [19, 21] {
             let mut offset = StoreOffset::new();
-            assert_eq!(offset.handle_answer(store(9_011), at(10), at(12)), None);
-            let back = offset.handle_answer(store(1_023), at(20), at(24));
+            assert_eq!(offset.handle_reply(store(9_011), at(10), at(12)), None);
+            let back = offset.handle_reply(store(1_023), at(20), at(24));
             assert!(matches!(back, Some(ClockStep::Back(_))), "{back:?}");
-            assert_eq!(offset.handle_answer(store(9_022), at(sent), at(25)), None);
-            let forward = offset.handle_answer(store(9_025), at(24), at(26));
+            assert_eq!(offset.handle_reply(store(9_022), at(sent), at(25)), None);
+            let forward = offset.handle_reply(store(9_025), at(24), at(26));
             assert!(matches!(forward, Some(ClockStep::Forward(_))), "{forward:?}");
         }
     }
@@ -155,7 +155,7 @@ mod tests {
                 let sent = now + pause;
                 let executed = sent + out;
                 now = executed + back;
-                let answer = offset.handle_answer(
+                let answer = offset.handle_reply(
                     store(executed + true_offset_ms), at(sent), at(now),
                 );
                 prop_assert_eq!(answer, None);

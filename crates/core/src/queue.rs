@@ -58,10 +58,9 @@ impl fmt::Display for ListenerId {
 }
 
 /// A request to join the wait queue if the lock is busy.
-#[doc(alias = "enqueue request")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct PlaceRequest {
+pub struct EnqueueRequest {
     /// The initial duration of a lease handed to this waiter, at most the TTL. A waiter that died
     /// unnoticed blocks the lock for this long.
     pub claim: Ttl,
@@ -69,7 +68,7 @@ pub struct PlaceRequest {
     pub live: Duration,
 }
 
-impl PlaceRequest {
+impl EnqueueRequest {
     /// The default lifetime of an entry. Subscribed waiters refresh it after a third of this time.
     pub const LIVE: Duration = Duration::from_secs(30);
 
@@ -81,10 +80,9 @@ impl PlaceRequest {
 }
 
 /// An entry in a name's wait queue.
-#[doc(alias = "queue entry")]
 #[doc(alias = "waiter")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct QueueEntry {
     /// The token of the waiting acquire.
     pub token: Token,
     /// Whether the acquire covers several names. If so, reaching the head only reserves this name.
@@ -93,9 +91,9 @@ pub struct Place {
     pub listener: Option<ListenerId>,
     /// When the waiter last polled, on the store's lease clock.
     pub seen: StoreTime,
-    /// See [`PlaceRequest::live`].
+    /// See [`EnqueueRequest::live`].
     pub live: Duration,
-    /// See [`PlaceRequest::claim`].
+    /// See [`EnqueueRequest::claim`].
     pub claim: Ttl,
     /// How long the record outlives the lease.
     pub retain: Retain,
@@ -114,10 +112,10 @@ pub struct Place {
     pub mode: Mode,
 }
 
-impl Place {
+impl QueueEntry {
     /// Returns `true` if the entry has expired because the waiter stopped polling.
     #[must_use]
-    pub fn is_lapsed(&self, now: StoreTime) -> bool {
+    pub fn is_expired(&self, now: StoreTime) -> bool {
         self.seen.saturating_add(self.live) < now
     }
 }
@@ -208,9 +206,8 @@ impl Wakeup {
 
 /// Whether a wakeup had a subscriber.
 #[doc(alias = "notified")]
-#[doc(alias = "delivery")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Delivery {
     /// A subscriber exists, or the store cannot tell.
     Perhaps,
     /// The subscriber is definitely gone.
@@ -221,22 +218,22 @@ pub enum Told {
 ///
 /// All calls must be part of the enclosing atomic operation.
 #[doc(alias = "wait queue")]
-pub trait Lines {
+pub trait QueueStorage {
     /// Returns the number of entries.
     fn len(&mut self, index: usize) -> u32;
     /// Returns the entry at the head.
-    fn first(&mut self, index: usize) -> Option<Place>;
+    fn first(&mut self, index: usize) -> Option<QueueEntry>;
     /// Returns all entries, head first.
-    fn all(&mut self, index: usize) -> Vec<Place>;
+    fn all(&mut self, index: usize) -> Vec<QueueEntry>;
     /// Returns `true` if `token` has an entry.
     fn has(&mut self, index: usize, token: Token) -> bool;
     /// Replaces the entry with the same token, or appends one, and returns its position.
-    fn put(&mut self, index: usize, place: Place) -> u32;
+    fn put(&mut self, index: usize, place: QueueEntry) -> u32;
     /// Removes the entry of `token`, returning `true` if it existed.
     fn remove(&mut self, index: usize, token: Token) -> bool;
     /// Notifies a waiter of its grant, or a waiting set of its turn. The entry is skipped if its
     /// subscriber is definitely gone.
-    fn offer(&mut self, index: usize, place: &Place, wakeup: Wakeup) -> Told;
+    fn offer(&mut self, index: usize, place: &QueueEntry, wakeup: Wakeup) -> Delivery;
     /// Sends any other wakeup.
     #[doc(alias = "notify")]
     fn tell(&mut self, listener: ListenerId, wakeup: Wakeup);

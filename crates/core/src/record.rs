@@ -11,7 +11,7 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Crowd, FencingToken, Holder, Kind, ListenerId, Metadata, NotHeld, Proof, Retain, Share,
+    FencingToken, Holder, Kind, ListenerId, Metadata, NotHeld, Proof, Retain, Share, SharedHolders,
     Sharing, StoreNow, StoreTime, Token,
 };
 
@@ -50,7 +50,7 @@ pub struct Record {
     /// If set, the per-holder fields above are unused. `fencing_token` and `forget_at` still apply,
     /// and `end` is the expiry of the last share.
     #[doc(alias = "shared holders")]
-    pub crowd: Option<Crowd>,
+    pub crowd: Option<SharedHolders>,
 }
 
 /// Whether a record is held.
@@ -188,7 +188,7 @@ impl Record {
     /// Describes the [latest](Share::order) shared holder, and counts all of them.
     fn sharing_holder<'s>(
         mut holder: Holder,
-        crowd: &Crowd,
+        crowd: &SharedHolders,
         shares: impl Iterator<Item = &'s Share>,
     ) -> Holder {
         let (mut holders, mut used, mut revoked, mut unattended) = (0, 0_u32, false, true);

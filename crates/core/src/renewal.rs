@@ -34,7 +34,7 @@ impl RenewalSchedule {
     /// Returns the renewal timeout for `lease`, reduced if its current term is shorter than its
     /// TTL.
     #[must_use]
-    pub fn timeout_of(&self, lease: &Lease) -> Duration {
+    pub fn timeout_for(&self, lease: &Lease) -> Duration {
         self.request_timeout(lease.ttl()).min(lease.term() / 6)
     }
 
@@ -75,7 +75,7 @@ impl RenewalSchedule {
     /// deadline.
     #[must_use]
     pub fn latest_start(&self, lease: &Lease) -> Moment {
-        lease.deadline().saturating_sub(self.timeout_of(lease))
+        lease.deadline().saturating_sub(self.timeout_for(lease))
     }
 }
 

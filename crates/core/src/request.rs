@@ -6,7 +6,7 @@ use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
 
 use crate::{
-    ChosenToken, FencingToken, ListenerId, LockName, Metadata, Mode, Names, Owner, PlaceRequest,
+    ChosenToken, EnqueueRequest, FencingToken, ListenerId, LockName, Metadata, Mode, Names, Owner,
     Proof, StoreTime, Token, Ttl,
 };
 
@@ -100,7 +100,7 @@ pub struct AcquireRequest {
     pub listener: Option<ListenerId>,
     /// If set and the lock is busy, joins the wait queue or refreshes the existing entry.
     #[doc(alias = "enqueue")]
-    pub place: Option<PlaceRequest>,
+    pub place: Option<EnqueueRequest>,
     /// Whether to acquire a free lock even if others are waiting.
     pub barging: bool,
     /// Whether this client's later requests for the same names may overtake this one.
@@ -154,7 +154,7 @@ impl AcquireRequest {
     pub fn value(&self) -> Proof {
         match &self.chosen_token {
             Some(chosen) => Proof::new([chosen.as_bytes(), self.metadata.as_bytes()].concat()),
-            None => Proof::of_value(self.token, &self.metadata),
+            None => Proof::from_value(self.token, &self.metadata),
         }
     }
 }

@@ -19,7 +19,7 @@ use core::time::Duration;
 
 use crate::{
     Binding, Busy, DowngradeRequest, Downgraded, FenceLimit, ForceReleaseRequest, Forced,
-    InspectRequest, Inspection, Kind, Lines, NotHeld, Record, RecordState, ReleaseRequest,
+    InspectRequest, Inspection, Kind, NotHeld, QueueStorage, Record, RecordState, ReleaseRequest,
     Released, RevokeRequest, Revoked, StoreNow, Token, Wakeup,
 };
 
@@ -53,7 +53,7 @@ impl Rules {
     pub fn release(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &ReleaseRequest,
         now: StoreNow,
     ) -> Released {
@@ -101,7 +101,7 @@ impl Rules {
     pub fn downgrade(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &DowngradeRequest,
         binding: &Binding,
         now: StoreNow,
@@ -156,7 +156,7 @@ impl Rules {
     pub fn force_release(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &ForceReleaseRequest,
         now: StoreNow,
     ) -> Forced {
@@ -182,7 +182,7 @@ impl Rules {
     pub fn revoke(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         _: &RevokeRequest,
         now: StoreNow,
     ) -> Revoked {
@@ -237,6 +237,6 @@ fn free(record: &mut Record, retain: crate::Retain, now: StoreNow) {
 }
 
 /// Returns the length of the longest wait queue among the names.
-fn longest(records: &Records, lines: &mut dyn Lines) -> u32 {
+fn longest(records: &Records, lines: &mut dyn QueueStorage) -> u32 {
     (0..records.len()).map(|index| lines.len(index)).max().unwrap_or(0)
 }

@@ -44,21 +44,20 @@ impl Share {
 
 /// The shared holders of a record. Present from the first shared grant until the next exclusive
 /// one.
-#[doc(alias = "shared holders")]
 #[doc(alias = "readers")]
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Crowd {
+pub struct SharedHolders {
     /// The holders, in no particular order.
     pub shares: Vec<Share>,
     /// The limit, or `None` if this kind of lock has none.
     pub limit: Option<u32>,
     /// The owner, if the lock is a re-entrant mutex.
     pub owner: Option<Owner>,
-    /// Up to [`Crowd::MAX_SPENT`] recently released tokens, newest first.
+    /// Up to [`SharedHolders::MAX_SPENT`] recently released tokens, newest first.
     pub spent: Vec<Token>,
 }
 
-impl Crowd {
+impl SharedHolders {
     /// The maximum number of shares per name. Some operations scan them all and must stay fast.
     pub const MAX_SHARES: usize = 1_024;
 

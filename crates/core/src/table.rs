@@ -10,12 +10,12 @@ use alloc::{
 use core::{mem, ops::Bound};
 
 use crate::{
-    AcquireRequest, Acquired, Binding, Cursor, DowngradeRequest, Downgraded, ExchangeRequest,
-    Exchanged, ForceReleaseRequest, Forced, Foreign, ForeignKind, HealRequest, Healed,
-    InspectRequest, Inspection, LimitSet, Lines, ListRequest, ListenerId, LockName, Names, NotHeld,
-    Page, Place, RaiseFenceRequest, Raised, Record, ReleaseRequest, Released, RenewRequest,
-    Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest, Shortened, StoreNow,
-    Token, Told, Wakeup,
+    AcquireRequest, Acquired, Binding, Cursor, Delivery, DowngradeRequest, Downgraded,
+    ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, Foreign, ForeignKind, HealRequest,
+    Healed, InspectRequest, Inspection, LimitSet, ListRequest, ListenerId, LockName, Names,
+    NotHeld, Page, QueueEntry, QueueStorage, RaiseFenceRequest, Raised, Record, ReleaseRequest,
+    Released, RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest,
+    ShortenRequest, Shortened, StoreNow, Token, Wakeup,
 };
 
 /// An in-memory table of locks that defines how every store must behave.
@@ -24,7 +24,7 @@ pub struct LockTable {
     rules: Rules,
     records: BTreeMap<LockName, Record>,
     foreign: BTreeMap<LockName, ForeignKind>,
-    lines: BTreeMap<LockName, VecDeque<Place>>,
+    lines: BTreeMap<LockName, VecDeque<QueueEntry>>,
     gone: BTreeSet<ListenerId>,
     outbox: Vec<(ListenerId, Wakeup)>,
 }
@@ -203,8 +203,7 @@ impl LockTable {
     }
 
     /// Iterates over a name's wait queue, head first.
-    #[doc(alias = "wait queue")]
-    pub fn line(&self, name: &LockName) -> impl Iterator<Item = &Place> {
+    pub fn wait_queue(&self, name: &LockName) -> impl Iterator<Item = &QueueEntry> {
         self.lines.get(name).into_iter().flatten()
     }
 
@@ -215,20 +214,21 @@ impl LockTable {
 
     /// Removes and returns the pending wakeups with their recipients.
     #[doc(alias = "outbox")]
-    pub fn take_mail(&mut self) -> Vec<(ListenerId, Wakeup)> {
+    pub fn take_wakeups(&mut self) -> Vec<(ListenerId, Wakeup)> {
         mem::take(&mut self.outbox)
     }
 
     /// Inserts a foreign value, as another program might.
-    pub fn plant_foreign(&mut self, name: LockName, kind: ForeignKind) {
+    pub fn insert_foreign(&mut self, name: LockName, kind: ForeignKind) {
         self.records.remove(&name);
         self.lines.remove(&name);
         self.foreign.insert(name, kind);
     }
 
     /// Replaces the record and wait queue of a name, so that a store can apply operations to state
-    /// that it keeps elsewhere. [`record`](Self::record) and [`line`](Self::line) read the result.
-    pub fn load(&mut self, name: &LockName, record: Option<Record>, queue: Vec<Place>) {
+    /// that it keeps elsewhere. [`record`](Self::record) and [`wait_queue`](Self::wait_queue)
+    /// read the result.
+    pub fn load(&mut self, name: &LockName, record: Option<Record>, queue: Vec<QueueEntry>) {
         self.delete(name);
         self.records.extend(record.map(|record| (name.clone(), record)));
         if !queue.is_empty() {
@@ -246,12 +246,12 @@ impl LockTable {
     /// Deletes expired records and queues, and returns the number of records left.
     pub fn sweep(&mut self, now: StoreNow) -> usize {
         self.records.retain(|_, record| !record.is_forgotten(now));
-        self.lines.retain(|_, line| line.iter().any(|place| !place.is_lapsed(now.lease)));
+        self.lines.retain(|_, line| line.iter().any(|place| !place.is_expired(now.lease)));
         self.records.len()
     }
 
     /// Removes the head of a queue, as a store's clean-up may do once the entry has lapsed.
-    pub fn remove_first(&mut self, name: &LockName) -> Option<Place> {
+    pub fn remove_first(&mut self, name: &LockName) -> Option<QueueEntry> {
         let line = self.lines.get_mut(name)?;
         let first = line.pop_front();
         if line.is_empty() {
@@ -275,7 +275,7 @@ impl LockTable {
         &mut self,
         names: &Names,
         now: StoreNow,
-        rule: impl FnOnce(&mut [Option<Record>], &mut dyn Lines) -> A,
+        rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> A {
         let taken = names.iter().map(|name| self.records.remove(name));
         let mut records: Vec<_> =
@@ -298,12 +298,12 @@ impl LockTable {
 
 struct TableQueues<'a> {
     names: &'a [LockName],
-    lines: &'a mut BTreeMap<LockName, VecDeque<Place>>,
+    lines: &'a mut BTreeMap<LockName, VecDeque<QueueEntry>>,
     gone: &'a BTreeSet<ListenerId>,
     outbox: &'a mut Vec<(ListenerId, Wakeup)>,
 }
 
-fn length(line: &VecDeque<Place>) -> u32 {
+fn length(line: &VecDeque<QueueEntry>) -> u32 {
     u32::try_from(line.len()).unwrap_or(u32::MAX)
 }
 
@@ -313,16 +313,16 @@ impl TableQueues<'_> {
     }
 }
 
-impl Lines for TableQueues<'_> {
+impl QueueStorage for TableQueues<'_> {
     fn len(&mut self, index: usize) -> u32 {
         self.lines.get(&self.names[index]).map_or(0, length)
     }
 
-    fn first(&mut self, index: usize) -> Option<Place> {
+    fn first(&mut self, index: usize) -> Option<QueueEntry> {
         self.lines.get(&self.names[index])?.front().cloned()
     }
 
-    fn all(&mut self, index: usize) -> Vec<Place> {
+    fn all(&mut self, index: usize) -> Vec<QueueEntry> {
         self.lines.get(&self.names[index]).into_iter().flatten().cloned().collect()
     }
 
@@ -330,7 +330,7 @@ impl Lines for TableQueues<'_> {
         self.position(index, token).is_some()
     }
 
-    fn put(&mut self, index: usize, place: Place) -> u32 {
+    fn put(&mut self, index: usize, place: QueueEntry) -> u32 {
         let known = self.position(index, place.token);
         let line = self.lines.entry(self.names[index].clone()).or_default();
         match known.and_then(|position| line.get_mut(position)) {
@@ -353,15 +353,15 @@ impl Lines for TableQueues<'_> {
         true
     }
 
-    fn offer(&mut self, _: usize, place: &Place, wakeup: Wakeup) -> Told {
+    fn offer(&mut self, _: usize, place: &QueueEntry, wakeup: Wakeup) -> Delivery {
         match place.listener {
-            Some(listener) if self.gone.contains(&listener) => Told::Nobody,
+            Some(listener) if self.gone.contains(&listener) => Delivery::Nobody,
             Some(listener) => {
                 self.tell(listener, wakeup);
-                Told::Perhaps
+                Delivery::Perhaps
             }
             // A waiter without a listener polls.
-            None => Told::Perhaps,
+            None => Delivery::Perhaps,
         }
     }
 

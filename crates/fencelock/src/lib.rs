@@ -65,66 +65,166 @@
 
 // Layers, from the bottom up. Each imports only from those before it:
 // types, telemetry, fenced, lease, engine, guard, acquire, client, primitives, registry, tower,
-// doctor, blocking.
+// doctor, blocking, compat.
 mod acquire;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod client;
+mod compat;
 pub mod doctor;
 mod engine;
 pub mod fenced;
 mod guard;
 mod lease;
 mod primitives;
-mod registry;
+pub mod registry;
 mod telemetry;
 #[cfg(feature = "tower")]
 pub mod tower;
 mod types;
 
-pub use fencelock_core::{
-    Binding, ChosenToken, ChosenTokenError, Drift, FencingToken, FencingTokenError, ForeignKind,
-    Jitter, Kind, LeaseState, LockName, LossReason, Moment, Names, NamesError, Owner, OwnerError,
-    ParseNameError, ParseTokenError, ProcessId, RetryStrategy, Token, Ttl, TtlError,
-};
-pub use fencelock_store::{Capabilities, Clock, Conditional, ManualClock, MemoryStore, Store};
+pub use fencelock_core::{FencingToken, LockName, LossReason};
 
+#[cfg(feature = "quorum")]
+pub use self::client::connect_quorum;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub use self::client::fuzz;
-#[cfg(feature = "quorum")]
-pub use self::client::{ConnectQuorum, QuorumBuilder, connect_quorum};
-#[cfg(feature = "redis")]
-pub use self::client::{IfUsed, Initialised};
-#[cfg(feature = "serde")]
-pub use self::registry::RegistryProperties;
-#[cfg(feature = "metrics")]
-pub use self::telemetry::describe_metrics;
 pub use self::{
     acquire::Attempt,
-    client::{
-        Client, ClientBuilder, Connect, Danger, RestartGuard, Revoked, Scan, connect, dialects,
-    },
-    guard::{Guard, Held, Released, TokenLease},
-    primitives::{
-        AcrossGuard, AcrossHeld, AcrossSlots, Barrier, BarrierPass, Composite, CompositeGuard,
-        CompositeHeld, Election, HeldPart, Latch, Leader, Leadership, Leading, LimitChange, Mutex,
-        Observation, Observed, Part, Permit, PermitHeld, Queued, ReadGuard, ReadHeld, Reentrant,
-        ReentrantGuard, RwLock, Semaphore, WriteGuard,
-    },
-    registry::{Registry, RegistryGuard, RegistryLock, RegistrySettings},
-    types::{
-        BusyView, Error, ErrorKind, HolderView, Inspection, Position, Renew, RetryAdvice, RunError,
-        SharedToken, SharingView, Ticket, Wait, display_safe,
-    },
+    client::{Client, connect},
+    guard::{Guard, Held, Released},
+    primitives::{Election, Mutex, RwLock, Semaphore},
+    types::{Error, ErrorKind, Wait},
 };
-#[cfg(feature = "redis")]
-pub use fencelock_redis::url_from_connection_info;
-#[cfg(any(feature = "postgres", feature = "redis"))]
-pub use fencelock_store::{Credentials, CredentialsProvider};
 
-/// The interface for custom stores, and test helpers: an in-memory store, a manual clock and fault
-/// injection.
+/// Inspecting, listing, revoking and force-releasing locks.
+///
+/// Start with [`Client::inspect`], [`Client::scan`], [`Client::revoke`] or [`Client::danger`].
+pub mod admin {
+    pub use fencelock_core::{ForeignKind, Kind};
+    pub use fencelock_store::Conditional;
+
+    #[cfg(feature = "redis")]
+    pub use crate::client::{IfUsed, Initialised};
+    pub use crate::{
+        client::{Danger, Revoked, Scan},
+        types::{BusyView, HolderView, Inspection, Position, SharingView, display_safe},
+    };
+}
+
+/// Client builders, and the values that client and lock options take.
+///
+/// Start with [`Client::builder`]. Each lock's options are methods, such as [`Mutex::ttl`].
+pub mod config {
+    pub use fencelock_core::{Binding, Drift, Jitter, ProcessId, RetryStrategy, Ttl};
+    #[cfg(feature = "redis")]
+    pub use fencelock_redis::url_from_connection_info;
+    #[cfg(any(feature = "postgres", feature = "redis"))]
+    pub use fencelock_store::{Credentials, CredentialsProvider};
+
+    #[cfg(feature = "quorum")]
+    pub use crate::client::{ConnectQuorum, QuorumBuilder};
+    #[cfg(feature = "metrics")]
+    pub use crate::telemetry::describe_metrics;
+    pub use crate::{
+        client::{ClientBuilder, Connect, RestartGuard, dialects},
+        types::Renew,
+    };
+}
+
+/// The leader's and the observers' views of an [`Election`].
+pub mod election {
+    pub use crate::primitives::{Leader, Leadership, Leading, Observation, Observed};
+}
+
+/// Retry advice for an [`Error`], and the errors of parsers and recoverable work.
+pub mod error {
+    pub use fencelock_core::{
+        ChosenTokenError, FencingTokenError, NamesError, OwnerError, ParseNameError,
+        ParseTokenError, TtlError,
+    };
+
+    pub use crate::types::{RetryAdvice, RunError};
+}
+
+/// The interface for custom stores. Implement [`Store`](store::Store), and pass your store to
+/// [`Client::with_store`].
 pub mod store {
     pub use fencelock_store::*;
 }
+
+/// More primitives, their guards, and the values that every guard returns.
+///
+/// Each primitive is created by a method of [`Client`], such as [`Client::latch`].
+pub mod sync {
+    pub use fencelock_core::{LeaseState, Moment, Names};
+
+    pub use crate::primitives::{
+        AcrossGuard, AcrossHeld, AcrossSlots, Barrier, BarrierWaitResult, Composite,
+        CompositeGuard, CompositeHeld, HeldPart, Latch, LimitChange, Part, Permit, PermitHeld,
+        Queued, ReadGuard, ReadHeld, Reentrant, ReentrantGuard, WriteGuard,
+    };
+}
+
+/// Helpers for testing code that uses locks: an in-memory store, a manual clock and fault
+/// injection.
+pub mod testing {
+    pub use fencelock_store::{Fault, FaultyStore, ManualClock, MemoryStore, Operation};
+}
+
+/// Values that identify a lease or its owner, for example to pass it to another process.
+///
+/// A [`Token`](token::Token) is the secret that renews and releases a lease. The public number that
+/// a resource checks is a [`FencingToken`].
+pub mod token {
+    pub use fencelock_core::{ChosenToken, Owner, Token};
+
+    pub use crate::{
+        guard::TokenLease,
+        types::{SharedToken, Ticket},
+    };
+}
+
+// Released paths. `tests/released_paths.rs` names each of them.
+#[cfg(feature = "metrics")]
+#[doc(hidden)]
+pub use self::config::describe_metrics;
+#[cfg(feature = "quorum")]
+#[doc(hidden)]
+pub use self::config::{ConnectQuorum, QuorumBuilder};
+#[cfg(feature = "serde")]
+#[doc(hidden)]
+pub use self::registry::RegistryProperties;
+#[doc(hidden)]
+pub use self::{
+    admin::{
+        BusyView, Conditional, Danger, ForeignKind, HolderView, Inspection, Kind, Position,
+        Revoked, Scan, SharingView, display_safe,
+    },
+    config::{
+        Binding, ClientBuilder, Connect, Drift, Jitter, ProcessId, Renew, RestartGuard,
+        RetryStrategy, Ttl, dialects,
+    },
+    election::{Leader, Leadership, Leading, Observation, Observed},
+    error::{
+        ChosenTokenError, FencingTokenError, NamesError, OwnerError, ParseNameError,
+        ParseTokenError, RetryAdvice, RunError, TtlError,
+    },
+    registry::{Registry, RegistryGuard, RegistryLock, RegistrySettings},
+    store::{Capabilities, Clock, Store},
+    sync::{
+        AcrossGuard, AcrossHeld, AcrossSlots, Barrier, BarrierWaitResult as BarrierPass, Composite,
+        CompositeGuard, CompositeHeld, HeldPart, Latch, LeaseState, LimitChange, Moment, Names,
+        Part, Permit, PermitHeld, Queued, ReadGuard, ReadHeld, Reentrant, ReentrantGuard,
+        WriteGuard,
+    },
+    testing::{ManualClock, MemoryStore},
+    token::{ChosenToken, Owner, SharedToken, Ticket, Token, TokenLease},
+};
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub use self::{
+    admin::{IfUsed, Initialised},
+    config::{Credentials, CredentialsProvider, url_from_connection_info},
+};

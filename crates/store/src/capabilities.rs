@@ -122,7 +122,7 @@ impl Modes {
 
     /// Returns `true` if `mode` is supported.
     #[must_use]
-    pub const fn has(&self, mode: &Mode) -> bool {
+    pub const fn supports(&self, mode: &Mode) -> bool {
         match mode {
             Mode::Exclusive => self.exclusive,
             Mode::Shared => self.shared,
@@ -136,7 +136,7 @@ impl Modes {
 
     /// Returns `true` if any mode with several holders is supported.
     #[must_use]
-    pub const fn are_shared(&self) -> bool {
+    pub const fn any_shared(&self) -> bool {
         self.shared || self.owned || self.permits || self.latch || self.barrier
     }
 }
@@ -170,7 +170,7 @@ impl Capabilities {
 
     /// Returns the capabilities of a format named `dialect` that stores only a token with a TTL.
     #[must_use]
-    pub const fn bare(dialect: &'static str) -> Self {
+    pub const fn minimal(dialect: &'static str) -> Self {
         Self {
             fencing: false,
             writes_fences: false,

@@ -57,7 +57,7 @@ impl Clock {
     }
 
     /// Runs `future` with a deadline. If `moment` comes first, drops the future and returns `None`.
-    pub async fn until<F: Future>(&self, moment: Moment, future: F) -> Option<F::Output> {
+    pub async fn timeout_at<F: Future>(&self, moment: Moment, future: F) -> Option<F::Output> {
         match self {
             Self::Manual(clock) => rt::first(future, clock.wait_until(moment)).await,
             Self::Boottime | Self::Monotonic => {

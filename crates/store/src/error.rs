@@ -49,9 +49,9 @@ pub struct StoreError {
     outcome: Outcome,
     message: Cow<'static, str>,
     source: Option<Box<dyn std::error::Error + Send + Sync>>,
-    is_of_a_part: bool,
+    is_partial: bool,
     is_pending: bool,
-    is_answered: bool,
+    is_reachable: bool,
     is_grant_kept: bool,
     is_login_rejected: bool,
     init_advice: Option<Box<str>>,
@@ -70,9 +70,9 @@ impl StoreError {
             outcome,
             message: message.into(),
             source: None,
-            is_of_a_part: false,
+            is_partial: false,
             is_pending: false,
-            is_answered: false,
+            is_reachable: false,
             is_grant_kept: false,
             is_login_rejected: false,
             init_advice: None,
@@ -87,25 +87,24 @@ impl StoreError {
 
     /// Marks the failure as partial: other servers of the store replied, so the address is correct
     /// and waiting may help.
-    #[doc(alias = "partial")]
     #[must_use]
-    pub fn of_a_part(self) -> Self {
-        Self { is_of_a_part: true, ..self }
+    pub fn partial(self) -> Self {
+        Self { is_partial: true, ..self }
     }
 
     /// Records that some server of the store replied, even if only a replica or a Sentinel.
     ///
-    /// Callers with an explicit wait then keep retrying. After [`of_a_part`](Self::of_a_part), all
+    /// Callers with an explicit wait then keep retrying. After [`partial`](Self::partial), all
     /// callers do.
     #[must_use]
-    pub fn answered(self) -> Self {
-        Self { is_answered: true, ..self }
+    pub fn reachable(self) -> Self {
+        Self { is_reachable: true, ..self }
     }
 
     /// Returns `true` if any server of the store replied.
     #[must_use]
-    pub const fn is_answered(&self) -> bool {
-        self.is_answered || self.is_of_a_part
+    pub const fn is_reachable(&self) -> bool {
+        self.is_reachable || self.is_partial
     }
 
     /// Marks a timeout during a first step that continues under its own limit, such as a DNS lookup.
@@ -196,17 +195,15 @@ impl StoreError {
     }
 
     /// Returns `true` if other servers of the store replied.
-    #[doc(alias = "is_partial")]
     #[must_use]
-    pub const fn is_of_a_part(&self) -> bool {
-        self.is_of_a_part
+    pub const fn is_partial(&self) -> bool {
+        self.is_partial
     }
 
     /// Returns `true` if the error is transient, so that a retry may succeed without a
     /// configuration change.
-    #[doc(alias = "is_transient")]
     #[must_use]
-    pub const fn is_passing(&self) -> bool {
+    pub const fn is_transient(&self) -> bool {
         matches!(
             self.kind,
             StoreErrorKind::Unavailable

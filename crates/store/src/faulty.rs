@@ -33,20 +33,19 @@ pub enum Fault {
     LostRequest,
     /// The request is executed, but its reply is lost.
     LostReply,
-    /// The request is delayed until [`FaultyStore::let_go`].
+    /// The request is delayed until [`FaultyStore::resume`].
     HoldRequest,
-    /// The request is executed, but its reply is delayed until [`FaultyStore::let_go`].
+    /// The request is executed, but its reply is delayed until [`FaultyStore::resume`].
     HoldReply,
     /// The call succeeds or fails as usual.
     Pass,
 }
 
 /// A [`Store`] operation that faults can target.
-#[doc(alias = "operation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)] // The variants are named after the methods of `Store`.
 #[non_exhaustive]
-pub enum Verb {
+pub enum Operation {
     Connect,
     Acquire,
     Renew,
@@ -73,8 +72,8 @@ pub struct FaultyStore<S> {
 
 #[derive(Debug, Default)]
 struct Plan {
-    faults: Mutex<HashMap<Verb, VecDeque<Fault>>>,
-    calls: Mutex<HashMap<Verb, u64>>,
+    faults: Mutex<HashMap<Operation, VecDeque<Fault>>>,
+    calls: Mutex<HashMap<Operation, u64>>,
     for_all: Mutex<Option<Fault>>,
     gate: rt::sync::Notify,
 }
@@ -86,26 +85,25 @@ impl<S: Store> FaultyStore<S> {
     }
 
     /// Queues a fault for an operation, after any already planned.
-    pub fn plan(&self, verb: Verb, fault: Fault) {
-        self.plan.faults().entry(verb).or_default().push_back(fault);
+    pub fn inject(&self, operation: Operation, fault: Fault) {
+        self.plan.faults().entry(operation).or_default().push_back(fault);
     }
 
     /// Sets the fault for every call that has none queued. `None` clears it.
-    pub fn plan_for_all(&self, fault: Option<Fault>) {
+    pub fn inject_all(&self, fault: Option<Fault>) {
         *self.plan.for_all.lock().unwrap_or_else(PoisonError::into_inner) = fault;
     }
 
     /// Resumes all delayed calls.
-    #[doc(alias = "resume")]
-    pub fn let_go(&self) {
+    pub fn resume(&self) {
         self.plan.gate.notify_waiters();
     }
 
     /// Returns how many times an operation was called.
     #[must_use]
-    pub fn calls(&self, verb: Verb) -> u64 {
+    pub fn calls(&self, operation: Operation) -> u64 {
         let calls = self.plan.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        calls.get(&verb).copied().unwrap_or(0)
+        calls.get(&operation).copied().unwrap_or(0)
     }
 
     /// Returns the wrapped store.
@@ -115,14 +113,14 @@ impl<S: Store> FaultyStore<S> {
 
     async fn call<A>(
         &self,
-        verb: Verb,
+        operation: Operation,
         by: Moment,
         call: impl Future<Output = Result<A, StoreError>> + Send,
     ) -> Result<A, StoreError> {
         let clock = self.store.clock();
         // Register before counting the call, so that a test that sees the count can open the gate.
         let gate = self.plan.gate.notified();
-        match self.plan.next(verb) {
+        match self.plan.next(operation) {
             Fault::Pass => call.await,
             Fault::Fail(kind) => Err(StoreError::new(kind, Outcome::NotDone, "injected failure")),
             Fault::LostRequest => {
@@ -134,7 +132,7 @@ impl<S: Store> FaultyStore<S> {
                 clock.sleep_until(by).await;
                 Err(StoreError::unknown("injected fault: the reply was lost"))
             }
-            Fault::HoldRequest => match clock.until(by, gate).await {
+            Fault::HoldRequest => match clock.timeout_at(by, gate).await {
                 Some(()) => call.await,
                 None => Err(StoreError::unknown(
                     "injected fault: the request was delayed past its deadline",
@@ -142,7 +140,7 @@ impl<S: Store> FaultyStore<S> {
             },
             Fault::HoldReply => {
                 let answer = call.await?;
-                match clock.until(by, gate).await {
+                match clock.timeout_at(by, gate).await {
                     Some(()) => Ok(answer),
                     None => Err(StoreError::unknown(
                         "injected fault: the reply was delayed past its deadline",
@@ -154,15 +152,15 @@ impl<S: Store> FaultyStore<S> {
 }
 
 impl Plan {
-    fn faults(&self) -> std::sync::MutexGuard<'_, HashMap<Verb, VecDeque<Fault>>> {
+    fn faults(&self) -> std::sync::MutexGuard<'_, HashMap<Operation, VecDeque<Fault>>> {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn next(&self, verb: Verb) -> Fault {
+    fn next(&self, operation: Operation) -> Fault {
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        *calls.entry(verb).or_default() += 1;
+        *calls.entry(operation).or_default() += 1;
         drop(calls);
-        let planned = self.faults().get_mut(&verb).and_then(VecDeque::pop_front);
+        let planned = self.faults().get_mut(&operation).and_then(VecDeque::pop_front);
         let for_all = self.for_all.lock().unwrap_or_else(PoisonError::into_inner).clone();
         planned.or(for_all).unwrap_or(Fault::Pass)
     }
@@ -196,7 +194,7 @@ impl<S: Store> Store for FaultyStore<S> {
     }
 
     fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.call(Verb::Connect, by, self.store.connect(by)))
+        Box::pin(self.call(Operation::Connect, by, self.store.connect(by)))
     }
 
     fn acquire<'a>(
@@ -204,7 +202,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a AcquireRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        Box::pin(self.call(Verb::Acquire, by, self.store.acquire(request, by)))
+        Box::pin(self.call(Operation::Acquire, by, self.store.acquire(request, by)))
     }
 
     fn renew<'a>(
@@ -212,7 +210,7 @@ impl<S: Store> Store for FaultyStore<S> {
         batch: &'a [RenewRequest],
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Vec<Renewed>>> {
-        Box::pin(self.call(Verb::Renew, by, self.store.renew(batch, by)))
+        Box::pin(self.call(Operation::Renew, by, self.store.renew(batch, by)))
     }
 
     fn shorten<'a>(
@@ -220,7 +218,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ShortenRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Shortened>> {
-        Box::pin(self.call(Verb::Shorten, by, self.store.shorten(request, by)))
+        Box::pin(self.call(Operation::Shorten, by, self.store.shorten(request, by)))
     }
 
     fn release<'a>(
@@ -228,7 +226,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
-        Box::pin(self.call(Verb::Release, by, self.store.release(request, by)))
+        Box::pin(self.call(Operation::Release, by, self.store.release(request, by)))
     }
 
     fn exchange_token<'a>(
@@ -236,7 +234,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ExchangeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Exchanged>> {
-        Box::pin(self.call(Verb::ExchangeToken, by, self.store.exchange_token(request, by)))
+        Box::pin(self.call(Operation::ExchangeToken, by, self.store.exchange_token(request, by)))
     }
 
     fn downgrade<'a>(
@@ -244,7 +242,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a DowngradeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Downgraded>> {
-        Box::pin(self.call(Verb::Downgrade, by, self.store.downgrade(request, by)))
+        Box::pin(self.call(Operation::Downgrade, by, self.store.downgrade(request, by)))
     }
 
     fn set_limit<'a>(
@@ -252,7 +250,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a SetLimitRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<LimitSet>> {
-        Box::pin(self.call(Verb::SetLimit, by, self.store.set_limit(request, by)))
+        Box::pin(self.call(Operation::SetLimit, by, self.store.set_limit(request, by)))
     }
 
     fn raise_fence<'a>(
@@ -260,7 +258,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a RaiseFenceRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Raised>> {
-        Box::pin(self.call(Verb::RaiseFence, by, self.store.raise_fence(request, by)))
+        Box::pin(self.call(Operation::RaiseFence, by, self.store.raise_fence(request, by)))
     }
 
     fn heal<'a>(
@@ -268,7 +266,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a HealRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
-        Box::pin(self.call(Verb::Heal, by, self.store.heal(request, by)))
+        Box::pin(self.call(Operation::Heal, by, self.store.heal(request, by)))
     }
 
     fn inspect<'a>(
@@ -276,7 +274,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a InspectRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
-        Box::pin(self.call(Verb::Inspect, by, self.store.inspect(request, by)))
+        Box::pin(self.call(Operation::Inspect, by, self.store.inspect(request, by)))
     }
 
     fn list<'a>(
@@ -284,7 +282,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ListRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Page>> {
-        Box::pin(self.call(Verb::List, by, self.store.list(request, by)))
+        Box::pin(self.call(Operation::List, by, self.store.list(request, by)))
     }
 
     fn force_release<'a>(
@@ -292,7 +290,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ForceReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Forced>> {
-        Box::pin(self.call(Verb::ForceRelease, by, self.store.force_release(request, by)))
+        Box::pin(self.call(Operation::ForceRelease, by, self.store.force_release(request, by)))
     }
 
     fn revoke<'a>(
@@ -300,7 +298,7 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a RevokeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Revoked>> {
-        Box::pin(self.call(Verb::Revoke, by, self.store.revoke(request, by)))
+        Box::pin(self.call(Operation::Revoke, by, self.store.revoke(request, by)))
     }
 
     fn if_held<'a>(
@@ -309,8 +307,8 @@ impl<S: Store> Store for FaultyStore<S> {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         let operation = match request.action {
-            Action::Revoke => Verb::Revoke,
-            Action::ForceRelease(_) => Verb::ForceRelease,
+            Action::Revoke => Operation::Revoke,
+            Action::ForceRelease(_) => Operation::ForceRelease,
         };
         Box::pin(self.call(operation, by, self.store.if_held(request, by)))
     }
@@ -328,7 +326,7 @@ impl<S: Store> Store for FaultyStore<S> {
         sink: Arc<dyn WakeupSink>,
         by: Moment,
     ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
-        Box::pin(self.call(Verb::Listen, by, self.store.listen(sink, by)))
+        Box::pin(self.call(Operation::Listen, by, self.store.listen(sink, by)))
     }
 
     fn restart_state(&self, by: Moment) -> BoxFuture<'_, StoreResult<Option<RestartState>>> {

@@ -2,13 +2,13 @@
 //! conformance suite.
 //!
 //! A store is correct if it passes the suite (feature `conformance`). The protocol rules live in
-//! `fencelock-core`; this crate adds clocks, futures and errors. All runtime access goes through
-//! [`rt`].
+//! `fencelock-core`; this crate adds clocks, futures and errors.
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod capabilities;
 mod clock;
+mod compat;
 mod conditional;
 #[cfg(feature = "conformance")]
 pub mod conformance;
@@ -23,6 +23,7 @@ pub mod lookup;
 mod memory;
 mod reply;
 mod restart;
+#[doc(hidden)]
 pub mod rt;
 mod store;
 mod sys;
@@ -32,6 +33,8 @@ mod wakeup;
 
 pub use fencelock_core as core;
 
+#[doc(hidden)]
+pub use self::faulty::Operation as Verb;
 pub use self::{
     capabilities::{Capabilities, Hints, Modes},
     clock::{Clock, ManualClock},
@@ -39,7 +42,7 @@ pub use self::{
     credentials::{Credentials, CredentialsProvider},
     error::{Outcome, StoreError, StoreErrorKind},
     failovers::Failovers,
-    faulty::{Fault, FaultyStore, Verb},
+    faulty::{Fault, FaultyStore, Operation},
     memory::MemoryStore,
     reply::Reply,
     restart::RestartState,

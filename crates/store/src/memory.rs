@@ -68,7 +68,7 @@ impl MemoryStore {
 
     /// Returns another client for the same locks, which can be closed independently.
     #[must_use]
-    pub fn another_client(&self) -> Self {
+    pub fn new_client(&self) -> Self {
         Self { inner: Arc::clone(&self.inner), closed: Arc::default() }
     }
 
@@ -108,10 +108,13 @@ impl MemoryStore {
             let mut table = inner.table();
             let now = inner.now();
             let answer = step(&mut table, now);
-            let mail = table.take_mail();
+            let mail = table.take_wakeups();
             drop(table);
             inner.deliver(mail);
-            Ok(Reply::new(answer).at(now.lease).of(Some(inner.incarnation.clone())).once(true))
+            Ok(Reply::new(answer)
+                .at(now.lease)
+                .with_incarnation(Some(inner.incarnation.clone()))
+                .once(true))
         })
     }
 }

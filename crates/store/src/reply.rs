@@ -33,7 +33,7 @@ impl<A> Reply<A> {
     }
 
     /// Sets the store's incarnation.
-    pub fn of(self, incarnation: Option<Incarnation>) -> Self {
+    pub fn with_incarnation(self, incarnation: Option<Incarnation>) -> Self {
         Self { incarnation, ..self }
     }
 

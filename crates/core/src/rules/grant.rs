@@ -2,8 +2,8 @@
 
 use super::{Records, Rules, longest, sharing};
 use crate::{
-    AcquireRequest, Acquired, Fence, FencingToken, Foreign, Grant, Kind, Lines, Novelty, Record,
-    RecordState, Refusal, StoreNow, StoreTime, Token,
+    AcquireRequest, Acquired, Fence, FencingToken, Foreign, Grant, Kind, Novelty, QueueStorage,
+    Record, RecordState, Refusal, StoreNow, StoreTime, Token,
 };
 
 impl Rules {
@@ -11,7 +11,7 @@ impl Rules {
     pub fn acquire(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &AcquireRequest,
         now: StoreNow,
     ) -> Acquired {
@@ -51,8 +51,9 @@ impl Rules {
             return Acquired::Refused(Refusal::FenceAhead);
         };
         let reserve = if records.len() == 1 { request.reserve } else { 0 };
-        let last =
-            fence.token().and_then(|token| token.plus(reserve.min(AcquireRequest::MAX_RESERVE)));
+        let last = fence
+            .token()
+            .and_then(|token| token.checked_add(reserve.min(AcquireRequest::MAX_RESERVE)));
         if fence.token().is_some() && last.is_none() {
             return Acquired::Refused(Refusal::FenceAhead);
         }

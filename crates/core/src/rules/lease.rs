@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::{Records, Rules, busy, grant, longest, not_held, queue, share, sharing};
 use crate::{
     AcquireRequest, Binding, ExchangeRequest, Exchanged, FencingToken, Grant, HealRequest, Healed,
-    Kind, Lines, Mode, Novelty, RaiseFenceRequest, Raised, Record, RecordState, Refusal,
+    Kind, Mode, Novelty, QueueStorage, RaiseFenceRequest, Raised, Record, RecordState, Refusal,
     RenewRequest, Renewed, Share, ShortenRequest, Shortened, StoreNow, StoreTime,
 };
 
@@ -15,7 +15,7 @@ impl Rules {
     pub fn renew(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &RenewRequest,
         now: StoreNow,
     ) -> Renewed {
@@ -54,7 +54,7 @@ impl Rules {
     /// clock.
     fn widen(&self, record: &mut Record, reserve: u32, now: StoreNow) {
         let reserve = reserve.min(AcquireRequest::MAX_RESERVE);
-        let wider = record.fencing_token.and_then(|last| last.plus(reserve));
+        let wider = record.fencing_token.and_then(|last| last.checked_add(reserve));
         let wider = wider.filter(|&last| self.fence_limit.allows(last, now.wall));
         record.fencing_token = wider.or(record.fencing_token);
     }
@@ -63,7 +63,7 @@ impl Rules {
     pub fn shorten(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &ShortenRequest,
         now: StoreNow,
     ) -> Shortened {

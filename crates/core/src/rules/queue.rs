@@ -7,8 +7,9 @@
 use core::time::Duration;
 
 use crate::{
-    AcquireRequest, Acquired, Crowd, FencingToken, HandOff, Kind, Lines, Mode, Place, Queued,
-    Record, RecordState, Refusal, StoreNow, StoreTime, Token, Told, Wakeup,
+    AcquireRequest, Acquired, Delivery, FencingToken, HandOff, Kind, Mode, QueueEntry,
+    QueueStorage, Queued, Record, RecordState, Refusal, SharedHolders, StoreNow, StoreTime, Token,
+    Wakeup,
 };
 
 use super::{
@@ -26,7 +27,7 @@ impl Rules {
     pub(super) fn pass_on(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         index: usize,
         keep: Option<Token>,
         now: StoreNow,
@@ -40,7 +41,7 @@ impl Rules {
                 return;
             }
             let Some(place) = lines.first(index) else { return };
-            if place.is_lapsed(now.lease) {
+            if place.is_expired(now.lease) {
                 lines.remove(index, place.token);
                 continue;
             }
@@ -63,7 +64,7 @@ impl Rules {
             }
             if place.barging {
                 // A barging waiter gets no hand-off. The lock stays free for the next request.
-                if lines.offer(index, &place, Wakeup::Turn(place.token)) == Told::Perhaps {
+                if lines.offer(index, &place, Wakeup::Turn(place.token)) == Delivery::Perhaps {
                     return;
                 }
                 lines.remove(index, place.token);
@@ -85,7 +86,7 @@ impl Rules {
     pub(super) fn wait(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         index: usize,
         request: &AcquireRequest,
         now: StoreNow,
@@ -109,7 +110,7 @@ impl Rules {
         if records.len() > 1 {
             self.leave_other_lines(records, lines, index, request.token, now);
         }
-        let place = Place {
+        let place = QueueEntry {
             token: request.token,
             is_set: records.len() > 1,
             listener: request.listener,
@@ -140,7 +141,7 @@ impl Rules {
     fn leave_other_lines(
         &self,
         records: &mut Records,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         index: usize,
         token: Token,
         now: StoreNow,
@@ -173,7 +174,7 @@ fn is_held_alone(slot: &Option<Record>, now: StoreNow) -> bool {
 /// waiter, otherwise until the first one does.
 fn left_for(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> Duration {
     let Some(record) = slot else { return Duration::ZERO };
-    let first = record.crowd.as_ref().and_then(Crowd::first_end);
+    let first = record.crowd.as_ref().and_then(SharedHolders::first_end);
     let end = first.filter(|_| !mode.is_exclusive()).unwrap_or(record.end);
     end.saturating_since(now.lease)
 }
@@ -182,9 +183,9 @@ fn left_for(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> Duration {
 /// tried, because the hand-off succeeded or fencing tokens are exhausted.
 fn hand_alone(
     slot: &mut Option<Record>,
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     index: usize,
-    place: Place,
+    place: QueueEntry,
     now: StoreNow,
 ) -> bool {
     let previous = slot.as_ref().and_then(|record| record.fencing_token);
@@ -196,7 +197,7 @@ fn hand_alone(
     let wakeup = if place.is_set { Wakeup::Turn(place.token) } else { Wakeup::Granted(hand_off) };
     let told = lines.offer(index, &place, wakeup);
     lines.remove(index, place.token);
-    if told == Told::Nobody {
+    if told == Delivery::Nobody {
         return false;
     }
     let left = place.claim.as_duration();
@@ -208,9 +209,9 @@ fn hand_alone(
 /// Adds the first waiter to the shared holders.
 fn hand_share(
     slot: &mut Option<Record>,
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     index: usize,
-    place: &Place,
+    place: &QueueEntry,
     now: StoreNow,
 ) -> Handed {
     let previous = slot.as_ref().and_then(|record| record.fencing_token);
@@ -224,7 +225,7 @@ fn hand_share(
     hand_off.waiting = lines.len(index).saturating_sub(1);
     let told = lines.offer(index, place, Wakeup::Granted(hand_off));
     lines.remove(index, place.token);
-    if told == Told::Nobody {
+    if told == Delivery::Nobody {
         return Handed::ToNobody;
     }
     let share = share_of(place, fence, now);
@@ -243,8 +244,8 @@ enum Handed {
 }
 
 /// Notifies the first waiter of the current lease's remaining time, so that it polls on expiry.
-pub(super) fn announce(lines: &mut dyn Lines, index: usize, left: Duration, now: StoreNow) {
-    if let Some(next) = lines.first(index).filter(|place| !place.is_lapsed(now.lease))
+pub(super) fn announce(lines: &mut dyn QueueStorage, index: usize, left: Duration, now: StoreNow) {
+    if let Some(next) = lines.first(index).filter(|place| !place.is_expired(now.lease))
         && let Some(listener) = next.listener
     {
         lines.tell(listener, Wakeup::Next(next.token, left));
@@ -255,7 +256,7 @@ pub(super) fn announce(lines: &mut dyn Lines, index: usize, left: Duration, now:
 /// longest lease released it.
 pub(super) fn announce_nearer(
     slot: &Option<Record>,
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     index: usize,
     before: Option<StoreTime>,
     now: StoreNow,
@@ -274,7 +275,7 @@ pub(super) fn announce_nearer(
 /// Returns the first and last fencing tokens of a hand-off, or `None` if they are exhausted. A set
 /// gets no new token, because it is granted later.
 fn range(
-    place: &Place,
+    place: &QueueEntry,
     previous: Option<FencingToken>,
     now: StoreNow,
 ) -> Option<(Option<FencingToken>, Option<FencingToken>)> {
@@ -282,12 +283,12 @@ fn range(
         return Some((None, previous));
     }
     let first = FencingToken::mint(previous, place.floor, now.wall)?;
-    let last = first.plus(place.reserve.min(AcquireRequest::MAX_RESERVE))?;
+    let last = first.checked_add(place.reserve.min(AcquireRequest::MAX_RESERVE))?;
     Some((Some(first), Some(last)))
 }
 
 fn handed(
-    place: Place,
+    place: QueueEntry,
     previous: Option<FencingToken>,
     first: Option<FencingToken>,
     last: Option<FencingToken>,

@@ -5,8 +5,9 @@
 use core::time::Duration;
 
 use crate::{
-    Binding, Crowd, ExchangeRequest, Fence, Kind, Lines, RaiseFenceRequest, Record, RecordState,
-    ReleaseRequest, Released, RenewRequest, Share, StoreNow, StoreTime, Token, Wakeup,
+    Binding, ExchangeRequest, Fence, Kind, QueueStorage, RaiseFenceRequest, Record, RecordState,
+    ReleaseRequest, Released, RenewRequest, Share, SharedHolders, StoreNow, StoreTime, Token,
+    Wakeup,
 };
 
 fn share(record: &mut Record, token: Token) -> Option<&mut Share> {
@@ -106,7 +107,7 @@ pub(super) fn raise(record: &mut Record, request: &RaiseFenceRequest) {
 }
 
 /// Revokes every live, attended share, in [order](Share::order).
-pub(super) fn revoke(record: &mut Record, lines: &mut dyn Lines, now: StoreNow) {
+pub(super) fn revoke(record: &mut Record, lines: &mut dyn QueueStorage, now: StoreNow) {
     let Some(crowd) = &mut record.crowd else { return };
     crowd.shares.sort_by_key(Share::order);
     let live = crowd.shares.iter_mut().filter(|share| share.end > now.lease && !share.unattended);
@@ -119,8 +120,8 @@ pub(super) fn revoke(record: &mut Record, lines: &mut dyn Lines, now: StoreNow) 
 }
 
 /// Removes all holders after a forced release, keeping the limit and the spent tokens.
-pub(super) fn broken(crowd: Crowd) -> Crowd {
-    Crowd { limit: crowd.limit, spent: crowd.spent, ..Crowd::default() }
+pub(super) fn broken(crowd: SharedHolders) -> SharedHolders {
+    SharedHolders { limit: crowd.limit, spent: crowd.spent, ..SharedHolders::default() }
 }
 
 /// Converts the exclusive holder into a shared holder.
@@ -142,5 +143,5 @@ pub(super) fn share_alone(record: &mut Record, binding: &Binding) {
     record.first_fence = None;
     record.revoked = false;
     record.unattended = false;
-    record.crowd = Some(Crowd { shares: alloc::vec![share], ..Crowd::default() });
+    record.crowd = Some(SharedHolders { shares: alloc::vec![share], ..SharedHolders::default() });
 }

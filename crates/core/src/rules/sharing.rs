@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::{
-    AcquireRequest, Acquired, Binding, Crowd, Fence, FencingToken, Foreign, ForeignKind, Grant,
-    HandOff, Kind, LimitSet, Lines, Mode, Novelty, Place, Record, RecordState, Refusal, Retain,
-    SetLimitRequest, Share, StoreNow, Wakeup,
+    AcquireRequest, Acquired, Binding, Fence, FencingToken, Foreign, ForeignKind, Grant, HandOff,
+    Kind, LimitSet, Mode, Novelty, QueueEntry, QueueStorage, Record, RecordState, Refusal, Retain,
+    SetLimitRequest, Share, SharedHolders, StoreNow, Wakeup,
 };
 
 use super::Rules;
@@ -24,7 +24,7 @@ use super::Rules;
 /// kind, or the waiters if there is no holder.
 pub(super) fn other_kind(
     slot: &Option<Record>,
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     index: usize,
     kind: Kind,
     now: StoreNow,
@@ -33,7 +33,7 @@ pub(super) fn other_kind(
         Some(record) if record.is_live(now) => Some(record.kind),
         _ => lines
             .first(index)
-            .filter(|place| !place.is_lapsed(now.lease))
+            .filter(|place| !place.is_expired(now.lease))
             .map(|place| place.mode.kind()),
     };
     there.filter(|&there| there != kind).map(|there| ForeignKind::Kind(there.as_str().into()))
@@ -50,10 +50,10 @@ pub(super) fn fits(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> bool {
         None => None,
     };
     match (mode, crowd) {
-        (Mode::Opening { .. }, crowd) => crowd.is_some_and(Crowd::is_full),
+        (Mode::Opening { .. }, crowd) => crowd.is_some_and(SharedHolders::is_full),
         (Mode::Meeting { .. }, _) => false,
         (_, None) => true,
-        (_, Some(crowd)) if crowd.shares.len() >= Crowd::MAX_SHARES => false,
+        (_, Some(crowd)) if crowd.shares.len() >= SharedHolders::MAX_SHARES => false,
         (Mode::Exclusive, Some(_)) => false,
         (Mode::Shared, Some(crowd)) => crowd.owner.is_none(),
         (Mode::Owned(owner), Some(crowd)) => crowd.owner.as_ref() == Some(owner),
@@ -72,7 +72,7 @@ pub(super) fn other_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
     (mode.limit() != Some(kept) || mode.weight() > kept).then_some(kept)
 }
 
-/// Converts the record to the mode's kind, creating it and its `Crowd` if needed.
+/// Converts the record to the mode's kind, creating it and its `SharedHolders` if needed.
 fn crowd_of<'r>(slot: &'r mut Option<Record>, mode: &Mode, now: StoreNow) -> &'r mut Record {
     let record = slot.get_or_insert_with(|| Record {
         kind: mode.kind(),
@@ -94,7 +94,7 @@ fn crowd_of<'r>(slot: &'r mut Option<Record>, mode: &Mode, now: StoreNow) -> &'r
         "nobody else is there"
     );
     if record.kind != mode.kind() || record.crowd.is_none() {
-        record.crowd = Some(Crowd { limit: mode.limit(), ..Crowd::default() });
+        record.crowd = Some(SharedHolders { limit: mode.limit(), ..SharedHolders::default() });
     }
     record.kind = mode.kind();
     record.state = match record.state {
@@ -143,7 +143,7 @@ pub(super) fn add(
 
 fn admit(
     slot: &mut Option<Record>,
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     request: &AcquireRequest,
     fence: Fence,
     now: StoreNow,
@@ -164,7 +164,7 @@ fn admit(
 }
 
 /// Creates the share that is handed to a waiter.
-pub(super) fn share_of(place: &Place, fence: Option<FencingToken>, now: StoreNow) -> Share {
+pub(super) fn share_of(place: &QueueEntry, fence: Option<FencingToken>, now: StoreNow) -> Share {
     Share {
         token: place.token,
         fencing_token: fence,
@@ -180,7 +180,7 @@ pub(super) fn share_of(place: &Place, fence: Option<FencingToken>, now: StoreNow
 
 /// Returns the duration of a handed-off lease. A barrier party excludes no other client and must
 /// find its share at its next poll, so the share lasts at least as long as its queue entry.
-pub(super) fn claim_of(place: &Place) -> Duration {
+pub(super) fn claim_of(place: &QueueEntry) -> Duration {
     let claim = place.claim.as_duration();
     match place.mode {
         Mode::Meeting { .. } => claim.max(place.live),
@@ -211,11 +211,11 @@ impl Rules {
     pub(super) fn join(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &AcquireRequest,
         now: StoreNow,
     ) -> Acquired {
-        if !request.mode.is_possible() {
+        if !request.mode.is_valid() {
             return Acquired::Refused(Refusal::Impossible);
         }
         if let Some(record) = slot {
@@ -236,7 +236,7 @@ impl Rules {
             }
         }
         let opened = slot.as_ref().is_some_and(|record| {
-            record.is_live(now) && record.crowd.as_ref().is_some_and(Crowd::is_full)
+            record.is_live(now) && record.crowd.as_ref().is_some_and(SharedHolders::is_full)
         });
         match &request.mode {
             Mode::Opening { .. } | Mode::CountDown { .. } if opened => {
@@ -256,7 +256,8 @@ impl Rules {
             _ => {}
         }
         let is_crowded = slot.as_ref().and_then(|record| record.crowd.as_ref());
-        let is_crowded = is_crowded.is_some_and(|crowd| crowd.shares.len() >= Crowd::MAX_SHARES);
+        let is_crowded =
+            is_crowded.is_some_and(|crowd| crowd.shares.len() >= SharedHolders::MAX_SHARES);
         if is_crowded && request.place.is_none() {
             return Acquired::Refused(Refusal::CrowdFull);
         }
@@ -279,7 +280,7 @@ impl Rules {
     fn enter(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &AcquireRequest,
         now: StoreNow,
     ) -> Acquired {
@@ -300,9 +301,9 @@ impl Rules {
     fn meet(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &AcquireRequest,
-        others: Vec<Place>,
+        others: Vec<QueueEntry>,
         now: StoreNow,
     ) -> Acquired {
         let Some(fence) = self.fence(alone(slot), request.floor, None, now) else {
@@ -325,7 +326,7 @@ impl Rules {
     pub fn set_limit(
         &self,
         slot: &mut Option<Record>,
-        lines: &mut dyn Lines,
+        lines: &mut dyn QueueStorage,
         request: &SetLimitRequest,
         now: StoreNow,
     ) -> LimitSet {
@@ -358,23 +359,23 @@ impl Rules {
 }
 
 /// Returns whether the caller may proceed without yielding to an earlier waiter.
-fn is_next(lines: &mut dyn Lines, request: &AcquireRequest, now: StoreNow) -> bool {
+fn is_next(lines: &mut dyn QueueStorage, request: &AcquireRequest, now: StoreNow) -> bool {
     if request.barging {
         return true;
     }
     match lines.first(0) {
         None => true,
-        Some(place) => place.token == request.token || place.barging || place.is_lapsed(now.lease),
+        Some(place) => place.token == request.token || place.barging || place.is_expired(now.lease),
     }
 }
 
 /// Returns the other parties' entries in queue order, if they and the caller complete the barrier.
 fn met(
-    lines: &mut dyn Lines,
+    lines: &mut dyn QueueStorage,
     request: &AcquireRequest,
     parties: u32,
     now: StoreNow,
-) -> Option<Vec<Place>> {
+) -> Option<Vec<QueueEntry>> {
     let needed = usize::try_from(parties).unwrap_or(usize::MAX).saturating_sub(1);
     let known = lines.has(0, request.token);
     let there = lines.len(0).saturating_sub(u32::from(known));
@@ -383,8 +384,8 @@ fn met(
     }
     // The queue length includes expired entries, which do not count as parties.
     let kind = request.mode.kind();
-    let is_party = |place: &Place| {
-        place.token != request.token && !place.is_lapsed(now.lease) && place.mode.kind() == kind
+    let is_party = |place: &QueueEntry| {
+        place.token != request.token && !place.is_expired(now.lease) && place.mode.kind() == kind
     };
     let parties: Vec<_> = lines.all(0).into_iter().filter(is_party).take(needed).collect();
     (parties.len() >= needed).then_some(parties)

@@ -24,7 +24,7 @@ macro_rules! options {
                 fn label(label: impl Into<String>);
                 fn class(class: &'static str);
                 fn on_busy(on_busy: impl Fn(&$crate::types::BusyView) + Send + Sync + 'static);
-                fn on_trouble(on_trouble: impl Fn(Option<&$crate::types::Error>) + Send + Sync + 'static);
+                fn on_store_error(on_store_error: impl Fn(Option<&$crate::types::Error>) + Send + Sync + 'static);
             }
         }
     };

@@ -213,9 +213,9 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Sets the polling interval. See [`fencelock::Observation::every`](crate::Observation::every).
-    pub fn every(self, interval: Duration) -> Self {
-        Self { inner: self.inner.every(interval), ..self }
+    /// Sets the polling interval. See [`fencelock::Observation::poll_interval`](crate::Observation::every).
+    pub fn poll_interval(self, interval: Duration) -> Self {
+        Self { inner: self.inner.poll_interval(interval), ..self }
     }
 
     /// Blocks until the next change. Returns `None` on timeout or if the iterator has ended.

@@ -45,8 +45,8 @@ blocking! {
         fn is_valid() -> bool;
         fn state() -> LeaseState;
         fn deadline() -> Moment;
-        fn hold_limit() -> Option<Moment>;
-        fn kept_until() -> Option<Moment>;
+        fn max_hold_end() -> Option<Moment>;
+        fn min_hold_end() -> Option<Moment>;
         fn is_revoked() -> bool;
     }
     calls {

@@ -4,7 +4,7 @@
 //!
 //! | Thread | Role |
 //! |---|---|
-//! | The caller's | Polls its own call through a [`Driver`](fencelock_store::rt::Driver), and sleeps in between |
+//! | The caller's | Polls its own call, and sleeps in between |
 //! | `fencelock-blocking` | Drives the sockets and timers of all calls, and wakes the callers |
 //! | `fencelock-keeper` | Renews leases, detects losses and releases dropped guards |
 //!

@@ -1,7 +1,7 @@
 //! Blocking latches and barriers.
 
 use super::{common::options, wrap::blocking};
-use crate::{primitives::BarrierPass, types::Error};
+use crate::{primitives::BarrierWaitResult, types::Error};
 
 blocking! {
     /// A countdown latch. The blocking version of [`fencelock::Latch`](crate::Latch).
@@ -55,7 +55,7 @@ blocking! {
         fn parties() -> u32;
     }
     waits {
-        fn wait() -> Result<BarrierPass, Error>;
+        fn wait() -> Result<BarrierWaitResult, Error>;
     }
 }
 

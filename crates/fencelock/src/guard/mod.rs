@@ -418,14 +418,14 @@ impl Guard {
     /// Returns when [`max_hold`](crate::Mutex::max_hold) ends on the [client's
     /// clock](crate::Client::clock), or `None` if it is not set.
     #[must_use]
-    pub fn hold_limit(&self) -> Option<Moment> {
+    pub fn max_hold_end(&self) -> Option<Moment> {
         Some(self.cell.limits.limit).filter(|&limit| limit != Moment::NEVER)
     }
 
     /// Returns when [`min_hold`](crate::Mutex::min_hold) ends on the [client's
     /// clock](crate::Client::clock), or `None` if it is not set.
     #[must_use]
-    pub fn kept_until(&self) -> Option<Moment> {
+    pub fn min_hold_end(&self) -> Option<Moment> {
         Some(self.cell.limits.min_hold_end()).filter(|&until| until != Moment::START)
     }
 

@@ -148,7 +148,8 @@ impl AcrossSlots {
         running.granted(guard.fencing_token);
         let held = guard.held();
         let work = || work(held.clone());
-        let done = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
+        let done =
+            scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
         match done {
             Ok(output) => guard.finish(output).await,
             Err(reason) => Err(held.error(reason, guard.age())),
@@ -278,7 +279,7 @@ async fn raise(
             }
             Ok(_) => return Err(named(Error::unexpected_reply())),
             // The request is idempotent.
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 let next = context.clock.now().saturating_add(pause);
                 // Renewals keep moving the deadline, so apply the wait limit too.
                 if next >= guard.deadline().min(end) {

@@ -89,7 +89,7 @@ impl Barrier {
     /// assert_eq!(first.number(), second.number());
     /// # Ok(()) }
     /// ```
-    pub async fn wait(&self) -> Result<BarrierPass, Error> {
+    pub async fn wait(&self) -> Result<BarrierWaitResult, Error> {
         let mutex = self.mutex();
         let plan = mutex.plan()?;
         let guard = mutex.granted(&plan).await?;
@@ -97,7 +97,7 @@ impl Barrier {
         // first reply is lost.
         let granted = guard.cell().remaining_at_grant();
         let is_leader = granted > plan.ttl().as_duration() / 2;
-        Ok(BarrierPass { number: guard.fencing_token().map(u64::from), is_leader })
+        Ok(BarrierWaitResult { number: guard.fencing_token().map(u64::from), is_leader })
     }
 
     /// Returns the number of parties that this handle was created with.
@@ -120,12 +120,12 @@ impl fmt::Debug for Barrier {
 
 /// The result of passing a [`Barrier`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BarrierPass {
+pub struct BarrierWaitResult {
     number: Option<u64>,
     is_leader: bool,
 }
 
-impl BarrierPass {
+impl BarrierWaitResult {
     /// Returns `true` if this party arrived last.
     ///
     /// Each round has one leader, or none if that party died or missed the result.

@@ -48,12 +48,12 @@ macro_rules! options {
         }
 
         /// Sets a callback for store errors while waiting. See
-        /// [`Mutex::on_trouble`](crate::Mutex::on_trouble).
-        pub fn on_trouble(
+        /// [`Mutex::on_store_error`](crate::Mutex::on_store_error).
+        pub fn on_store_error(
             mut self,
-            on_trouble: impl Fn(Option<&crate::types::Error>) + Send + Sync + 'static,
+            on_store_error: impl Fn(Option<&crate::types::Error>) + Send + Sync + 'static,
         ) -> Self {
-            self.base = self.base.on_trouble(on_trouble);
+            self.base = self.base.on_store_error(on_store_error);
             self
         }
     };
@@ -223,17 +223,17 @@ macro_rules! guard_methods {
             }
 
             /// Returns when the maximum hold time ends. See
-            /// [`Guard::hold_limit`](crate::Guard::hold_limit).
+            /// [`Guard::max_hold_end`](crate::Guard::max_hold_end).
             #[must_use]
-            pub fn hold_limit(&self) -> Option<fencelock_core::Moment> {
-                self.guard.hold_limit()
+            pub fn max_hold_end(&self) -> Option<fencelock_core::Moment> {
+                self.guard.max_hold_end()
             }
 
             /// Returns when the minimum hold time ends. See
-            /// [`Guard::kept_until`](crate::Guard::kept_until).
+            /// [`Guard::min_hold_end`](crate::Guard::min_hold_end).
             #[must_use]
-            pub fn kept_until(&self) -> Option<fencelock_core::Moment> {
-                self.guard.kept_until()
+            pub fn min_hold_end(&self) -> Option<fencelock_core::Moment> {
+                self.guard.min_hold_end()
             }
 
             /// Reports that the work is progressing. See

@@ -22,7 +22,7 @@ mod tests;
 pub(crate) use self::stream::streams;
 pub use self::{
     across::{AcrossGuard, AcrossHeld, AcrossSlots},
-    barrier::{Barrier, BarrierPass},
+    barrier::{Barrier, BarrierWaitResult},
     composite::{Composite, CompositeGuard, CompositeHeld, HeldPart, Part},
     election::{Election, Leader, Leadership, Leading, Observation, Observed},
     latch::Latch,

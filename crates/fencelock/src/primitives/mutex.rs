@@ -265,12 +265,11 @@ impl Mutex {
     ///
     /// If several tasks of one client wait for the same lock, only the task that contacts the store
     /// is notified.
-    #[doc(alias = "on_error")]
-    pub fn on_trouble(
+    pub fn on_store_error(
         mut self,
-        on_trouble: impl Fn(Option<&Error>) + Send + Sync + 'static,
+        on_store_error: impl Fn(Option<&Error>) + Send + Sync + 'static,
     ) -> Self {
-        self.options.on_trouble = Some(Arc::new(on_trouble));
+        self.options.on_trouble = Some(Arc::new(on_store_error));
         self
     }
 

@@ -70,7 +70,7 @@ impl Semaphore {
     ///
     /// Use this when the lock mode is chosen after the options. [`Mutex::require_fencing`] still
     /// checks only the dialect; permits have no fencing tokens.
-    pub fn of_mutex(mutex: Mutex, limit: u32) -> Self {
+    pub fn from_mutex(mutex: Mutex, limit: u32) -> Self {
         Self::new(mutex.of_one_name("a semaphore"), limit)
     }
 

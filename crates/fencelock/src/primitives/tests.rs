@@ -5,7 +5,7 @@ mod interleavings;
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{AcquireRequest, Acquired, InspectRequest, Inspection, Names, Retain, Ttl};
-use fencelock_store::{Fault, FaultyStore, ManualClock, MemoryStore, Store, Verb};
+use fencelock_store::{Fault, FaultyStore, ManualClock, MemoryStore, Operation, Store};
 
 use crate::{client::Client, engine::Settings, guard::Released};
 
@@ -20,7 +20,7 @@ async fn a_late_copy_of_an_acquire_is_released_without_retention() {
     let store: Arc<dyn Store> = Arc::new(faulty.clone());
     let client = Client::assemble(store, settings, None);
     // The clock offset is still unknown, so the first copy has no store deadline.
-    faulty.plan(Verb::Acquire, Fault::LostReply);
+    faulty.inject(Operation::Acquire, Fault::LostReply);
     let mutex = client.mutex("job").ttl(Duration::from_secs(3_600));
     let waiter = tokio::spawn(async move { mutex.wait(Duration::from_secs(9)).lock().await });
     while !waiter.is_finished() {

@@ -63,7 +63,7 @@ impl Queue {
                     () = gone_from_store(context, &held) => {}
                 }
             };
-            if place.keep_during(context.clock.until(end, ended)).await.is_some() {
+            if place.keep_during(context.clock.timeout_at(end, ended)).await.is_some() {
                 drop(self.0.update(|previous, _| previous.0.take()));
             }
         }

@@ -57,12 +57,12 @@ use crate::{client::Client, primitives::Mutex};
 pub struct LockLayer<F> {
     client: Client,
     name: Arc<F>,
-    recipe: Arc<dyn Fn(Mutex) -> Mutex + Send + Sync>,
+    configure: Arc<dyn Fn(Mutex) -> Mutex + Send + Sync>,
 }
 
 impl<F> LockLayer<F> {
     /// The default wait limit, chosen to be shorter than typical client and proxy timeouts.
-    /// Override it with [`LockLayer::recipe`].
+    /// Override it with [`LockLayer::configure`].
     pub const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 
     /// Creates a layer. `name` returns the lock name for a request, or `None` if it needs no lock.
@@ -76,7 +76,7 @@ impl<F> LockLayer<F> {
         N: TryInto<LockName>,
         N::Error: fmt::Display,
     {
-        Self { client, name: Arc::new(name), recipe: Arc::new(|mutex| mutex) }
+        Self { client, name: Arc::new(name), configure: Arc::new(|mutex| mutex) }
     }
 
     /// Customises the options of each lock, such as its TTL, wait limit and maximum hold time.
@@ -88,17 +88,17 @@ impl<F> LockLayer<F> {
     /// # use std::time::Duration;
     /// # fn example(locks: fencelock::Client) {
     /// let layer = LockLayer::new(locks, |path: &String| Some(path.clone()))
-    ///     .recipe(|mutex| mutex.wait(Duration::from_secs(1)).max_hold(Duration::from_secs(20)));
+    ///     .configure(|mutex| mutex.wait(Duration::from_secs(1)).max_hold(Duration::from_secs(20)));
     /// # }
     /// ```
     #[must_use]
     #[doc(alias("options", "builder"))]
-    pub fn recipe(self, recipe: impl Fn(Mutex) -> Mutex + Send + Sync + 'static) -> Self {
-        Self { recipe: Arc::new(recipe), ..self }
+    pub fn configure(self, configure: impl Fn(Mutex) -> Mutex + Send + Sync + 'static) -> Self {
+        Self { configure: Arc::new(configure), ..self }
     }
 
     fn mutex(&self, name: LockName) -> Mutex {
-        (self.recipe)(self.client.mutex(name).wait(Self::DEFAULT_WAIT))
+        (self.configure)(self.client.mutex(name).wait(Self::DEFAULT_WAIT))
     }
 }
 
@@ -116,7 +116,7 @@ impl<F> Clone for LockLayer<F> {
         Self {
             client: self.client.clone(),
             name: Arc::clone(&self.name),
-            recipe: Arc::clone(&self.recipe),
+            configure: Arc::clone(&self.configure),
         }
     }
 }

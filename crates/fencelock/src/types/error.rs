@@ -87,7 +87,7 @@ struct Inner {
     store: Option<Arc<str>>,
     loss: Option<LossReason>,
     holder: Option<HolderView>,
-    kept_limit: Option<u32>,
+    stored_limit: Option<u32>,
     source: Option<Arc<dyn error::Error + Send + Sync>>,
 }
 
@@ -101,7 +101,7 @@ impl Error {
             store: None,
             loss: None,
             holder: None,
-            kept_limit: None,
+            stored_limit: None,
             source: None,
         }))
     }
@@ -189,7 +189,7 @@ impl Error {
         let own = requested.limit().unwrap_or_default();
         let what = format!("configured with {own} {of}, but the stored limit is {kept}");
         let mut error = Self::config(what).with_hint(hint);
-        error.0.kept_limit = Some(kept);
+        error.0.stored_limit = Some(kept);
         error
     }
 
@@ -283,7 +283,7 @@ impl Error {
 
     /// Returns the reason for the loss, if the lock was lost.
     #[must_use]
-    pub fn loss(&self) -> Option<LossReason> {
+    pub fn loss_reason(&self) -> Option<LossReason> {
         self.0.loss
     }
 
@@ -296,8 +296,8 @@ impl Error {
     /// Returns the stored limit of a semaphore, latch or barrier, if the call failed because it
     /// specified a different one.
     #[must_use]
-    pub fn kept_limit(&self) -> Option<u32> {
-        self.0.kept_limit
+    pub fn stored_limit(&self) -> Option<u32> {
+        self.0.stored_limit
     }
 
     /// Returns the message without this crate's closing remedy and the

@@ -1,13 +1,13 @@
 //! Error messages for out-of-range permit, step and party counts.
 //!
-//! The client checks `Mode::is_possible` before sending a request, and stores apply the same rule.
+//! The client checks `Mode::is_valid` before sending a request, and stores apply the same rule.
 //! Both failures produce the same message.
 
 use fencelock_core::Mode;
 
 /// Returns the mode if its counts are in range.
 pub(crate) fn checked(mode: Mode) -> Result<Mode, String> {
-    if mode.is_possible() { Ok(mode) } else { Err(refusal(&mode)) }
+    if mode.is_valid() { Ok(mode) } else { Err(refusal(&mode)) }
 }
 
 /// Returns the message for a mode that is out of range.

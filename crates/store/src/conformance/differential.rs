@@ -189,7 +189,7 @@ impl<'a, H: Harness> Pair<'a, H> {
         }
         self.forget(now);
         let answer = request.effective(&self.can).apply_to(&mut self.table, now);
-        for (listener, wakeup) in self.table.take_mail() {
+        for (listener, wakeup) in self.table.take_wakeups() {
             if let Some(index) = self.fixture.listeners.iter().position(|own| *own == listener) {
                 self.expected[index].push(wakeup);
             }
@@ -304,7 +304,7 @@ impl<'a, H: Harness> Pair<'a, H> {
         // The description of a foreign value is store-specific.
         match self.store.inspection(name).await {
             fencelock_core::Inspection::Foreign(kind) => {
-                self.table.plant_foreign(name.clone(), kind);
+                self.table.insert_foreign(name.clone(), kind);
                 Ok(())
             }
             other => Err(format!("a foreign value at {name} is shown as {other:?}")),

@@ -73,7 +73,8 @@ pub async fn a_conditional_action_affects_only_the_expected_holder(harness: &imp
     if !can.conditional {
         return assert_unsupported(apply(token(), release).await);
     }
-    for mode in [Mode::Exclusive, Mode::Shared].into_iter().filter(|mode| can.modes.has(mode)) {
+    for mode in [Mode::Exclusive, Mode::Shared].into_iter().filter(|mode| can.modes.supports(mode))
+    {
         let (old, new) = (token(), token());
         let mut acquire = request(name("k"), old);
         acquire.mode = mode;

@@ -188,7 +188,7 @@ macro_rules! conformance_suite {
                 a_closed_client_says_so_to_each_verb
                 a_store_says_what_it_is
             }
-            line {
+            queue {
                 places_are_served_in_the_order_of_their_arrival [queue]
                 asking_again_keeps_the_place_and_never_doubles_it [queue]
                 a_try_leaves_no_place_and_hears_how_many_wait [queue]
@@ -251,7 +251,7 @@ macro_rules! conformance_suite {
                 a_request_says_how_many_wait [queue revoke]
                 what_is_not_a_record_is_left_alone [foreign revoke]
             }
-            together {
+            sharing {
                 readers_share_a_name_and_a_writer_is_alone [shared]
                 a_share_that_ends_unrenewed_keeps_nobody_out [shared]
                 a_writer_is_before_readers_that_came_later_and_they_come_in_one_batch [shared queue]

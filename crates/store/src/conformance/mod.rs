@@ -43,10 +43,9 @@ pub mod heal;
 pub mod inspect;
 mod lacks;
 pub mod limits;
-#[doc(alias = "wait queue")]
-pub mod line;
 pub mod list;
 mod macros;
+pub mod queue;
 pub mod ranges;
 pub mod release;
 pub mod renew;
@@ -55,16 +54,18 @@ pub mod revoke;
 pub mod runtimes;
 pub mod sets;
 pub mod sets_wait;
+pub mod sharing;
 pub mod shorten;
 pub mod stale;
 mod subscriber;
 mod support;
 pub mod time;
-pub mod together;
 pub mod wakeups;
 
 #[doc(hidden)]
-pub use self::{lacks::check as check_lacks, subscriber::Subscriber};
+pub use self::{
+    lacks::check as check_lacks, queue as line, sharing as together, subscriber::Subscriber,
+};
 
 /// Connects the suite to a store implementation.
 ///

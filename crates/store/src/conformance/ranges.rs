@@ -4,7 +4,7 @@ use fencelock_core::{AcquireRequest, FencingToken, Grant, Names, Released, Renew
 
 use super::{
     Harness,
-    line::queued_request,
+    queue::queued_request,
     support::{MINUTE, StoreExt as _, above, fenced, name, names, request, token, ttl},
 };
 use crate::Store;

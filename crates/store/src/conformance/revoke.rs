@@ -7,7 +7,7 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    line::{has_queue, queued_request},
+    queue::{has_queue, queued_request},
     support::{MINUTE, StoreExt as _, assert_unsupported, name, request, secs, token, ttl},
     wakeups::subscribe,
 };

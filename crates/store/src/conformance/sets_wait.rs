@@ -1,13 +1,13 @@
 //! Cases for waiting on several names. A waiting set holds none of them.
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Inspection, Novelty, PlaceRequest, Refusal, Released, Revoked, Token,
-    Wakeup,
+    AcquireRequest, Acquired, EnqueueRequest, Inspection, Novelty, Refusal, Released, Revoked,
+    Token, Wakeup,
 };
 
 use super::{
     Harness,
-    line::{CLAIM, busy, has_queue, queued_request},
+    queue::{CLAIM, busy, has_queue, queued_request},
     support::{MINUTE, StoreExt as _, fenced, name, names, request, token, ttl},
     wakeups::subscribe,
 };
@@ -20,7 +20,7 @@ async fn sets_wait(store: &impl Store) -> bool {
 
 fn set(list: &[&str], token: Token) -> AcquireRequest {
     let mut req = request(names(list), token);
-    req.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
+    req.place = Some(EnqueueRequest::new(ttl(CLAIM), MINUTE));
     req
 }
 

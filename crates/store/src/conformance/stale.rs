@@ -7,11 +7,11 @@ use fencelock_core::{
 
 use super::{
     Harness,
-    support::{MINUTE, StoreExt as _, secs, token, unwrap_reply},
-    together::{
+    sharing::{
         acquire_new, is_busy, k, mode_request, owned, permits, queue, queued_request, release,
         supports,
     },
+    support::{MINUTE, StoreExt as _, secs, token, unwrap_reply},
 };
 use crate::Store;
 
@@ -26,7 +26,7 @@ enum End {
 /// token. A request in the mode `rival` must stay excluded.
 async fn successor_is_untouched(harness: &impl Harness, mode: Mode, rival: Mode) {
     let store = harness.fresh().await;
-    if !supports(&store, |can| can.modes.has(&mode)).await {
+    if !supports(&store, |can| can.modes.supports(&mode)).await {
         return;
     }
     let can = store.capabilities().modes;

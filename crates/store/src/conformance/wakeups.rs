@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, HandOff, ListenerId, LockName, PlaceRequest, ReleaseRequest,
+    AcquireRequest, Acquired, EnqueueRequest, HandOff, ListenerId, LockName, ReleaseRequest,
     Released, RenewRequest, Token, Wakeup,
 };
 
@@ -35,7 +35,7 @@ async fn subscribe_with_queue(store: &impl Store) -> Option<(Arc<Subscriber>, Su
 pub(super) fn waiting(at: LockName, token: Token, listener: Option<ListenerId>) -> AcquireRequest {
     let mut req = request(at, token);
     req.listener = listener;
-    req.place = Some(PlaceRequest::new(ttl(secs(10)), MINUTE));
+    req.place = Some(EnqueueRequest::new(ttl(secs(10)), MINUTE));
     req
 }
 
@@ -115,7 +115,7 @@ pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &
     assert_eq!(Some(hand_off.seen), reply.at, "`seen` must be the time of the last poll");
     assert_eq!(Some(hand_off.at), release.at, "`at` must be the time of the release");
     assert_eq!(hand_off.waiting, 1);
-    let last = hand_off.fencing_token.and_then(|first| first.plus(7));
+    let last = hand_off.fencing_token.and_then(|first| first.checked_add(7));
     assert_eq!(hand_off.last_fence, last);
 }
 

@@ -41,7 +41,7 @@ impl Bare {
 }
 
 fn bare<A>(reply: Reply<A>, strip: impl FnOnce(&mut A)) -> Reply<A> {
-    let mut bare = Reply::new(reply.answer).of(reply.incarnation);
+    let mut bare = Reply::new(reply.answer).with_incarnation(reply.incarnation);
     strip(&mut bare.answer);
     bare
 }
@@ -67,7 +67,7 @@ impl fmt::Display for Bare {
 
 impl Store for Bare {
     fn capabilities(&self) -> Capabilities {
-        let mut bare = Capabilities::bare("bare");
+        let mut bare = Capabilities::minimal("bare");
         bare.max_names = 3;
         bare
     }
@@ -281,7 +281,7 @@ impl Harness for BareHarness {
     }
 
     async fn another(&self, store: &Bare) -> Bare {
-        Bare(store.0.another_client())
+        Bare(store.0.new_client())
     }
 
     async fn advance(&self, store: &Bare, by: Duration) {
@@ -403,7 +403,7 @@ impl Harness for BrokenHarness {
     }
 
     async fn plant_foreign(&self, store: &Bare, name: &LockName) -> bool {
-        store.0.with_table(|table| table.plant_foreign(name.clone(), ForeignKind::String));
+        store.0.with_table(|table| table.insert_foreign(name.clone(), ForeignKind::String));
         true
     }
 

@@ -62,15 +62,15 @@ fn a_future_is_run_until_a_moment_and_no_longer() {
     let manual = ManualClock::new();
     let clock = Clock::Manual(manual.clone());
     let later = manual.now().saturating_add(SECOND);
-    assert_eq!(rt::block_on(clock.until(later, async { 7 })), Some(7));
-    let mut endless = pin!(clock.until(later, std::future::pending::<()>()));
+    assert_eq!(rt::block_on(clock.timeout_at(later, async { 7 })), Some(7));
+    let mut endless = pin!(clock.timeout_at(later, std::future::pending::<()>()));
     assert!(!is_ready(&mut endless));
     manual.advance(SECOND);
     assert!(is_ready(&mut endless));
     for clock in [Clock::Monotonic, Clock::Boottime] {
         let now = clock.now();
-        assert_eq!(rt::block_on(clock.until(now, std::future::pending::<()>())), None);
-        assert_eq!(rt::block_on(clock.until(Moment::NEVER, async { 7 })), Some(7));
+        assert_eq!(rt::block_on(clock.timeout_at(now, std::future::pending::<()>())), None);
+        assert_eq!(rt::block_on(clock.timeout_at(Moment::NEVER, async { 7 })), Some(7));
     }
 }
 

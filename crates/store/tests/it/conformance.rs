@@ -24,7 +24,7 @@ impl Harness for Memory {
     }
 
     async fn another(&self, store: &MemoryStore) -> MemoryStore {
-        store.another_client()
+        store.new_client()
     }
 
     async fn advance(&self, store: &MemoryStore, by: Duration) {
@@ -37,7 +37,7 @@ impl Harness for Memory {
     }
 
     async fn plant_foreign(&self, store: &MemoryStore, name: &LockName) -> bool {
-        store.with_table(|table| table.plant_foreign(name.clone(), ForeignKind::String));
+        store.with_table(|table| table.insert_foreign(name.clone(), ForeignKind::String));
         true
     }
 

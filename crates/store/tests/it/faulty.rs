@@ -8,7 +8,8 @@ use std::{
 };
 
 use fencelock_store::{
-    Clock, Fault, FaultyStore, ManualClock, MemoryStore, Outcome, Store as _, StoreErrorKind, Verb,
+    Clock, Fault, FaultyStore, ManualClock, MemoryStore, Operation, Outcome, Store as _,
+    StoreErrorKind,
     conformance::Subscriber,
     core::{
         AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Moment, RevokeRequest,
@@ -54,14 +55,14 @@ fn without_a_fault_calls_go_through_and_are_counted() {
     let (store, clock) = faulty();
     let reply = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect("an answer");
     assert!(matches!(reply.answer, Acquired::Granted(_)));
-    assert_eq!((store.calls(Verb::Acquire), store.calls(Verb::Release)), (1, 0));
-    assert_eq!(store.clone().calls(Verb::Acquire), 1);
+    assert_eq!((store.calls(Operation::Acquire), store.calls(Operation::Release)), (1, 0));
+    assert_eq!(store.clone().calls(Operation::Acquire), 1);
 }
 
 #[test]
 fn a_failed_call_never_reaches_the_store_and_says_so() {
     let (store, clock) = faulty();
-    store.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    store.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
     let error = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect_err("planned");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
     assert!(!is_held(&store));
@@ -71,7 +72,7 @@ fn a_failed_call_never_reaches_the_store_and_says_so() {
 fn a_lost_request_and_a_lost_reply_look_the_same_and_end_at_the_last_moment() {
     for (fault, carried_out) in [(Fault::LostRequest, false), (Fault::LostReply, true)] {
         let (store, clock) = faulty();
-        store.plan(Verb::Acquire, fault);
+        store.inject(Operation::Acquire, fault);
         let request = request();
         let mut call = store.acquire(&request, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
@@ -89,12 +90,12 @@ fn a_lost_request_and_a_lost_reply_look_the_same_and_end_at_the_last_moment() {
 fn a_held_call_goes_on_when_it_is_let_go() {
     for (fault, before) in [(Fault::HoldRequest, false), (Fault::HoldReply, true)] {
         let (store, clock) = faulty();
-        store.plan(Verb::Acquire, fault);
+        store.inject(Operation::Acquire, fault);
         let request = request();
         let mut call = store.acquire(&request, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
         assert_eq!(is_held(&store), before);
-        store.clone().let_go();
+        store.clone().resume();
         let reply = poll(&mut call).expect("it was let go").expect("an answer");
         assert!(matches!(reply.answer, Acquired::Granted(_)));
         assert!(is_held(&store));
@@ -105,7 +106,7 @@ fn a_held_call_goes_on_when_it_is_let_go() {
 fn a_call_that_is_held_past_its_last_moment_is_unknown() {
     for (fault, carried_out) in [(Fault::HoldRequest, false), (Fault::HoldReply, true)] {
         let (store, clock) = faulty();
-        store.plan(Verb::Acquire, fault);
+        store.inject(Operation::Acquire, fault);
         let mut asked = request();
         asked.ttl = Ttl::MAX;
         let mut call = store.acquire(&asked, in_a_second(&clock));
@@ -113,7 +114,7 @@ fn a_call_that_is_held_past_its_last_moment_is_unknown() {
         clock.advance(SECOND);
         let error = poll(&mut call).expect("its moment has come").expect_err("planned");
         assert_eq!(error.outcome(), Outcome::Unknown);
-        store.let_go();
+        store.resume();
         assert_eq!(is_held(&store), carried_out);
     }
 }
@@ -121,14 +122,14 @@ fn a_call_that_is_held_past_its_last_moment_is_unknown() {
 #[test]
 fn faults_are_used_up_in_order_and_those_for_all_come_after() {
     let (store, clock) = faulty();
-    store.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
-    store.plan(Verb::Inspect, Fault::Fail(StoreErrorKind::Full));
-    store.plan(Verb::Inspect, Fault::Pass);
+    store.inject_all(Some(Fault::Fail(StoreErrorKind::Denied)));
+    store.inject(Operation::Inspect, Fault::Fail(StoreErrorKind::Full));
+    store.inject(Operation::Inspect, Fault::Pass);
     let look = InspectRequest::new(name());
     let kinds: Vec<_> = (0..4)
         .map(|round| {
             if round == 3 {
-                store.plan_for_all(None);
+                store.inject_all(None);
             }
             let result = rt::block_on(store.inspect(&look, in_a_second(&clock)));
             result.err().map(|error| error.kind())
@@ -143,7 +144,7 @@ fn faults_are_used_up_in_order_and_those_for_all_come_after() {
 fn to_listen_and_to_revoke_go_through_and_can_fail() {
     let (store, clock) = faulty();
     let by = in_a_second(&clock);
-    store.plan(Verb::Listen, Fault::Fail(StoreErrorKind::Denied));
+    store.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
     let subscriber = Arc::new(Subscriber::default());
     let error = rt::block_on(store.listen(Arc::clone(&subscriber) as _, by)).expect_err("planned");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
@@ -153,8 +154,8 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
     asked.listener = Some(subscription.listener);
     let _ = rt::block_on(store.acquire(&asked, by)).expect("an answer");
     let revoke = RevokeRequest::new(name());
-    store.plan(Verb::Revoke, Fault::LostRequest);
-    store.plan(Verb::Revoke, Fault::LostReply);
+    store.inject(Operation::Revoke, Fault::LostRequest);
+    store.inject(Operation::Revoke, Fault::LostReply);
     for count in [0, 1] {
         let mut call = store.revoke(&revoke, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
@@ -163,9 +164,9 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
     }
     let reply = rt::block_on(store.revoke(&revoke, in_a_second(&clock))).expect("an answer");
     assert!(matches!(reply.answer, Revoked::Requested(_)), "{reply:?}");
-    assert_eq!((store.calls(Verb::Listen), store.calls(Verb::Revoke)), (2, 3));
+    assert_eq!((store.calls(Operation::Listen), store.calls(Operation::Revoke)), (2, 3));
     // A lost answer to a listen is a subscription that nobody has: it ends.
-    store.plan(Verb::Listen, Fault::LostReply);
+    store.inject(Operation::Listen, Fault::LostReply);
     let mut call = store.listen(Arc::clone(&subscriber) as _, in_a_second(&clock));
     assert!(poll(&mut call).is_none());
     clock.advance(SECOND);

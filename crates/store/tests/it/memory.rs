@@ -37,7 +37,7 @@ fn two_memory_stores_are_two_worlds_and_two_clients_one() {
     let reply = rt::block_on(async {
         let ttl = Ttl::new(Duration::from_secs(1)).expect("a ttl");
         let request = AcquireRequest::new(name("a"), rt::fresh_token(), ttl);
-        one.another_client().acquire(&request, Moment::NEVER).await
+        one.new_client().acquire(&request, Moment::NEVER).await
     });
     assert!(matches!(reply.expect("an answer").answer, Acquired::Busy(_)));
 }

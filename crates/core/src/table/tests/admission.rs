@@ -1,7 +1,7 @@
 //! Which request is admitted when sets, barging waiters and several kinds of lock meet.
 
 use super::{sharing::*, *};
-use crate::{Mode, PlaceRequest, ReleaseRequest, Released, Wakeup};
+use crate::{EnqueueRequest, Mode, ReleaseRequest, Released, Wakeup};
 
 fn set_waiter() -> AcquireRequest {
     AcquireRequest { names: names(&["a", "k"]), ..waits(WRITE, 2) }
@@ -45,7 +45,7 @@ fn a_barging_waiter_is_woken_but_reserves_nothing() {
     let _ = grant(&mut table, WRITE, 1, ms(0));
     let _ = table.acquire(&AcquireRequest { barging: true, ..waits(WRITE, 2) }, ms(0));
     let _ = give(&mut table, 1, ms(0));
-    assert_eq!(table.take_mail().pop(), Some((listener(2), Wakeup::Turn(token(2)))));
+    assert_eq!(table.take_wakeups().pop(), Some((listener(2), Wakeup::Turn(token(2)))));
     assert_eq!(grant(&mut table, READ, 3, ms(0)).waiting, 1);
 }
 
@@ -79,7 +79,7 @@ fn a_name_that_changes_its_kind_takes_the_new_limit() {
 fn a_barrier_counts_neither_a_lapsed_party_nor_one_party_twice() {
     let (mut table, party) = (table(), || Mode::Meeting { parties: 3 });
     queue(&mut table, party(), 1, ms(0));
-    let place = Some(PlaceRequest::new(ttl(500), millis(1_000)));
+    let place = Some(EnqueueRequest::new(ttl(500), millis(1_000)));
     let _ = table.acquire(&AcquireRequest { place, ..ask(party(), 2) }, ms(0));
     queue(&mut table, party(), 3, ms(2_000));
     queue(&mut table, party(), 3, ms(2_000));

@@ -279,7 +279,7 @@ fn the_clock_of_leases_and_the_wall_clock_are_kept_apart() {
 fn a_release_of_a_set_frees_what_is_ours_and_says_the_worst() {
     let mut table = table();
     let _ = take(&mut table, &["a", "b", "c"], 1, ms(0));
-    table.plant_foreign(name("b"), ForeignKind::String);
+    table.insert_foreign(name("b"), ForeignKind::String);
     assert_eq!(release(&mut table, &["a", "b", "c"], 1, ms(1)), Released::Taken);
     assert!(is_free(&table, "a", ms(1)) && is_free(&table, "c", ms(1)));
     assert_eq!(look(&table, "b", ms(1)), Inspection::Foreign(ForeignKind::String));

@@ -22,7 +22,7 @@ fn a_reserved_range_is_repeated_and_later_grants_exceed_it() {
     }
     let _ = table.acquire(&AcquireRequest { reserve: 3, ..waits(WRITE, 2) }, ms(0));
     let _ = give(&mut table, 1, ms(0));
-    let Some((_, Wakeup::Granted(hand_off))) = table.take_mail().pop() else {
+    let Some((_, Wakeup::Granted(hand_off))) = table.take_wakeups().pop() else {
         panic!("no hand-off")
     };
     assert_eq!((hand_off.fencing_token, hand_off.last_fence), (Some(fence(6)), Some(fence(9))));

@@ -81,7 +81,7 @@ fn a_revocation_skips_expired_and_unattended_shares() {
     let _ = grant(&mut table, READ, 2, ms(1));
     granted(&table.acquire(&AcquireRequest { unattended: true, ..ask(READ, 3) }, ms(1)));
     let _ = table.revoke(&RevokeRequest::new(name("k")), ms(1_000));
-    assert_eq!(table.take_mail(), [(listener(2), Wakeup::Revoked(token(2)))]);
+    assert_eq!(table.take_wakeups(), [(listener(2), Wakeup::Revoked(token(2)))]);
 }
 
 #[test]
@@ -129,5 +129,5 @@ fn releasing_one_share_keeps_the_retention_and_wakes_no_writer() {
     let before = forget_at(&table);
     let _ = give(&mut table, 1, ms(0));
     assert_eq!(forget_at(&table), before);
-    assert_eq!(table.take_mail(), []);
+    assert_eq!(table.take_wakeups(), []);
 }

@@ -113,7 +113,7 @@ impl Step {
                 Reply::Forced(table.force_release(&request, now))
             }
             Operation::Plant => {
-                table.plant_foreign(names.first().clone(), ForeignKind::String);
+                table.insert_foreign(names.first().clone(), ForeignKind::String);
                 Reply::Tampered
             }
             Operation::Delete => {

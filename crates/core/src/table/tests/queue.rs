@@ -4,16 +4,16 @@ use std::vec::Vec;
 
 use super::*;
 use crate::{
-    Fence, ForceReleaseRequest, Forced, HandOff, HealRequest, Healed, InspectRequest, Inspection,
-    ListenerId, NotHeld, Novelty, PlaceRequest, Queued, Refusal, ReleaseRequest, Released,
-    RenewRequest, Renewed, Retain, RevokeRequest, Revoked, ShortenRequest, Wakeup,
+    EnqueueRequest, Fence, ForceReleaseRequest, Forced, HandOff, HealRequest, Healed,
+    InspectRequest, Inspection, ListenerId, NotHeld, Novelty, Queued, Refusal, ReleaseRequest,
+    Released, RenewRequest, Renewed, Retain, RevokeRequest, Revoked, ShortenRequest, Wakeup,
 };
 
 /// Returns a request that waits for `k`, with a 1-second claim and a 20-second queue entry.
 fn waiter(number: u8) -> AcquireRequest {
     let mut asked = request(&["k"], number);
     asked.ttl = ttl(60_000);
-    asked.place = Some(PlaceRequest::new(ttl(1_000), millis(20_000)));
+    asked.place = Some(EnqueueRequest::new(ttl(1_000), millis(20_000)));
     asked
 }
 
@@ -49,7 +49,7 @@ fn owner(table: &LockTable, now: StoreNow) -> Option<Token> {
 }
 
 fn line(table: &LockTable) -> Vec<Token> {
-    table.line(&name("k")).map(|place| place.token).collect()
+    table.wait_queue(&name("k")).map(|place| place.token).collect()
 }
 
 #[test]
@@ -118,14 +118,14 @@ fn a_place_that_nobody_hears_is_passed_over_in_the_same_step() {
     let _ = queued(table.acquire(&subscribed_waiter(5, 7), ms(0)));
     let _ = queued(table.acquire(&subscribed_waiter(6, 9), ms(0)));
     table.set_gone(gone);
-    let _ = table.take_mail();
+    let _ = table.take_wakeups();
     assert_eq!(release(&mut table, 1, ms(10)), Released::Held);
     assert_eq!(owner(&table, ms(10)), Some(token(4)));
     assert_eq!(line(&table), [token(5), token(6)]);
     let mut hand_off = HandOff::new(token(4), ms(0).lease, ms(10).lease, millis(1_000));
     hand_off.fencing_token = table.record(&name("k")).and_then(|record| record.fencing_token);
     hand_off.waiting = 2;
-    let outbox = table.take_mail();
+    let outbox = table.take_wakeups();
     assert_eq!(outbox[0], (ListenerId::from_u64(8), Wakeup::Granted(hand_off)));
     // The next waiter is sent a wakeup even though its listener is gone.
     assert_eq!(outbox[1..], [(gone, Wakeup::Next(token(5), millis(1_000)))]);
@@ -170,10 +170,10 @@ fn a_line_of_lapsed_places_is_swept_and_a_line_with_one_that_is_not_stays() {
 fn a_shortened_lease_tells_the_first_in_line_its_end_and_goes_to_it_then() {
     let mut table = held();
     let _ = queued(table.acquire(&subscribed_waiter(2, 7), ms(0)));
-    let _ = table.take_mail();
+    let _ = table.take_wakeups();
     let _ = table.shorten(&ShortenRequest::new(name("k"), token(1), ttl(50)), ms(10));
     let wakeup = (ListenerId::from_u64(7), Wakeup::Next(token(2), millis(50)));
-    assert_eq!(table.take_mail(), [wakeup]);
+    assert_eq!(table.take_wakeups(), [wakeup]);
     let end = ms(60).lease.as_micros();
     assert_eq!(queued(table.clone().acquire(&waiter(2), at(end - 1))).position, 1);
     assert_eq!(granted(&table.acquire(&waiter(2), at(end))).novelty, Novelty::Fresh);
@@ -187,16 +187,16 @@ fn the_holder_is_told_of_the_first_in_an_empty_line_and_of_no_other() {
     let _ = table.acquire(&asked, ms(0));
     let waiting = [(ListenerId::from_u64(5), Wakeup::Waiting(token(1)))];
     let _ = queued(table.acquire(&waiter(2), ms(1)));
-    assert_eq!(table.take_mail(), waiting);
+    assert_eq!(table.take_wakeups(), waiting);
     let _ = queued(table.acquire(&waiter(2), ms(2)));
     let _ = queued(table.acquire(&waiter(3), ms(3)));
-    assert_eq!(table.take_mail(), []);
+    assert_eq!(table.take_wakeups(), []);
     // The holder is notified again when an emptied queue gets a waiter.
     for number in [2, 3] {
         assert_eq!(release(&mut table, number, ms(4)), Released::Withdrawn);
     }
     let _ = queued(table.acquire(&waiter(4), ms(5)));
-    assert_eq!(table.take_mail(), waiting);
+    assert_eq!(table.take_wakeups(), waiting);
 }
 
 #[test]

@@ -13,9 +13,9 @@ use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{operations::cases, *};
 use crate::{
-    ExchangeRequest, Exchanged, ForceReleaseRequest, ListenerId, Novelty, Place, PlaceRequest,
-    Record, RecordState, Refusal, ReleaseRequest, Released, RenewRequest, Renewed, Retain,
-    RevokeRequest, Revoked, ShortenRequest, Wakeup,
+    EnqueueRequest, ExchangeRequest, Exchanged, ForceReleaseRequest, ListenerId, Novelty,
+    QueueEntry, Record, RecordState, Refusal, ReleaseRequest, Released, RenewRequest, Renewed,
+    Retain, RevokeRequest, Revoked, ShortenRequest, Wakeup,
 };
 
 type Checked = Result<(), TestCaseError>;
@@ -109,7 +109,7 @@ enum Reply {
 #[derive(Clone, Debug, PartialEq)]
 struct State {
     records: BTreeMap<LockName, Record>,
-    lines: BTreeMap<LockName, Vec<Place>>,
+    lines: BTreeMap<LockName, Vec<QueueEntry>>,
 }
 
 impl State {
@@ -118,7 +118,10 @@ impl State {
         let all = NAMES.map(name);
         Self {
             records: all.iter().filter_map(|at| Some((at.clone(), record(at)?))).collect(),
-            lines: all.iter().map(|at| (at.clone(), table.line(at).cloned().collect())).collect(),
+            lines: all
+                .iter()
+                .map(|at| (at.clone(), table.wait_queue(at).cloned().collect()))
+                .collect(),
         }
     }
 
@@ -167,7 +170,7 @@ impl World {
             Operation::Acquire { place, listener, reserve, barging, floor } => {
                 let mut request = AcquireRequest::new(own, token, span);
                 request.place =
-                    place.map(|(claim, live)| PlaceRequest::new(ttl(claim), millis(live)));
+                    place.map(|(claim, live)| EnqueueRequest::new(ttl(claim), millis(live)));
                 request.listener = listener.map(ListenerId::from_u64);
                 request.floor = floor.map(|ahead| fencing_token(now.wall.as_micros() + ahead));
                 (request.retain, request.reserve, request.barging) = (retain, reserve, barging);
@@ -234,13 +237,13 @@ impl World {
         }
     }
 
-    fn is_gone(&self, place: &Place) -> bool {
+    fn is_gone(&self, place: &QueueEntry) -> bool {
         place.listener.is_some_and(|listener| self.gone.contains(&listener))
     }
 
     /// Returns whether a hand-off would skip this entry.
-    fn is_dead(&self, place: &Place) -> bool {
-        place.is_lapsed(self.now.lease) || self.is_gone(place)
+    fn is_dead(&self, place: &QueueEntry) -> bool {
+        place.is_expired(self.now.lease) || self.is_gone(place)
     }
 }
 
@@ -280,8 +283,9 @@ impl Seen<'_> {
                 prop_assert_ne!(held.and_then(|r| r.token), Some(*token), "it holds {}", at);
             }
             // A caller whose entry expired may have been removed and enqueued again at the tail.
-            let lapsed =
-                |place: &&Place| place.token == self.token && place.is_lapsed(self.world.now.lease);
+            let lapsed = |place: &&QueueEntry| {
+                place.token == self.token && place.is_expired(self.world.now.lease)
+            };
             let old = self.before.lines[at].iter().filter(|place| !lapsed(place));
             let old: Vec<_> = old.map(|place| place.token).collect();
             let stayed: Vec<_> = old.iter().copied().filter(|t| now.contains(t)).collect();
@@ -329,8 +333,9 @@ impl Seen<'_> {
             prop_assert!(!self.world.withdrawn.contains(&token), "{} was withdrawn", token);
             let line = &self.before.lines[&at];
             // The caller is alive, regardless of its listener's state.
-            let asks =
-                |place: &Place| place.token == self.token && !place.is_lapsed(self.world.now.lease);
+            let asks = |place: &QueueEntry| {
+                place.token == self.token && !place.is_expired(self.world.now.lease)
+            };
             let first = line.iter().find(|place| asks(place) || !self.world.is_dead(place));
             if self.is_fresh_grant() && new.state == RecordState::Held && self.asks_for(&at) {
                 self.nobody_was_overtaken(&at, first)?;
@@ -357,7 +362,7 @@ impl Seen<'_> {
         Ok(())
     }
 
-    fn nobody_was_overtaken(&self, at: &LockName, first: Option<&Place>) -> Checked {
+    fn nobody_was_overtaken(&self, at: &LockName, first: Option<&QueueEntry>) -> Checked {
         let barges = matches!(
             self.step.operation,
             Operation::Acquire { barging: true, .. } | Operation::Exchange
@@ -383,7 +388,7 @@ impl Seen<'_> {
     }
 
     /// Checks that a waiter with a listener receives exactly one wakeup for its hand-off.
-    fn is_notified_once(&self, place: &Place) -> Checked {
+    fn is_notified_once(&self, place: &QueueEntry) -> Checked {
         let is_hand_off = |wakeup: &Wakeup| match wakeup {
             Wakeup::Granted(hand_off) => hand_off.seen == place.seen && !place.is_set,
             Wakeup::Turn(_) => place.is_set,
@@ -431,7 +436,8 @@ impl Seen<'_> {
             }
             let line = &self.after.lines[&at];
             // The caller is alive, but may have been refused for another reason.
-            let alive = |place: &Place| !self.world.is_dead(place) || place.token == self.token;
+            let alive =
+                |place: &QueueEntry| !self.world.is_dead(place) || place.token == self.token;
             let first = line.iter().find(|place| alive(place));
             let fine = first.is_none_or(|place| place.barging || place.token == self.token);
             prop_assert!(fine, "{} is free, and {:?} waits", at, first);
@@ -509,9 +515,9 @@ proptest! {
             world.now = StoreNow::same(world.now.lease.saturating_add(Duration::from_micros(step.pause)));
             let before = State::of(&world.table, world.now);
             let token = world.tokens[step.client];
-            let _ = world.table.take_mail();
+            let _ = world.table.take_wakeups();
             let reply = world.apply(step);
-            let outbox = world.table.take_mail();
+            let outbox = world.table.take_wakeups();
             let after = State::of(&world.table, world.now);
             let seen = Seen {
                 world: &world, step, token, reply: &reply, before: &before, after: &after, outbox: &outbox,

@@ -4,10 +4,10 @@ use std::vec::Vec;
 
 use super::*;
 use crate::{
-    Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, Fence, ForceReleaseRequest,
-    Forced, ForeignKind, InspectRequest, Inspection, Kind, LimitSet, ListenerId, Mode, NotHeld,
-    Novelty, Owner, PlaceRequest, Queued, Refusal, ReleaseRequest, Released, RenewRequest, Renewed,
-    RevokeRequest, Revoked, SetLimitRequest, Wakeup,
+    DowngradeRequest, Downgraded, EnqueueRequest, ExchangeRequest, Exchanged, Fence,
+    ForceReleaseRequest, Forced, ForeignKind, InspectRequest, Inspection, Kind, LimitSet,
+    ListenerId, Mode, NotHeld, Novelty, Owner, Queued, Refusal, ReleaseRequest, Released,
+    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, SharedHolders, Wakeup,
 };
 
 pub(super) const READ: Mode = Mode::Shared;
@@ -35,7 +35,7 @@ pub(super) fn ask(mode: Mode, number: u8) -> AcquireRequest {
 
 pub(super) fn waits(mode: Mode, number: u8) -> AcquireRequest {
     let mut asked = ask(mode, number);
-    asked.place = Some(PlaceRequest::new(ttl(500), millis(60_000)));
+    asked.place = Some(EnqueueRequest::new(ttl(500), millis(60_000)));
     asked
 }
 
@@ -77,7 +77,7 @@ pub(super) fn handed(table: &mut LockTable) -> Vec<u8> {
         Wakeup::Granted(hand_off) => Some(hand_off.token.as_bytes()[0]),
         _ => None,
     };
-    table.take_mail().into_iter().filter_map(of).collect()
+    table.take_wakeups().into_iter().filter_map(of).collect()
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_larger_limit_lets_waiters_in_and_a_smaller_one_waits_for_permits_to_come_ba
     let set = |limit| SetLimitRequest::new(name("k"), limit);
     assert_eq!(table.set_limit(&set(3), ms(2)), LimitSet::Set { before: Some(2), used: 2 });
     // The waiter enqueued with limit 2, so it must retry with the new limit.
-    assert_eq!(table.take_mail(), [(listener(2), Wakeup::Turn(token(2)))]);
+    assert_eq!(table.take_wakeups(), [(listener(2), Wakeup::Turn(token(2)))]);
     let _ = grant(&mut table, permits(1, 3), 3, ms(3));
     assert_eq!(table.set_limit(&set(1), ms(4)), LimitSet::Set { before: Some(3), used: 3 });
     assert!(is_busy(&mut table, permits(1, 1), 4, ms(5)));
@@ -259,9 +259,9 @@ fn a_latch_opens_with_its_last_step_and_stays_open() {
     assert_eq!(queue(&mut table, open.clone(), 1, ms(0)).busy.holder.remaining, None);
     let _ = grant(&mut table, step.clone(), 2, ms(1));
     let _ = grant(&mut table, step.clone(), 2, ms(1));
-    assert!(table.take_mail().is_empty());
+    assert!(table.take_wakeups().is_empty());
     let _ = grant(&mut table, step.clone(), 3, ms(500));
-    assert_eq!(table.take_mail(), [(listener(1), Wakeup::Turn(token(1)))]);
+    assert_eq!(table.take_wakeups(), [(listener(1), Wakeup::Turn(token(1)))]);
     // The last step prolonged the first.
     let _ = grant(&mut table, open.clone(), 1, ms(1_499));
     let _ = grant(&mut table, step, 4, ms(1_499));
@@ -296,7 +296,7 @@ fn a_party_that_is_gone_is_not_waited_for_and_not_counted() {
     let mut table = table();
     let meet = Mode::Meeting { parties: 2 };
     let mut short = waits(meet.clone(), 1);
-    short.place = Some(PlaceRequest::new(ttl(500), millis(100)));
+    short.place = Some(EnqueueRequest::new(ttl(500), millis(100)));
     assert!(matches!(table.acquire(&short, ms(0)), Acquired::Queued(_)));
     let _ = queue(&mut table, meet.clone(), 2, ms(200));
     assert_eq!(table.waiting(&name("k")), 1);
@@ -321,7 +321,7 @@ fn a_place_of_another_kind_behind_one_that_lapsed_never_joins() {
     let mut table = table();
     let _ = grant(&mut table, WRITE, 1, ms(0));
     let mut short = waits(WRITE, 2);
-    short.place = Some(PlaceRequest::new(ttl(500), millis(100)));
+    short.place = Some(EnqueueRequest::new(ttl(500), millis(100)));
     assert!(matches!(table.acquire(&short, ms(0)), Acquired::Queued(_)));
     let _ = queue(&mut table, READ, 3, ms(1));
     // The writer's lease and the first queue entry have both expired.
@@ -391,7 +391,7 @@ fn everybody_is_asked_back_and_force_frees_them_all() {
     let _ = grant(&mut table, READ, 2, ms(0));
     let asked = table.revoke(&RevokeRequest::new(name("k")), ms(1));
     assert!(matches!(asked, Revoked::Requested(_)));
-    assert_eq!(table.take_mail().len(), 2);
+    assert_eq!(table.take_wakeups().len(), 2);
     let is_revoked = |reply| matches!(reply, Renewed::Extended { revoked: true, .. });
     assert!(
         is_revoked(renew(&mut table, 1, 1_000, ms(2)))
@@ -422,7 +422,7 @@ fn a_share_can_be_adopted_once() {
 fn a_name_has_no_more_shares_than_a_step_can_look_at() {
     let mut table = table();
     let mut asked = ask(READ, 1);
-    for number in 0..Crowd::MAX_SHARES {
+    for number in 0..SharedHolders::MAX_SHARES {
         let mut bytes = [0; Token::BYTES];
         bytes[..8].copy_from_slice(&number.to_be_bytes());
         asked.token = Token::from_bytes(bytes);
@@ -438,7 +438,7 @@ fn a_name_has_no_more_shares_than_a_step_can_look_at() {
 /// Returns a request whose queue entry expires after `live` milliseconds.
 fn short_lived(mode: Mode, number: u8, live: u64) -> AcquireRequest {
     let mut short = waits(mode, number);
-    short.place = Some(PlaceRequest::new(ttl(500), millis(live)));
+    short.place = Some(EnqueueRequest::new(ttl(500), millis(live)));
     short
 }
 
@@ -514,9 +514,9 @@ fn a_writer_hears_when_the_readers_will_be_over_sooner() {
     assert!(matches!(table.acquire(&long, ms(0)), Acquired::Granted(_)));
     let _ = grant(&mut table, READ, 2, ms(0));
     let _ = queue(&mut table, WRITE, 3, ms(1));
-    let _ = table.take_mail();
+    let _ = table.take_wakeups();
     assert_eq!(give(&mut table, 1, ms(10)), Released::Held);
-    assert_eq!(table.take_mail(), [(listener(3), Wakeup::Next(token(3), millis(990)))]);
+    assert_eq!(table.take_wakeups(), [(listener(3), Wakeup::Next(token(3), millis(990)))]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    DowngradeRequest, Fence, LimitSet, Mode, Novelty, Owner, PlaceRequest, RecordState,
+    DowngradeRequest, EnqueueRequest, Fence, LimitSet, Mode, Novelty, Owner, RecordState,
     ReleaseRequest, RenewRequest, SetLimitRequest, Wakeup,
 };
 
@@ -91,7 +91,8 @@ fn observe(table: &LockTable, history: &History, now: StoreNow, moved: bool) {
         assert!(modes.iter().all(|mode| !matches!(mode, Mode::Owned(_))), "{modes:?}");
     }
     let tokens: Vec<_> = shares.iter().map(|share| share.token).collect();
-    let line: Vec<_> = table.line(&name("k")).filter(|place| !place.is_lapsed(now.lease)).collect();
+    let line: Vec<_> =
+        table.wait_queue(&name("k")).filter(|place| !place.is_expired(now.lease)).collect();
     assert!(line.iter().all(|place| !tokens.contains(&place.token)), "a holder waits for itself");
     if !moved {
         return;
@@ -130,7 +131,7 @@ fn check(steps: Vec<Step>) {
                 let mode = history.modes.entry(token(by)).or_insert(mode).clone();
                 let mut request = AcquireRequest::new(names(&["k"]), token(by), ttl(span));
                 request.mode = mode.clone();
-                request.place = waits.then(|| PlaceRequest::new(ttl(500), super::millis(5_000)));
+                request.place = waits.then(|| EnqueueRequest::new(ttl(500), super::millis(5_000)));
                 request.listener = Some(crate::ListenerId::from_u64(by.into()));
                 let reply = table.acquire(&request, now);
                 // Repeated grants and refusals do not advance the queue.
@@ -168,7 +169,7 @@ fn check(steps: Vec<Step>) {
                 moved = matches!(reply, LimitSet::Set { .. });
             }
         }
-        for (_, wakeup) in table.take_mail() {
+        for (_, wakeup) in table.take_wakeups() {
             if let Wakeup::Granted(hand_off) = wakeup {
                 grants.push((hand_off.fencing_token, hand_off.token));
             }

@@ -56,7 +56,7 @@ pub enum Observed {
 
 /// A stream of leader changes, starting with the current state.
 ///
-/// The stream queries the store every second (see [`Observation::every`]), minus up to one eighth
+/// The stream queries the store every second (see [`Observation::poll_interval`]), minus up to one eighth
 /// for jitter. It also queries just after the leader's lease ends, but never twice within 40 ms. A
 /// change therefore appears within one interval, and a shorter term may be missed. No requests are
 /// sent while the stream is not polled.
@@ -122,7 +122,7 @@ impl Observation {
 
     /// Sets the polling interval, clamped to between 50 ms and 24 h. Call this before requesting
     /// the first item.
-    pub fn every(mut self, interval: Duration) -> Self {
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
         if let State::Idle(poller) = &mut self.state {
             poller.interval = interval.clamp(MIN_INTERVAL, MAX_INTERVAL);
         }

@@ -156,7 +156,7 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
                 return Err(named(Error::lost(loss_reason(&why), None)));
             }
             Ok(_) => return Err(named(Error::unexpected_reply())),
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 let next = context.clock.now().saturating_add(pause);
                 if next >= guard.deadline() {
                     return Err(named(Error::from_store(error)));

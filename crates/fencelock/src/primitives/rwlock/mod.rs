@@ -75,12 +75,12 @@ impl RwLock {
     /// # async fn example() -> Result<(), fencelock::Error> {
     /// let locks = fencelock::connect("memory:").await?;
     /// let job = locks.mutex("job").metadata("team", "ops");
-    /// let reader = RwLock::of_mutex(job.clone()).read().await?;
+    /// let reader = RwLock::from_mutex(job.clone()).read().await?;
     /// assert!(job.try_lock().await?.granted().is_none());
     /// # drop(reader); Ok(()) }
     /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();
     /// ```
-    pub fn of_mutex(mutex: Mutex) -> Self {
+    pub fn from_mutex(mutex: Mutex) -> Self {
         Self::new(mutex.of_one_name("a read-write lock"))
     }
 

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, DowngradeRequest, ExchangeRequest, FencingToken, ForceReleaseRequest,
-    HealRequest, InspectRequest, ListenerId, LockName, Metadata, Mode, Names, PlaceRequest,
+    AcquireRequest, DowngradeRequest, EnqueueRequest, ExchangeRequest, FencingToken,
+    ForceReleaseRequest, HealRequest, InspectRequest, ListenerId, LockName, Metadata, Mode, Names,
     RaiseFenceRequest, ReleaseRequest, RenewRequest, Retain, RevokeRequest, SetLimitRequest,
     ShortenRequest, StoreNow, StoreTime, Token, Ttl,
 };
@@ -180,6 +180,6 @@ fn ttl(millis: u64) -> Ttl {
     crate::conformance::support::ttl(Duration::from_millis(millis))
 }
 
-pub(super) fn queue_entry((claim_ms, live_ms): (u64, u64)) -> PlaceRequest {
-    PlaceRequest::new(ttl(claim_ms), Duration::from_millis(live_ms))
+pub(super) fn queue_entry((claim_ms, live_ms): (u64, u64)) -> EnqueueRequest {
+    EnqueueRequest::new(ttl(claim_ms), Duration::from_millis(live_ms))
 }

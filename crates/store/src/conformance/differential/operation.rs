@@ -311,7 +311,7 @@ impl Request {
     /// 10).
     pub(super) fn unsupported(&self, can: &Capabilities) -> Option<StoreErrorKind> {
         let (names, number, instant) = match self {
-            Self::Acquire(request) if !can.modes.has(&request.mode) => {
+            Self::Acquire(request) if !can.modes.supports(&request.mode) => {
                 return Some(StoreErrorKind::Unsupported);
             }
             Self::Acquire(request) => (

@@ -42,7 +42,7 @@ fn check(scenario: fn(&Fixture)) {
     model::check(move || {
         let clock = ManualClock::new();
         let store = MemoryStore::manual(clock.clone());
-        let client = Client::with_store(Arc::new(store.another_client()));
+        let client = Client::with_store(Arc::new(store.new_client()));
         let fixture = Fixture { clock, store, client, holds: Mutex::default() };
         scenario(&fixture);
         let client = &fixture.client;

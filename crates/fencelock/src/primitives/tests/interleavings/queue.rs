@@ -84,7 +84,7 @@ fn cancellation_loss_and_release_race_with_a_hand_off() {
 #[test]
 fn a_cancelled_head_passes_on_a_grant_from_the_store() {
     check(|it| {
-        let other = Client::with_store(Arc::new(it.store.another_client()));
+        let other = Client::with_store(Arc::new(it.store.new_client()));
         let mutex = other.mutex("job");
         let guard = it.hold(Box::pin(async move { mutex.lock().await }));
         let (head, follower) = (queued(it.lock()), queued(it.lock()));

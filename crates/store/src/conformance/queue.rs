@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Busy, ExchangeRequest, Exchanged, Fence, Forced, LockName, NotHeld,
-    Novelty, PlaceRequest, Refusal, ReleaseRequest, Released, RenewRequest, Renewed, Retain, Token,
+    AcquireRequest, Acquired, Busy, EnqueueRequest, ExchangeRequest, Exchanged, Fence, Forced,
+    LockName, NotHeld, Novelty, Refusal, ReleaseRequest, Released, RenewRequest, Renewed, Retain,
+    Token,
 };
 
 use super::{
@@ -26,7 +27,7 @@ const HOUR: Duration = secs(3_600);
 /// Returns a request that enqueues without a listener.
 pub(super) fn queued_request(at: LockName, token: Token) -> AcquireRequest {
     let mut req = request(at, token);
-    req.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
+    req.place = Some(EnqueueRequest::new(ttl(CLAIM), MINUTE));
     req
 }
 
@@ -184,7 +185,7 @@ pub async fn a_claim_is_never_longer_than_the_ttl(harness: &impl Harness) {
     }
     let (holder, _) = hold(&store).await;
     let mut waiter = queued_request(name("k"), token());
-    waiter.place = Some(PlaceRequest::new(ttl(HOUR), MINUTE));
+    waiter.place = Some(EnqueueRequest::new(ttl(HOUR), MINUTE));
     store.queue(&waiter, 1).await;
     assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
     let left = store.assert_held_by(&name("k"), waiter.token).await;

@@ -5,14 +5,15 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, Exchanged, Forced, ForeignKind, Grant,
-    Inspection, Kind, LimitSet, LockName, Metadata, Mode, NotHeld, Novelty, Owner, PlaceRequest,
-    Proof, Queued, Refusal, Released, Renewed, Revoked, SetLimitRequest, Shortened, Token, Wakeup,
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, EnqueueRequest, Exchanged, Forced,
+    ForeignKind, Grant, Inspection, Kind, LimitSet, LockName, Metadata, Mode, NotHeld, Novelty,
+    Owner, Proof, Queued, Refusal, Released, Renewed, Revoked, SetLimitRequest, Shortened, Token,
+    Wakeup,
 };
 
 use super::{
     Harness,
-    line::{CLAIM, busy},
+    queue::{CLAIM, busy},
     support::{
         MINUTE, StoreExt as _, assert_unsupported, fenced, metadata, name, request, secs, token,
         ttl, unwrap_reply,
@@ -46,7 +47,7 @@ pub(super) fn mode_request(mode: &Mode, token: Token) -> AcquireRequest {
 /// Returns a request that enqueues if the lock is busy.
 pub(super) fn queued_request(mode: &Mode, token: Token) -> AcquireRequest {
     let mut req = mode_request(mode, token);
-    req.place = Some(PlaceRequest::new(ttl(CLAIM), MINUTE));
+    req.place = Some(EnqueueRequest::new(ttl(CLAIM), MINUTE));
     req
 }
 
@@ -65,7 +66,7 @@ pub(super) async fn supports(store: &impl Store, needed: impl Fn(Capabilities) -
     let by = store.by();
     let can = store.capabilities().modes;
     let modes = [READ, permits(1, 2), owned("me"), Mode::Meeting { parties: 2 }];
-    for mode in modes.iter().filter(|mode| !can.has(mode)) {
+    for mode in modes.iter().filter(|mode| !can.supports(mode)) {
         assert_unsupported(store.acquire(&mode_request(mode, token()), by).await);
     }
     if !can.downgrade {
@@ -446,7 +447,7 @@ pub async fn a_party_that_gave_up_is_not_counted(harness: &impl Harness) {
     let first = queue(&store, &meet, 1).await;
     assert_eq!(store.unlock(k(), first.token).await, Released::Withdrawn);
     let mut silent = queued_request(&meet, token());
-    silent.place = Some(PlaceRequest::new(ttl(CLAIM), secs(1)));
+    silent.place = Some(EnqueueRequest::new(ttl(CLAIM), secs(1)));
     store.queue(&silent, 1).await;
     harness.advance(&store, secs(2)).await;
     let third = queued_request(&meet, token());
