@@ -14,6 +14,10 @@ use crate::StoreTime;
 ///
 /// It ranges from 1 to [`FencingToken::MAX`] (2^53 - 1), so Lua and JSON represent it exactly.
 /// Stores write it as 16 zero-padded digits.
+///
+/// It converts to `u64` and to `i64`, the type of a SQL `BIGINT`, with `From`, and back with
+/// `TryFrom`. With the `serde` feature it is serialised as a number, and deserialising checks the
+/// range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FencingToken(NonZeroU64);
 
@@ -31,7 +35,7 @@ impl FencingToken {
     pub fn new(number: u64) -> Result<Self, FencingTokenError> {
         match NonZeroU64::new(number) {
             Some(number) if number <= Self::MAX.0 => Ok(Self(number)),
-            _ => Err(FencingTokenError { number }),
+            _ => Err(FencingTokenError { number: number.into() }),
         }
     }
 
@@ -81,6 +85,44 @@ impl From<FencingToken> for u64 {
     }
 }
 
+impl TryFrom<i64> for FencingToken {
+    type Error = FencingTokenError;
+
+    fn try_from(number: i64) -> Result<Self, Self::Error> {
+        Self::new(u64::try_from(number).map_err(|_| FencingTokenError { number: number.into() })?)
+    }
+}
+
+// With several conversions to choose from, the compiler takes the `7` of `try_from(7)` as an `i32`.
+impl TryFrom<i32> for FencingToken {
+    type Error = FencingTokenError;
+
+    fn try_from(number: i32) -> Result<Self, Self::Error> {
+        Self::try_from(i64::from(number))
+    }
+}
+
+impl From<FencingToken> for i64 {
+    fn from(token: FencingToken) -> Self {
+        // A token has at most 53 bits.
+        token.as_u64().cast_signed()
+    }
+}
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for FencingToken {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(self.as_u64())
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for FencingToken {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(u64::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
 impl FromStr for FencingToken {
     type Err = FencingTokenError;
 
@@ -107,7 +149,7 @@ impl fmt::Debug for FencingToken {
 /// The error for a value that is not a valid fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FencingTokenError {
-    number: u64,
+    number: i128,
 }
 
 impl fmt::Display for FencingTokenError {
@@ -178,6 +220,19 @@ mod tests {
             FencingToken::mint(Some(FencingToken::MAX), None, StoreTime::from_micros(5)),
             None
         );
+    }
+
+    #[test]
+    fn signed_conversions_cover_the_range() {
+        for number in [1_i64, (1 << 53) - 1] {
+            assert_eq!(FencingToken::try_from(number).map(i64::from), Ok(number));
+        }
+        for number in [i64::MIN, -1, 0, 1 << 53, i64::MAX] {
+            assert!(FencingToken::try_from(number).is_err(), "{number}");
+        }
+        assert_eq!(FencingToken::try_from(7), Ok(token(7)));
+        let negative = FencingToken::try_from(-3_i64).expect_err("it is negative");
+        assert!(negative.to_string().ends_with(", not -3"), "{negative}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! This crate defines names, tokens, fencing tokens, TTLs, clock drift, lease states, renewal and
 //! retry schedules, and [`LockTable`], the executable specification of a store.
 //!
-//! It is `no_std + alloc` and has no dependencies. Time and randomness are passed in as parameters,
+//! It is `no_std + alloc` and has no required dependencies. Time and randomness are parameters,
 //! so every rule can be simulated and tested at its exact boundary.
 //!
 //! ```text

@@ -42,7 +42,10 @@ pub enum StoreErrorKind {
 /// An error from a store operation.
 ///
 /// `Display` describes the failure and a remedy, and [`source`](std::error::Error::source) returns
-/// the cause. Neither contains a password.
+/// the cause. Neither contains a password, and the message should not repeat the cause.
+///
+/// A `fencelock::Error` includes the message in its own. The `StoreError` that is its source
+/// therefore displays only the kind and the outcome, and [`message`](Self::message) returns the text.
 #[derive(Debug)]
 pub struct StoreError {
     kind: StoreErrorKind,
@@ -54,6 +57,7 @@ pub struct StoreError {
     is_reachable: bool,
     is_grant_kept: bool,
     is_login_rejected: bool,
+    is_quoted: bool,
     init_advice: Option<Box<str>>,
 }
 
@@ -75,8 +79,22 @@ impl StoreError {
             is_reachable: false,
             is_grant_kept: false,
             is_login_rejected: false,
+            is_quoted: false,
             init_advice: None,
         }
+    }
+
+    /// Takes over the cause of `other`. Use this instead of [`with_source`](Self::with_source) if
+    /// the message already includes that of `other`.
+    #[must_use]
+    pub fn with_source_of(self, other: Self) -> Self {
+        Self { source: other.source, ..self }
+    }
+
+    /// Sets whether an enclosing error displays the message, so that `Display` must omit it.
+    #[doc(hidden)]
+    pub fn set_quoted(&mut self, is_quoted: bool) {
+        self.is_quoted = is_quoted;
     }
 
     /// Attaches the underlying cause.
@@ -216,6 +234,13 @@ impl StoreError {
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_quoted {
+            let outcome = match self.outcome {
+                Outcome::NotDone => "not executed",
+                Outcome::Unknown => "outcome unknown",
+            };
+            return write!(f, "store error ({:?}, {outcome})", self.kind);
+        }
         f.write_str(&self.message)?;
         self.init_advice.as_ref().map_or(Ok(()), |advice| write!(f, "; {advice}"))
     }

@@ -128,14 +128,23 @@ fn may_be_transient(exit: Exit) -> bool {
 
 /// Describes the store's failure in `error`, without the lock's name or the library's advice.
 pub(crate) fn cause_of(error: &fencelock::Error) -> String {
-    let message = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+    let message = match store_error(error) {
+        Some(cause) => {
+            let advice = cause.init_advice().map(|advice| format!("; {advice}"));
+            format!("{}{}", cause.message(), advice.unwrap_or_default())
+        }
+        None => error.to_string(),
+    };
     Failure::with_causes(error, message).to_string()
 }
 
 /// Returns whether a server replied that it cannot serve the request for now.
 pub(crate) fn is_transient_refusal(error: &fencelock::Error) -> bool {
-    let cause = error.source().and_then(|source| source.downcast_ref::<StoreError>());
-    cause.is_some_and(|cause| cause.is_passing() && cause.is_answered())
+    store_error(error).is_some_and(|cause| cause.is_transient() && cause.is_reachable())
+}
+
+fn store_error(error: &fencelock::Error) -> Option<&StoreError> {
+    error.source()?.downcast_ref()
 }
 
 /// Strips the error number from a cause: `Error code 26: ...` or `... (os error 13)`.

@@ -47,6 +47,9 @@ use crate::{
 
 /// The result of a single attempt to acquire a lock.
 ///
+/// `G` is the guard, or the work's output for [`Mutex::try_run`](crate::Mutex::try_run). A busy lock
+/// is an ordinary result, and a failure is never reported as one.
+///
 /// This enum is deliberately exhaustive: callers must handle every outcome.
 #[derive(Debug)]
 #[must_use]
@@ -59,7 +62,7 @@ pub enum Attempt<G = Guard> {
 }
 
 impl<G> Attempt<G> {
-    /// Returns the guard, or `None` if the lock was busy.
+    /// Returns the guard or output, or `None` if the lock was busy.
     pub fn granted(self) -> Option<G> {
         match self {
             Self::Granted(guard) => Some(guard),

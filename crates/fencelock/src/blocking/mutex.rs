@@ -2,7 +2,7 @@
 
 use fencelock_core::ChosenToken;
 
-use super::{Guard, Held, Queued, common::options, scope, wrap::blocking};
+use super::{Attempt, Guard, Held, Queued, common::options, scope, wrap::blocking};
 use crate::types::Error;
 
 blocking! {
@@ -73,5 +73,27 @@ impl Mutex {
     /// ```
     pub fn run<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
         scope::run_under(&self.inner, || self.lock(), work)
+    }
+
+    /// Runs `work` like [`Mutex::run`] if the lock is free, and skips it otherwise.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`fencelock::Mutex::try_run`](crate::Mutex::try_run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use fencelock::Attempt;
+    ///
+    /// # let locks = fencelock::blocking::connect("memory:")?;
+    /// match locks.mutex("nightly-report").try_run(|_held| 3)? {
+    ///     Attempt::Granted(sent) => println!("sent {sent} reports"),
+    ///     Attempt::Busy(_) => println!("skipped: another machine has the job"),
+    /// }
+    /// # Ok::<(), fencelock::Error>(())
+    /// ```
+    pub fn try_run<T>(&self, work: impl FnOnce(Held) -> T) -> Result<Attempt<T>, Error> {
+        scope::try_run_under(&self.inner, || self.try_lock(), work)
     }
 }

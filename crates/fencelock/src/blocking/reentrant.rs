@@ -1,5 +1,7 @@
 //! The blocking re-entrant mutex.
 
+use std::time::Duration;
+
 use fencelock_core::FencingToken;
 
 use super::{
@@ -93,6 +95,10 @@ blocking! {
     pub struct ReentrantGuard of crate::primitives::ReentrantGuard;
     gets {
         fn fencing_token() -> Option<FencingToken>;
+    }
+    waits {
+        fn ttl() -> Result<Option<Duration>, Error>;
+        fn is_owned() -> Result<bool, Error>;
     }
 }
 

@@ -10,6 +10,7 @@ use super::{
     AcrossGuard, AcrossHeld, CompositeGuard, CompositeHeld, Guard, Held, in_child::InChild as _,
 };
 use crate::{
+    acquire::Attempt,
     guard::{ScopedLock, scope},
     primitives::RunSpan,
     types::Error,
@@ -57,6 +58,23 @@ pub(super) fn run_in<G: Scope, T>(
         run(guard, work)
     });
     running.ended(result)
+}
+
+/// Works like [`run_under`], but skips `work` if the single attempt finds the lock busy.
+pub(super) fn try_run_under<G: Scope, T>(
+    mutex: &crate::primitives::Mutex,
+    attempt: impl FnOnce() -> Result<Attempt<G>, Error>,
+    work: impl FnOnce(G::Held) -> T,
+) -> Result<Attempt<T>, Error> {
+    let running = RunSpan::begin(mutex);
+    let result = running.span().around(|| match attempt()? {
+        Attempt::Granted(guard) => {
+            running.granted(guard.own_fence());
+            run(guard, work).map(Attempt::Granted)
+        }
+        Attempt::Busy(busy) => Ok(Attempt::Busy(busy)),
+    });
+    running.tried(result)
 }
 
 /// Runs `work` and releases the lock.

@@ -363,7 +363,7 @@ impl Context {
                 if previous.is_login_rejected() {
                     error = error.login_rejected();
                 }
-                error.with_source(previous)
+                error.with_source_of(previous)
             }
             _ => last,
         }

@@ -1,7 +1,8 @@
 //! SQL statements that make SQLite or PostgreSQL reject stale holders.
 //!
 //! The same text works on both databases, with parameters `$1`, `$2`, ... numbered in order of
-//! first use. Tokens are stored as `BIGINT`; convert them with [`number`] and [`from_number`].
+//! first use. Tokens are stored as `BIGINT`; convert them with `i64::from` and
+//! `FencingToken::try_from`.
 //!
 //! # Protecting one row
 //!
@@ -56,7 +57,7 @@
 //! let mut note = |token: FencingToken, text: &str| -> rusqlite::Result<bool> {
 //!     use rusqlite::TransactionBehavior::Immediate;
 //!     let transaction = database.transaction_with_behavior(Immediate)?;
-//!     let raised = transaction.execute(sql::RAISE, ("invoice:42", sql::number(token)))?;
+//!     let raised = transaction.execute(sql::RAISE, ("invoice:42", i64::from(token)))?;
 //!     if raised == 0 {
 //!         return Ok(false);
 //!     }
@@ -113,8 +114,7 @@ pub fn shared_number(token: SharedToken) -> i64 {
 /// Converts a token to a `BIGINT`.
 #[must_use]
 pub fn number(token: FencingToken) -> i64 {
-    // A token has 53 bits.
-    token.as_u64().cast_signed()
+    token.into()
 }
 
 /// Converts a stored `BIGINT` to a token.
@@ -123,5 +123,5 @@ pub fn number(token: FencingToken) -> i64 {
 ///
 /// Fails if the number is out of range.
 pub fn from_number(number: i64) -> Result<FencingToken, FencingTokenError> {
-    FencingToken::new(u64::try_from(number).unwrap_or(0))
+    number.try_into()
 }

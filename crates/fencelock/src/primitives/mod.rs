@@ -18,6 +18,7 @@ mod sequence;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
+mod try_run;
 
 pub(crate) use self::stream::streams;
 pub use self::{

@@ -405,7 +405,7 @@ impl Mutex {
     ///
     /// If the lock is lost, `work` is cancelled at its next `.await`. Cancellation requires the
     /// runtime to poll this future, so blocking code and spawned tasks must check
-    /// [`Held::is_valid`] themselves.
+    /// [`Held::is_valid`] themselves. To skip the work if the lock is busy, use [`Mutex::try_run`].
     ///
     /// # Errors
     ///

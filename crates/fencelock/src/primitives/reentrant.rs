@@ -1,6 +1,6 @@
 //! A mutex that the same owner can acquire repeatedly.
 
-use std::{fmt, future::Future};
+use std::{fmt, future::Future, time::Duration};
 
 use fencelock_core::{FencingToken, Mode, Owner, Token};
 
@@ -220,5 +220,33 @@ impl ReentrantGuard {
     #[must_use]
     pub fn token(&self) -> Token {
         self.guard.token()
+    }
+
+    /// Asks the store for this hold's remaining TTL. Returns `None`, and marks the guard as lost, if
+    /// the hold has ended. See [`Guard::ttl`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store does not reply. The guard stays valid until its deadline.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn ttl(&self) -> Result<Option<Duration>, Error> {
+        self.guard.ttl().await
+    }
+
+    /// Asks the store whether this hold still exists. [`is_valid`](Self::is_valid) checks only the
+    /// local clock.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`ReentrantGuard::ttl`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn is_owned(&self) -> Result<bool, Error> {
+        self.guard.is_owned().await
     }
 }

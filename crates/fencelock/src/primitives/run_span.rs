@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use fencelock_core::FencingToken;
 
 use super::Mutex;
-use crate::{telemetry::Span, types::Error};
+use crate::{acquire::Attempt, telemetry::Span, types::Error};
 
 /// A `run` in progress. Dropping it early records the outcome `dropped`.
 pub(crate) struct RunSpan {
@@ -52,6 +52,19 @@ impl RunSpan {
             Err(error) if error.is_lost() => "lost",
             Err(_) => "failed",
         });
+        result
+    }
+
+    /// Ends the span of a `try_run`.
+    pub(crate) fn tried<T>(
+        mut self,
+        result: Result<Attempt<T>, Error>,
+    ) -> Result<Attempt<T>, Error> {
+        if !matches!(result, Ok(Attempt::Busy(_))) {
+            return self.ended(result);
+        }
+        self.ended = true;
+        self.span.done("busy");
         result
     }
 }

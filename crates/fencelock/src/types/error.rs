@@ -73,7 +73,11 @@ pub enum RetryAdvice {
 /// An error from a lock operation.
 ///
 /// Use [`kind`](Self::kind) and [`retry`](Self::retry) to handle it in code. The message is meant
-/// for people and may change.
+/// for people and may change. It names the lock, the store, the failure and a remedy.
+///
+/// If the store failed, [`source`](error::Error::source) returns a
+/// [`StoreError`], whose own source is the server's or the operating
+/// system's error. No message in this chain repeats another.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -88,7 +92,7 @@ struct Inner {
     loss: Option<LossReason>,
     holder: Option<HolderView>,
     stored_limit: Option<u32>,
-    source: Option<Arc<dyn error::Error + Send + Sync>>,
+    source: Option<Arc<StoreError>>,
 }
 
 impl Error {
@@ -111,7 +115,7 @@ impl Error {
     }
 
     /// The one place where failures of stores become errors of this crate.
-    pub(crate) fn from_store(error: StoreError) -> Self {
+    pub(crate) fn from_store(mut error: StoreError) -> Self {
         let kind = match (error.kind(), error.outcome()) {
             _ if error.is_login_rejected() => ErrorKind::Denied,
             (StoreErrorKind::Unavailable, Outcome::NotDone) => ErrorKind::Unavailable,
@@ -129,6 +133,7 @@ impl Error {
             (_, Outcome::NotDone) => ErrorKind::Internal,
         };
         let mut mapped = Self::new(kind, error.message());
+        error.set_quoted(true);
         mapped.0.source = Some(Arc::new(error));
         mapped
     }
@@ -209,6 +214,10 @@ impl Error {
              at least {}",
             rounded(late)
         );
+        // The new message no longer includes the store's.
+        if let Some(source) = self.0.source.as_mut().and_then(Arc::get_mut) {
+            source.set_quoted(false);
+        }
         self.with_hint(
             "move blocking work off the async runtime, for example with `spawn_blocking`",
         )
@@ -322,7 +331,7 @@ impl Error {
     }
 
     fn store_error(&self) -> Option<&StoreError> {
-        self.0.source.as_ref()?.downcast_ref()
+        self.0.source.as_deref()
     }
 
     /// Returns `true` if the wait limit expired while the lock was busy.
@@ -432,6 +441,6 @@ impl fmt::Debug for Error {
 
 impl error::Error for Error {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
-        self.0.source.as_ref().map(|source| &**source as _)
+        self.store_error().map(|source| source as _)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Dependencies point left:
 //! `core <- store <- redis | postgres | sqlite | quorum <- fencelock <- cli | python`.
-//! `core` has no dependencies.
+//! `core` has no dependencies, except for the optional `serde`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,8 +71,11 @@ fn crate_dependencies_point_one_way() {
 }
 
 #[test]
-fn core_depends_on_nothing_and_is_no_std() {
-    assert_eq!(dependencies()["fencelock-core"], BTreeSet::new());
+fn core_requires_no_dependency_and_is_no_std() {
+    assert_eq!(dependencies()["fencelock-core"], BTreeSet::from(["serde".to_owned()]));
+    let manifest = fs::read_to_string(root().join("crates/core/Cargo.toml")).expect("it exists");
+    let serde = r#"serde = { version = "1", default-features = false, optional = true }"#;
+    assert!(manifest.contains(serde) && !manifest.contains("\ndefault ="));
     let lib = fs::read_to_string(root().join("crates/core/src/lib.rs")).expect("it exists");
     assert!(lib.contains("#![no_std]"));
     for (path, text) in sources("crates/core/src") {

@@ -1,0 +1,67 @@
+//! Scoped work that is skipped if the lock is busy.
+
+use super::{Mutex, run_span::RunSpan};
+use crate::{
+    acquire::Attempt,
+    guard::{Held, scope},
+    types::Error,
+};
+
+impl Mutex {
+    /// Runs `work` under the lock if the lock is free, and skips it otherwise.
+    ///
+    /// This makes one attempt, like [`Mutex::try_lock`], and then continues like [`Mutex::run`].
+    /// Use it for a job that is scheduled on several machines. Set [`min_hold`](Mutex::min_hold)
+    /// too, so that a machine with a late clock does not repeat a job that has already finished.
+    ///
+    /// | Result | Meaning |
+    /// |---|---|
+    /// | `Ok(Attempt::Granted(output))` | `work` finished under the lock. |
+    /// | `Ok(Attempt::Busy(busy))` | Another holder has the lock, so `work` was not called. |
+    /// | `Err(error)` | The attempt failed, or the lock was lost. |
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Mutex::run`], except that a busy lock returns [`Attempt::Busy`]. An unreachable
+    /// store is an error, because the job may not have run anywhere.
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`Mutex::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use fencelock::Attempt;
+    ///
+    /// # async fn send_reports() -> usize { 3 }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), fencelock::Error> {
+    /// # let locks = fencelock::connect("memory:").await?;
+    /// let job = locks.mutex("nightly-report").min_hold(Duration::from_secs(60));
+    /// match job.try_run(|_held| send_reports()).await? {
+    ///     Attempt::Granted(sent) => println!("sent {sent} reports"),
+    ///     Attempt::Busy(_) => println!("skipped: another machine has the job"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_run<F, Fut, T>(&self, work: F) -> Result<Attempt<T>, Error>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let running = RunSpan::begin(self);
+        let work = async {
+            let guard = match self.try_lock().await? {
+                Attempt::Granted(guard) => guard,
+                Attempt::Busy(busy) => return Ok(Attempt::Busy(busy)),
+            };
+            running.granted(guard.own_fence());
+            scope::run(guard, work).await.map(Attempt::Granted)
+        };
+        let result = running.span().within(work).await;
+        running.tried(result)
+    }
+}
