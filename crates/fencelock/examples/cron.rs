@@ -23,10 +23,10 @@ impl Machine {
     /// Runs when this machine's clock reaches 03:00.
     async fn three_o_clock(&mut self, clock: &ManualClock) -> Result<(), fencelock::Error> {
         let job = self.locks.mutex("nightly-report").min_hold(MIN_HOLD).class("cron");
-        if let Attempt::Granted(guard) = job.try_lock().await? {
-            clock.advance(Duration::from_secs(1)); // The job takes a second.
-            self.reports += 1;
-            guard.release().await;
+        // The job takes a second.
+        match job.try_run(|_held| async { clock.advance(Duration::from_secs(1)) }).await? {
+            Attempt::Granted(()) => self.reports += 1,
+            Attempt::Busy(_) => println!("skipped: the other machine has the job"),
         }
         Ok(())
     }

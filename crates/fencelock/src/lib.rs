@@ -1,45 +1,105 @@
 //! Distributed locks with loss notification and fencing tokens.
 //!
-//! Each lock is a lease. A store (Redis, Valkey or a local SQLite file) grants it for a time to
-//! live (TTL), and a background thread, the *keeper*, renews it while the guard exists. The
+//! Each lock is a lease. A store (Redis, Valkey, PostgreSQL or a local SQLite file) grants it for a
+//! time to live (TTL), and a background thread, the *keeper*, renews it while the guard exists. The
 //! holder's deadline is earlier than the store's expiry, so the holder detects a loss before
 //! another client can acquire the lock. Each grant has a higher fencing token than the last, which
 //! lets the protected resource reject stale writes.
 //!
+//! # Connecting
+//!
+//! Create one [`Client`] with [`connect`], and clone it for your tasks. It connects on first use.
+//!
+//! ```no_run
+//! #[tokio::main]
+//! async fn main() -> Result<(), fencelock::Error> {
+//!     let locks = fencelock::connect("redis://locks.example:6379/").await?;
+//!     locks.mutex("deploy").run(|_held| async { println!("deploying") }).await
+//! }
+//! ```
+//!
+//! | URL | Store |
+//! |---|---|
+//! | `redis://user:password@host:6379/0` | One Redis or Valkey server. `rediss://` uses TLS. |
+//! | `redis+sentinel://host1,host2/service` | The primary that the Sentinels name |
+//! | `redis+cluster://host1,host2` | A cluster |
+//! | `postgres://user@host/database` | PostgreSQL, with the `postgres` feature |
+//! | `sqlite:/var/lib/app/locks.db` | A file that the processes of one machine share |
+//! | `memory:` | A store that is private to the client and its clones, for tests |
+//!
+//! The async API needs a Tokio runtime with I/O and time enabled, as `#[tokio::main]` provides.
+//! In the other examples, `locks` is a `Client`.
+//!
 //! # Examples
 //!
-//! Run work under a lock, cancelling it if the lock is lost:
+//! [`Mutex::run`] waits for the lock, runs your work, and cancels the work if the lock is lost. It
+//! returns the work's output, so fallible work yields two results:
 //!
 //! ```
-//! # async fn charge(token: Option<fencelock::FencingToken>) -> u32 { token.map_or(0, |_| 42) }
-//! # async fn example() -> Result<(), fencelock::Error> {
-//! let locks = fencelock::connect("memory:").await?;
-//! let receipt = locks
-//!     .mutex("invoice:42")
-//!     .run(|held| async move { charge(held.fencing_token()).await })
-//!     .await?;
-//! assert_eq!(receipt, 42);
+//! use std::{io, time::Duration};
+//!
+//! use fencelock::FencingToken;
+//!
+//! /// Sends the token with the write, so that the database can reject a stale holder.
+//! async fn charge(token: FencingToken) -> io::Result<String> {
+//!     Ok(format!("charged with token {}", i64::from(token)))
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let locks = fencelock::connect("memory:").await?;
+//! let invoice = locks.mutex("invoice:42").require_fencing().wait(Duration::from_secs(3));
+//! let receipt = invoice
+//!     .run(|held| async move {
+//!         let token = held.fencing_token().expect("`require_fencing` guarantees a token");
+//!         charge(token).await
+//!     })
+//!     .await??; // The first `?` is for the lock, and the second is for `charge`.
+//! # assert!(receipt.starts_with("charged"));
 //! # Ok(()) }
-//! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();
 //! ```
 //!
-//! Or hold a guard:
+//! [`Mutex::try_run`] runs a scheduled job on the machine that arrives first:
 //!
 //! ```
 //! use std::time::Duration;
 //!
-//! # async fn example() -> Result<(), fencelock::Error> {
-//! let locks = fencelock::connect("memory:").await?;
-//! let guard = locks.mutex("invoice:42").wait(Duration::from_secs(3)).lock().await?;
-//! if guard.is_valid() {
-//!     // ...
+//! use fencelock::Attempt;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), fencelock::Error> {
+//! # let locks = fencelock::connect("memory:").await?;
+//! // `min_hold` keeps the lock for a minute, so that a late machine does not repeat the job.
+//! let job = locks.mutex("nightly-report").min_hold(Duration::from_secs(60));
+//! match job.try_run(|_held| async { "sent" }).await? {
+//!     Attempt::Granted(output) => println!("the report was {output}"),
+//!     Attempt::Busy(_) => println!("another machine has the job"),
 //! }
-//! assert_eq!(guard.release().await, fencelock::Released::Held);
 //! # Ok(()) }
-//! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(example()).unwrap();
 //! ```
 //!
-//! In the examples on individual methods, `locks` is a [`Client`] created as above.
+//! [`Election::lead_until`] runs work on one machine at a time, until a shutdown:
+//!
+//! ```
+//! use std::ops::ControlFlow;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), fencelock::Error> {
+//! # let locks = fencelock::connect("memory:").await?;
+//! # let shutdown = tokio::time::sleep(std::time::Duration::from_millis(10));
+//! // `shutdown` is any future, such as `tokio::signal::ctrl_c()`.
+//! let election = locks.election("scheduler");
+//! election
+//!     .lead_until(shutdown, "10.0.0.7:8080", async |leading| {
+//!         leading.revoked().await; // Work until this completes, then finish the current job.
+//!         ControlFlow::<()>::Continue(()) // Campaign again, unless this is the shutdown.
+//!     })
+//!     .await?;
+//! locks.close().await;
+//! # Ok(()) }
+//! ```
+//!
+//! [`Mutex::lock`] returns a [`Guard`] instead, which releases the lock when it is dropped.
 //!
 //! # Choosing a primitive
 //!
@@ -57,9 +117,45 @@
 //! # Guarantees
 //!
 //! A lease is exclusive while [`Guard::is_valid`] returns `true`, provided clock rates differ by
-//! less than the configured [`Drift`] and the store loses no records. This does *not* cover a write
-//! that takes effect after the check, for example because the process was paused. Protect such
-//! writes with fencing tokens; the [`fenced`] module shows how a resource checks them.
+//! less than the configured [`Drift`](config::Drift) and the store loses no records. This does *not*
+//! cover a write that takes effect after the check, for example because the process was paused.
+//! Protect such writes with fencing tokens; the [`fenced`] module shows how a resource checks them.
+//!
+//! # Finding a type
+//!
+//! The crate root has the types that most programs name. The rest are grouped by subject:
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Other primitives and their guards | [`sync`], [`election`], [`registry`] |
+//! | Options and errors | [`config`], [`error`] |
+//! | Checking fencing tokens at a resource | [`fenced`] |
+//! | Passing a lease to another process | [`token`] |
+//! | Operating a store | [`admin`], [`doctor`] |
+//! | Testing your code, or writing a store | [`testing`], [`store`] |
+//! | Synchronous code and HTTP services | `blocking` and `tower`, with the features of those names |
+//!
+//! # Cargo features
+//!
+//! | Feature | Default | Adds |
+//! |---|---|---|
+//! | `redis` | Yes | Redis and Valkey, including Sentinel, Cluster and TLS |
+//! | `sqlite` | Yes | The embedded store. It compiles a bundled SQLite. |
+//! | `postgres` | No | The PostgreSQL store |
+//! | `quorum` | No | `connect_quorum`, which holds each lock on a majority of independent stores |
+//! | `blocking` | No | The `blocking` module: the same API for synchronous code |
+//! | `serde` | No | `Serialize` and `Deserialize` for fencing tokens and tickets, and `Deserialize` for registry settings |
+//! | `metrics` | No | Metrics through the `metrics` crate |
+//! | `tracing` | No | A span for each acquire. Warnings are logged without this feature. |
+//! | `tower` | No | The `tower` module: a layer that runs each request under a lock |
+//!
+//! A program that uses only Redis can leave SQLite out:
+//!
+//! ```toml
+//! [dependencies]
+//! fencelock = { path = "../fencelock/crates/fencelock", default-features = false, features = ["redis"] }
+//! tokio = { version = "1", features = ["macros", "rt-multi-thread", "signal", "time"] }
+//! ```
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
