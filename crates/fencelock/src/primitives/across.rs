@@ -148,8 +148,7 @@ impl AcrossSlots {
         running.granted(guard.fencing_token);
         let held = guard.held();
         let work = || work(held.clone());
-        let done =
-            scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
+        let done = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
         match done {
             Ok(output) => guard.finish(output).await,
             Err(reason) => Err(held.error(reason, guard.age())),

@@ -79,7 +79,8 @@ impl Acknowledged<'_> {
             Ok(_) => (Outcome::NotDone, "the lock was released"),
             Err(_) => (Outcome::Unknown, "the lock may or may not have been released"),
         };
-        Err(StoreError::new(error.kind(), outcome, format!("{error}; {what}")).with_source(error))
+        Err(StoreError::new(error.kind(), outcome, format!("{error}; {what}"))
+            .with_source_of(error))
     }
 
     /// Returns how long to keep asking for the acknowledgement of a grant whose withdrawal would
@@ -186,7 +187,7 @@ impl Acknowledged<'_> {
 
 /// Reports an operation that executed but may not survive a failover.
 fn unknown(error: StoreError) -> StoreError {
-    StoreError::new(error.kind(), Outcome::Unknown, error.to_string()).with_source(error)
+    StoreError::new(error.kind(), Outcome::Unknown, error.to_string()).with_source_of(error)
 }
 
 /// Turns hand-offs into retry hints. A hand-off is not acknowledged, but the waiter's own request

@@ -209,7 +209,7 @@ pub(crate) fn io_failure(path: &Path, what: &str, error: io::Error) -> StoreErro
 
 fn reason(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::PermissionDenied => "permission denied",
+        io::ErrorKind::PermissionDenied => "this user lacks access",
         io::ErrorKind::ReadOnlyFilesystem => "the file system is read-only",
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "the disk is full",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {

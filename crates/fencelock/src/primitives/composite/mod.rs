@@ -186,8 +186,7 @@ impl Composite {
         let guard = self.lock().await?;
         let held = guard.held();
         let work = || work(held.clone());
-        let output =
-            scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
+        let output = scope::scoped(guard.begin_work(), work, || held.loss(), held.lost()).await;
         let output = output.map_err(|reason| guard.error(reason))?;
         guard.finish(output).await
     }
