@@ -11,6 +11,7 @@ mod chosen_tokens;
 mod cluster;
 mod credentials;
 mod election;
+mod error_chain;
 mod errors;
 mod failover;
 mod fenced;

@@ -8,6 +8,7 @@ mod postgres;
 mod postgres_cluster;
 mod readers;
 mod redis;
+mod serialisation;
 mod sqlite;
 
 use fencelock::FencingToken;

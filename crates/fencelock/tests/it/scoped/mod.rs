@@ -8,3 +8,4 @@ mod examples;
 mod lock_types;
 mod run;
 mod stream;
+mod try_run;

@@ -6,3 +6,4 @@ mod model;
 mod options;
 mod real_stores;
 mod reentrant;
+mod reentrant_ttl;
