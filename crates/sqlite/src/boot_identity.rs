@@ -33,7 +33,7 @@ impl Surroundings {
     /// # Errors
     ///
     /// Fails if the boot ID is unavailable, for example on Linux without `/proc`.
-    pub fn of_this_process() -> io::Result<Self> {
+    pub fn current() -> io::Result<Self> {
         let own = process::current().ok();
         let processes = move |process: ProcessId| match own {
             // The calling process is alive, and checking `/proc` would add about 20 us to each
@@ -50,9 +50,19 @@ impl Surroundings {
         })
     }
 
+    #[doc(hidden)] // The released name.
+    pub fn of_this_process() -> io::Result<Self> {
+        Self::current()
+    }
+
+    #[doc(hidden)] // The released name.
+    pub fn made_up(boot: [u8; 16]) -> Self {
+        Self::simulated(boot)
+    }
+
     /// Creates simulated surroundings in which no process is reported as gone.
     #[must_use]
-    pub fn made_up(boot: [u8; 16]) -> Self {
+    pub fn simulated(boot: [u8; 16]) -> Self {
         Self {
             boot,
             time_namespace: 1,

@@ -57,9 +57,14 @@ impl Builder {
     ///
     /// At the limit, new lock names are rejected as if the disk were full. Each process sets its
     /// own limit.
-    pub fn pages_max(mut self, pages: u32) -> Self {
+    pub fn max_pages(mut self, pages: u32) -> Self {
         self.options.pages_max = Some(pages);
         self
+    }
+
+    #[doc(hidden)] // The released name.
+    pub fn pages_max(self, pages: u32) -> Self {
+        self.max_pages(pages)
     }
 
     /// Uses `clock` as both the lease clock and the wall clock, for tests. All stores that use the

@@ -221,9 +221,14 @@ impl RedisStoreBuilder {
     /// Declares that this server is one of several that store the same locks, as in a quorum.
     ///
     /// Restart guard errors then do not suggest initialising this server on its own.
-    pub fn one_of_many(mut self) -> Self {
+    pub fn quorum_member(mut self) -> Self {
         self.is_one_of_many = true;
         self
+    }
+
+    #[doc(hidden)] // The released name.
+    pub fn one_of_many(self) -> Self {
+        self.quorum_member()
     }
 
     /// Builds the store without connecting.
