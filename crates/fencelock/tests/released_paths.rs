@@ -3,7 +3,7 @@
 //! Many are hidden from the documentation, and `testing/api-check` cannot follow the re-exports of
 //! one crate into another. Never remove a name from this file or switch it to a newer spelling.
 #![deny(deprecated)]
-#![allow(unused_imports)]
+#![allow(unused_imports, clippy::unwrap_used)]
 
 mod root {
     use fencelock::{
