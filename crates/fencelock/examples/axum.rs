@@ -38,7 +38,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     let layer = LockLayer::new(locks.clone(), |request: &Request| {
         request.uri().path().strip_prefix("/invoices/").map(|id| format!("invoice:{id}"))
     })
-    .recipe(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
+    .configure(|mutex| mutex.wait(Duration::ZERO).class("invoice"));
     let app = Router::new().route("/invoices/{id}", post(pay));
     let app = app.layer((HandleErrorLayer::new(refuse), layer));
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;

@@ -4,7 +4,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock::{Attempt, Client, ManualClock, MemoryStore};
+use fencelock::{
+    Attempt, Client,
+    testing::{ManualClock, MemoryStore},
+};
 
 mod shown;
 

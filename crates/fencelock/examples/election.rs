@@ -5,7 +5,7 @@
 
 use std::{ops::ControlFlow, time::Duration};
 
-use fencelock::{Leading, Observed};
+use fencelock::election::{Leading, Observed};
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {

@@ -19,7 +19,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     let exporter = PrometheusBuilder::new()
         .set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0, 60.0])?
         .install_recorder()?;
-    fencelock::describe_metrics();
+    fencelock::config::describe_metrics();
     let locks = fencelock::connect(store).await?;
     let invoice = |number: u32| locks.mutex(format!("invoice:{number}")).class("payment");
     // Checks the value of one metric of this class.

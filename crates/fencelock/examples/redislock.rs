@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use fencelock::{Client, Released, RetryStrategy};
+use fencelock::{Client, Released, config::RetryStrategy};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {

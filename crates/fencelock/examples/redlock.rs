@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, Released, Renew};
+use fencelock::{Client, Released, config::Renew};
 
 #[tokio::main]
 async fn main() -> Result<(), fencelock::Error> {

@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use fencelock::{Registry, RegistryProperties};
+use fencelock::registry::{Registry, RegistryProperties};
 use futures_util::{TryStreamExt as _, stream};
 use serde::Deserialize as _;
 

@@ -44,7 +44,7 @@ pub(crate) async fn example(locks: &Client) -> Result<(), Error> {
 
 async fn read(catalogue: RwLock, reader: u32) -> Result<(), Error> {
     // Losing this reader's lease cancels its work but does not affect other readers.
-    let work = |held: fencelock::ReadHeld| async move {
+    let work = |held: fencelock::sync::ReadHeld| async move {
         println!("reader {reader} has token {:?}", held.shared_token());
     };
     catalogue.run_read(work).await

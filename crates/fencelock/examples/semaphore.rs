@@ -30,7 +30,7 @@ pub(crate) async fn example(locks: &Client) -> Result<(), Error> {
         let (gpus, in_use) = (gpus.clone(), Arc::clone(&in_use));
         tokio::spawn(async move {
             let permits = 1 + job % 3;
-            let work = |held: fencelock::PermitHeld| async move {
+            let work = |held: fencelock::sync::PermitHeld| async move {
                 let now = in_use.fetch_add(held.permits(), Ordering::SeqCst) + held.permits();
                 println!("job {job} has {permits}, {now} of {GPUS} are in use");
                 assert!(now <= GPUS);

@@ -37,7 +37,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     let layer = LockLayer::new(locks.clone(), |request: &Request<()>| {
         request.uri().path().strip_prefix("/accounts/").map(|id| format!("account:{id}"))
     })
-    .recipe(|mutex| mutex.wait(Duration::from_secs(60)));
+    .configure(|mutex| mutex.wait(Duration::from_secs(60)));
     let service = layer.layer(deposit);
 
     let request = || Request::post("/accounts/7").body(());
@@ -52,7 +52,7 @@ pub(crate) async fn example(store: &str) -> Outcome {
     shown(held && balance == Some(20), "all 20 concurrent deposits were applied")?;
 
     let _elsewhere = locks.mutex("account:7").lock().await?;
-    let hasty = layer.recipe(|mutex| mutex.wait(Duration::ZERO)).layer(service);
+    let hasty = layer.configure(|mutex| mutex.wait(Duration::ZERO)).layer(service);
     let status = hasty.oneshot(request()?).await.err().and_then(|error| error.status());
     shown(status == Some(StatusCode::LOCKED), "a busy account returns 423")
 }

@@ -25,7 +25,7 @@ pub(crate) fn from_driver(
     if let Some(reply) = error.as_db_error() {
         // The reply's detail is omitted because it can quote a row, including a holder's token.
         let cause = format!("{} (SQLSTATE {})", reply.message(), reply.code().code());
-        return classified(config, of_reply(reply), outcome, cause).answered();
+        return classified(config, of_reply(reply), outcome, cause).reachable();
     }
     let summary = error.to_string();
     let is_broken = error.is_closed() || error.source().is_some_and(|it| it.is::<io::Error>());
@@ -103,7 +103,7 @@ fn of_tls(error: &rustls::Error) -> Class {
 
 /// Returns whether the server itself refused a connection, so that another password may help.
 pub(crate) fn is_rejected_login(error: &StoreError) -> bool {
-    error.kind() == Denied && error.is_answered()
+    error.kind() == Denied && error.is_reachable()
 }
 
 /// Returns whether a login failed in TLS itself or for lack of a `pg_hba.conf` line.

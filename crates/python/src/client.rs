@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Error, Inspection, LockName, store::rt};
+use fencelock::{Error, LockName, admin::Inspection, store::rt};
 use pyo3::{
     exceptions::{PyTypeError, PyValueError},
     prelude::*,

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use fencelock::{Error, ErrorKind, HolderView, LossReason, RetryAdvice};
+use fencelock::{Error, ErrorKind, LossReason, admin::HolderView, error::RetryAdvice};
 use pyo3::{exceptions::PyValueError, prelude::*, types::PyDict};
 
 use crate::package::Package;
@@ -20,7 +20,7 @@ pub(crate) fn lost(py: Python<'_>, message: &str, reason: LossReason) -> PyErr {
 
 pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
     let message = error.to_string();
-    if let Some(reason) = error.loss() {
+    if let Some(reason) = error.loss_reason() {
         return lost(py, &message, reason);
     }
     let class = match error.kind() {

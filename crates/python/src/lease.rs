@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Error, Held, LeaseState, LossReason, PermitHeld, Semaphore};
+use fencelock::{
+    Error, Held, LossReason, Semaphore,
+    sync::{LeaseState, PermitHeld},
+};
 
 use crate::{
     nesting::{Key, Owner},

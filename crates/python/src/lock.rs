@@ -51,7 +51,9 @@ impl Options {
         }
         match self.semaphore {
             None => Request::Mutex(mutex),
-            Some((limit, permits)) => Request::Permits(Semaphore::of_mutex(mutex, limit), permits),
+            Some((limit, permits)) => {
+                Request::Permits(Semaphore::from_mutex(mutex, limit), permits)
+            }
         }
     }
 }

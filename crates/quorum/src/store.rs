@@ -102,7 +102,7 @@ impl Store for QuorumStore {
         request: &'a AcquireRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        if !request.mode.is_exclusive() && !self.quorum.can.modes.has(&request.mode) {
+        if !request.mode.is_exclusive() && !self.quorum.can.modes.supports(&request.mode) {
             let message = match request.mode {
                 Mode::Owned(_) => "some nodes of the quorum do not support re-entrant locks",
                 _ => SHARING,

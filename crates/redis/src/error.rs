@@ -46,12 +46,12 @@ impl From<Failure> for StoreError {
             error = error.with_init_advice(advice);
         }
         if failure.is_answered {
-            error = error.answered();
+            error = error.reachable();
         }
         if failure.is_too_soon {
-            error = error.of_a_part();
+            error = error.partial();
         }
-        if error.is_passing() && failure.cause.starts_with("WRONGPASS") {
+        if error.is_transient() && failure.cause.starts_with("WRONGPASS") {
             error = error.login_rejected();
         }
         if failure.cause.is_empty() { error } else { error.with_source(Cause(failure.cause)) }

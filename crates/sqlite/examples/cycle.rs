@@ -11,7 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock_core::{AcquireRequest, LockName, Moment, PlaceRequest, ReleaseRequest, Ttl, Wakeup};
+use fencelock_core::{
+    AcquireRequest, EnqueueRequest, LockName, Moment, ReleaseRequest, Ttl, Wakeup,
+};
 use fencelock_sqlite::SqliteStore;
 use fencelock_store::{Store, WakeupSink, rt};
 
@@ -103,7 +105,7 @@ fn time_hand_offs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Er
         for _ in 0..count {
             let mut waiter = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
             waiter.listener = Some(listener);
-            waiter.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+            waiter.place = Some(EnqueueRequest::new(ttl, EnqueueRequest::LIVE));
             let _ = store.acquire(&waiter, Moment::NEVER).await?;
             // The other thread goes to sleep.
             rt::sleep(Duration::from_millis(1)).await;

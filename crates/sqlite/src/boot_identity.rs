@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn caller_is_alive_and_earlier_owner_of_its_pid_is_gone() {
-        let here = Surroundings::of_this_process().expect("Linux");
+        let here = Surroundings::current().expect("Linux");
         let own = process::current().expect("Linux");
         assert_eq!(here.presence(own), Presence::PerhapsAlive);
         let earlier = ProcessId { started: own.started - 1, ..own };
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn system_identity_is_stable() {
-        let first = Surroundings::of_this_process().expect("Linux");
-        let second = Surroundings::of_this_process().expect("Linux");
+        let first = Surroundings::current().expect("Linux");
+        let second = Surroundings::current().expect("Linux");
         assert_eq!(first.boot, second.boot);
         assert_eq!(first.time_namespace, second.time_namespace);
         assert!(first.pid_namespace.is_some());

@@ -132,17 +132,17 @@ impl Failure {
                 "sqlite:{path}: the file is busy: it was locked when the request timed out (is a \
                  process that uses it stopped, or in a long transaction?)"
             ))
-            .of_a_part(),
+            .partial(),
             Self::InUse => StoreError::unavailable(format!(
                 "sqlite:{path}: the file is busy: the request timed out behind other requests of \
                  this process; make fewer at once, or raise the request timeout"
             ))
-            .of_a_part(),
+            .partial(),
             Self::LogMissing => StoreError::unavailable(format!(
                 "sqlite:{path}: another process has the file open, but its -wal or -shm file was \
                  removed: restart that process"
             ))
-            .answered(),
+            .reachable(),
             Self::Sql { error, phase } => {
                 let (kind, what) = describe(&error);
                 let outcome = match (phase, kind) {

@@ -5,7 +5,7 @@
 use fencelock_core::{
     AcquireRequest, Acquired, Binding, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, Foreign, HealRequest, Healed, InspectRequest, Inspection,
-    LimitSet, Lines, LockName, Names, NotHeld, Novelty, RaiseFenceRequest, Raised, Record,
+    LimitSet, LockName, Names, NotHeld, Novelty, QueueStorage, RaiseFenceRequest, Raised, Record,
     ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, Rules,
     SetLimitRequest, ShortenRequest, Shortened, Token,
 };
@@ -181,7 +181,7 @@ impl Transaction<'_> {
         &self,
         names: &Names,
         rebind: Rebind<'_>,
-        rule: impl FnOnce(&mut [Option<Record>], &mut dyn Lines) -> A,
+        rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> Result<RuleResult<A>> {
         self.apply_to(&self.slots(names)?, rebind, rule)
     }
@@ -190,7 +190,7 @@ impl Transaction<'_> {
         &self,
         slots: &[(&LockName, Slot)],
         rebind: Rebind<'_>,
-        rule: impl FnOnce(&mut [Option<Record>], &mut dyn Lines) -> A,
+        rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> Result<RuleResult<A>> {
         for (name, slot) in slots {
             if let Slot::Foreign(kind) = slot {
@@ -204,7 +204,7 @@ impl Transaction<'_> {
         &self,
         slots: &[(&LockName, Slot)],
         rebind: Rebind<'_>,
-        rule: impl FnOnce(&mut [Option<Record>], &mut dyn Lines) -> A,
+        rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> Result<A> {
         let mut records: Vec<_> =
             slots.iter().map(|(_, slot)| self.remembered(slot).cloned()).collect();

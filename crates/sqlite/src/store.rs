@@ -276,7 +276,7 @@ impl Store for SqliteStore {
             let _ = self.connect(by).await?;
             let path = self.inner.path.clone();
             let taking = rt::blocking(move || SocketFile::take(&path));
-            match self.inner.options.clock.until(by, taking).await {
+            match self.inner.options.clock.timeout_at(by, taking).await {
                 Some(Some(taken)) => {
                     let (socket_file, socket) = taken?;
                     subscriber::listen(socket_file, socket, sink)
@@ -294,7 +294,7 @@ impl Store for SqliteStore {
 
 #[cfg(test)]
 mod tests {
-    use fencelock_core::{ListenerId, LockName, PlaceRequest, Token, Ttl, Wakeup};
+    use fencelock_core::{EnqueueRequest, ListenerId, LockName, Token, Ttl, Wakeup};
 
     use super::*;
     use crate::tables::transaction::Transaction;
@@ -314,7 +314,7 @@ mod tests {
         let ttl = Ttl::from_millis(60_000).expect("a ttl");
         let token = rt::fresh_token();
         let mut request = AcquireRequest::new(names(), token, ttl);
-        request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+        request.place = Some(EnqueueRequest::new(ttl, EnqueueRequest::LIVE));
         request.listener = listener;
         (token, store.acquire(&request, Moment::NEVER).await.expect("a reply").answer)
     }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use fencelock::{Client, Inspection};
+use fencelock::{Client, admin::Inspection};
 use fencelock_testkit::RedisServer;
 
 use crate::{

@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use fencelock::{Client, Credentials, CredentialsProvider, RestartGuard};
+use fencelock::{
+    Client,
+    config::{Credentials, CredentialsProvider, RestartGuard},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{

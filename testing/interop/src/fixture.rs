@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, BusyView, Renew, blocking};
+use fencelock::{Attempt, admin::BusyView, blocking, config::Renew};
 use fencelock_testkit::{Monitor, RedisServer, eventually};
 
 use crate::{

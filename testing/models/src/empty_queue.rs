@@ -1,21 +1,21 @@
-//! A `Lines` implementation for nodes without hand-offs.
+//! A `QueueStorage` implementation for nodes without hand-offs.
 
-use fencelock_core::{Lines, ListenerId, Place, Token, Told, Wakeup};
+use fencelock_core::{Delivery, ListenerId, QueueEntry, QueueStorage, Token, Wakeup};
 
 /// A wait queue that is always empty.
 #[derive(Debug)]
 pub(crate) struct EmptyQueue;
 
-impl Lines for EmptyQueue {
+impl QueueStorage for EmptyQueue {
     fn len(&mut self, _: usize) -> u32 {
         0
     }
 
-    fn first(&mut self, _: usize) -> Option<Place> {
+    fn first(&mut self, _: usize) -> Option<QueueEntry> {
         None
     }
 
-    fn all(&mut self, _: usize) -> Vec<Place> {
+    fn all(&mut self, _: usize) -> Vec<QueueEntry> {
         Vec::new()
     }
 
@@ -23,7 +23,7 @@ impl Lines for EmptyQueue {
         false
     }
 
-    fn put(&mut self, _: usize, _: Place) -> u32 {
+    fn put(&mut self, _: usize, _: QueueEntry) -> u32 {
         0
     }
 
@@ -31,8 +31,8 @@ impl Lines for EmptyQueue {
         false
     }
 
-    fn offer(&mut self, _: usize, _: &Place, _: Wakeup) -> Told {
-        Told::Nobody
+    fn offer(&mut self, _: usize, _: &QueueEntry, _: Wakeup) -> Delivery {
+        Delivery::Nobody
     }
 
     fn tell(&mut self, _: ListenerId, _: Wakeup) {}

@@ -8,7 +8,7 @@
 #[path = "../../../crates/cli/src/base/redact.rs"]
 mod redact;
 
-use fencelock::{Ticket, store::transactional::message};
+use fencelock::{store::transactional::message, token::Ticket};
 use fencelock_redis::RedisUrl;
 
 use self::redact::{redact, without_password};

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
-use fencelock::{ChosenToken, Mutex};
+use fencelock::{Mutex, token::ChosenToken};
 
 use crate::base::failure::Failure;
 

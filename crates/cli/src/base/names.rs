@@ -5,7 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 
-use fencelock::{LockName, Names};
+use fencelock::{LockName, sync::Names};
 
 use crate::base::failure::Failure;
 

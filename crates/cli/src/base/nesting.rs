@@ -7,7 +7,10 @@
 use std::env;
 use std::process;
 
-use fencelock::{Error, HolderView, Kind};
+use fencelock::{
+    Error,
+    admin::{HolderView, Kind},
+};
 
 use crate::base::names::to_hex;
 use crate::child::parent_of;

@@ -2,7 +2,7 @@
 //!
 //! If the token cannot be printed, the lock is released, because the caller could not do so.
 
-use fencelock::{Binding, Client, Names, Released};
+use fencelock::{Client, Released, config::Binding, sync::Names};
 
 use crate::args::{Acquire, IdentityArgs};
 use crate::base::failure::Failure;

@@ -8,7 +8,10 @@ mod peers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fencelock::{IfUsed, Initialised, QuorumBuilder};
+use fencelock::{
+    admin::{IfUsed, Initialised},
+    config::QuorumBuilder,
+};
 use serde::Serialize;
 
 use self::peers::Peer;

@@ -3,7 +3,10 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use fencelock::{HolderView, Inspection, LockName};
+use fencelock::{
+    LockName,
+    admin::{HolderView, Inspection},
+};
 
 use crate::args::Ls;
 use crate::base::console::Console;

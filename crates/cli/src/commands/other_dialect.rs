@@ -1,7 +1,10 @@
 //! Checks whether a name that is free in the native dialect is held in another one. Each dialect
 //! has its own locks, so reporting the name as free would be misleading.
 
-use fencelock::{ErrorKind, ForeignKind, Inspection, LockName};
+use fencelock::{
+    ErrorKind, LockName,
+    admin::{ForeignKind, Inspection},
+};
 
 use crate::base::failure::Failure;
 use crate::locking::context::{self, Context};

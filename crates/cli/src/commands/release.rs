@@ -3,7 +3,9 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::time::{Duration, Instant};
 
-use fencelock::{Client, ErrorKind, Inspection, LockName, Names, Released, TokenLease};
+use fencelock::{
+    Client, ErrorKind, LockName, Released, admin::Inspection, sync::Names, token::TokenLease,
+};
 
 use super::other_dialect::{self, Other};
 use super::token;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, Inspection, LockName, TokenLease};
+use fencelock::{Client, LockName, admin::Inspection, token::TokenLease};
 
 use super::token;
 use crate::args::Renew;

@@ -1,6 +1,10 @@
 //! `revoke`: asks the holder of a lock to release it.
 
-use fencelock::{Client, ErrorKind, HolderView, Inspection, LockName, Names, Revoked};
+use fencelock::{
+    Client, ErrorKind, LockName,
+    admin::{HolderView, Inspection, Revoked},
+    sync::Names,
+};
 
 use super::other_dialect::{self, Other};
 use crate::args::Revoke;

@@ -1,6 +1,9 @@
 //! `show`: prints the holder of a lock, in each default dialect that the user may read.
 
-use fencelock::{Client, ErrorKind, ForeignKind, Inspection, LockName};
+use fencelock::{
+    Client, ErrorKind, LockName,
+    admin::{ForeignKind, Inspection},
+};
 
 use super::other_dialect;
 use crate::args::Show;

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use fencelock::{HolderView, Inspection, LockName};
+use fencelock::{
+    LockName,
+    admin::{HolderView, Inspection},
+};
 use serde::Serialize;
 
 use crate::args::Watch;

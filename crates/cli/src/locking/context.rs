@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fencelock::{Client, ErrorKind, Names, QuorumBuilder, Token};
+use fencelock::{Client, ErrorKind, config::QuorumBuilder, sync::Names, token::Token};
 
 use crate::args::Flags;
 use crate::base::console::Console;
@@ -141,7 +141,7 @@ impl Context {
             None => Failure::of_library(error),
         };
         if let (Some(kept), Some(Sourced { value: LockMode::Permits { limit, .. }, origin })) =
-            (error.kept_limit(), &self.settings.mode)
+            (error.stored_limit(), &self.settings.mode)
         {
             let message = self.limit_differs(error, *limit, origin, kept);
             return failure.with_message(message).with_code(origin.exit());

@@ -2,7 +2,12 @@
 
 use std::str::FromStr;
 
-use fencelock::{Client, Names, ParseTokenError, Ticket, Token, TokenLease};
+use fencelock::{
+    Client,
+    error::ParseTokenError,
+    sync::Names,
+    token::{Ticket, Token, TokenLease},
+};
 
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;

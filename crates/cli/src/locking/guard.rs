@@ -6,8 +6,9 @@
 use std::time::{Duration, SystemTime};
 
 use fencelock::{
-    Client, Error, Guard, LossReason, Moment, Mutex, Names, Permit, ReadGuard, Released, RwLock,
-    Semaphore, Token, Wait,
+    Client, Error, Guard, LossReason, Mutex, Released, RwLock, Semaphore, Wait,
+    sync::{Moment, Names, Permit, ReadGuard},
+    token::Token,
 };
 
 use crate::base::failure::Failure;
@@ -39,9 +40,9 @@ pub(crate) async fn take(mutex: Mutex, mode: Option<LockMode>) -> Result<AnyGuar
 async fn lock(mutex: Mutex, mode: Option<LockMode>) -> Result<AnyGuard, Error> {
     Ok(match mode {
         None => AnyGuard::Exclusive(mutex.lock().await?),
-        Some(LockMode::Shared) => AnyGuard::Shared(RwLock::of_mutex(mutex).read().await?),
+        Some(LockMode::Shared) => AnyGuard::Shared(RwLock::from_mutex(mutex).read().await?),
         Some(LockMode::Permits { permits, limit }) => {
-            let semaphore = Semaphore::of_mutex(mutex, limit);
+            let semaphore = Semaphore::from_mutex(mutex, limit);
             AnyGuard::Permits(semaphore.acquire_many(permits).await?)
         }
     })
@@ -162,12 +163,12 @@ impl AnyGuard {
         each!(self, guard => guard.deadline_changed(seen).await)
     }
 
-    pub(crate) fn hold_limit(&self) -> Option<Moment> {
-        each!(self, guard => guard.hold_limit())
+    pub(crate) fn max_hold_end(&self) -> Option<Moment> {
+        each!(self, guard => guard.max_hold_end())
     }
 
-    pub(crate) fn kept_until(&self) -> Option<Moment> {
-        each!(self, guard => guard.kept_until())
+    pub(crate) fn min_hold_end(&self) -> Option<Moment> {
+        each!(self, guard => guard.min_hold_end())
     }
 
     pub(crate) async fn lost(&self) -> LossReason {

@@ -1,6 +1,6 @@
 //! Explains why a release found its lock gone.
 
-use fencelock::{Client, Inspection, Names};
+use fencelock::{Client, admin::Inspection, sync::Names};
 
 /// Describes the first foreign value at one of the names, if the store shows one.
 pub(crate) async fn foreign_value(client: &Client, names: &Names) -> Option<String> {

@@ -9,7 +9,10 @@ mod password;
 
 use std::time::Duration;
 
-use fencelock::{Client, ClientBuilder, CredentialsProvider, ErrorKind};
+use fencelock::{
+    Client, ErrorKind,
+    config::{ClientBuilder, CredentialsProvider},
+};
 
 use crate::base::console::Console;
 use crate::base::failure::Failure;

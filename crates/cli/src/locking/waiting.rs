@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use fencelock::{BusyView, ErrorKind, Names, RetryStrategy, Wait};
+use fencelock::{ErrorKind, Wait, admin::BusyView, config::RetryStrategy, sync::Names};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::outage::Outage;
@@ -209,7 +209,7 @@ impl Waiting {
     /// Registers the callbacks that update this display.
     fn attach_to(self: &Arc<Self>, mutex: fencelock::Mutex) -> fencelock::Mutex {
         let (holder, store) = (Arc::clone(self), Arc::clone(self));
-        mutex.on_busy(move |busy| holder.busy(busy)).on_trouble(move |error| match error {
+        mutex.on_busy(move |busy| holder.busy(busy)).on_store_error(move |error| match error {
             Some(error) => store.failed(error),
             None => store.answered(),
         })

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use fencelock::Names;
+use fencelock::sync::Names;
 
 use crate::base::names::{NameEncoding, to_hex};
 use crate::settings::LEASE_VARIABLES;

@@ -8,7 +8,12 @@ use std::io;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use fencelock::{Binding, Client, Mutex, Names, ProcessId, Released, RetryAdvice};
+use fencelock::{
+    Client, Mutex, Released,
+    config::{Binding, ProcessId},
+    error::RetryAdvice,
+    sync::Names,
+};
 use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 

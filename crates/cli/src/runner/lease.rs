@@ -10,7 +10,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use fencelock::{Clock, LossReason, Moment};
+use fencelock::{LossReason, store::Clock, sync::Moment};
 use tokio::sync::watch;
 
 use super::timing::Timing;
@@ -68,7 +68,7 @@ impl Lease<'_> {
                 }
                 () = self.clock.sleep_until(term_at), if !doubtful => {
                     doubtful = true;
-                    if self.guard.hold_limit().is_some_and(|limit| deadline >= limit) {
+                    if self.guard.max_hold_end().is_some_and(|limit| deadline >= limit) {
                         self.max_hold_reached(deadline);
                     } else {
                         self.renewal_overdue(deadline);

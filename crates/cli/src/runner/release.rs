@@ -15,7 +15,8 @@ impl Runner<'_> {
     /// Releases the lock, or leaves it to expire after `--min-hold`.
     pub(super) async fn release(&self, guard: AnyGuard) -> Released {
         let now = self.client.clock().now();
-        let rest = guard.kept_until().map(|until| until.saturating_since(now)).unwrap_or_default();
+        let rest =
+            guard.min_hold_end().map(|until| until.saturating_since(now)).unwrap_or_default();
         let was_valid = guard.is_valid();
         let result = guard.try_release().await;
         let released = *result.as_ref().unwrap_or(&Released::Unknown);

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Moment, Mutex};
+use fencelock::{Mutex, sync::Moment};
 
 use crate::base::duration;
 use crate::base::failure::Failure;

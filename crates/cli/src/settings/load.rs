@@ -1,6 +1,6 @@
 //! Orders the sources of settings by precedence and merges them.
 
-use fencelock::Token;
+use fencelock::token::Token;
 
 use super::parent::Parent;
 use super::{Config, Key, Layer, Origin, Settings, address, environment, file, stores, warnings};

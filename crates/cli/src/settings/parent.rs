@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
-use fencelock::Token;
+use fencelock::token::Token;
 use serde::{Deserialize, Serialize};
 
 use super::{Key, Layer, Origin, Settings, Sourced};

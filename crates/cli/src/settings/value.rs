@@ -174,7 +174,7 @@ pub(super) fn path(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn dialect(text: &str) -> Result<Dialect, String> {
-    let names = fencelock::dialects();
+    let names = fencelock::config::dialects();
     match names.iter().find(|name| **name == text) {
         Some(name) => Ok(Dialect(name)),
         None => Err(unknown(text, &names)),
@@ -240,7 +240,7 @@ pub(super) fn permits(text: &str) -> Result<u32, String> {
 
 pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text)?;
-    match fencelock::Ttl::new(duration) {
+    match fencelock::config::Ttl::new(duration) {
         Ok(_) => Ok(duration),
         Err(_) => {
             Err(format!("must be between 10ms (run: 100ms) and 24h, not {}", text.escape_debug()))
@@ -251,7 +251,8 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
 /// Parses a claim or a connect timeout.
 pub(super) fn time_limit(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text)?;
-    if duration < Duration::from_millis(100) || duration > fencelock::Ttl::MAX.as_duration() {
+    if duration < Duration::from_millis(100) || duration > fencelock::config::Ttl::MAX.as_duration()
+    {
         return Err(format!("must be between 100ms and 24h, not {}", text.escape_debug()));
     }
     Ok(duration)
@@ -260,7 +261,7 @@ pub(super) fn time_limit(text: &str) -> Result<Duration, String> {
 /// Parses a minimum hold, which cannot exceed the longest TTL.
 pub(super) fn min_hold(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text)?;
-    if duration > fencelock::Ttl::MAX.as_duration() {
+    if duration > fencelock::config::Ttl::MAX.as_duration() {
         return Err(format!("must be at most 24h, not {}", text.escape_debug()));
     }
     Ok(duration)

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use fencelock::{HolderView, Kind, SharingView};
+use fencelock::admin::{HolderView, Kind, SharingView};
 
 use crate::base::console::clean;
 use crate::base::nesting;

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use fencelock::{HolderView, Kind, LockName};
+use fencelock::{
+    LockName,
+    admin::{HolderView, Kind},
+};
 use serde::Serialize;
 
 use super::holders::{self, Entry};

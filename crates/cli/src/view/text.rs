@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use fencelock::{HolderView, LockName};
+use fencelock::{LockName, admin::HolderView};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::holders::{self, describe_one};

@@ -98,7 +98,7 @@ fn faults_of_the_embedded_file_are_found() {
 #[test]
 fn a_sound_server_passes_in_every_dialect() {
     let server = durable().start();
-    for dialect in fencelock::dialects() {
+    for dialect in fencelock::config::dialects() {
         let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", dialect);
         match dialect {
             "redisson-latch" => drop(assert_finds(&fixture, "unknown", "lock", "no locks")),

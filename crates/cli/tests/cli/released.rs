@@ -14,7 +14,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fencelock::{Client, Released, Ticket};
+use fencelock::{Client, Released, token::Ticket};
 use fencelock_testkit::RedisServer;
 use serde_json::Value;
 

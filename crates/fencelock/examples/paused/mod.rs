@@ -2,7 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
-use fencelock::{Client, Guard, Renew};
+use fencelock::{Client, Guard, config::Renew};
 
 /// The result of an example.
 pub(crate) type Outcome = Result<(), Box<dyn Error>>;

@@ -13,8 +13,8 @@ mod single;
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Busy, ChosenToken, Fence, Grant, HandOff, Mode, Moment, PlaceRequest,
-    Proof, Queued, Refusal, ReleaseRequest, StoreTime, Token, min_validity,
+    AcquireRequest, Acquired, Busy, ChosenToken, EnqueueRequest, Fence, Grant, HandOff, Mode,
+    Moment, Proof, Queued, Refusal, ReleaseRequest, StoreTime, Token, min_validity,
 };
 use fencelock_store::{Outcome, Reply, StoreError, rt};
 
@@ -98,7 +98,8 @@ impl PendingAcquire {
     ) -> Result<(), StoreError> {
         let context = &self.context;
         if is_raw {
-            let claimed = context.clock.until(limit, context.reused.claim(&self.request)).await;
+            let claimed =
+                context.clock.timeout_at(limit, context.reused.claim(&self.request)).await;
             let (value, latest) = claimed.ok_or_else(|| StoreError::unknown(REQUEST_IN_FLIGHT))?;
             (self.value, self.latest) = (Some(value), Some(latest));
         }
@@ -139,7 +140,7 @@ impl PendingAcquire {
     }
 
     /// Asks to be queued if the lock is busy.
-    pub(crate) fn request_enqueue(&mut self, place: PlaceRequest, reserve: u32) {
+    pub(crate) fn request_enqueue(&mut self, place: EnqueueRequest, reserve: u32) {
         self.request.place = Some(place);
         self.request.reserve = reserve;
     }
@@ -208,7 +209,7 @@ impl PendingAcquire {
             self.in_flight.count -= 1;
             self.permit = None;
         }
-        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_passing));
+        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_transient));
         response
     }
 
@@ -384,7 +385,7 @@ impl PendingAcquire {
 
     /// Converts a store error, returning `Ok` if it is transient.
     pub(crate) fn failed(&self, error: StoreError) -> Result<Error, Error> {
-        let transient = error.is_passing();
+        let transient = error.is_transient();
         let unknown = self.is_uncertain();
         let error = self.context.store_error(error).with_names(&self.request.names);
         debug_assert!(

@@ -13,7 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Acquired, Busy, Moment, PlaceRequest};
+use fencelock_core::{Acquired, Busy, EnqueueRequest, Moment};
 use fencelock_store::rt;
 
 use super::{
@@ -138,7 +138,7 @@ impl Ballots {
         let mut pending = PendingAcquire::new(context, request, plan.lease_options);
         pending.set_subscriber(subscriber);
         if pending.request().listener.is_some() {
-            pending.request_enqueue(PlaceRequest::new(plan.ttl(), LIVE), 0);
+            pending.request_enqueue(EnqueueRequest::new(plan.ttl(), LIVE), 0);
         }
         wait.listen_at(&mailbox);
         let response = pending.send(wait).await;

@@ -9,7 +9,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Busy, PlaceRequest};
+use fencelock_core::{Busy, EnqueueRequest};
 use fencelock_store::{Hints, rt};
 
 use super::{
@@ -99,7 +99,7 @@ impl Waiter {
         }
         pending.set_subscriber(subscriber);
         if pending.request().listener.is_some() {
-            pending.request_enqueue(PlaceRequest::new(plan.ttl(), POLL_INTERVAL), 0);
+            pending.request_enqueue(EnqueueRequest::new(plan.ttl(), POLL_INTERVAL), 0);
         }
         wait.listen_at(&self.mailbox);
         let response = pending.send(wait).await;

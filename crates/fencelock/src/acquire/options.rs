@@ -37,12 +37,12 @@ pub(crate) struct LockOptions {
     pub(crate) floor: Option<FencingToken>,
     pub(crate) require_fencing: bool,
     pub(crate) on_busy: Option<OnBusy>,
-    pub(crate) on_trouble: Option<OnTrouble>,
+    pub(crate) on_store_error: Option<OnStoreError>,
     pub(crate) class: Class,
 }
 
 type OnBusy = Arc<dyn Fn(&BusyView) + Send + Sync>;
-type OnTrouble = Arc<dyn Fn(Option<&Error>) + Send + Sync>;
+type OnStoreError = Arc<dyn Fn(Option<&Error>) + Send + Sync>;
 
 impl LockOptions {
     pub(crate) fn new(names: Result<Names, String>, ttl: Duration) -> Self {
@@ -66,7 +66,7 @@ impl LockOptions {
             floor: None,
             require_fencing: false,
             on_busy: None,
-            on_trouble: None,
+            on_store_error: None,
             class: Class::default(),
         }
     }

@@ -205,7 +205,9 @@ fn encode_metadata(
 
 /// Checks that the store supports `mode`.
 fn check_mode(can: &Capabilities, mode: &Mode, options: &LockOptions) -> Result<(), Error> {
-    if !can.modes.has(mode) || (mode.is_exclusive() && options.needs_sharing && !can.modes.shared) {
+    if !can.modes.supports(mode)
+        || (mode.is_exclusive() && options.needs_sharing && !can.modes.shared)
+    {
         return Err(Error::new(ErrorKind::Unsupported, why_not(can, mode)));
     }
     if matches!(mode, Mode::Meeting { .. }) && !can.queue {
@@ -220,11 +222,11 @@ fn why_not(can: &Capabilities, mode: &Mode) -> String {
     let dialect = can.dialect;
     let mut others = can.modes;
     others.owned = false;
-    if !others.are_shared() {
+    if !others.any_shared() {
         return format!("this store supports only mutexes, not shared locks (dialect: {dialect})");
     }
     let kind = match mode {
-        _ if can.modes.has(mode) => "read-write lock",
+        _ if can.modes.supports(mode) => "read-write lock",
         Mode::Exclusive => "mutex",
         Mode::Shared => "read-write lock",
         Mode::Owned(_) => "re-entrant mutex",

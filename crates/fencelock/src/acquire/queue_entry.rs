@@ -13,7 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Acquired, Mode, Moment, PlaceRequest, Queued, StoreTime, Ttl};
+use fencelock_core::{Acquired, EnqueueRequest, Mode, Moment, Queued, StoreTime, Ttl};
 use fencelock_store::{StoreErrorKind, rt};
 
 use super::{
@@ -311,7 +311,7 @@ impl QueueEntry {
         // The subscription may have broken before the route was added.
         let subscribed = pending.request().listener.is_some();
         let live = live(subscribed, plan.is_barging(), pace);
-        pending.request_enqueue(PlaceRequest::new(claim, live), reserve);
+        pending.request_enqueue(EnqueueRequest::new(claim, live), reserve);
         pending.set_barging(barges);
         if queue.is_none() {
             pending.keep_order();
@@ -438,7 +438,7 @@ impl QueueEntry {
 /// Returns the entry's lifetime. Without a subscription, it is short and is refreshed often.
 fn live(subscribed: bool, is_barging: bool, pace: Ttl) -> Duration {
     match (subscribed, is_barging) {
-        (true, false) => PlaceRequest::LIVE,
+        (true, false) => EnqueueRequest::LIVE,
         (true, true) => BARGING_LIVE,
         (false, _) => pace.as_duration().saturating_mul(2).max(Duration::from_secs(1)),
     }

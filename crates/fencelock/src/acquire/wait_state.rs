@@ -50,7 +50,7 @@ pub(crate) struct WaitState<'a> {
     delay: Delay,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
     pub(super) was_queued: bool,
-    /// Whether the last request failed and `on_trouble` was called.
+    /// Whether the last request failed and `on_store_error` was called.
     reported_error: bool,
     /// The last failure since the store's last normal reply, ignoring requests that were cut off.
     pub(super) last_error: Option<Error>,
@@ -234,7 +234,7 @@ impl<'a> WaitState<'a> {
         let context = self.context;
         let by =
             context.call_limit(if self.is_single_attempt() { Moment::NEVER } else { self.end });
-        context.clock.until(by, context.subscriptions.open(context, by)).await.flatten()
+        context.clock.timeout_at(by, context.subscriptions.open(context, by)).await.flatten()
     }
 
     fn give_up(&self, since: Moment) -> Moment {
@@ -268,9 +268,9 @@ impl<'a> WaitState<'a> {
         self.trace.contended();
         self.last_error = None;
         if std::mem::take(&mut self.reported_error)
-            && let Some(on_trouble) = &self.options.on_trouble
+            && let Some(on_store_error) = &self.options.on_store_error
         {
-            on_trouble(None);
+            on_store_error(None);
         }
         let same = self.seen.as_ref().is_some_and(|(last, _)| is_same_holder(last, &view));
         if !same && let Some(on_busy) = &self.options.on_busy {
@@ -311,9 +311,9 @@ impl<'a> WaitState<'a> {
         if now >= self.retry_limit(&error) {
             return Err(error);
         }
-        if let Some(on_trouble) = &self.options.on_trouble {
+        if let Some(on_store_error) = &self.options.on_store_error {
             self.reported_error = true;
-            on_trouble(Some(&error));
+            on_store_error(Some(&error));
         }
         Ok(error)
     }

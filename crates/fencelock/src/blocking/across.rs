@@ -17,7 +17,7 @@ impl Mutex {
 
 blocking! {
     /// A lock on names in different cluster slots. The blocking version of
-    /// [`fencelock::AcrossSlots`](crate::AcrossSlots).
+    /// [`fencelock::sync::AcrossSlots`](crate::sync::AcrossSlots).
     #[derive(Clone)]
     #[must_use = "a mutex does nothing until you call `lock`, `try_lock` or `run`"]
     pub struct AcrossSlots of crate::primitives::AcrossSlots;
@@ -35,7 +35,7 @@ impl AcrossSlots {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::AcrossSlots::run`](crate::AcrossSlots::run).
+    /// Same as [`fencelock::sync::AcrossSlots::run`](crate::sync::AcrossSlots::run).
     pub fn run<T>(&self, work: impl FnOnce(AcrossHeld) -> T) -> Result<T, Error> {
         scope::run_under(self.inner.mutex(), || self.lock(), work)
     }
@@ -61,7 +61,7 @@ impl AcrossSlots {
 
 blocking! {
     /// A held set of names, all released on drop. The blocking version of
-    /// [`fencelock::AcrossGuard`](crate::AcrossGuard).
+    /// [`fencelock::sync::AcrossGuard`](crate::sync::AcrossGuard).
     #[must_use = "dropping the guard releases the lock"]
     #[clippy::has_significant_drop]
     pub struct AcrossGuard of crate::primitives::AcrossGuard;
@@ -88,7 +88,7 @@ blocking! {
 
 blocking! {
     /// The view that [`AcrossSlots::run`] passes to its work. The blocking version of
-    /// [`fencelock::AcrossHeld`](crate::AcrossHeld).
+    /// [`fencelock::sync::AcrossHeld`](crate::sync::AcrossHeld).
     #[derive(Clone)]
     pub struct AcrossHeld of crate::primitives::AcrossHeld;
     gets {

@@ -200,7 +200,7 @@ impl Client {
 }
 
 /// Operations that break mutual exclusion. The blocking version of
-/// [`fencelock::Danger`](crate::Danger).
+/// [`fencelock::admin::Danger`](crate::admin::Danger).
 #[derive(Debug)]
 pub struct Danger<'a> {
     client: &'a Client,
@@ -211,7 +211,7 @@ impl Danger<'_> {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Danger::force_release`](crate::Danger::force_release).
+    /// Same as [`fencelock::admin::Danger::force_release`](crate::admin::Danger::force_release).
     pub fn force_release(
         &self,
         name: impl TryInto<LockName, Error: fmt::Display>,
@@ -224,7 +224,7 @@ impl Danger<'_> {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Danger::force_release_if`](crate::Danger::force_release_if).
+    /// Same as [`fencelock::admin::Danger::force_release_if`](crate::admin::Danger::force_release_if).
     pub fn force_release_if(
         &self,
         name: impl TryInto<LockName, Error: fmt::Display>,

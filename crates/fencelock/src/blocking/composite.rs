@@ -13,12 +13,12 @@ use crate::{
 
 blocking! {
     /// Several locks that are acquired together. The blocking version of
-    /// [`fencelock::Composite`](crate::Composite).
+    /// [`fencelock::sync::Composite`](crate::sync::Composite).
     ///
     /// # Examples
     ///
     /// ```
-    /// use fencelock::Part;
+    /// use fencelock::sync::Part;
     ///
     /// let locks = fencelock::blocking::connect("memory:")?;
     /// let job = locks.all_of([
@@ -49,7 +49,7 @@ impl Composite {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Composite::run`](crate::Composite::run).
+    /// Same as [`fencelock::sync::Composite::run`](crate::sync::Composite::run).
     pub fn run<T>(&self, work: impl FnOnce(CompositeHeld) -> T) -> Result<T, Error> {
         scope::run_in(self.inner.running(), || self.lock(), work)
     }
@@ -87,7 +87,7 @@ impl From<Reentrant> for Part {
 
 blocking! {
     /// A held composite lock, released on drop. The blocking version of
-    /// [`fencelock::CompositeGuard`](crate::CompositeGuard).
+    /// [`fencelock::sync::CompositeGuard`](crate::sync::CompositeGuard).
     #[must_use = "dropping the guard releases the locks"]
     #[clippy::has_significant_drop]
     pub struct CompositeGuard of crate::primitives::CompositeGuard;
@@ -121,7 +121,7 @@ impl CompositeGuard {
 
 blocking! {
     /// The view that [`Composite::run`] passes to its work. The blocking version of
-    /// [`fencelock::CompositeHeld`](crate::CompositeHeld).
+    /// [`fencelock::sync::CompositeHeld`](crate::sync::CompositeHeld).
     #[derive(Clone)]
     pub struct CompositeHeld of crate::primitives::CompositeHeld;
     gets {

@@ -159,7 +159,7 @@ impl Election {
 
 blocking! {
     /// One term of leadership, which resigns on drop. The blocking version of
-    /// [`fencelock::Leadership`](crate::Leadership).
+    /// [`fencelock::election::Leadership`](crate::election::Leadership).
     #[must_use = "dropping the leadership resigns"]
     #[clippy::has_significant_drop]
     pub struct Leadership of crate::primitives::Leadership;
@@ -184,7 +184,7 @@ blocking! {
 
 blocking! {
     /// The view that [`Election::lead`] passes to its work. The blocking version of
-    /// [`fencelock::Leading`](crate::Leading).
+    /// [`fencelock::election::Leading`](crate::election::Leading).
     #[derive(Clone)]
     pub struct Leading of crate::primitives::Leading;
     gets {
@@ -203,7 +203,7 @@ super::common::revoked_within!(Leadership);
 super::common::revoked_within!(Leading);
 
 /// An iterator that blocks until the leader changes. The blocking version of
-/// [`fencelock::Observation`](crate::Observation).
+/// [`fencelock::election::Observation`](crate::election::Observation).
 #[derive(Debug)]
 #[must_use = "iterators are lazy and do nothing unless consumed"]
 pub struct Observation {
@@ -213,7 +213,7 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Sets the polling interval. See [`fencelock::Observation::poll_interval`](crate::Observation::every).
+    /// Sets the polling interval. See [`fencelock::election::Observation::poll_interval`](crate::election::Observation::poll_interval).
     pub fn poll_interval(self, interval: Duration) -> Self {
         Self { inner: self.inner.poll_interval(interval), ..self }
     }

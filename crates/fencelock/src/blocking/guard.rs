@@ -109,7 +109,7 @@ blocking! {
 revoked_within!(Held);
 
 /// An entry in the store's wait queue. The blocking version of
-/// [`fencelock::Queued`](crate::Queued).
+/// [`fencelock::sync::Queued`](crate::sync::Queued).
 #[must_use = "dropping this leaves the wait queue"]
 pub struct Queued<G = Guard> {
     // Declared first, because dropping it may need the driver.
@@ -143,7 +143,7 @@ impl<G> Queued<G> {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Queued::granted`](crate::Queued::granted).
+    /// Same as [`fencelock::sync::Queued::granted`](crate::sync::Queued::granted).
     pub fn granted(&mut self) -> Result<G, Error> {
         self.driver.wait(self.inner.granted()).unwrap_or_else(Result::in_child)
     }
@@ -157,7 +157,7 @@ impl<G> fmt::Debug for Queued<G> {
 
 blocking! {
     /// A lease identified by its token. The blocking version of
-    /// [`fencelock::TokenLease`](crate::TokenLease).
+    /// [`fencelock::token::TokenLease`](crate::token::TokenLease).
     #[derive(Clone)]
     pub struct TokenLease of crate::guard::TokenLease;
     gets {
@@ -179,7 +179,7 @@ impl TokenLease {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::TokenLease::adopt`](crate::TokenLease::adopt).
+    /// Same as [`fencelock::token::TokenLease::adopt`](crate::token::TokenLease::adopt).
     pub fn adopt(&self, ttl: Duration) -> Result<Guard, Error> {
         let adopted = self.driver.wait(self.inner.adopt(ttl)).unwrap_or_else(Result::in_child);
         adopted.map(|guard| Guard::of(guard, &self.driver))

@@ -15,7 +15,7 @@ use crate::types::Error;
 
 blocking! {
     /// A mutex that the same owner can acquire repeatedly. The blocking version of
-    /// [`fencelock::Reentrant`](crate::Reentrant).
+    /// [`fencelock::sync::Reentrant`](crate::sync::Reentrant).
     ///
     /// The owner is an identifier that you choose, not the calling thread.
     ///
@@ -49,7 +49,7 @@ impl Reentrant {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Reentrant::enqueue`](crate::Reentrant::enqueue).
+    /// Same as [`fencelock::sync::Reentrant::enqueue`](crate::sync::Reentrant::enqueue).
     pub fn enqueue(&self) -> Result<Queued<ReentrantGuard>, Error> {
         Queued::begin(&self.inner.mutex(), &self.driver, |guard, driver| {
             ReentrantGuard::of(crate::primitives::ReentrantGuard::new(guard), driver)
@@ -63,7 +63,7 @@ impl Reentrant {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::Reentrant::run`](crate::Reentrant::run).
+    /// Same as [`fencelock::sync::Reentrant::run`](crate::sync::Reentrant::run).
     pub fn run<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
         scope::run_under(&self.inner.mutex(), || self.lock(), work)
     }
@@ -89,7 +89,7 @@ impl Reentrant {
 
 blocking! {
     /// One hold of a re-entrant mutex, released on drop. The blocking version of
-    /// [`fencelock::ReentrantGuard`](crate::ReentrantGuard).
+    /// [`fencelock::sync::ReentrantGuard`](crate::sync::ReentrantGuard).
     #[must_use = "dropping the guard releases the lock"]
     #[clippy::has_significant_drop]
     pub struct ReentrantGuard of crate::primitives::ReentrantGuard;

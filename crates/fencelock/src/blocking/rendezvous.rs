@@ -4,7 +4,7 @@ use super::{common::options, wrap::blocking};
 use crate::{primitives::BarrierWaitResult, types::Error};
 
 blocking! {
-    /// A countdown latch. The blocking version of [`fencelock::Latch`](crate::Latch).
+    /// A countdown latch. The blocking version of [`fencelock::sync::Latch`](crate::sync::Latch).
     ///
     /// # Examples
     ///
@@ -34,7 +34,7 @@ blocking! {
 options!(Latch: common, wait_limit);
 
 blocking! {
-    /// A reusable barrier. The blocking version of [`fencelock::Barrier`](crate::Barrier).
+    /// A reusable barrier. The blocking version of [`fencelock::sync::Barrier`](crate::sync::Barrier).
     ///
     /// # Examples
     ///

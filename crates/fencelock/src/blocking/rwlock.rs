@@ -124,7 +124,7 @@ impl RwLock {
 }
 
 blocking! {
-    /// A held read lock. The blocking version of [`fencelock::ReadGuard`](crate::ReadGuard).
+    /// A held read lock. The blocking version of [`fencelock::sync::ReadGuard`](crate::sync::ReadGuard).
     #[must_use = "dropping the guard releases the lock"]
     #[clippy::has_significant_drop]
     pub struct ReadGuard of crate::primitives::ReadGuard;
@@ -138,7 +138,7 @@ shared_leak!(ReadGuard);
 impl_scope!(ReadGuard: ReadHeld, |guard| crate::primitives::ReadHeld::new(guard.inner.as_guard().held()));
 
 blocking! {
-    /// A held write lock. The blocking version of [`fencelock::WriteGuard`](crate::WriteGuard).
+    /// A held write lock. The blocking version of [`fencelock::sync::WriteGuard`](crate::sync::WriteGuard).
     #[must_use = "dropping the guard releases the lock"]
     #[clippy::has_significant_drop]
     pub struct WriteGuard of crate::primitives::WriteGuard;
@@ -159,7 +159,7 @@ impl WriteGuard {
     ///
     /// # Errors
     ///
-    /// Same as [`fencelock::WriteGuard::downgrade`](crate::WriteGuard::downgrade).
+    /// Same as [`fencelock::sync::WriteGuard::downgrade`](crate::sync::WriteGuard::downgrade).
     pub fn downgrade(self) -> Result<ReadGuard, Error> {
         let Self { inner, driver } = self;
         let reader = driver.wait(inner.downgrade()).unwrap_or_else(Result::in_child)?;
@@ -169,7 +169,7 @@ impl WriteGuard {
 
 blocking! {
     /// The view that [`RwLock::run_read`] passes to its work. The blocking version of
-    /// [`fencelock::ReadHeld`](crate::ReadHeld).
+    /// [`fencelock::sync::ReadHeld`](crate::sync::ReadHeld).
     #[derive(Clone)]
     pub struct ReadHeld of crate::primitives::ReadHeld;
     gets {

@@ -101,7 +101,7 @@ impl Semaphore {
 
 blocking! {
     /// One or more held permits, released on drop. The blocking version of
-    /// [`fencelock::Permit`](crate::Permit).
+    /// [`fencelock::sync::Permit`](crate::sync::Permit).
     #[must_use = "dropping the permit releases it"]
     #[clippy::has_significant_drop]
     pub struct Permit of crate::primitives::Permit;
@@ -119,7 +119,7 @@ impl_scope!(Permit: PermitHeld, |permit| {
 
 blocking! {
     /// The view that [`Semaphore::run`] passes to its work. The blocking version of
-    /// [`fencelock::PermitHeld`](crate::PermitHeld).
+    /// [`fencelock::sync::PermitHeld`](crate::sync::PermitHeld).
     #[derive(Clone)]
     pub struct PermitHeld of crate::primitives::PermitHeld;
     gets {

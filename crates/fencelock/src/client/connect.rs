@@ -328,7 +328,7 @@ impl ClientBuilder {
         let kept = own != Password::OfBuilder && url.has_password();
         let mut builder = self.access.apply_to_redis(RedisStore::builder(url));
         if own != Password::OfBuilder {
-            builder = builder.one_of_many();
+            builder = builder.quorum_member();
         }
         if let Some(password) = self.password.as_ref().filter(|_| !kept) {
             builder = builder.password(password);

@@ -36,7 +36,7 @@ impl ClientBuilder {
     /// # async fn example() -> Result<(), fencelock::Error> {
     /// use std::time::Duration;
     ///
-    /// use fencelock::{Client, IfUsed};
+    /// use fencelock::{Client, admin::IfUsed};
     ///
     /// for url in ["redis://a.example/", "redis://b.example/", "redis://c.example/"] {
     ///     let max_ttl = Duration::from_secs(60);

@@ -208,7 +208,7 @@ impl Client {
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let _guard = locks.mutex("export").lock().await?;
-    /// assert!(matches!(locks.inspect("export").await?, fencelock::Inspection::Held(_)));
+    /// assert!(matches!(locks.inspect("export").await?, fencelock::admin::Inspection::Held(_)));
     /// # Ok(()) }
     /// ```
     pub async fn inspect<N>(&self, name: N) -> Result<Inspection, Error>

@@ -16,7 +16,7 @@ pub(super) async fn read<'a, A>(
         let by = context.call_limit(Moment::NEVER);
         match context.call(send(by)).await.result {
             Ok(reply) => return Ok(reply.answer),
-            Err(error) if may_repeat && error.is_passing() && context.overdue(by).is_some() => {
+            Err(error) if may_repeat && error.is_transient() && context.overdue(by).is_some() => {
                 may_repeat = false;
             }
             Err(error) => return Err(failure(context, error, by)),
@@ -35,7 +35,7 @@ pub(super) async fn write<'a, A>(
 }
 
 fn failure(context: &Context, error: StoreError, by: Moment) -> Error {
-    let late = context.overdue(by).filter(|_| error.is_passing());
+    let late = context.overdue(by).filter(|_| error.is_transient());
     let error = Error::from_non_acquire(error).with_store(&context.display);
     match late {
         Some(late) => error.blocked(late),

@@ -75,7 +75,7 @@ pub(crate) async fn revoke_within(
                 }
                 _ => return Ok(Revoked::Released),
             },
-            Err(error) if error.is_passing() => Some(error),
+            Err(error) if error.is_transient() => Some(error),
             Err(error) => {
                 return Err(Error::from_non_acquire(error).with_lock(&names, &context.display));
             }

@@ -22,7 +22,7 @@ impl Client {
     /// Calls that do not wait, such as `try_lock` and `inspect`, must connect and finish within the
     /// request timeout. Call this first in a short-lived program. It waits for the first DNS lookup
     /// up to `dns_timeout`, and retries a slow connection within the
-    /// [connect timeout](crate::ClientBuilder::connect_timeout).
+    /// [connect timeout](crate::config::ClientBuilder::connect_timeout).
     ///
     /// It does nothing unless the store is a quorum or PostgreSQL, or its URL has a host name. A
     /// failure is left for the next call to report.

@@ -28,7 +28,7 @@ pub(crate) async fn send_release(
     // Held until the reply, so that the next attempt with the same value is sent after it.
     let _latest = match context.reused.latest(request) {
         None => None,
-        Some(latest) => match Box::pin(context.clock.until(by, latest.lock_owned())).await {
+        Some(latest) => match Box::pin(context.clock.timeout_at(by, latest.lock_owned())).await {
             Some(latest) if *latest == request.token => Some(latest),
             Some(_) => return Ok(Reply::new(Released::Taken)),
             None => return Err(StoreError::unknown(REQUEST_IN_FLIGHT)),
@@ -54,7 +54,7 @@ async fn keep(
     last.value.clone_from(&request.value);
     last.unattended = true;
     let reply = context.renew(&last, by).await.result?;
-    let answered = |answer| Reply::new(answer).of(reply.incarnation.clone());
+    let answered = |answer| Reply::new(answer).with_incarnation(reply.incarnation.clone());
     let answered = |answer| match reply.at {
         Some(at) => answered(answer).at(at),
         None => answered(answer),

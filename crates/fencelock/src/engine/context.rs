@@ -178,11 +178,11 @@ impl Context {
                     received = Some(now);
                 }
             }
-            Err(error) if error.kind() == StoreErrorKind::Denied || error.is_of_a_part() => {
+            Err(error) if error.kind() == StoreErrorKind::Denied || error.is_partial() => {
                 self.note_reached();
             }
             Err(error)
-                if error.is_answered()
+                if error.is_reachable()
                     || matches!(
                         error.kind(),
                         StoreErrorKind::Full | StoreErrorKind::NotAcknowledged
@@ -233,7 +233,7 @@ impl Context {
             return;
         }
         let mut offset = self.offset.lock().unwrap_or_else(PoisonError::into_inner);
-        let step = offset.handle_answer(at, sent, received);
+        let step = offset.handle_reply(at, sent, received);
         drop(offset);
         if let Some(step) = step {
             self.meter.clock_stepped(step);
@@ -354,7 +354,7 @@ impl Context {
         end: Moment,
     ) -> StoreError {
         match previous {
-            Some(previous) if last.is_passing() && self.clock.now() >= end => {
+            Some(previous) if last.is_transient() && self.clock.now() >= end => {
                 let message = previous.message().to_owned();
                 let mut error = StoreError::new(previous.kind(), last.outcome(), message);
                 if let Some(advice) = previous.init_advice() {

@@ -75,7 +75,7 @@ pub(crate) async fn wake_winner(context: &Context, names: &Names, mode: &Mode, e
     if !context.owners.waiters().get(name).is_some_and(|owners| owners.keys().any(is_other)) {
         return;
     }
-    if let Some(Some(owner)) = context.clock.until(end, current_owner(context, names)).await
+    if let Some(Some(owner)) = context.clock.timeout_at(end, current_owner(context, names)).await
         && is_other(&owner)
     {
         context.owners.wake(name, &owner);

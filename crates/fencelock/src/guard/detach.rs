@@ -126,7 +126,7 @@ pub(crate) async fn adopt(
         names: ticket.names().clone(),
         token: to,
         chosen_token: None,
-        value: whole_values.then(|| Arc::new(Proof::of_value(to, &own_metadata))),
+        value: whole_values.then(|| Arc::new(Proof::from_value(to, &own_metadata))),
         retain: context.settings.retain,
         renewal,
         binding: Binding::Unbound,
@@ -207,7 +207,7 @@ impl<'a> Exchange<'a> {
                     _ => "unexpected reply from the store".to_owned(),
                 },
                 Err(error) => {
-                    let again = error.is_passing() && error.outcome() == Outcome::Unknown;
+                    let again = error.is_transient() && error.outcome() == Outcome::Unknown;
                     let next = context.clock.now().saturating_add(PAUSE);
                     if again && next < limit {
                         context.clock.sleep_until(next).await;

@@ -31,7 +31,7 @@ use crate::{
 
 /// A held lock, released on drop.
 ///
-/// A guard can move between tasks and threads. With [`Renew::Auto`](crate::Renew::Auto), the
+/// A guard can move between tasks and threads. With [`Renew::Auto`](crate::config::Renew::Auto), the
 /// client's background thread (the keeper) renews the lease independently of your runtime. Dropping
 /// the guard releases the lock in the background; call [`Guard::release`] to wait for the result.
 ///
@@ -115,7 +115,7 @@ impl Guard {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
-    /// let guard = locks.mutex("export").renewal(fencelock::Renew::Manual).lock().await?;
+    /// let guard = locks.mutex("export").renewal(fencelock::config::Renew::Manual).lock().await?;
     /// guard.renew(Duration::from_secs(600)).await?;
     /// assert!(guard.validity_left() > Duration::from_secs(300));
     /// # Ok(()) }

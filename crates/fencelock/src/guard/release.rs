@@ -140,7 +140,7 @@ pub(crate) async fn try_send(
         drop(permit);
         unsure |= error.outcome() == Outcome::Unknown;
         let next = context.clock.now().saturating_add(pause);
-        if !error.is_passing() || next >= end {
+        if !error.is_transient() || next >= end {
             return Err(context.last_cause(error, previous, end));
         }
         previous = Some(error);

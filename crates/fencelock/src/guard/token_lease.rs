@@ -87,7 +87,7 @@ impl TokenLease {
                     return Err(named(Error::lost(loss_reason(&why), None)));
                 }
                 // Repeating a renewal is safe whatever its outcome.
-                Err(error) if error.is_passing() && next < end => {
+                Err(error) if error.is_transient() && next < end => {
                     // A store that has never replied probably has the wrong address.
                     if error.outcome() == Outcome::NotDone && !self.context.was_reached() {
                         return Err(failed(Error::from_store(error)));

@@ -109,7 +109,7 @@ impl Guard {
                 result => return result,
             };
             let Some(delay) = backoff.next_delay(rt::chance()) else { return Err(error) };
-            let _lost = clock.until(clock.now().saturating_add(delay), self.lost()).await;
+            let _lost = clock.timeout_at(clock.now().saturating_add(delay), self.lost()).await;
         }
     }
 }

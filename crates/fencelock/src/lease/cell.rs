@@ -92,7 +92,7 @@ impl LeaseCell {
         let Granted { ttl, left, sent, answered, .. } = grant;
         let lease = match grant.claim {
             None => Lease::granted(ttl, left.min(ttl.as_duration()), drift, sent),
-            Some(claim) => Lease::handed(ttl, claim, left, drift, sent, answered),
+            Some(claim) => Lease::handed_off(ttl, claim, left, drift, sent, answered),
         };
         let limits = HoldLimits::new(info.policy, grant.since(), answered);
         let lease = lease.limited(limits.limit);

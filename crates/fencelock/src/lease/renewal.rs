@@ -97,7 +97,7 @@ impl LeaseCell {
         }
         tracked.last_try = Some(now);
         let request = self.request(tracked.lease.ttl(), now);
-        let timeout = schedule.timeout_of(&tracked.lease);
+        let timeout = schedule.timeout_for(&tracked.lease);
         self.prolonged(&mut tracked, request.ttl, now.saturating_add(timeout));
         Step::Renew(request, timeout)
     }

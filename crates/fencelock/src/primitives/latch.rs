@@ -31,7 +31,7 @@ use crate::types::{Error, Inspection, limits};
 /// steps, and longer than the time from the last step to the last [`wait`](Latch::wait).
 ///
 /// The store keeps the count for longer (see
-/// [`ClientBuilder::retain`](crate::ClientBuilder::retain)). Using a different count during that
+/// [`ClientBuilder::retain`](crate::config::ClientBuilder::retain)). Using a different count during that
 /// time is an error that reports both values.
 ///
 /// # Examples

@@ -368,7 +368,7 @@ macro_rules! held_methods {
                 self.held.validity_left()
             }
 
-            /// Returns when validity ends, or [`Moment::START`](crate::Moment::START) if it has
+            /// Returns when validity ends, or [`Moment::START`](crate::sync::Moment::START) if it has
             /// ended.
             #[must_use]
             pub fn deadline(&self) -> fencelock_core::Moment {

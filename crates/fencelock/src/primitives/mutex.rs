@@ -146,7 +146,7 @@ impl Mutex {
     /// dialects. Anything else fails with `Unsupported`, as does [`Mutex::enqueue`].
     ///
     /// # The redislock dialects
-    /// Hand the lease to another process as a [`Ticket`](crate::Ticket); a bare [`Guard::token`]
+    /// Hand the lease to another process as a [`Ticket`](crate::token::Ticket); a bare [`Guard::token`]
     /// does not identify it. Values written by Go or with [`Mutex::raw_metadata`] follow Go's rules:
     /// a token matches as a prefix (`worker-1` takes the lock of `worker-10`), and a predecessor
     /// with an identical value never notices the take-over and can release its successor's lock.
@@ -269,7 +269,7 @@ impl Mutex {
         mut self,
         on_store_error: impl Fn(Option<&Error>) + Send + Sync + 'static,
     ) -> Self {
-        self.options.on_trouble = Some(Arc::new(on_store_error));
+        self.options.on_store_error = Some(Arc::new(on_store_error));
         self
     }
 
@@ -290,7 +290,7 @@ impl Mutex {
     /// - `WaitExpired` if the wait limit expires. The error includes the holder.
     /// - `AlreadyHeld` if called inside [`Mutex::run`] for the same name.
     /// - `Unavailable`, with the last cause, if the store cannot be used when the wait or the
-    ///   [connect timeout](crate::ClientBuilder::connect_timeout) ends.
+    ///   [connect timeout](crate::config::ClientBuilder::connect_timeout) ends.
     /// - `Unknown` if the last request received no reply.
     ///
     /// Invalid settings, missing permissions and foreign values fail immediately.

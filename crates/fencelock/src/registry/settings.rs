@@ -14,7 +14,7 @@ use crate::types::Renew;
 /// # Examples
 /// ```
 /// # #[cfg(feature = "serde")] {
-/// use fencelock::RegistrySettings;
+/// use fencelock::registry::RegistrySettings;
 ///
 /// let settings: RegistrySettings =
 ///     toml::from_str("expire-after = '10s'\nexpire-evict-idle = '5m'").expect("a configuration");

@@ -324,7 +324,7 @@ impl Error {
     }
 
     /// Returns the part of the message that advises `fencelock init`, if a
-    /// [restart guard](crate::RestartGuard) refused the request.
+    /// [restart guard](crate::config::RestartGuard) refused the request.
     #[must_use]
     pub fn init_advice(&self) -> Option<&str> {
         self.store_error()?.init_advice()

@@ -1,7 +1,7 @@
 //! Decoded information about the holders of a lock.
 //!
 //! All strings come from another process and are untrusted. Print them through
-//! [`display_safe`](crate::display_safe).
+//! [`display_safe`](crate::admin::display_safe).
 
 use std::{
     collections::BTreeMap,

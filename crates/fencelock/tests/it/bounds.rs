@@ -1,9 +1,13 @@
 //! Checks the `Send` and `Sync` bounds of public types and futures.
 
 use fencelock::{
-    Barrier, Client, ClientBuilder, Composite, CompositeGuard, CompositeHeld, Connect, Error,
-    Guard, Held, Latch, Mutex, Names, Part, Permit, PermitHeld, Queued, ReadGuard, ReadHeld,
-    Reentrant, ReentrantGuard, RwLock, Semaphore, Ticket, Token, TokenLease, WriteGuard,
+    Client, Error, Guard, Held, Mutex, RwLock, Semaphore,
+    config::{ClientBuilder, Connect},
+    sync::{
+        Barrier, Composite, CompositeGuard, CompositeHeld, Latch, Names, Part, Permit, PermitHeld,
+        Queued, ReadGuard, ReadHeld, Reentrant, ReentrantGuard, WriteGuard,
+    },
+    token::{Ticket, Token, TokenLease},
 };
 
 fn send_sync<T: Send + Sync>() {}

@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use fencelock::{
-    ChosenToken, Client, ErrorKind, IfUsed, Inspection, LossReason, Mutex, Released, RestartGuard,
-    RwLock, Ticket,
-    store::{Fault, StoreErrorKind, Verb},
+    Client, ErrorKind, LossReason, Mutex, Released, RwLock,
+    admin::{IfUsed, Inspection},
+    config::RestartGuard,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
+    token::{ChosenToken, Ticket},
 };
 use fencelock_testkit::{RedisCluster, RedisServer};
 
 use crate::redislock::{Fixture, HOUR, MINUTE, assert_ttl, try_take};
 
-fn quorum(servers: &[RedisServer]) -> fencelock::QuorumBuilder {
+fn quorum(servers: &[RedisServer]) -> fencelock::config::QuorumBuilder {
     Client::quorum_builder(servers.iter().map(RedisServer::url))
         .restart_guard(RestartGuard::Off)
         .node_timeout(Duration::from_secs(2))
@@ -52,7 +55,7 @@ async fn check_retake(locks: Client) {
         let second = second.lock().await.unwrap();
         assert_ne!(second.token(), first.token());
         assert_eq!(second.fencing_token() > first.fencing_token(), locks.capabilities().fencing);
-        assert_eq!(first.renew(HOUR).await.unwrap_err().loss(), Some(LossReason::Taken));
+        assert_eq!(first.renew(HOUR).await.unwrap_err().loss_reason(), Some(LossReason::Taken));
         assert_eq!(first.release().await, Released::Taken);
 
         assert_ttl(&second, MINUTE).await;
@@ -222,9 +225,9 @@ async fn old_guard_does_not_release_an_identical_value_of_the_same_client() {
 async fn failed_retake_leaves_the_guard_releasable() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
-    for verb in [Verb::Inspect, Verb::Acquire] {
+    for verb in [Operation::Inspect, Operation::Acquire] {
         let guard = mutex.lock().await.unwrap();
-        redis.store.plan(verb, Fault::Fail(StoreErrorKind::Config));
+        redis.store.inject(verb, Fault::Fail(StoreErrorKind::Config));
         mutex.lock().await.unwrap_err();
         assert_eq!(guard.release().await, Released::Held, "{verb:?}");
     }
@@ -235,7 +238,7 @@ async fn release_during_a_retake_proceeds_if_the_retake_is_cancelled() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
     let mut release = Box::pin(mutex.lock().await.unwrap().release());
-    redis.store.plan(Verb::Inspect, Fault::HoldRequest);
+    redis.store.inject(Operation::Inspect, Fault::HoldRequest);
     let mut retake = Box::pin(mutex.lock());
     assert!(fencelock::store::rt::once(retake.as_mut()).await.is_none());
     assert!(fencelock::store::rt::once(release.as_mut()).await.is_none());
@@ -247,13 +250,13 @@ async fn release_during_a_retake_proceeds_if_the_retake_is_cancelled() {
 async fn identical_value_is_written_only_after_a_pending_release() {
     let redis = Fixture::new();
     let mutex = chosen(redis.mutex(), "w").raw_metadata("same");
-    redis.store.plan(Verb::Release, Fault::HoldRequest);
+    redis.store.inject(Operation::Release, Fault::HoldRequest);
     let mut release = Box::pin(mutex.lock().await.unwrap().release());
     let mut next = Box::pin(mutex.lock());
     assert!(fencelock::store::rt::once(release.as_mut()).await.is_none());
     assert!(fencelock::store::rt::once(next.as_mut()).await.is_none());
-    assert_eq!(redis.store.calls(Verb::Inspect), 1, "the second attempt has sent nothing");
-    redis.store.let_go();
+    assert_eq!(redis.store.calls(Operation::Inspect), 1, "the second attempt has sent nothing");
+    redis.store.resume();
     assert_eq!(release.await, Released::Held);
     assert!(next.await.unwrap().is_owned().await.unwrap());
 }
@@ -272,7 +275,7 @@ async fn unsupported_combinations_fail_before_anything_is_written() {
     for error in [
         worker("plain").lock().await.unwrap_err(),
         worker("native").enqueue().await.unwrap_err(),
-        RwLock::of_mutex(worker("native")).read().await.unwrap_err(),
+        RwLock::from_mutex(worker("native")).read().await.unwrap_err(),
     ] {
         assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     }

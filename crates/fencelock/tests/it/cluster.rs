@@ -10,7 +10,8 @@ use std::{
 };
 
 use fencelock::{
-    AcrossGuard, Attempt, Client, ErrorKind, FencingToken, Inspection, Released, RetryAdvice,
+    Attempt, Client, ErrorKind, FencingToken, Released, admin::Inspection, error::RetryAdvice,
+    sync::AcrossGuard,
 };
 use fencelock_testkit::RedisCluster;
 

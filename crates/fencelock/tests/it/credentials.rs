@@ -5,7 +5,11 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Client, Credentials, CredentialsProvider, ErrorKind, RestartGuard, RetryAdvice};
+use fencelock::{
+    Client, ErrorKind,
+    config::{Credentials, CredentialsProvider, RestartGuard},
+    error::RetryAdvice,
+};
 use fencelock_testkit::RedisServer;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,7 +51,7 @@ async fn wait_outlasts_the_lag_or_ends_as_denied() {
             "{error}"
         );
 
-        let catching_up = mutex.on_trouble(move |_| *password.lock().unwrap() = "new");
+        let catching_up = mutex.on_store_error(move |_| *password.lock().unwrap() = "new");
         catching_up.run(|_| async {}).await.unwrap();
     }
 }

@@ -6,9 +6,12 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, ErrorKind, FencingToken, ForeignKind, Inspection, Renew, RetryAdvice,
-    RetryStrategy, Store, Wait,
-    store::{Fault, StoreErrorKind, Verb},
+    Attempt, Client, ErrorKind, FencingToken, Wait,
+    admin::{ForeignKind, Inspection},
+    config::{Renew, RetryStrategy},
+    error::RetryAdvice,
+    store::{Store, StoreErrorKind},
+    testing::{Fault, Operation},
 };
 use fencelock_testkit::RedisServer;
 
@@ -56,7 +59,7 @@ async fn unreachable_store_fails_after_two_seconds() {
     for (wait, limit) in [(Wait::Forever, secs(2)), (Wait::For(millis(500)), millis(500))] {
         for fault in [Fault::Fail(StoreErrorKind::Unavailable), Fault::LostRequest] {
             let sim = Simulation::new();
-            sim.faulty.plan_for_all(Some(fault.clone()));
+            sim.faulty.inject_all(Some(fault.clone()));
             let mutex = sim.mutex("job").wait(wait);
             let started = sim.clock.now();
             let waiter = tokio::spawn(async move { mutex.lock().await });
@@ -73,16 +76,16 @@ async fn unreachable_store_fails_after_two_seconds() {
 #[tokio::test]
 async fn outage_after_first_contact_is_waited_out() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    let calls = sim.faulty.calls(Verb::Acquire);
+    let calls = sim.faulty.calls(Operation::Acquire);
     sim.advance_until(secs(30), "the waiter keeps retrying", || {
-        sim.faulty.calls(Verb::Acquire) > calls + 12
+        sim.faulty.calls(Operation::Acquire) > calls + 12
     })
     .await;
     assert!(!waiter.is_finished());
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     sim.advance_until(secs(2), "the lock is granted", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().is_ok());
 }
@@ -94,13 +97,13 @@ async fn briefly_cut_off_last_attempt_reports_busy() {
     for (pause, expected) in [(270, ErrorKind::WaitExpired), (20, ErrorKind::Unknown)] {
         let sim = Simulation::connected().await;
         sim.hold_as_other("job");
-        sim.faulty.plan(Verb::Acquire, Fault::Pass);
-        sim.faulty.plan(Verb::Acquire, Fault::LostRequest);
+        sim.faulty.inject(Operation::Acquire, Fault::Pass);
+        sim.faulty.inject(Operation::Acquire, Fault::LostRequest);
         let strategy = RetryStrategy::fixed(millis(pause));
         let mutex = sim.mutex("job").wait(millis(300)).retry(strategy);
         let waiter = tokio::spawn(async move { mutex.lock().await });
         for (calls, step) in [(1, pause), (2, 300 - pause)] {
-            until("the attempt is sent", || sim.faulty.calls(Verb::Acquire) == calls).await;
+            until("the attempt is sent", || sim.faulty.calls(Operation::Acquire) == calls).await;
             sim.clock.advance(millis(step));
         }
         let error = waiter.await.expect("the task does not panic").expect_err("the lock is held");
@@ -118,11 +121,11 @@ async fn permanent_errors_are_returned_without_a_retry() {
         (StoreErrorKind::Closed, ErrorKind::Closed),
     ] {
         let sim = Simulation::connected().await;
-        sim.faulty.plan(Verb::Acquire, Fault::Fail(kind));
+        sim.faulty.inject(Operation::Acquire, Fault::Fail(kind));
         let error = sim.mutex("job").lock().await.unwrap_err();
         assert_eq!(error.kind(), expected, "{error}");
         assert_eq!(error.retry(), RetryAdvice::Never);
-        assert_eq!(sim.faulty.calls(Verb::Acquire), 1);
+        assert_eq!(sim.faulty.calls(Operation::Acquire), 1);
         assert!(!sim.is_held("job"));
     }
 }
@@ -130,7 +133,7 @@ async fn permanent_errors_are_returned_without_a_retry() {
 #[tokio::test]
 async fn full_store_fails_after_two_seconds() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Full)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Full)));
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
     sim.advance_until(secs(5), "the wait fails", || waiter.is_finished()).await;
@@ -141,7 +144,7 @@ async fn full_store_fails_after_two_seconds() {
 async fn foreign_value_is_reported_and_left_alone() {
     let sim = Simulation::new();
     let kind = ForeignKind::Type(Arc::from("hash"));
-    sim.memory.with_table(|table| table.plant_foreign(name("job"), kind.clone()));
+    sim.memory.with_table(|table| table.insert_foreign(name("job"), kind.clone()));
     for error in [
         sim.mutex("job").lock().await.map(drop).unwrap_err(),
         sim.mutex("job").try_lock().await.map(drop).unwrap_err(),
@@ -209,7 +212,7 @@ async fn invalid_names_are_rejected_before_any_request() {
     assert!(sim.mutex("job").metadata("!host", "x").lock().await.unwrap_err().is_config());
     let large = sim.mutex("job").metadata("k", "v".repeat(1_100));
     assert!(large.lock().await.unwrap_err().is_config());
-    assert_eq!(sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Inspect), 0);
+    assert_eq!(sim.faulty.calls(Operation::Acquire) + sim.faulty.calls(Operation::Inspect), 0);
 }
 
 /// All holds of one owner share the first one's fencing token, so a re-entry cannot raise it above
@@ -265,7 +268,7 @@ async fn on_busy_is_called_once_per_holder() {
         sink.lock().unwrap_or_else(PoisonError::into_inner).push(token);
     });
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    let calls = || sim.faulty.calls(Verb::Acquire);
+    let calls = || sim.faulty.calls(Operation::Acquire);
     sim.advance_until(secs(9), "the waiter polls", || calls() > 5).await;
     sim.delete("job");
     let second = take(sim.other().mutex("job")).await;
@@ -283,17 +286,17 @@ async fn outage_callback_reports_errors_and_recovery() {
     let holder = take(sim.other().mutex("job")).await;
     let reported: Arc<Mutex<Vec<Option<ErrorKind>>>> = Arc::default();
     let sink = Arc::clone(&reported);
-    let mutex = sim.mutex("job").on_trouble(move |error| {
+    let mutex = sim.mutex("job").on_store_error(move |error| {
         sink.lock().unwrap().push(error.map(fencelock::Error::kind));
     });
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("the waiter is queued", || sim.waiting("job") == 1).await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.advance_until(secs(60), "several errors are reported", || {
         reported.lock().unwrap().len() > 2
     })
     .await;
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     let is_over = || reported.lock().unwrap().last() == Some(&None);
     sim.advance_until(secs(60), "the recovery is reported", is_over).await;
     let mut reported = std::mem::take(&mut *reported.lock().unwrap());
@@ -310,12 +313,12 @@ async fn exhausted_retry_strategy_ends_the_wait() {
     sim.hold_as_other("job");
     let mutex = sim.mutex("job").retry(RetryStrategy::None);
     assert!(mutex.lock().await.unwrap_err().is_wait_expired());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 1);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 1);
     let mutex = sim.mutex("job").retry(RetryStrategy::fixed(millis(10)).limited(2));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     sim.advance_until(secs(5), "the wait fails", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().unwrap_err().is_wait_expired());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 4);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 4);
 }
 
 #[tokio::test]

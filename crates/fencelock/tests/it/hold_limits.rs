@@ -3,8 +3,11 @@
 use std::time::Instant;
 
 use fencelock::{
-    LeaseState, LossReason, Released, Renew,
-    store::{Fault, StoreErrorKind, Verb, core::Inspection},
+    LossReason, Released,
+    config::Renew,
+    store::{StoreErrorKind, core::Inspection},
+    sync::LeaseState,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{
@@ -45,7 +48,7 @@ async fn release_after_min_hold_frees_the_lock() {
     sim.clock.advance(secs(10));
     assert_eq!(guard.release().await, Released::Held);
     assert!(!sim.is_held("job"));
-    assert_eq!(sim.faulty.calls(Verb::Shorten), 0);
+    assert_eq!(sim.faulty.calls(Operation::Shorten), 0);
 }
 
 #[tokio::test]
@@ -64,7 +67,7 @@ async fn min_hold_applies_to_drop_run_and_close() {
             _ => {
                 let guard = take(mutex).await;
                 // The request never leaves, and its future is dropped: the keeper finishes it.
-                sim.faulty.plan(Verb::Renew, Fault::HoldRequest);
+                sim.faulty.inject(Operation::Renew, Fault::HoldRequest);
                 assert!(poll_once(guard.release()).is_none());
             }
         }
@@ -81,7 +84,7 @@ async fn min_hold_does_not_outlast_a_killed_holders_ttl() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).min_hold(secs(60))).await;
     // As after a kill: no renewal and no release is ever sent.
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.clock.advance(secs(3));
     assert!(!guard.is_valid());
     assert!(!sim.is_held("job"));
@@ -90,15 +93,15 @@ async fn min_hold_does_not_outlast_a_killed_holders_ttl() {
 #[tokio::test]
 async fn min_hold_requests_are_retried() {
     for (verb, fault) in [
-        (Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable)),
-        (Verb::Renew, Fault::LostReply),
-        (Verb::Renew, Fault::LostRequest),
-        (Verb::Shorten, Fault::LostReply),
-        (Verb::Shorten, Fault::Fail(StoreErrorKind::Unavailable)),
+        (Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable)),
+        (Operation::Renew, Fault::LostReply),
+        (Operation::Renew, Fault::LostRequest),
+        (Operation::Shorten, Fault::LostReply),
+        (Operation::Shorten, Fault::Fail(StoreErrorKind::Unavailable)),
     ] {
         let sim = Simulation::connected().await;
         let guard = take(sim.mutex("job").ttl(secs(60)).min_hold(secs(10))).await;
-        sim.faulty.plan(verb, fault.clone());
+        sim.faulty.inject(verb, fault.clone());
         let released = tokio::spawn(guard.release());
         sim.advance_in_steps(millis(5), secs(2), "the recovery is reported", || {
             released.is_finished()
@@ -139,10 +142,10 @@ async fn release_now_ignores_min_hold() {
 #[tokio::test]
 async fn cancelled_attempt_ignores_min_hold() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.mutex("job").min_hold(secs(10));
     assert!(poll_once(mutex.try_lock()).is_none());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 1, "the request was executed");
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 1, "the request was executed");
     until("the lock is released", || !sim.is_held("job") && sim.keeper_counts() == (0, 0)).await;
 }
 
@@ -150,7 +153,7 @@ async fn cancelled_attempt_ignores_min_hold() {
 async fn renewals_cannot_extend_validity_past_max_hold() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
-    let limit = guard.hold_limit().unwrap();
+    let limit = guard.max_hold_end().unwrap();
     assert_eq!(limit, sim.clock.now().saturating_add(secs(10)));
     while guard.deadline() < limit {
         let before = guard.deadline();
@@ -165,7 +168,7 @@ async fn renewals_cannot_extend_validity_past_max_hold() {
     // The keeper sends the renewals that it has already started before this release.
     drop(take(sim.mutex("other")).await);
     until("the keeper has caught up", || !sim.is_held("other")).await;
-    let renewals = sim.faulty.calls(Verb::Renew);
+    let renewals = sim.faulty.calls(Operation::Renew);
     sim.clock.advance(guard.validity_left() - millis(1));
     assert!(guard.is_valid());
     sim.clock.advance(millis(1));
@@ -174,7 +177,7 @@ async fn renewals_cannot_extend_validity_past_max_hold() {
     assert_eq!(guard.lost().await, LossReason::MaxHold);
     until("the lock is released", || !sim.is_held("job")).await;
     assert_eq!(
-        sim.faulty.calls(Verb::Renew),
+        sim.faulty.calls(Operation::Renew),
         renewals,
         "no renewal is sent once the limit is reached"
     );
@@ -195,7 +198,7 @@ async fn max_hold_below_the_ttl_shortens_the_lease() {
 async fn outage_before_max_hold_is_reported_as_expired() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3)).max_hold(secs(10))).await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.clock.advance(guard.validity_left());
     assert_eq!(guard.lost().await, LossReason::Expired);
 }
@@ -208,7 +211,7 @@ async fn max_hold_cancels_scoped_work() {
     until("the lock is held", || sim.is_held("job")).await;
     sim.clock.advance(secs(2));
     let error = work.await.unwrap().unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::MaxHold), "{error}");
+    assert_eq!(error.loss_reason(), Some(LossReason::MaxHold), "{error}");
     assert!(error.to_string().contains("hold limit"), "{error}");
 }
 
@@ -281,12 +284,12 @@ async fn progress_report_before_expiry_resumes_renewals() {
         .run(|held| async move {
             for _ in 0..3 {
                 let before = held.deadline();
-                let sent = faulty.calls(Verb::Renew);
+                let sent = faulty.calls(Operation::Renew);
                 // The renewal is overdue, but the keeper skips it because there was no progress.
                 clock.advance(secs(6));
                 tokio::task::yield_now().await;
                 assert!(held.is_valid() && held.deadline() == before);
-                assert_eq!(faulty.calls(Verb::Renew), sent);
+                assert_eq!(faulty.calls(Operation::Renew), sent);
                 held.report_progress();
                 until("the lease is renewed", || held.deadline() > before).await;
             }
@@ -309,7 +312,7 @@ async fn invalid_limits_are_rejected_before_any_request() {
         assert!(error.is_config(), "{error}");
         assert!(parts.iter().all(|part| error.to_string().contains(part)), "{error}");
     }
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 0);
     let both = job().max_hold(secs(2)).min_hold(secs(2));
     assert!(both.try_lock().await.unwrap().granted().is_some());
 }

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Client, LeaseState, LossReason, Moment, Released, Renew, Store,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb},
+    Client, LossReason, Released,
+    config::Renew,
+    store::{Store, StoreErrorKind},
+    sync::{LeaseState, Moment},
+    testing::{Fault, FaultyStore, Operation},
 };
 
 use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs, take, until};
@@ -13,7 +16,7 @@ use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs,
 async fn expiry_is_reported_while_the_store_is_silent() {
     let sim = Simulation::new();
     let guard = Arc::new(take(sim.mutex("job").ttl(secs(3))).await);
-    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.inject_all(Some(Fault::HoldRequest));
     let listener = Arc::clone(&guard);
     let notified = tokio::spawn(async move { listener.lost().await });
     sim.clock.advance(guard.validity_left());
@@ -38,23 +41,23 @@ async fn first_check_after_a_pause_reports_the_loss() {
 #[tokio::test]
 async fn validity_starts_at_the_request_and_a_late_grant_is_rejected() {
     let sim = Simulation::new();
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.mutex("job").ttl(secs(1));
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
     until("the store grants the lock", || sim.is_held("job")).await;
     sim.clock.advance(millis(900));
-    sim.faulty.let_go();
+    sim.faulty.resume();
     let error = attempt.await.unwrap().unwrap_err();
     assert_eq!(error.kind(), fencelock::ErrorKind::TooLate, "{error}");
     until("the lock is released", || !sim.is_held("job")).await;
 
     // A reply that arrives 100 ms earlier is accepted, with the validity that remains.
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.mutex("job").ttl(secs(1)).renewal(Renew::Manual);
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
     until("the store grants the lock", || sim.is_held("job")).await;
     sim.clock.advance(millis(800));
-    sim.faulty.let_go();
+    sim.faulty.resume();
     let guard = attempt.await.unwrap().unwrap().granted().unwrap();
     assert!(guard.validity_left() < millis(190), "{guard:?}");
     assert!(guard.validity_left() < sim.ttl_left("job"));
@@ -63,12 +66,12 @@ async fn validity_starts_at_the_request_and_a_late_grant_is_rejected() {
 #[tokio::test]
 async fn waiter_retries_after_a_late_grant() {
     let sim = Simulation::new();
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.mutex("job").ttl(secs(1)).wait(secs(30));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("the store grants the lock", || sim.is_held("job")).await;
     sim.clock.advance(millis(900));
-    sim.faulty.let_go();
+    sim.faulty.resume();
     sim.advance_until(secs(20), "a grant arrives in time", || waiter.is_finished()).await;
     assert!(waiter.await.unwrap().unwrap().is_valid());
 }
@@ -101,13 +104,13 @@ async fn reply_from_before_a_backward_step_does_not_shorten_leases() {
     let guard = take(client.mutex("job").ttl(secs(30))).await;
     let deadline = guard.deadline();
     sim.clock.advance(millis(10));
-    faulty.plan(Verb::Inspect, Fault::HoldReply);
+    faulty.inject(Operation::Inspect, Fault::HoldReply);
     let mut delayed = Box::pin(client.inspect("other"));
     assert!(poll_once(delayed.as_mut()).is_none());
     sim.clock.advance(millis(10));
     skewed.step_back();
     client.inspect("other").await.unwrap();
-    faulty.let_go();
+    faulty.resume();
     delayed.await.unwrap();
     assert_eq!((guard.state(), guard.deadline()), (LeaseState::Held, deadline));
 }
@@ -121,7 +124,7 @@ async fn delayed_renewal_reply_does_not_hide_a_clock_step() {
     let faulty = FaultyStore::new(skewed.clone());
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("job").ttl(secs(60))).await;
-    faulty.plan(Verb::Renew, Fault::HoldReply);
+    faulty.inject(Operation::Renew, Fault::HoldReply);
     sim.clock.advance(secs(20));
     until("the store executes the renewal", || sim.ttl_left("job") == secs(60)).await;
     sim.clock.advance(millis(1));
@@ -131,15 +134,15 @@ async fn delayed_renewal_reply_does_not_hide_a_clock_step() {
     let stepped = guard.validity_left();
     assert!(stepped < secs(10), "{stepped:?}");
     // Later renewals fail, so only the delayed reply can extend the lease.
-    faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let deadline = guard.deadline();
-    faulty.let_go();
+    faulty.resume();
     assert!(
         guard.deadline_changed(deadline).await > deadline,
         "the delayed renewal still extends the lease"
     );
     assert!(guard.validity_left() < secs(30), "{guard:?}");
-    faulty.plan_for_all(None);
+    faulty.inject_all(None);
     sim.clock.advance(secs(10));
     until("the lease is renewed", || guard.validity_left() > secs(50)).await;
     assert_eq!(guard.release().await, Released::Held);
@@ -156,20 +159,20 @@ async fn renewal_that_races_a_token_exchange_is_not_a_loss() {
     let far = FaultyStore::new(near.clone());
     let client = Client::with_store(Arc::new(far.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("loss:left").ttl(secs(60))).await;
-    near.plan(Verb::Renew, Fault::HoldRequest);
-    far.plan(Verb::ExchangeToken, Fault::HoldReply);
+    near.inject(Operation::Renew, Fault::HoldRequest);
+    far.inject(Operation::ExchangeToken, Fault::HoldReply);
     sim.clock.advance(secs(20));
-    until("the renewal is sent", || near.calls(Verb::Renew) == 1).await;
+    until("the renewal is sent", || near.calls(Operation::Renew) == 1).await;
     let leak = tokio::spawn(guard.leak());
     until("the token is exchanged", || sim.ttl_left("loss:left") == secs(60)).await;
-    near.let_go();
+    near.resume();
     until("the renewal is rejected", || skewed.renewals().len() == 1).await;
     // Renewing another lease shows that the keeper has processed the rejection.
     let probe = take(client.mutex("probe").ttl(secs(1))).await;
     let before = probe.deadline();
     sim.clock.advance(millis(334));
     until("the probe is renewed", || probe.deadline() > before).await;
-    far.let_go();
+    far.resume();
     assert_eq!(leak.await.unwrap().unwrap().names().to_string(), "loss:left");
     assert!(sim.is_held("loss:left"));
     assert_eq!(loss_log::losses("loss:left"), 0);
@@ -217,7 +220,7 @@ async fn loss_reason_matches_what_happened_in_the_store() {
         sim.clock.advance(secs(3));
         assert_eq!(guard.lost().await, reason, "{ends}");
         let error = lease.renew(secs(9)).await.unwrap_err();
-        assert_eq!(error.loss(), Some(reason), "{ends}");
+        assert_eq!(error.loss_reason(), Some(reason), "{ends}");
         assert!(error.to_string().contains(words), "{ends}: {error}");
         let released = if ends == "taken" { Released::Taken } else { Released::Expired };
         assert_eq!(guard.release().await, released, "{ends}");

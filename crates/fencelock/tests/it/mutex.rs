@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Attempt, ErrorKind, Released, Renew};
+use fencelock::{Attempt, ErrorKind, Released, config::Renew};
 
 use crate::support::{
     TIMEOUT, TestStore, background_runtime, is_free, millis, take, until_free, within,

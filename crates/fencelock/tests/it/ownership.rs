@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use fencelock::{LossReason, Released, Renew};
+use fencelock::{LossReason, Released, config::Renew};
 
 use crate::support::{Simulation, millis, runtime, secs, take, until};
 
@@ -75,7 +75,7 @@ async fn token_lease_needs_the_right_token_and_releases_once() {
     let wrong = other.lease(ticket.names().clone(), fencelock::store::rt::fresh_token());
     assert_eq!(wrong.release().await.unwrap(), Released::Taken);
     let error = wrong.renew(secs(30)).await.unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::Taken), "{error}");
+    assert_eq!(error.loss_reason(), Some(LossReason::Taken), "{error}");
     assert!(sim.is_held("job"));
 
     let right = other.lease(ticket.names().clone(), ticket.token());

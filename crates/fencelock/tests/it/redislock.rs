@@ -4,8 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, Guard, LossReason, Mutex, Released, Renew, RetryStrategy, Wait,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb},
+    Client, Guard, LossReason, Mutex, Released, Wait,
+    config::{Renew, RetryStrategy},
+    store::StoreErrorKind,
+    testing::{Fault, FaultyStore, Operation},
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_testkit::RedisServer;
@@ -53,9 +55,9 @@ impl Fixture {
         guard
     }
 
-    fn fail(&self, verb: Verb, times: usize) {
+    fn fail(&self, verb: Operation, times: usize) {
         for _ in 0..times {
-            self.store.plan(verb, Fault::Fail(StoreErrorKind::Unavailable));
+            self.store.inject(verb, Fault::Fail(StoreErrorKind::Unavailable));
         }
     }
 }
@@ -126,7 +128,7 @@ async fn retries_end_at_their_limit_or_at_the_deadline() {
     let _holder = redis.mutex().lock().await.unwrap();
     let limited = redis.mutex().retry(RetryStrategy::fixed(DELAY).limited(2));
     assert!(limited.lock().await.unwrap_err().is_wait_expired());
-    assert_eq!(redis.store.calls(Verb::Acquire), 1 + 3);
+    assert_eq!(redis.store.calls(Operation::Acquire), 1 + 3);
     let bounded = redis.mutex().retry(RetryStrategy::fixed(HOUR)).wait(Duration::from_secs(1));
     assert!(bounded.lock().await.unwrap_err().is_wait_expired());
 }
@@ -166,8 +168,8 @@ async fn refresh_of_an_expired_lock_fails_without_retrying() {
 async fn refresh_retries_transient_errors() {
     let redis = Fixture::new();
     let guard = redis.mutex().lock().await.unwrap();
-    redis.fail(Verb::Renew, 1);
-    redis.fail(Verb::Shorten, 1);
+    redis.fail(Operation::Renew, 1);
+    redis.fail(Operation::Shorten, 1);
     guard.refresh_with(MINUTE, RetryStrategy::fixed(DELAY).limited(2)).await.unwrap();
     assert_ttl(&guard, MINUTE).await;
 }
@@ -177,10 +179,10 @@ async fn refresh_retries_transient_errors() {
 async fn refresh_returns_the_store_error_after_the_last_retry() {
     let redis = Fixture::new();
     let guard = redis.mutex().lock().await.unwrap();
-    redis.fail(Verb::Renew, 9);
+    redis.fail(Operation::Renew, 9);
     let result = guard.refresh_with(MINUTE, RetryStrategy::fixed(DELAY).limited(2)).await;
     assert!(result.unwrap_err().is_unavailable());
-    assert_eq!(redis.store.calls(Verb::Renew), 3);
+    assert_eq!(redis.store.calls(Operation::Renew), 3);
 }
 
 /// `TestLock_Release_expired`, `TestLock_Release_not_own`.
@@ -258,7 +260,7 @@ async fn guards_compare_the_whole_value_and_version_1_tickets_the_prefix() {
         let first = locks.mutex("k").lock().await.unwrap();
         let ticket = overwritten(&first);
         assert_eq!(ticket.version(), 1);
-        assert_eq!(first.renew(HOUR).await.unwrap_err().loss(), Some(LossReason::Taken));
+        assert_eq!(first.renew(HOUR).await.unwrap_err().loss_reason(), Some(LossReason::Taken));
         let adopted = locks.adopt(ticket).await.unwrap();
         let ticket = overwritten(&adopted);
         assert_eq!(adopted.release().await, Released::Taken);

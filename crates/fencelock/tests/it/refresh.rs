@@ -1,8 +1,9 @@
 //! `refresh` and re-takes when requests fail or are delayed or reordered.
 
 use fencelock::{
-    Renew,
-    store::{Fault, StoreErrorKind, Verb},
+    config::Renew,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, poll_once, secs, take, until};
@@ -11,14 +12,14 @@ use crate::support::{Simulation, millis, poll_once, secs, take, until};
 async fn late_renewal_reply_does_not_undo_a_shorter_ttl() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
-    sim.faulty.plan(Verb::Renew, Fault::HoldReply);
+    sim.faulty.inject(Operation::Renew, Fault::HoldReply);
     let mut renewal = Box::pin(guard.renew(secs(900)));
     while sim.ttl_left("k") < secs(900) {
         assert!(poll_once(&mut renewal).is_none());
     }
     sim.clock.advance(millis(1));
     guard.refresh(secs(10)).await.unwrap();
-    sim.faulty.let_go();
+    sim.faulty.resume();
     renewal.await.unwrap();
     assert_eq!(sim.ttl_left("k"), secs(10));
     assert!(guard.validity_left() < secs(10), "{guard:?}");
@@ -28,9 +29,9 @@ async fn late_renewal_reply_does_not_undo_a_shorter_ttl() {
 async fn unconfirmed_refresh_caps_later_renewals() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
-    sim.faulty.plan(Verb::Shorten, Fault::LostRequest);
+    sim.faulty.inject(Operation::Shorten, Fault::LostRequest);
     let mut refresh = Box::pin(guard.refresh(secs(10)));
-    while sim.faulty.calls(Verb::Shorten) == 0 {
+    while sim.faulty.calls(Operation::Shorten) == 0 {
         assert!(poll_once(&mut refresh).is_none());
     }
     drop(refresh);
@@ -53,13 +54,13 @@ async fn delayed_retake_does_not_displace_a_later_one() {
     let sim = Simulation::connected().await;
     let worker = sim.mutex("k").chosen_token("w".parse().unwrap());
     let _predecessor = take(worker.clone()).await;
-    sim.faulty.plan(Verb::Acquire, Fault::HoldRequest);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldRequest);
     let mut delayed = Box::pin(worker.try_lock());
-    while sim.faulty.calls(Verb::Acquire) < 2 {
+    while sim.faulty.calls(Operation::Acquire) < 2 {
         assert!(poll_once(&mut delayed).is_none());
     }
     let later = take(worker.clone()).await;
-    sim.faulty.let_go();
+    sim.faulty.resume();
     assert!(delayed.await.unwrap().granted().is_none());
     assert!(later.is_owned().await.unwrap());
 }
@@ -67,11 +68,11 @@ async fn delayed_retake_does_not_displace_a_later_one() {
 /// Fails the next request of `verb` with an unknown outcome, and returns the message of `call`.
 async fn unanswered<T: std::fmt::Debug>(
     sim: &Simulation,
-    verb: Verb,
+    verb: Operation,
     call: impl Future<Output = Result<T, fencelock::Error>>,
 ) -> String {
     let before = sim.faulty.calls(verb);
-    sim.faulty.plan(verb, Fault::HoldRequest);
+    sim.faulty.inject(verb, Fault::HoldRequest);
     let mut call = Box::pin(call);
     while sim.faulty.calls(verb) == before {
         assert!(poll_once(&mut call).is_none());
@@ -87,17 +88,17 @@ async fn guard_errors_describe_the_remaining_validity() {
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("k").ttl(secs(600)).renewal(Renew::Manual)).await;
     let deadline = guard.deadline();
-    sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+    sim.faulty.inject(Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable));
     for message in [
         guard.renew(secs(900)).await.unwrap_err().to_string(),
-        unanswered(&sim, Verb::Renew, guard.renew(secs(900))).await,
-        unanswered(&sim, Verb::Renew, guard.refresh(secs(10))).await,
-        unanswered(&sim, Verb::Inspect, guard.ttl()).await,
+        unanswered(&sim, Operation::Renew, guard.renew(secs(900))).await,
+        unanswered(&sim, Operation::Renew, guard.refresh(secs(10))).await,
+        unanswered(&sim, Operation::Inspect, guard.ttl()).await,
     ] {
         assert!(message.ends_with("stays valid until its current deadline"), "{message}");
     }
     assert_eq!(guard.deadline(), deadline);
-    let message = unanswered(&sim, Verb::Shorten, guard.refresh(secs(10))).await;
+    let message = unanswered(&sim, Operation::Shorten, guard.refresh(secs(10))).await;
     assert!(message.contains("valid for at most the new ttl"), "{message}");
     assert!(guard.is_valid() && guard.validity_left() < secs(10) && sim.ttl_left("k") > secs(10));
 }
@@ -107,13 +108,13 @@ async fn errors_without_a_guard_do_not_announce_a_release() {
     let sim = Simulation::connected().await;
     let ticket = take(sim.mutex("k").ttl(secs(600))).await.leak().await.unwrap();
     let lease = sim.client.ticket_lease(&ticket);
-    sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Renew, Fault::Fail(StoreErrorKind::Denied));
     let message = lease.renew(secs(900)).await.unwrap_err().to_string();
     assert!(message.contains("previous expiry"), "{message}");
-    let message = unanswered(&sim, Verb::Shorten, lease.refresh(secs(60))).await;
+    let message = unanswered(&sim, Operation::Shorten, lease.refresh(secs(60))).await;
     assert!(message.contains("may not have been shortened"), "{message}");
-    unanswered(&sim, Verb::Inspect, lease.ttl()).await;
-    unanswered(&sim, Verb::Inspect, sim.client.inspect("k")).await;
-    unanswered(&sim, Verb::Revoke, sim.client.revoke("k")).await;
+    unanswered(&sim, Operation::Inspect, lease.ttl()).await;
+    unanswered(&sim, Operation::Inspect, sim.client.inspect("k")).await;
+    unanswered(&sim, Operation::Revoke, sim.client.revoke("k")).await;
     assert!(sim.is_held("k"));
 }

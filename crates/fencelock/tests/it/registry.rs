@@ -5,7 +5,9 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, Error, ManualClock, MemoryStore, Registry, RegistryLock, RegistrySettings, Released,
+    Client, Error, Released,
+    registry::{Registry, RegistryLock, RegistrySettings},
+    testing::{ManualClock, MemoryStore},
 };
 use fencelock_testkit::RedisServer;
 use futures_util::{StreamExt as _, stream};
@@ -273,7 +275,7 @@ fn settings_are_read_from_a_configuration() {
     assert_eq!(settings.expire_after, Duration::from_secs(10));
     assert_eq!(settings.expire_evict_idle, Duration::from_secs(90));
     assert_eq!(read("").unwrap(), RegistrySettings::default());
-    assert_eq!(read("renewal = 'auto'").unwrap().renewal, fencelock::Renew::Auto);
+    assert_eq!(read("renewal = 'auto'").unwrap().renewal, fencelock::config::Renew::Auto);
     for wrong in [
         "expire-after = -10",
         "expire-after = 0",
@@ -296,12 +298,14 @@ fn settings_accept_springs_spellings() {
     for key in ["expire-after", "expireAfter", "expire_after"] {
         for value in ["120s", "2M", "PT2M", "pt120s", "P0DT2M", "120000", "'120000'", "120000ms"] {
             let text = format!("{key}: {value}\nregistry-key-prefix: ''");
-            let read: fencelock::RegistryProperties = serde_norway::from_str(&text).unwrap();
+            let read: fencelock::registry::RegistryProperties =
+                serde_norway::from_str(&text).unwrap();
             assert_eq!(read.settings.expire_after, Duration::from_secs(120), "{text}");
             assert_eq!(read.registry_key_prefix, "REDIS_DISTRIBUTED_LOCK");
         }
     }
-    let error = serde_norway::from_str::<fencelock::RegistryProperties>("expire: 1s").unwrap_err();
+    let error = serde_norway::from_str::<fencelock::registry::RegistryProperties>("expire: 1s")
+        .unwrap_err();
     assert!(error.to_string().contains("unknown field `expire`"), "{error}");
 }
 

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, IfUsed, Initialised, Inspection, Released, RestartGuard,
+    Attempt, Client, Error, ErrorKind, Released,
+    admin::{IfUsed, Initialised, Inspection},
+    config::RestartGuard,
 };
 use fencelock_testkit::RedisServer;
 

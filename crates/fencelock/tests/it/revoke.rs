@@ -3,11 +3,14 @@
 use std::{sync::Arc, time::Instant};
 
 use fencelock::{
-    ErrorKind, Released, Renew, Revoked,
+    ErrorKind, Released,
+    admin::Revoked,
+    config::Renew,
     store::{
-        Fault, StoreErrorKind, Verb,
+        StoreErrorKind,
         core::{ForeignKind, Inspection},
     },
+    testing::{Fault, Operation},
 };
 
 use crate::support::{
@@ -80,7 +83,7 @@ async fn subscriber_is_notified_at_once_without_extending_the_lease() {
         let held = Arc::clone(&guard);
         let notified = tokio::spawn(async move { held.revoked().await });
         until("the holder has registered its subscription", || {
-            sim.faulty.calls(Verb::Listen) == 1 && sim.faulty.calls(Verb::Renew) == 1
+            sim.faulty.calls(Operation::Listen) == 1 && sim.faulty.calls(Operation::Renew) == 1
         })
         .await;
         assert!(!notified.is_finished());
@@ -89,17 +92,17 @@ async fn subscriber_is_notified_at_once_without_extending_the_lease() {
         sim.other().revoke("job").await.unwrap();
         notified.await.unwrap();
         assert!(guard.is_revoked() && guard.is_valid());
-        assert_eq!(sim.faulty.calls(Verb::Renew), 1);
+        assert_eq!(sim.faulty.calls(Operation::Renew), 1);
     }
 }
 
 #[tokio::test]
 async fn renewal_delivers_the_revocation_if_subscribing_fails() {
     let sim = Simulation::new();
-    sim.faulty.plan(Verb::Listen, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
     let guard = take(sim.mutex("job").ttl(secs(9))).await;
     assert!(poll_once(guard.revoked()).is_none());
-    until("the waiter has made an attempt", || sim.faulty.calls(Verb::Listen) == 1).await;
+    until("the waiter has made an attempt", || sim.faulty.calls(Operation::Listen) == 1).await;
     sim.other().revoke("job").await.unwrap();
     assert!(poll_once(guard.revoked()).is_none());
     sim.clock.advance(secs(3));
@@ -131,10 +134,10 @@ async fn unattended_lease_is_not_revoked() {
 async fn foreign_value_and_incapable_store_are_unsupported() {
     let sim = Simulation::new();
     let job = name("job");
-    sim.memory.with_table(|table| table.plant_foreign(job, ForeignKind::String));
+    sim.memory.with_table(|table| table.insert_foreign(job, ForeignKind::String));
     let error = sim.client.revoke("job").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    sim.faulty.plan(Verb::Revoke, Fault::Fail(StoreErrorKind::Unsupported));
+    sim.faulty.inject(Operation::Revoke, Fault::Fail(StoreErrorKind::Unsupported));
     let error = sim.client.revoke("other").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
 }
@@ -161,7 +164,7 @@ async fn revoke_within_returns_when_the_lease_ends() {
                 sim.hold_as_other("job");
             }
             _ => {
-                sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+                sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
                 sim.clock.advance(secs(9));
             }
         }
@@ -204,7 +207,7 @@ async fn revoke_within_fails_if_the_store_is_down_at_its_deadline() {
         || matches!(sim.inspect("job"), Inspection::Held(h) if h.revoked),
     )
     .await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.advance_in_steps(millis(20), secs(4), "the task ends", || revoking.is_finished()).await;
     let error = revoking.await.unwrap().unwrap_err();
     assert!(error.is_unavailable() && error.names().is_some(), "{error}");

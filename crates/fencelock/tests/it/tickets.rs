@@ -1,8 +1,10 @@
 //! Tests leaking, detaching and adopting leases.
 
 use fencelock::{
-    ErrorKind, Released, Ticket,
-    store::{Fault, StoreErrorKind, Verb},
+    ErrorKind, Released,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
+    token::Ticket,
 };
 
 use crate::support::{Simulation, millis, secs, take, until};
@@ -57,7 +59,7 @@ async fn plain_adoption_does_not_renew() {
 async fn failed_leak_releases_the_lock() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(secs(3_600))).await;
-    sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+    sim.faulty.inject(Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable));
     let error = guard.leak().await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
     until("the lock is free", || !sim.is_held("job")).await;
@@ -71,7 +73,7 @@ async fn failed_leak_releases_the_lock() {
 async fn adoption_with_a_lost_reply_leaves_no_lease() {
     let sim = Simulation::connected().await;
     let ticket = take(sim.mutex("job").ttl(secs(3_600))).await.detach().await.unwrap();
-    sim.faulty.plan(Verb::ExchangeToken, Fault::LostReply);
+    sim.faulty.inject(Operation::ExchangeToken, Fault::LostReply);
     let (client, adopted) = (sim.client.clone(), ticket.clone());
     let task = tokio::spawn(async move { client.adopt(adopted).await });
     sim.advance_until(secs(5), "the task ends", || task.is_finished()).await;

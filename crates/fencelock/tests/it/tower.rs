@@ -57,7 +57,7 @@ async fn requests_for_one_name_are_serialised() {
             Ok::<_, Infallible>(held.fencing_token().unwrap())
         }
     });
-    let layer = LockLayer::new(locks().await, name).recipe(|mutex| mutex.wait(MINUTE));
+    let layer = LockLayer::new(locks().await, name).configure(|mutex| mutex.wait(MINUTE));
     let service = layer.layer(service);
     let all: Vec<_> =
         (0..30).map(|_| tokio::spawn(service.clone().oneshot(request("/job")))).collect();
@@ -89,7 +89,7 @@ async fn busy_lock_is_423_and_the_inner_service_is_not_called() {
     let service = service_fn(|_: Request<()>| -> Ready<Result<(), Infallible>> {
         panic!("the inner service must not be called")
     });
-    let layer = LockLayer::new(locks, name).recipe(|mutex| mutex.wait(Duration::ZERO));
+    let layer = LockLayer::new(locks, name).configure(|mutex| mutex.wait(Duration::ZERO));
     let error = layer.layer(service).oneshot(request("/job")).await.unwrap_err();
     assert_eq!(error.status(), Some(StatusCode::LOCKED));
     assert_eq!(error.retry_after(), Some(Duration::from_secs(1)));
@@ -118,7 +118,7 @@ async fn loss_drops_the_inner_future_and_is_409() {
         }
     });
     let layer = LockLayer::new(locks.clone(), name)
-        .recipe(|mutex| mutex.max_hold(Duration::from_millis(50)));
+        .configure(|mutex| mutex.max_hold(Duration::from_millis(50)));
     let error = layer.layer(service).oneshot(request("/job")).await.unwrap_err();
     assert_eq!((error.status(), error.retry_after()), (Some(StatusCode::CONFLICT), None));
     assert!(dropped.load(SeqCst), "the inner future is dropped before the error is returned");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, Drift, Released, store::Verb};
+use fencelock::{Attempt, Client, Released, config::Drift, testing::Operation};
 
 use crate::support::{Simulation, millis, secs, take, until};
 
@@ -28,7 +28,7 @@ async fn ttl_out_of_range_is_rejected_before_any_request() {
             assert!(error.to_string().contains("job"), "{error}");
         }
     }
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 0);
 
     let guard = take(sim.mutex("job")).await;
     let (deadline, left) = (guard.deadline(), sim.ttl_left("job"));
@@ -37,7 +37,7 @@ async fn ttl_out_of_range_is_rejected_before_any_request() {
         let lease = sim.client.lease(guard.names().clone(), fencelock::store::rt::fresh_token());
         assert!(lease.renew(ttl).await.unwrap_err().is_config());
     }
-    assert_eq!(sim.faulty.calls(Verb::Renew), 0);
+    assert_eq!(sim.faulty.calls(Operation::Renew), 0);
     assert_eq!((guard.deadline(), sim.ttl_left("job")), (deadline, left));
 }
 

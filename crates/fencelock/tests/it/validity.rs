@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, ErrorKind, Released, Renew};
+use fencelock::{Attempt, Client, ErrorKind, Released, config::Renew};
 use fencelock_testkit::RedisServer;
 
 const TTL: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock::{
     Client, Guard, Released,
-    store::{Fault, Verb},
+    testing::{Fault, Operation},
 };
 use fencelock_testkit::RedisServer;
 use tokio::task::JoinSet;
@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts a task for each of many names, while the store holds back the first `held` acquires.
 async fn overload(sim: &Simulation, held: u64) -> JoinSet<Guard> {
-    (0..held).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::HoldRequest));
+    (0..held).for_each(|_| sim.faulty.inject(Operation::Acquire, Fault::HoldRequest));
     let mut tasks = JoinSet::new();
     for index in 0..TASKS {
         let mutex = sim.client.mutex(format!("job:{index}"));
@@ -39,11 +39,11 @@ async fn settle() {
 async fn acquires_beyond_the_window_wait_locally_in_order() {
     let sim = Simulation::connected().await;
     let tasks = overload(&sim, INITIAL_WINDOW).await;
-    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW);
-    sim.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Operation::Acquire), INITIAL_WINDOW);
+    sim.faulty.resume();
     let names: Vec<_> = tasks.join_all().await.iter().map(|it| it.name().to_string()).collect();
     assert_eq!(names, (0..TASKS).map(|index| format!("job:{index}")).collect::<Vec<_>>());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), TASKS);
 }
 
 #[tokio::test]
@@ -55,12 +55,12 @@ async fn silent_store_receives_less_and_local_waiting_costs_no_validity() {
     // The requests that timed out keep their slots during a pause of at most 10 ms.
     sim.clock.advance(Duration::from_millis(10));
     settle().await;
-    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW + MIN_WINDOW);
-    sim.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Operation::Acquire), INITIAL_WINDOW + MIN_WINDOW);
+    sim.faulty.resume();
     for guard in tasks.join_all().await {
         assert!(guard.validity_left() > Duration::from_millis(29_500), "{guard:?}");
     }
-    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS + INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), TASKS + INITIAL_WINDOW);
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn releases_and_renewals_bypass_waiting_acquires() {
     let _tasks = overload(&sim, INITIAL_WINDOW).await;
     guard.renew(Duration::from_secs(30)).await.unwrap();
     assert_eq!(guard.release().await, Released::Held);
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 1 + INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 1 + INITIAL_WINDOW);
 }
 
 #[tokio::test]
@@ -80,14 +80,14 @@ async fn releases_are_limited_too_and_go_before_acquires() {
     for index in 0..TASKS {
         guards.push(sim.client.mutex(format!("job:{index}")).lock().await.unwrap());
     }
-    (0..INITIAL_WINDOW).for_each(|_| sim.faulty.plan(Verb::Release, Fault::HoldRequest));
+    (0..INITIAL_WINDOW).for_each(|_| sim.faulty.inject(Operation::Release, Fault::HoldRequest));
     let releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
     settle().await;
-    assert_eq!(sim.faulty.calls(Verb::Release), INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Operation::Release), INITIAL_WINDOW);
     let mutex = sim.client.mutex("free");
     let acquire = started(mutex.lock()).await;
-    assert_eq!(sim.faulty.calls(Verb::Acquire), TASKS);
-    sim.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Operation::Acquire), TASKS);
+    sim.faulty.resume();
     let _guard = acquire.await.unwrap();
     assert!(releases.join_all().await.iter().all(|released| *released == Released::Held));
 }
@@ -101,12 +101,12 @@ async fn closing_sends_the_releases_that_wait_locally() {
     }
     // Closing waits for this lease's release, as it would for a round trip to a real store.
     let _held = guards.pop();
-    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.inject_all(Some(Fault::HoldRequest));
     let _releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
     settle().await;
-    assert_eq!(sim.faulty.calls(Verb::Release), INITIAL_WINDOW);
+    assert_eq!(sim.faulty.calls(Operation::Release), INITIAL_WINDOW);
     sim.client.clone().close().await;
-    assert!(sim.faulty.calls(Verb::Release) >= 2 * INITIAL_WINDOW);
+    assert!(sim.faulty.calls(Operation::Release) >= 2 * INITIAL_WINDOW);
 }
 
 #[tokio::test]
@@ -126,11 +126,11 @@ async fn cancelled_local_waiters_send_nothing() {
     let sim = Simulation::connected().await;
     let mut tasks = overload(&sim, INITIAL_WINDOW).await;
     // The clean-up of a cancelled request keeps its slot until the store replies.
-    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.inject_all(Some(Fault::HoldRequest));
     tasks.shutdown().await;
-    assert_eq!(sim.faulty.calls(Verb::Acquire), INITIAL_WINDOW);
-    sim.faulty.plan_for_all(None);
-    sim.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Operation::Acquire), INITIAL_WINDOW);
+    sim.faulty.inject_all(None);
+    sim.faulty.resume();
     sim.client.mutex("job:0").lock().await.unwrap().release().await;
 }
 
@@ -155,7 +155,7 @@ async fn burst_recovers_from_a_frozen_server() {
     let tasks: JoinSet<_> = (0..5_000)
         .map(|index| {
             let failures = Arc::clone(&failures);
-            let mutex = client.mutex(format!("job:{index}")).on_trouble(move |error| {
+            let mutex = client.mutex(format!("job:{index}")).on_store_error(move |error| {
                 failures.fetch_add(error.is_some().into(), std::sync::atomic::Ordering::SeqCst);
             });
             async move { mutex.run(|_| async {}).await }
@@ -176,9 +176,9 @@ async fn reentry_and_a_latch_step_overtake_waiting_acquires() {
     let _outer = lock.lock().await.unwrap();
     let _tasks = overload(&sim, INITIAL_WINDOW).await;
     let (inner, step) = (started(lock.lock()).await, started(latch.count_down()).await);
-    sim.faulty.let_go();
-    let before = sim.faulty.calls(Verb::Acquire);
+    sim.faulty.resume();
+    let before = sim.faulty.calls(Operation::Acquire);
     let (inner, step) = tokio::join!(inner, step);
-    let sent = sim.faulty.calls(Verb::Acquire) - before;
+    let sent = sim.faulty.calls(Operation::Acquire) - before;
     assert!(inner.is_ok() && step.is_ok() && sent < TASKS / 2, "after {sent} requests");
 }

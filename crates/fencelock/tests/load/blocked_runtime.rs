@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencelock::{
     Client,
-    store::{Fault, Verb},
+    testing::{Fault, Operation},
 };
 use fencelock_testkit::RedisServer;
 
@@ -39,11 +39,11 @@ async fn first_call_makes_one_real_attempt() {
 #[tokio::test]
 async fn second_delay_is_named_as_the_cause() {
     let Simulation { clock, faulty: store, client, .. } = Simulation::new();
-    (0..2).for_each(|_| store.plan(Verb::Acquire, Fault::LostRequest));
+    (0..2).for_each(|_| store.inject(Operation::Acquire, Fault::LostRequest));
     let mutex = client.mutex("job").wait(Duration::from_secs(1));
     let call = tokio::spawn(started(async move { mutex.lock().await }).await);
     clock.advance(Duration::from_secs(3));
-    while store.calls(Verb::Acquire) < 2 {
+    while store.calls(Operation::Acquire) < 2 {
         assert!(!call.is_finished(), "there was no second attempt");
         tokio::task::yield_now().await;
         clock.advance(Duration::from_millis(1));

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{ChosenToken, Client, Renew};
+use fencelock::{Client, config::Renew, token::ChosenToken};
 use tokio::task::JoinSet;
 
 use crate::support::{LONG_TIMEOUT, TestStore, started, until_async, waiting};
@@ -64,7 +64,7 @@ async fn local_waiter_reports_the_holder_and_a_wrong_limit_fails_at_once() {
         let brief = client.semaphore("job", 1).wait(Duration::from_millis(600));
         let error = brief.acquire().await.unwrap_err();
         assert!(error.is_wait_expired() && error.holder().is_some(), "{error}");
-        assert_eq!(client.semaphore("job", 2).acquire().await.unwrap_err().kept_limit(), Some(1));
+        assert_eq!(client.semaphore("job", 2).acquire().await.unwrap_err().stored_limit(), Some(1));
     }
 }
 

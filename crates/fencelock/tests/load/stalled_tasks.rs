@@ -4,7 +4,12 @@
 
 use std::{cell::Cell, sync::mpsc, thread, time::Duration};
 
-use fencelock::{Client, Registry, RegistrySettings, Renew, store::rt};
+use fencelock::{
+    Client,
+    config::Renew,
+    registry::{Registry, RegistrySettings},
+    store::rt,
+};
 
 use crate::support::{LONG_TIMEOUT, TestStore, started, until, until_async, waiting};
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{IfUsed, blocking};
+use fencelock::{admin::IfUsed, blocking};
 use fencelock_testkit::{Process, Proxy, RedisServer};
 
 const STORE: &str = "FENCELOCK_TEST_EXIT_STORE";

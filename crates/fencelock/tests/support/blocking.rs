@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Inspection, blocking};
+use fencelock::{admin::Inspection, blocking};
 
 use crate::support::{TestStore, secs};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Client, Guard, Inspection, LockName, Mutex};
+use fencelock::{Attempt, Client, Guard, LockName, Mutex, admin::Inspection};
 
 use crate::support::millis;
 

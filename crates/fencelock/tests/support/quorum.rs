@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, IfUsed, QuorumBuilder};
+use fencelock::{Client, admin::IfUsed, config::QuorumBuilder};
 use fencelock_testkit::RedisServer;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

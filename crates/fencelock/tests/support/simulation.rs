@@ -3,11 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, ManualClock, MemoryStore, Mutex, Store, Token,
+    Client, Mutex,
     store::{
-        FaultyStore,
+        Store,
         core::{AcquireRequest, InspectRequest, Inspection, Names, Ttl},
     },
+    testing::{FaultyStore, ManualClock, MemoryStore},
+    token::Token,
 };
 use fencelock_quorum::QuorumStore;
 
@@ -140,7 +142,7 @@ impl Simulation {
     /// Returns whether the first waiter is subscribed to wakeups.
     pub(crate) fn is_subscribed(&self, text: &str) -> bool {
         let at = name(text);
-        self.memory.with_table(|table| table.line(&at).any(|place| place.listener.is_some()))
+        self.memory.with_table(|table| table.wait_queue(&at).any(|place| place.listener.is_some()))
     }
 
     /// Returns the keeper's counts of leases and pending releases, from the client's `Debug`
@@ -217,5 +219,5 @@ pub(crate) fn queue_length(store: &MemoryStore, text: &str) -> u32 {
 pub(crate) fn memory_clients() -> (MemoryStore, Client, Client) {
     let store = MemoryStore::new();
     let client = |store: MemoryStore| Client::with_store(Arc::new(store));
-    (store.clone(), client(store.clone()), client(store.another_client()))
+    (store.clone(), client(store.clone()), client(store.new_client()))
 }

@@ -10,9 +10,8 @@ use std::{
 };
 
 use fencelock::{
-    Capabilities, Clock, MemoryStore, Moment, Store,
     store::{
-        BoxFuture, StoreError, StoreResult, Subscription, WakeupSink,
+        BoxFuture, Capabilities, Clock, Store, StoreError, StoreResult, Subscription, WakeupSink,
         core::{
             AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
             ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
@@ -21,6 +20,8 @@ use fencelock::{
             Shortened,
         },
     },
+    sync::Moment,
+    testing::MemoryStore,
 };
 
 #[derive(Clone, Debug)]

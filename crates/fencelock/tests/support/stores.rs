@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock::{Client, IfUsed, MemoryStore};
+use fencelock::{Client, admin::IfUsed, testing::MemoryStore};
 use fencelock_testkit::RedisServer;
 use tempfile::TempDir;
 
@@ -87,7 +87,7 @@ impl TestStore {
 
     fn build_client(&self, timeout: Option<Duration>) -> Client {
         let mut builder = match self {
-            Self::Memory(memory) => return Client::with_store(Arc::new(memory.another_client())),
+            Self::Memory(memory) => return Client::with_store(Arc::new(memory.new_client())),
             Self::Quorum(servers) => {
                 let mut builder = Client::quorum_builder(servers.iter().map(RedisServer::url));
                 if let Some(timeout) = timeout {

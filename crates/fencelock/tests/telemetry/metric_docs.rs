@@ -45,7 +45,7 @@ impl Recorder for Described {
 #[test]
 fn reference_page_matches_the_descriptions() {
     let described = Described::default();
-    metrics::with_local_recorder(&described, fencelock::describe_metrics);
+    metrics::with_local_recorder(&described, fencelock::config::describe_metrics);
     let described = described.0.into_inner().unwrap();
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `fencelock_"));
     let on_page: BTreeSet<(String, String)> = rows

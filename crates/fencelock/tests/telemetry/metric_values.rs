@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Client, Mutex, RetryStrategy, Store,
-    store::{Fault, StoreErrorKind, Verb},
+    Client, Mutex,
+    config::RetryStrategy,
+    store::{Store, StoreErrorKind},
+    testing::{Fault, Operation},
 };
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
@@ -54,10 +56,10 @@ async fn each_acquire_is_counted_once_by_outcome() {
     // Otherwise the release would hand the lock to the abandoned entry.
     until("the queue entry is removed", || sim.waiting("outcomes") == 0).await;
     guard.release().await;
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
     assert!(mutex().try_lock().await.is_err());
     assert_eq!(acquired("outcomes", "unavailable"), 1.0);
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Denied));
     assert!(mutex().lock().await.is_err());
     assert_eq!(acquired("outcomes", "refused"), 1.0);
     assert_eq!(mutex().run(|_| async { 7 }).await.unwrap(), 7);
@@ -159,7 +161,7 @@ async fn loss_has_its_reason_and_ends_the_hold() {
     scrape::install();
     let sim = Simulation::connected().await;
     let guard = take(sim.mutex("lost").class("lost").ttl(secs(60))).await;
-    sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+    sim.faulty.inject(Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable));
     sim.clock.advance(secs(20));
     let failures = || value("fencelock_renew_failures_total", &[("class", "lost"), STORE]);
     until("a renewal failed", || failures() == 1.0).await;

@@ -1,6 +1,6 @@
 //! Tests that traces and logs contain no secrets at any level.
 
-use fencelock::{Client, Released, Ticket, store::core::Names};
+use fencelock::{Client, Released, store::core::Names, token::Ticket};
 use fencelock_testkit::RedisServer;
 
 use crate::{

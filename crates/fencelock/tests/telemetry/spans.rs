@@ -1,6 +1,9 @@
 //! Tests that each acquire and each `run` has one span that records its outcome.
 
-use fencelock::store::{Fault, StoreErrorKind, Verb};
+use fencelock::{
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
+};
 
 use crate::{
     capture::{ClosedSpan, install, spans_of},
@@ -43,7 +46,7 @@ async fn failed_acquire_records_its_outcome_and_no_token() {
         let waits = others();
         assert!(poll_once(waits.lock()).is_none());
     }
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
     others().try_lock().await.unwrap_err();
     let spans = spans_of("span:held");
     let outcomes: Vec<&str> = spans.iter().map(|span| field(span, "outcome")).collect();
@@ -148,8 +151,8 @@ async fn composite_run_has_one_span() {
     install();
     let sim = Simulation::connected().await;
     let parts = || {
-        let mutex = fencelock::Part::from(sim.mutex("span:part b"));
-        [mutex, fencelock::Part::read(&sim.client.rwlock("span:part a"))]
+        let mutex = fencelock::sync::Part::from(sim.mutex("span:part b"));
+        [mutex, fencelock::sync::Part::read(&sim.client.rwlock("span:part a"))]
     };
     sim.client.all_of(parts()).run(|held| async move { held.is_valid() }).await.unwrap();
     let run = only(&set_of("span:part a", "span:part b"), "fencelock.run");
@@ -162,7 +165,7 @@ async fn composite_run_has_one_span() {
 
 /// Formats two names as a set.
 fn set_of(first: &str, second: &str) -> String {
-    use fencelock::{LockName, Names};
+    use fencelock::{LockName, sync::Names};
 
     let names = [first, second].map(|name| LockName::new(name).unwrap());
     Names::new(names).unwrap().to_string()

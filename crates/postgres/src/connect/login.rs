@@ -79,7 +79,7 @@ impl Login<'_> {
         }
         if mode >= Mode::Require {
             let message = "does not offer TLS, which sslmode requires; enable ssl on the server";
-            return Err(invalid(format!("{} {message}", self.config)).answered().into());
+            return Err(invalid(format!("{} {message}", self.config)).reachable().into());
         }
         match self.start(stream, NoTls, SslMode::Disable).await {
             Err(first) if first.depends_on_tls && mode == Mode::Allow => {
@@ -166,7 +166,7 @@ impl Login<'_> {
         };
         connection.close().await;
         let message = format!("{} is read-only; list the primary in the URL", self.config);
-        Err(StoreError::unavailable(message).with_source(cause).answered())
+        Err(StoreError::unavailable(message).with_source(cause).reachable())
     }
 
     fn unreachable(&self, cause: &io::Error) -> StoreError {

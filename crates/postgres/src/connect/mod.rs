@@ -80,7 +80,7 @@ impl Connector {
             for address in &addresses {
                 let login = Login { config, host, address, credentials };
                 match rt::timeout(config.connect_timeout, login.run()).await {
-                    Some(Err(error)) if error.is_passing() => failures.push((host, error)),
+                    Some(Err(error)) if error.is_transient() => failures.push((host, error)),
                     Some(result) => {
                         attempt.keep_host();
                         return result;
@@ -97,9 +97,9 @@ impl Connector {
         }
         let causes: Vec<String> =
             failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
-        Err(if failures.iter().any(|(_, error)| error.is_answered()) {
+        Err(if failures.iter().any(|(_, error)| error.is_reachable()) {
             let message = format!("{config} has no host that accepts writes now");
-            StoreError::unavailable(message).with_source(causes.join("; ")).answered()
+            StoreError::unavailable(message).with_source(causes.join("; ")).reachable()
         } else {
             error::unreachable(config, causes.join("; "))
         })

@@ -63,7 +63,7 @@ impl Inbox {
             state.jobs.push(number, &call, Job { work, ticket });
         }
         self.changed.notify_one();
-        match self.settings.clock.until(by, receiver).await {
+        match self.settings.clock.timeout_at(by, receiver).await {
             Some(Ok(result)) => {
                 Ok(result?
                     .map(|answer| *answer.downcast().expect("a job returns its caller's type")))
@@ -88,7 +88,7 @@ impl Inbox {
         let message =
             format!("a request to {} timed out {cause}", self.settings.connector.config());
         let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
-        if activity == Activity::Connecting { error } else { error.answered() }
+        if activity == Activity::Connecting { error } else { error.reachable() }
     }
 
     /// Removes the job to run next.

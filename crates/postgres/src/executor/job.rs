@@ -69,7 +69,7 @@ impl Ticket {
             let causes = std::iter::successors(Some(source), |&cause| cause.source());
             copy = copy.with_source(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "));
         }
-        if error.is_answered() {
+        if error.is_reachable() {
             copy = copy.answered();
         }
         if error.is_login_rejected() {

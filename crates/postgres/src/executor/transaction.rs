@@ -173,7 +173,7 @@ async fn commit(session: &mut Session, changes: &Changes, first: &Row) -> Result
         Some(warning) => {
             let message =
                 format!("PostgreSQL did not confirm that the commit is durable: {warning}");
-            Err(StoreError::unknown(message).answered().into())
+            Err(StoreError::unknown(message).reachable().into())
         }
     }
 }

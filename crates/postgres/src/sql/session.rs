@@ -157,7 +157,7 @@ impl Session {
     }
 
     pub(crate) fn reply<A>(&self, answer: A, rows: &Rows) -> Reply<A> {
-        Reply::new(answer).at(rows.now.lease).of(self.incarnation.clone()).once(true)
+        Reply::new(answer).at(rows.now.lease).with_incarnation(self.incarnation.clone()).once(true)
     }
 
     /// Looks the table up, and fails if it has another layout.

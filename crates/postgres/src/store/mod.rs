@@ -308,7 +308,7 @@ impl Store for PostgresStore {
         Box::pin(async move {
             let thread = self.0.start(by)?;
             let opened =
-                self.settings().clock.until(by, subscription::open(&thread.listener, sink));
+                self.settings().clock.timeout_at(by, subscription::open(&thread.listener, sink));
             opened.await.unwrap_or_else(|| Err(self.0.inbox.timed_out(Outcome::NotDone)))
         })
     }

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    Binding, Crowd, FencingToken, ForeignKind, Kind, ListenerId, Metadata, Mode, Owner, Place,
-    Record, RecordState, Retain, Share, StoreTime, Token, Ttl,
+    Binding, FencingToken, ForeignKind, Kind, ListenerId, Metadata, Mode, Owner, QueueEntry,
+    Record, RecordState, Retain, Share, SharedHolders, StoreTime, Token, Ttl,
 };
 
 const VERSION: u8 = 1;
@@ -20,7 +20,7 @@ pub(crate) fn encode_record(record: Option<&Record>) -> Vec<u8> {
     out
 }
 
-pub(crate) fn encode_queue<'a>(queue: impl Iterator<Item = &'a Place>) -> Vec<u8> {
+pub(crate) fn encode_queue<'a>(queue: impl Iterator<Item = &'a QueueEntry>) -> Vec<u8> {
     let queue: Vec<_> = queue.collect();
     if queue.is_empty() {
         return Vec::new();
@@ -35,7 +35,7 @@ pub(crate) fn decode_record(column: &[u8]) -> Result<Option<Record>, ForeignKind
     decode(column)
 }
 
-pub(crate) fn decode_queue(column: &[u8]) -> Result<Vec<Place>, ForeignKind> {
+pub(crate) fn decode_queue(column: &[u8]) -> Result<Vec<QueueEntry>, ForeignKind> {
     decode(column).map(Option::unwrap_or_default)
 }
 
@@ -216,9 +216,9 @@ fields! {
         kind, state, token, fencing_token, fence_by_token, first_fence, listener, revoked,
         unattended, end, forget_at, metadata, crowd
     }
-    Crowd { shares, limit, owner, spent }
+    SharedHolders { shares, limit, owner, spent }
     Share { token, fencing_token, weight, end, listener, revoked, unattended, metadata, binding }
-    Place {
+    QueueEntry {
         token, is_set, listener, seen, live, claim, retain, metadata, binding, floor, reserve,
         barging, mode
     }
@@ -228,12 +228,12 @@ fields! {
 mod tests {
     use std::fmt::Write as _;
 
-    use fencelock_core::{AcquireRequest, LockName, LockTable, PlaceRequest, StoreNow};
+    use fencelock_core::{AcquireRequest, EnqueueRequest, LockName, LockTable, StoreNow};
 
     use super::*;
 
     /// Returns a semaphore's record with one holder, and its queue with one waiter.
-    fn sample() -> (Record, Vec<Place>) {
+    fn sample() -> (Record, Vec<QueueEntry>) {
         let (name, ttl) = (LockName::new("x").expect("a name"), Ttl::MAX);
         let mut table = LockTable::default();
         for byte in [0xaa, 0xbb] {
@@ -241,10 +241,10 @@ mod tests {
             request.mode = Mode::Permits { permits: 2, limit: 3 };
             request.metadata = Metadata::new("meta").expect("metadata");
             request.listener = Some(ListenerId::from_u64(7));
-            request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+            request.place = Some(EnqueueRequest::new(ttl, EnqueueRequest::LIVE));
             let _ = table.acquire(&request, StoreNow::same(StoreTime::from_micros(256)));
         }
-        (table.record(&name).expect("a record").clone(), table.line(&name).cloned().collect())
+        (table.record(&name).expect("a record").clone(), table.wait_queue(&name).cloned().collect())
     }
 
     fn hex(bytes: &[u8]) -> String {

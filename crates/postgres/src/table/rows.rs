@@ -71,7 +71,7 @@ impl Rows {
         let is_foreign = decoded.0.is_err() || decoded.1.is_err();
         match decoded {
             (Ok(record), Ok(queue)) => self.table.load(&name, record, queue),
-            (Err(kind), _) | (_, Err(kind)) => self.table.plant_foreign(name.clone(), kind),
+            (Err(kind), _) | (_, Err(kind)) => self.table.insert_foreign(name.clone(), kind),
         }
         self.loaded.insert(name.clone(), Loaded { record, queue, is_foreign, is_confirmed: false });
         Ok(Some(name))
@@ -118,7 +118,7 @@ impl Rows {
         for (name, before) in self.loaded.iter().filter(writable) {
             let record = codec::encode_record(self.table.record(name));
             let record = Some(record).filter(|record| *record != before.record);
-            let queue = codec::encode_queue(self.table.line(name));
+            let queue = codec::encode_queue(self.table.wait_queue(name));
             let queue = Some(queue).filter(|queue| *queue != before.queue);
             let is_durable = record.is_some() || before.is_confirmed;
             if is_durable || queue.is_some() {
@@ -137,12 +137,12 @@ impl Rows {
         let held = record.filter(|record| record.state != RecordState::Free);
         let holder = |record: &Record| record.holder_for_contender(self.now).metadata;
         let fencing_token = record.and_then(|record| record.fencing_token);
-        let needed_until = (self.table.line(name))
+        let needed_until = (self.table.wait_queue(name))
             .map(|place| place.seen.saturating_add(place.live))
             .chain(record.into_iter().flat_map(|record| [record.end, record.forget_at]))
             .max();
         let mut listeners = Vec::new();
-        for listener in self.table.line(name).filter_map(|place| place.listener) {
+        for listener in self.table.wait_queue(name).filter_map(|place| place.listener) {
             let key = advisory_key(listener).to_string();
             if listeners.len() == CHECKED_LISTENERS {
                 break;
@@ -160,7 +160,7 @@ impl Rows {
 
     /// Removes and returns the wakeups to send after the commit.
     pub(crate) fn take_wakeups(&mut self) -> Vec<(ListenerId, Wakeup)> {
-        let mut wakeups = self.table.take_mail();
+        let mut wakeups = self.table.take_wakeups();
         wakeups.retain(|(listener, _)| !self.gone.contains(listener));
         wakeups
     }

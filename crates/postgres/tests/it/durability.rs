@@ -84,7 +84,7 @@ async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres(
     let (token, _) = take(&store, "job").await;
     primary.kill();
     let error = acquire(&store, &request("job")).await.unwrap_err();
-    assert!(error.is_passing(), "a standby is rejected until it is promoted: {error}");
+    assert!(error.is_transient(), "a standby is rejected until it is promoted: {error}");
     replica.promote();
 
     assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Busy(_)));

@@ -56,7 +56,7 @@ async fn assert_overtaken(server: &Postgres, port: u16) {
     let (_, grant) = take(&other, "job").await;
     assert!(server.log().contains("idle-in-transaction timeout"));
     drop(resume);
-    assert!(call.await.unwrap_err().is_passing());
+    assert!(call.await.unwrap_err().is_transient());
     let Inspection::Held(holder) = inspect(&other, "job").await else { panic!("the lock is free") };
     assert_eq!(holder.fencing_token, grant.fence.token());
 }

@@ -3,8 +3,8 @@
 use std::{io::Write as _, process::Stdio, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Grant, InspectRequest, Inspection, ListenerId, LockName, Moment,
-    PlaceRequest, ReleaseRequest, Released, RenewRequest, Token, Ttl,
+    AcquireRequest, Acquired, EnqueueRequest, Grant, InspectRequest, Inspection, ListenerId,
+    LockName, Moment, ReleaseRequest, Released, RenewRequest, Token, Ttl,
 };
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{Clock, ManualClock, Store, StoreError, rt};
@@ -42,7 +42,7 @@ pub(crate) fn request(lock: &str) -> AcquireRequest {
 /// Returns a request that joins the queue of a busy lock.
 pub(crate) fn waiter(lock: &str, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = request(lock);
-    request.place = Some(PlaceRequest::new(request.ttl, request.ttl.as_duration()));
+    request.place = Some(EnqueueRequest::new(request.ttl, request.ttl.as_duration()));
     request.listener = listener;
     request
 }

@@ -41,7 +41,7 @@ impl Backoff {
         if self.state().is_none() {
             return Some(None);
         }
-        let turn = clock.until(until, self.turns.lock()).await?;
+        let turn = clock.timeout_at(until, self.turns.lock()).await?;
         // An earlier retry may have succeeded.
         let Some(Failing { again_at, .. }) = *self.state() else { return Some(None) };
         clock.sleep_until(again_at.min(until)).await;

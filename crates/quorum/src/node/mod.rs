@@ -64,7 +64,7 @@ impl Node {
         let mut known = self.known();
         known.is_failing = false;
         if let Some(at) = reply.at
-            && let Some(step) = known.offset.handle_answer(at, sent, now)
+            && let Some(step) = known.offset.handle_reply(at, sent, now)
         {
             tracing::warn!(node = %self.at, ?step, "the clock of a node stepped");
         }
@@ -134,7 +134,7 @@ impl Node {
     pub(crate) fn quarantined(&self, now: Moment) -> Option<StoreError> {
         let since = now.saturating_since(self.known().restarted?);
         let left = self.quarantine.checked_sub(since).filter(|left| !left.is_zero())?;
-        Some(StoreError::unavailable(restarted(since, left)).of_a_part())
+        Some(StoreError::unavailable(restarted(since, left)).partial())
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

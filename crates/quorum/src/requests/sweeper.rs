@@ -268,7 +268,7 @@ async fn release(sweep: Sweep, limit: Duration) {
 #[cfg(test)]
 mod tests {
     use fencelock_core::{AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Ttl};
-    use fencelock_store::{Fault, FaultyStore, MemoryStore, Store, Verb};
+    use fencelock_store::{Fault, FaultyStore, MemoryStore, Operation, Store};
 
     use super::*;
 
@@ -298,7 +298,7 @@ mod tests {
         // A call is counted before it runs, so wait for its effect on a lease instead.
         let late = AcquireRequest::new(name.clone(), token, Ttl::MAX);
         let _first = store.inner().acquire(&late, by).await.expect("a reply");
-        store.plan(Verb::Release, Fault::HoldReply);
+        store.inject(Operation::Release, Fault::HoldReply);
         push();
         while !free().await {
             rt::yield_now().await;
@@ -310,10 +310,10 @@ mod tests {
         push();
         assert_eq!(sweeper.len(), 1);
         assert!(!free().await);
-        store.let_go();
+        store.resume();
         sweeper.state.emptied().await;
         assert!(free().await, "the second release removed the lease");
-        assert_eq!(store.calls(Verb::Release), 2, "pushes during a sweep share one release");
+        assert_eq!(store.calls(Operation::Release), 2, "pushes during a sweep share one release");
     }
 
     #[test]

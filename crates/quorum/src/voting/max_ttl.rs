@@ -111,7 +111,7 @@ pub(crate) fn discard_early_votes(quorum: &Quorum, round: &mut Round<Acquired>) 
     for (node, state) in &early {
         let message = node::restarted(state.uptime, quarantine - state.uptime);
         // With an unknown outcome, a lost ballot releases the grant.
-        round.note(*node, StoreError::unknown(message).of_a_part());
+        round.note(*node, StoreError::unknown(message).partial());
     }
     !early.is_empty()
 }

@@ -46,7 +46,7 @@ pub(crate) async fn agree(
     let now = quorum.clock.now();
     let limit = now.saturating_add(by.saturating_since(now).min(request.ttl.into()) / 4);
     let remaining = round.until(|votes| agreed(votes).is_some() || is_complete(votes));
-    quorum.clock.until(limit, remaining).await;
+    quorum.clock.timeout_at(limit, remaining).await;
 
     let votes = round.results();
     if let Some(token) = agreed(votes) {

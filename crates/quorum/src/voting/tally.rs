@@ -88,7 +88,7 @@ pub(crate) fn no_quorum<A>(
     }
     let is_silent = |result: &&NodeResult<A>| {
         result.as_ref().is_err_and(|error| {
-            let has_cause = error.is_answered() || error.is_of_a_part() || error.source().is_some();
+            let has_cause = error.is_reachable() || error.is_partial() || error.source().is_some();
             error.kind() == StoreErrorKind::Unavailable && !has_cause
         })
     };
@@ -122,19 +122,19 @@ pub(crate) fn no_quorum<A>(
     if results
         .iter()
         .flatten()
-        .any(|result| result.as_ref().err().is_none_or(StoreError::is_answered))
+        .any(|result| result.as_ref().err().is_none_or(StoreError::is_reachable))
     {
-        error = error.answered();
+        error = error.reachable();
     }
     // A majority is reachable, so the addresses are correct.
-    if reached(results) >= needed { error.of_a_part() } else { error }
+    if reached(results) >= needed { error.partial() } else { error }
 }
 
 /// Counts the nodes that replied, including quarantined ones.
 fn reached<A>(results: &[Option<NodeResult<A>>]) -> usize {
     let is_there = |result: &&NodeResult<A>| match result {
         Ok(_) => true,
-        Err(error) => error.is_of_a_part(),
+        Err(error) => error.is_partial(),
     };
     results.iter().flatten().filter(is_there).count()
 }
@@ -223,9 +223,9 @@ mod tests {
 
     #[test]
     fn a_quarantined_node_counts_as_reachable() {
-        let quarantined = Some(Err(StoreError::unavailable("restarted").of_a_part()));
-        assert!(error_of(&[vote(true), quarantined, down()]).is_of_a_part());
-        assert!(!error_of(&[vote(true), None, down()]).is_of_a_part());
+        let quarantined = Some(Err(StoreError::unavailable("restarted").partial()));
+        assert!(error_of(&[vote(true), quarantined, down()]).is_partial());
+        assert!(!error_of(&[vote(true), None, down()]).is_partial());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests that retries to an unresponsive node are rate-limited, however many releases are pending.
 
-use fencelock_store::{Fault, StoreErrorKind, Verb, rt};
+use fencelock_store::{Fault, Operation, StoreErrorKind, rt};
 
 use crate::support::{Fixture, ms};
 
@@ -15,13 +15,13 @@ async fn retry_rate_is_independent_of_pending_releases() {
         let _ = fixture.take(token).await;
         let _ = fixture.release(token).await.expect("a majority replies");
     }
-    let before = fixture.nodes[0].calls(Verb::Release);
+    let before = fixture.nodes[0].calls(Operation::Release);
     for _ in 0..3_000 {
         fixture.clock.advance(ms(1));
         rt::yield_now().await;
         std::thread::yield_now();
     }
-    let sent = fixture.nodes[0].calls(Verb::Release) - before;
+    let sent = fixture.nodes[0].calls(Operation::Release) - before;
     // Up to 60 were sent before the first failure was known. Later ones are 20, 40 ... 500 ms
     // apart, minus up to a quarter for jitter.
     assert!(sent < 60 + 15, "{sent} releases were sent");

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
-    Fault, ManualClock, MemoryStore, Outcome, Store, StoreErrorKind, Verb,
+    Fault, ManualClock, MemoryStore, Operation, Outcome, Store, StoreErrorKind,
     core::{
         AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Released, RenewRequest,
         Renewed, Ttl,
@@ -44,7 +44,7 @@ async fn unavailable_minority_blocks_no_operation() {
 async fn no_quorum_error_lists_each_node_and_grants_are_released() {
     let fixture = Fixture::new(5);
     fixture.break_nodes(0..2, &Fault::Fail(StoreErrorKind::Unavailable));
-    fixture.nodes[2].plan_for_all(Some(Fault::Fail(StoreErrorKind::Full)));
+    fixture.nodes[2].inject_all(Some(Fault::Fail(StoreErrorKind::Full)));
     let token = rt::fresh_token();
     // The nodes return errors, so no timeout is needed.
     let error = assert_no_quorum(fixture.acquire(token).await);
@@ -128,13 +128,13 @@ async fn busy_reports_when_a_majority_may_be_free() {
 async fn late_grants_join_the_lease() {
     let fixture = Fixture::new(5);
     for node in [3, 4] {
-        fixture.nodes[node].plan(Verb::Acquire, Fault::HoldRequest);
+        fixture.nodes[node].inject(Operation::Acquire, Fault::HoldRequest);
     }
     let token = rt::fresh_token();
     fixture.hold(token).await;
     assert_eq!(fixture.held_on(token), [0, 1, 2]);
     for node in [3, 4] {
-        fixture.nodes[node].let_go();
+        fixture.nodes[node].resume();
     }
     fixture.until("the late grants arrive", || fixture.held_on(token) == [0, 1, 2, 3, 4]).await;
     // The late grants count, so two of the first three nodes can fail.
@@ -149,17 +149,17 @@ async fn late_grant_is_released_again_only_if_the_release_missed_it() {
     for (fault, releases) in [(Fault::HoldReply, 1), (Fault::HoldRequest, 2)] {
         let fixture = Fixture::new(5);
         let (token, late) = (rt::fresh_token(), &fixture.nodes[4]);
-        late.plan(Verb::Acquire, fault);
+        late.inject(Operation::Acquire, fault);
         fixture.hold(token).await;
         assert_eq!(fixture.release(token).await.expect("all nodes reply"), Released::Held);
-        late.let_go();
-        fixture.until("the release is sent", || late.calls(Verb::Release) >= releases).await;
+        late.resume();
+        fixture.until("the release is sent", || late.calls(Operation::Release) >= releases).await;
         for _ in 0..100 {
             rt::yield_now().await;
         }
         let is_swept = || format!("{:?}", fixture.store).contains("sweeping: 0");
         fixture.until("the sweeper is idle", is_swept).await;
-        assert_eq!(late.calls(Verb::Release), releases);
+        assert_eq!(late.calls(Operation::Release), releases);
         fixture.until("the lock is free", || fixture.held_on(token).is_empty()).await;
     }
 }
@@ -168,7 +168,7 @@ async fn late_grant_is_released_again_only_if_the_release_missed_it() {
 async fn ballot_that_outlasts_the_ttl_is_rolled_back() {
     let fixture = Fixture::new(5);
     for node in [2, 3, 4] {
-        fixture.nodes[node].plan(Verb::Acquire, Fault::HoldReply);
+        fixture.nodes[node].inject(Operation::Acquire, Fault::HoldReply);
     }
     let token = rt::fresh_token();
     let mut attempt = request(token);
@@ -188,7 +188,7 @@ async fn ttl_above_the_maximum_is_rejected() {
     let error =
         fixture.store.acquire(&attempt, fixture.by()).await.expect_err("the ttl is too long");
     assert_eq!(error.kind(), StoreErrorKind::Config, "{error}");
-    assert_eq!(fixture.nodes[0].calls(Verb::Acquire), 0);
+    assert_eq!(fixture.nodes[0].calls(Operation::Acquire), 0);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests futures dropped at each poll, and runtime shutdown. Releasing the token must clean up
 //! every grant, even one that arrives after the release.
 
-use fencelock_store::{Fault, Store as _, Verb, core::ReleaseRequest, rt};
+use fencelock_store::{Fault, Operation, Store as _, core::ReleaseRequest, rt};
 
 use crate::support::{Fixture, name, poll_times, request};
 
@@ -27,7 +27,7 @@ async fn release_cleans_up_an_acquire_dropped_at_any_poll() {
             let _ = fixture.release(first).await.expect("all nodes reply");
             // An unpolled future sends nothing, so the faults would affect the next acquire.
             for (node, fault) in plan.iter().filter(|_| polls > 0) {
-                fixture.nodes[*node].plan(Verb::Acquire, fault.clone());
+                fixture.nodes[*node].inject(Operation::Acquire, fault.clone());
             }
             let attempt = request(rt::fresh_token());
             let mut acquire = fixture.store.acquire(&attempt, fixture.by());
@@ -37,7 +37,7 @@ async fn release_cleans_up_an_acquire_dropped_at_any_poll() {
             let (released, ()) =
                 tokio::join!(fixture.store.release(&release, fixture.by()), async {
                     for node in &fixture.nodes {
-                        node.let_go();
+                        node.resume();
                     }
                 });
             let _ = released.expect("all nodes reply");
@@ -74,8 +74,8 @@ async fn dropped_release_completes_in_the_background() {
 #[tokio::test]
 async fn retry_of_a_dropped_acquire_finds_its_lease() {
     let fixture = Fixture::new(3);
-    fixture.nodes[0].plan(Verb::Acquire, Fault::HoldReply);
-    fixture.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
+    fixture.nodes[0].inject(Operation::Acquire, Fault::HoldReply);
+    fixture.nodes[1].inject(Operation::Acquire, Fault::HoldReply);
     let attempt = request(rt::fresh_token());
     let mut acquire = fixture.store.acquire(&attempt, fixture.by());
     assert!(poll_times(&mut acquire, 2).await.is_none());
@@ -85,7 +85,7 @@ async fn retry_of_a_dropped_acquire_finds_its_lease() {
     let second = fixture.take(attempt.token).await;
     assert_eq!(first, second);
     for node in &fixture.nodes {
-        node.let_go();
+        node.resume();
     }
     for _ in 0..50 {
         rt::yield_now().await;
@@ -103,8 +103,8 @@ fn rollback_completes_after_runtime_shutdown() {
     rt::block_on(async {
         fixture.occupy(0, other).await;
         fixture.occupy(1, other).await;
-        fixture.nodes[2].plan(Verb::Acquire, Fault::LostReply);
-        fixture.nodes[2].plan(Verb::Release, Fault::HoldRequest);
+        fixture.nodes[2].inject(Operation::Acquire, Fault::LostReply);
+        fixture.nodes[2].inject(Operation::Release, Fault::HoldRequest);
         let answer = fixture.acquire(token).await.expect("two nodes reply");
         assert!(matches!(answer, fencelock_store::core::Acquired::Busy(_)), "{answer:?}");
         assert_eq!(fixture.held_on(token), [2]);

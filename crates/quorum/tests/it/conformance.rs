@@ -46,7 +46,7 @@ impl Harness for QuorumHarness {
     }
 
     async fn another(&self, _: &QuorumStore) -> QuorumStore {
-        let nodes: Vec<_> = self.nodes.borrow().iter().map(MemoryStore::another_client).collect();
+        let nodes: Vec<_> = self.nodes.borrow().iter().map(MemoryStore::new_client).collect();
         self.quorum(&nodes)
     }
 
@@ -61,7 +61,7 @@ impl Harness for QuorumHarness {
 
     async fn plant_foreign(&self, _: &QuorumStore, name: &LockName) -> bool {
         for node in self.nodes.borrow().iter() {
-            node.with_table(|table| table.plant_foreign(name.clone(), ForeignKind::String));
+            node.with_table(|table| table.insert_foreign(name.clone(), ForeignKind::String));
         }
         true
     }

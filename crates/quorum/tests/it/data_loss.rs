@@ -2,7 +2,7 @@
 //! until older leases must have expired.
 
 use fencelock_store::{
-    Fault, Store as _, StoreErrorKind, Verb,
+    Fault, Operation, Store as _, StoreErrorKind,
     core::{
         Acquired, FencingToken, InspectRequest, Inspection, LockName, Names, RaiseFenceRequest,
         Raised, RenewRequest, Renewed,
@@ -66,7 +66,10 @@ async fn lease_lost_on_a_majority_is_not_healed() {
     // Both nodes are free now, but another client may have held them in the meantime.
     let renewed = fixture.renew(token).await.expect("all nodes reply");
     assert!(matches!(renewed, Renewed::NotHeld(_)), "{renewed:?}");
-    assert_eq!(fixture.nodes[0].calls(Verb::Heal) + fixture.nodes[1].calls(Verb::Heal), 0);
+    assert_eq!(
+        fixture.nodes[0].calls(Operation::Heal) + fixture.nodes[1].calls(Operation::Heal),
+        0
+    );
 }
 
 #[tokio::test]
@@ -78,7 +81,7 @@ async fn heal_does_not_overwrite_another_holder() {
     fixture.occupy(2, other).await;
     let renewed = fixture.renew(token).await.expect("all nodes reply");
     assert!(matches!(renewed, Renewed::Extended { .. }), "{renewed:?}");
-    fixture.until("the heal is attempted", || fixture.nodes[2].calls(Verb::Heal) == 1).await;
+    fixture.until("the heal is attempted", || fixture.nodes[2].calls(Operation::Heal) == 1).await;
     assert_eq!((fixture.held_on(token), fixture.held_on(other)), (vec![0, 1], vec![2]));
 }
 
@@ -88,14 +91,14 @@ async fn heal_that_arrives_after_the_release_is_undone() {
     let token = rt::fresh_token();
     fixture.hold(token).await;
     fixture.nodes[2].inner().forget();
-    fixture.nodes[2].plan(Verb::Heal, Fault::HoldRequest);
+    fixture.nodes[2].inject(Operation::Heal, Fault::HoldRequest);
     let _ = fixture.renew(token).await.expect("all nodes reply");
-    fixture.until("the heal is in flight", || fixture.nodes[2].calls(Verb::Heal) == 1).await;
+    fixture.until("the heal is in flight", || fixture.nodes[2].calls(Operation::Heal) == 1).await;
     let _ = fixture.release(token).await.expect("all nodes reply");
-    let before = fixture.nodes[2].calls(Verb::Release);
-    fixture.nodes[2].let_go();
+    let before = fixture.nodes[2].calls(Operation::Release);
+    fixture.nodes[2].resume();
     let again =
-        || fixture.nodes[2].calls(Verb::Release) > before && fixture.held_on(token).is_empty();
+        || fixture.nodes[2].calls(Operation::Release) > before && fixture.held_on(token).is_empty();
     fixture.until("the healed lease is released", again).await;
 }
 
@@ -106,14 +109,14 @@ async fn no_heal_begins_once_the_release_has_begun() {
     fixture.hold(token).await;
     fixture.nodes[2].inner().forget();
     // Two nodes reply to the renewal at once. The empty node replies after the release.
-    fixture.nodes[2].plan(Verb::Renew, Fault::HoldReply);
+    fixture.nodes[2].inject(Operation::Renew, Fault::HoldReply);
     let _ = fixture.renew(token).await.expect("a majority replies");
     let _ = fixture.release(token).await.expect("all nodes reply");
-    fixture.nodes[2].let_go();
+    fixture.nodes[2].resume();
     for _ in 0..100 {
         rt::yield_now().await;
     }
-    assert_eq!(fixture.nodes[2].calls(Verb::Heal), 0);
+    assert_eq!(fixture.nodes[2].calls(Operation::Heal), 0);
     assert_eq!(fixture.held_on(token), []);
 }
 
@@ -123,13 +126,13 @@ async fn renewal_overtaken_by_a_release_sends_no_extra_release() {
     let token = rt::fresh_token();
     fixture.hold(token).await;
     let late = &fixture.nodes[..2];
-    late.iter().for_each(|node| node.plan(Verb::Renew, Fault::HoldRequest));
+    late.iter().for_each(|node| node.inject(Operation::Renew, Fault::HoldRequest));
     let (renewed, ()) = tokio::join!(biased; fixture.renew(token), async {
         let _ = fixture.release(token).await.expect("all nodes reply");
-        late.iter().for_each(|node| node.let_go());
+        late.iter().for_each(|node| node.resume());
     });
     assert!(matches!(renewed, Ok(Renewed::NotHeld(_))), "{renewed:?}");
-    assert_eq!(fixture.nodes[2].calls(Verb::Release), 1);
+    assert_eq!(fixture.nodes[2].calls(Operation::Release), 1);
     assert_eq!(fixture.held_on(token), []);
 }
 
@@ -152,11 +155,11 @@ async fn restarted_node_cannot_vote_until_old_leases_expire() {
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     fixture.until("cleanup is complete", || fixture.held_on(first.token).is_empty()).await;
     // The restart is now known, so the node receives no request.
-    let sent = fixture.nodes[1].calls(Verb::Acquire);
+    let sent = fixture.nodes[1].calls(Operation::Acquire);
     fixture.break_nodes([2], &Fault::Fail(StoreErrorKind::Unavailable));
     let error = other.acquire(&request(rt::fresh_token()), by()).await.expect_err("no quorum");
     assert!(error.to_string().contains("restarted 0 s ago and can grant locks in 6"), "{error}");
-    assert_eq!(fixture.nodes[1].calls(Verb::Acquire), sent);
+    assert_eq!(fixture.nodes[1].calls(Operation::Acquire), sent);
     fixture.clear_faults();
     // The restarted node cannot help the old holder to renew.
     let renewed = fixture.renew(a).await.expect("all nodes reply");
@@ -204,7 +207,7 @@ async fn lost_lease_stays_on_half_of_the_nodes() {
     fixture.occupy(2, token).await;
     fixture.occupy(3, token).await;
     assert!(matches!(fixture.renew(token).await, Ok(Renewed::NotHeld(_))));
-    assert!(fixture.nodes.iter().all(|node| node.calls(Verb::Release) == 0));
+    assert!(fixture.nodes.iter().all(|node| node.calls(Operation::Release) == 0));
     assert_eq!(fixture.held_on(token), [2, 3]);
 }
 
@@ -216,5 +219,5 @@ async fn partly_lost_set_keeps_its_other_names() {
     let batch = [RenewRequest::new(names, token, request(token).ttl)];
     let reply = fixture.store.renew(&batch, fixture.by()).await.expect("all nodes reply");
     assert!(matches!(reply.answer[..], [Renewed::NotHeld(_)]));
-    assert!(fixture.nodes.iter().all(|node| node.calls(Verb::Release) == 0));
+    assert!(fixture.nodes.iter().all(|node| node.calls(Operation::Release) == 0));
 }

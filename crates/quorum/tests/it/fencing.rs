@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
-    Fault, ManualClock, MemoryStore, Store, StoreErrorKind, Verb,
+    Fault, ManualClock, MemoryStore, Operation, Store, StoreErrorKind,
     core::{FencingToken, ReleaseRequest, Released, Retain},
     rt,
 };
@@ -17,7 +17,7 @@ async fn tokens_increase_when_a_different_node_fails_each_time() {
     let fixture = Fixture::new(3);
     let mut last: Option<FencingToken> = None;
     for slow in [2, 0, 1, 2, 1, 0, 0, 1, 2] {
-        fixture.nodes[slow].plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+        fixture.nodes[slow].inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
         let token = rt::fresh_token();
         let fence = fencing_token(&fixture.take(token).await);
         // The clock is frozen, so only the nodes' records can increase the token.
@@ -31,7 +31,7 @@ async fn tokens_increase_when_a_different_node_fails_each_time() {
 #[tokio::test]
 async fn only_a_stale_proposal_needs_a_second_round() {
     let fixture = Fixture::new(3);
-    let raises = || fixture.nodes.iter().map(|node| node.calls(Verb::RaiseFence)).sum::<u64>();
+    let raises = || fixture.nodes.iter().map(|node| node.calls(Operation::RaiseFence)).sum::<u64>();
     let first = rt::fresh_token();
     fixture.hold(first).await;
     let _ = fixture.release(first).await.expect("all nodes reply");
@@ -53,7 +53,7 @@ async fn grant_is_rolled_back_if_no_majority_accepts_the_token() {
     fixture.hold(first).await;
     let _ = fixture.release(first).await.expect("all nodes reply");
     for node in &fixture.nodes[..2] {
-        node.plan(Verb::RaiseFence, Fault::LostRequest);
+        node.inject(Operation::RaiseFence, Fault::LostRequest);
     }
     let token = rt::fresh_token();
     let (result, ()) = tokio::join!(fixture.acquire(token), async {
@@ -113,7 +113,7 @@ async fn a_delayed_proposal_does_not_undercut_a_forgotten_token() {
     let fixture = Fixture::new(3);
     let [mut delayed, mut prompt] = [(); 2].map(|()| request(rt::fresh_token()));
     (delayed.retain, prompt.retain) = (Retain::NOTHING, Retain::NOTHING);
-    fixture.nodes.iter().for_each(|node| node.plan(Verb::Acquire, Fault::HoldRequest));
+    fixture.nodes.iter().for_each(|node| node.inject(Operation::Acquire, Fault::HoldRequest));
     let mut waiting = fixture.store.acquire(&delayed, fixture.by());
     assert!(poll_times(&mut waiting, 3).await.is_none());
 
@@ -127,7 +127,7 @@ async fn a_delayed_proposal_does_not_undercut_a_forgotten_token() {
     // Retention may be rounded up, so make sure that the records are gone.
     for node in &fixture.nodes {
         node.inner().current().with_table(|table| table.delete(&name()));
-        node.let_go();
+        node.resume();
     }
     let later = fencing_token(&granted(waiting.await.expect("all nodes reply").answer));
     assert!(later > earlier, "{later} after {earlier}");

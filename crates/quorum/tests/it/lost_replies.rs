@@ -1,7 +1,7 @@
 //! Tests that grants whose replies are lost or late are released in the background.
 
 use fencelock_store::{
-    Fault, Outcome, Verb,
+    Fault, Operation, Outcome,
     core::{Acquired, Released, Renewed},
     rt,
 };
@@ -16,9 +16,9 @@ async fn unacknowledged_grant_of_a_lost_ballot_is_released() {
     let other = rt::fresh_token();
     fixture.occupy(0, other).await;
     fixture.occupy(1, other).await;
-    fixture.nodes[2].plan(Verb::Acquire, Fault::LostReply);
+    fixture.nodes[2].inject(Operation::Acquire, Fault::LostReply);
     // Its first release is lost, too.
-    fixture.nodes[2].plan(Verb::Release, Fault::LostRequest);
+    fixture.nodes[2].inject(Operation::Release, Fault::LostRequest);
     let token = rt::fresh_token();
     let (answer, ()) = tokio::join!(fixture.acquire(token), async {
         assert_eq!(fixture.held_on(token), [2, 3, 4]);
@@ -38,29 +38,29 @@ async fn grant_that_arrives_after_a_lost_ballot_is_released() {
     for node in 0..3 {
         fixture.occupy(node, other).await;
     }
-    fixture.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
+    fixture.nodes[4].inject(Operation::Acquire, Fault::HoldRequest);
     let token = rt::fresh_token();
     let answer = fixture.acquire(token).await.expect("a majority replies");
     assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
     // The release overtook the acquire, as it can on another connection.
-    assert_eq!(fixture.nodes[4].calls(Verb::Release), 1);
-    fixture.nodes[4].let_go();
+    assert_eq!(fixture.nodes[4].calls(Operation::Release), 1);
+    fixture.nodes[4].resume();
     let is_released =
-        || fixture.nodes[4].calls(Verb::Release) >= 2 && fixture.held_on(token).is_empty();
+        || fixture.nodes[4].calls(Operation::Release) >= 2 && fixture.held_on(token).is_empty();
     fixture.until("the late grant is released", is_released).await;
 }
 
 #[tokio::test]
 async fn grant_that_arrives_after_the_release_is_released() {
     let fixture = Fixture::new(5);
-    fixture.nodes[4].plan(Verb::Acquire, Fault::HoldRequest);
+    fixture.nodes[4].inject(Operation::Acquire, Fault::HoldRequest);
     let token = rt::fresh_token();
     fixture.hold(token).await;
     assert_eq!(fixture.release(token).await.expect("a majority replies"), Released::Held);
-    assert_eq!(fixture.nodes[4].calls(Verb::Release), 1);
-    fixture.nodes[4].let_go();
+    assert_eq!(fixture.nodes[4].calls(Operation::Release), 1);
+    fixture.nodes[4].resume();
     let is_released =
-        || fixture.nodes[4].calls(Verb::Release) >= 2 && fixture.held_on(token).is_empty();
+        || fixture.nodes[4].calls(Operation::Release) >= 2 && fixture.held_on(token).is_empty();
     fixture.until("the late grant is released", is_released).await;
 }
 
@@ -72,7 +72,9 @@ async fn release_is_retried_until_the_node_replies() {
     fixture.break_nodes([1], &Fault::LostRequest);
     assert_eq!(fixture.release(token).await.expect("a majority replies"), Released::Held);
     assert_eq!(fixture.held_on(token), [1]);
-    fixture.until("the release is retried", || fixture.nodes[1].calls(Verb::Release) > 1).await;
+    fixture
+        .until("the release is retried", || fixture.nodes[1].calls(Operation::Release) > 1)
+        .await;
     fixture.clear_faults();
     fixture.until("the lock is free", || fixture.held_on(token).is_empty()).await;
 }

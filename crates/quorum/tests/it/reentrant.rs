@@ -1,7 +1,7 @@
 //! Re-entrant holds when nodes fail or disagree on the fencing token.
 
 use fencelock_store::{
-    Fault, Store, StoreError, StoreErrorKind, Verb,
+    Fault, Operation, Store, StoreError, StoreErrorKind,
     core::{
         FencingToken, InspectRequest, Inspection, Mode, Owner, ReleaseRequest, Released, Token,
     },
@@ -69,21 +69,21 @@ async fn a_node_that_missed_the_first_hold_does_not_change_the_fencing_token() {
     let (_, fence) = enter(&fixture, "a").await.expect("a grant");
     fixture.clear_faults();
     fixture.clock.advance(ms(1_000));
-    fixture.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
+    fixture.nodes[1].inject(Operation::Acquire, Fault::HoldReply);
     let mut inner = Box::pin(enter(&fixture, "a"));
     assert!(poll_times(&mut inner, 20).await.is_none());
-    fixture.nodes[1].let_go();
+    fixture.nodes[1].resume();
     assert_eq!(inner.await.expect("a grant").1, fence);
 }
 
 #[tokio::test]
 async fn concurrent_first_holds_choose_the_same_fencing_token() {
     let fixture = diverged_nodes().await;
-    fixture.nodes.iter().for_each(|node| node.plan(Verb::RaiseFence, Fault::HoldRequest));
+    fixture.nodes.iter().for_each(|node| node.inject(Operation::RaiseFence, Fault::HoldRequest));
     let mut first = Box::pin(enter(&fixture, "a"));
     assert!(poll_times(&mut first, 20).await.is_none());
     let (_, fence) = enter(&fixture, "a").await.expect("a grant");
-    fixture.nodes.iter().for_each(|node| node.let_go());
+    fixture.nodes.iter().for_each(|node| node.resume());
     assert_eq!(first.await.expect("a grant").1, fence);
 }
 
@@ -98,7 +98,7 @@ async fn renewals_restore_every_hold_on_a_node_that_lost_them() {
         for token in [outer, inner] {
             assert!(fixture.renew(token).await.expect("a reply").remaining().is_some());
         }
-        fixture.until("both holds are restored", || node.calls(Verb::Heal) == 2).await;
+        fixture.until("both holds are restored", || node.calls(Operation::Heal) == 2).await;
         assert_eq!(holds(&fixture, node).await, 2);
     }
     assert_eq!(enter(&fixture, "a").await.expect("a grant").1, fence);

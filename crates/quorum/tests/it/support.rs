@@ -65,13 +65,13 @@ impl Fixture {
     /// Injects `fault` into every call to `nodes` until [`Self::clear_faults`] is called.
     pub(crate) fn break_nodes(&self, nodes: impl IntoIterator<Item = usize>, fault: &Fault) {
         for node in nodes {
-            self.nodes[node].plan_for_all(Some(fault.clone()));
+            self.nodes[node].inject_all(Some(fault.clone()));
         }
     }
 
     pub(crate) fn clear_faults(&self) {
         for node in &self.nodes {
-            node.plan_for_all(None);
+            node.inject_all(None);
         }
     }
 

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use fencelock_quorum::QuorumStore;
 use fencelock_store::{
-    Fault, Store, StoreErrorKind, Subscription, Verb, WakeupSink,
-    core::{AcquireRequest, Acquired, ListenerId, PlaceRequest, Released, Token, Wakeup},
+    Fault, Operation, Store, StoreErrorKind, Subscription, WakeupSink,
+    core::{AcquireRequest, Acquired, EnqueueRequest, ListenerId, Released, Token, Wakeup},
     rt,
 };
 
@@ -44,7 +44,7 @@ async fn subscribe(store: &QuorumStore, fixture: &Fixture) -> (Arc<Subscriber>, 
 fn queued_request(listener: ListenerId) -> AcquireRequest {
     let mut queued_request = request(rt::fresh_token());
     (queued_request.barging, queued_request.listener) = (true, Some(listener));
-    queued_request.place = Some(PlaceRequest::new(queued_request.ttl, ms(15_000)));
+    queued_request.place = Some(EnqueueRequest::new(queued_request.ttl, ms(15_000)));
     queued_request
 }
 
@@ -159,7 +159,7 @@ async fn only_barging_requests_with_a_live_listener_are_queued() {
 #[tokio::test]
 async fn subscription_needs_a_majority() {
     let fixture = Fixture::new(3);
-    fixture.nodes[1].plan(Verb::Listen, Fault::Fail(StoreErrorKind::Denied));
+    fixture.nodes[1].inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
     let (subscriber, subscription) = subscribe(&fixture.store, &fixture).await;
     let holder = rt::fresh_token();
     fixture.hold(holder).await;
@@ -173,7 +173,7 @@ async fn subscription_needs_a_majority() {
     let _ = fixture.release(holder).await.expect("all nodes reply");
     assert_eq!(subscriber.take(), [Wakeup::Turn(attempt.token); 2]);
     for node in 0..2 {
-        fixture.nodes[node].plan(Verb::Listen, Fault::Fail(StoreErrorKind::Denied));
+        fixture.nodes[node].inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
     }
     let sink = Arc::new(Subscriber::default()) as Arc<dyn WakeupSink>;
     let error =
@@ -185,7 +185,7 @@ async fn subscription_needs_a_majority() {
 #[tokio::test]
 async fn late_node_joins_the_subscription() {
     let fixture = Fixture::new(3);
-    fixture.nodes[2].plan(Verb::Listen, Fault::HoldReply);
+    fixture.nodes[2].inject(Operation::Listen, Fault::HoldReply);
     let (subscriber, subscription) = subscribe(&fixture.store, &fixture).await;
     let holder = rt::fresh_token();
     fixture.hold(holder).await;
@@ -193,7 +193,7 @@ async fn late_node_joins_the_subscription() {
     assert!(matches!(acquire(&fixture.store, &first, &fixture).await, Acquired::Queued(_)));
     assert_eq!(queue_lengths(&fixture), [1, 1, 0]);
     let _ = fixture.release(first.token).await.expect("all nodes reply");
-    fixture.nodes[2].let_go();
+    fixture.nodes[2].resume();
     for _ in 0..1_000 {
         rt::yield_now().await;
     }
@@ -227,7 +227,7 @@ async fn holder_is_notified_of_revocation() {
 /// its queue entries and leases.
 #[tokio::test]
 async fn release_cleans_up_a_queueing_ballot_dropped_at_any_poll() {
-    for late in [Verb::Acquire, Verb::Release] {
+    for late in [Operation::Acquire, Operation::Release] {
         for polls in 0..8 {
             let fixture = Fixture::new(3);
             let (_subscriber, subscription) = subscribe(&fixture.store, &fixture).await;
@@ -237,7 +237,7 @@ async fn release_cleans_up_a_queueing_ballot_dropped_at_any_poll() {
             let free = fencelock_store::core::ReleaseRequest::new(name(), holder);
             let _ = fixture.nodes[2].inner().release(&free, fixture.by()).await.expect("a reply");
             if polls > 0 {
-                fixture.nodes[1].plan(late, Fault::HoldRequest);
+                fixture.nodes[1].inject(late, Fault::HoldRequest);
             }
             let attempt = queued_request(subscription.listener);
             let mut acquire = fixture.store.acquire(&attempt, fixture.by());
@@ -246,13 +246,13 @@ async fn release_cleans_up_a_queueing_ballot_dropped_at_any_poll() {
             let release = fencelock_store::core::ReleaseRequest::new(name(), attempt.token);
             let (_released, ()) =
                 tokio::join!(fixture.store.release(&release, fixture.by()), async {
-                    fixture.nodes[1].let_go();
+                    fixture.nodes[1].resume();
                 });
             let what = format!("cleanup is complete after {polls} polls");
             let token: Token = attempt.token;
             fixture
                 .until(&what, || {
-                    fixture.nodes[1].let_go();
+                    fixture.nodes[1].resume();
                     fixture.held_on(token).is_empty() && queue_lengths(&fixture) == [0, 0, 0]
                 })
                 .await;

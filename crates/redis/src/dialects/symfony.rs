@@ -41,7 +41,7 @@ fn member(token: &Token) -> Vec<u8> {
 
 impl DialectOps for Symfony {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare("symfony");
+        let mut capabilities = Capabilities::minimal("symfony");
         capabilities.modes = Modes::EXCLUSIVE;
         (capabilities.modes.shared, capabilities.modes.downgrade) = (true, true);
         capabilities
@@ -75,7 +75,7 @@ async fn acquire(
         &[
             (is_fence_named, "fencing tokens"),
             (request.deadline.is_some(), NO_DEADLINES),
-            (!Symfony.capabilities().modes.has(&request.mode), "this lock mode"),
+            (!Symfony.capabilities().modes.supports(&request.mode), "this lock mode"),
         ],
     )?;
     let mut call = executor.script(&ACQUIRE, &request.names, 3, 64);

@@ -115,7 +115,7 @@ impl Acknowledgement {
         self.enqueue(Pending { write, key, incarnation: incarnation.cloned(), by, result }, clock);
         let now = clock.now();
         let limit = by.saturating_since(now) / 8 * 7;
-        match clock.until(now.saturating_add(limit), acknowledged).await {
+        match clock.timeout_at(now.saturating_add(limit), acknowledged).await {
             Some(Ok(result)) => result,
             _ => Err(self.rounds.missing(limit, "the request timed out")),
         }

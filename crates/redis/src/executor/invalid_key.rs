@@ -24,7 +24,7 @@ pub(super) async fn explain(
     let invalid = |place: String| {
         let at = executor.connections.at();
         let message = format!("{at} has invalid data in {place}; repair that key");
-        StoreError::new(error.kind(), error.outcome(), message).answered()
+        StoreError::new(error.kind(), error.outcome(), message).reachable()
     };
     let mut unreadable = Vec::new();
     for (index, key) in failed.keys().into_iter().enumerate() {

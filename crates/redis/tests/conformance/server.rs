@@ -5,7 +5,7 @@ use std::{cell::Cell, time::Duration};
 use fencelock_redis::{Dialect, IfUsed, RedisStore};
 use fencelock_store::{
     Store as _,
-    conformance::{Harness, Timing, differential, stale, together},
+    conformance::{Harness, Timing, differential, sharing, stale},
     core::{LockName, StoreNow, StoreTime, Ttl},
 };
 use fencelock_testkit::RedisServer;
@@ -236,7 +236,7 @@ async fn stale_holder_cannot_affect_its_successor_in_any_dialect() {
 #[tokio::test]
 async fn redisson_permits_refuses_another_limit() {
     let harness = Server::new(Dialect::RedissonPermits);
-    together::another_limit_is_answered_with_the_one_that_is_kept(&harness).await;
+    sharing::another_limit_is_answered_with_the_one_that_is_kept(&harness).await;
 }
 
 /// A slow machine cuts sequences short, so rounds repeat until enough operations were compared.

@@ -76,7 +76,7 @@ async fn lagging_provider_is_transient_in_every_topology() {
         let _ = store.connect(within(&store, 100)).await.expect_err("the password is outdated");
         let error =
             store.connect(within(&store, 2_000)).await.expect_err("the password is still outdated");
-        assert!(error.is_passing() && error.is_login_rejected(), "{url}: {error}");
+        assert!(error.is_transient() && error.is_login_rejected(), "{url}: {error}");
         assert_eq!(error.outcome(), Outcome::NotDone, "{url}: {error}");
         assert!(error.to_string().contains("the current password"), "{url}: {error}");
         rotate("new");

@@ -65,7 +65,7 @@ async fn run_lifecycle(store: &RedisStore, before: impl Fn()) {
     let force = ForceReleaseRequest::new(name("k"));
     let forced = store.force_release(&force, by()).await.expect("a reply").answer;
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
-    if store.capabilities().modes.are_shared() {
+    if store.capabilities().modes.any_shared() {
         crate::support::run_shared_operations(store, before).await.expect("a reply");
     }
 }

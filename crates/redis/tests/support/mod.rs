@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, ExchangeRequest, ForceReleaseRequest, Grant,
-    InspectRequest, Inspection, ListenerId, LockName, Mode, Moment, Names, PlaceRequest,
-    ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, SetLimitRequest,
+    AcquireRequest, Acquired, DowngradeRequest, EnqueueRequest, ExchangeRequest,
+    ForceReleaseRequest, Grant, InspectRequest, Inspection, ListenerId, LockName, Mode, Moment,
+    Names, ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, SetLimitRequest,
     ShortenRequest, Token, Ttl, Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore, RedisStoreBuilder};
@@ -189,7 +189,7 @@ pub(crate) fn error_chain(error: &StoreError) -> String {
 pub(crate) fn queued_request(at: &str, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(at), token(), ttl(30_000));
     request.listener = listener;
-    request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
+    request.place = Some(EnqueueRequest::new(ttl(10_000), Duration::from_secs(60)));
     request
 }
 

@@ -102,7 +102,7 @@ impl Connection {
         schema::remove_second_name(path, file);
         let here = match &options.surroundings {
             Some(given) => given.clone(),
-            None => Surroundings::of_this_process().map_err(|error| {
+            None => Surroundings::current().map_err(|error| {
                 let message = "cannot read the machine's boot id; check that /proc is mounted";
                 path::config(message).with_source(error)
             })?,

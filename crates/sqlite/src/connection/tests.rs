@@ -1,7 +1,7 @@
 //! Tests that need access to the SQLite connection.
 
 use fencelock_core::{
-    AcquireRequest, LockName, Mode, Owner, PlaceRequest, ReleaseRequest, Released, RenewRequest,
+    AcquireRequest, EnqueueRequest, LockName, Mode, Owner, ReleaseRequest, Released, RenewRequest,
     Rules, Ttl,
 };
 
@@ -76,7 +76,7 @@ fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
         let join = || {
             let mut request = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
             request.mode = mode.clone();
-            request.place = Some(PlaceRequest::new(ttl, PlaceRequest::LIVE));
+            request.place = Some(EnqueueRequest::new(ttl, EnqueueRequest::LIVE));
             transaction.acquire(rules, &request).map(|_| request.token)
         };
         let mut tokens: Vec<_> =

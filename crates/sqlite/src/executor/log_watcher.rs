@@ -37,7 +37,7 @@ fn watch(log: &Weak<LogInUse>, reconnect: impl Fn() -> Result<(), Failure>) {
 
 fn is_transient(failure: &Failure) -> bool {
     match failure {
-        Failure::Store(error) => error.is_passing(),
+        Failure::Store(error) => error.is_transient(),
         other => matches!(other, Failure::Busy | Failure::LogMissing),
     }
 }

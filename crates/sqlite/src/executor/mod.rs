@@ -138,7 +138,10 @@ impl Executor {
             other => other?,
         };
         self.deliver(done.outbox);
-        Ok(Reply::new(done.answer).at(done.now.lease).of(Some(done.incarnation)).once(true))
+        Ok(Reply::new(done.answer)
+            .at(done.now.lease)
+            .with_incarnation(Some(done.incarnation))
+            .once(true))
     }
 
     /// Sends the notifications of a committed transaction.

@@ -80,7 +80,7 @@ where
     let (sender, mut reply) = oneshot::channel();
     let job = Box::new(TypedJob { request: request.to_owned(), step, reply: Some(sender) });
     let entry = Entry::push(executor, runtime, Waiting { call: Arc::new(call), by, job });
-    let result = match executor.options.clock.until(by, &mut reply).await {
+    let result = match executor.options.clock.timeout_at(by, &mut reply).await {
         Some(result) => result,
         None => match entry.withdraw() {
             Some(delay) => return Err(executor.fail(delay.into())),

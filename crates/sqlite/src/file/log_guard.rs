@@ -183,7 +183,7 @@ impl LogGuard {
              that client",
                 self.paths.database.display()
             ))
-            .answered(),
+            .reachable(),
         )
     }
 }

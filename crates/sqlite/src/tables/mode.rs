@@ -6,7 +6,7 @@
 //!   maximum size, so a release updates the value in place and needs no extra space. The
 //!   [`Tally`] takes the end of the owner's padding, unless the owner is too long.
 
-use fencelock_core::{Crowd, Mode, Owner, Token};
+use fencelock_core::{Mode, Owner, SharedHolders, Token};
 
 use crate::tables::tally::Tally;
 
@@ -57,7 +57,7 @@ const OPENING: u8 = 5;
 const MEETING: u8 = 6;
 
 /// Encodes the `crowd` column: the limit, owner, tally and spent tokens, but not the shares.
-pub(crate) fn crowd_column(crowd: &Crowd, tally: Tally) -> Vec<u8> {
+pub(crate) fn crowd_column(crowd: &SharedHolders, tally: Tally) -> Vec<u8> {
     let owner = crowd.owner.as_ref().map_or(&[][..], Owner::as_bytes);
     let mut bytes = crowd.limit.unwrap_or(0).to_be_bytes().to_vec();
     bytes.push(u8::try_from(owner.len()).unwrap_or(0));
@@ -74,7 +74,7 @@ pub(crate) fn crowd_column(crowd: &Crowd, tally: Tally) -> Vec<u8> {
 }
 
 /// Decodes the output of [`crowd_column`]. The result has no shares.
-pub(crate) fn crowd(column: &[u8]) -> Option<(Crowd, Option<Tally>)> {
+pub(crate) fn crowd(column: &[u8]) -> Option<(SharedHolders, Option<Tally>)> {
     let column: &[u8; CROWD_BYTES] = column.try_into().ok()?;
     let (limit, rest) = column.split_first_chunk::<4>()?;
     let [owner_length, spent_length, ..] = *rest else { return None };
@@ -82,7 +82,7 @@ pub(crate) fn crowd(column: &[u8]) -> Option<(Crowd, Option<Tally>)> {
     let (spent, _) = column.get(SPENT_FROM..)?.as_chunks::<{ Token::BYTES }>();
     let spent = spent.get(..usize::from(spent_length))?;
     let limit = Some(u32::from_be_bytes(*limit)).filter(|&limit| limit > 0);
-    let mut crowd = Crowd { limit, ..Crowd::default() };
+    let mut crowd = SharedHolders { limit, ..SharedHolders::default() };
     if !owner.is_empty() {
         crowd.owner = Some(Owner::new(owner).ok()?);
     }
@@ -93,7 +93,7 @@ pub(crate) fn crowd(column: &[u8]) -> Option<(Crowd, Option<Tally>)> {
 
 const SPENT_FROM: usize = 6 + Owner::MAX_BYTES;
 const TALLY_FROM: usize = SPENT_FROM - Tally::BYTES;
-const CROWD_BYTES: usize = SPENT_FROM + Crowd::MAX_SPENT * Token::BYTES;
+const CROWD_BYTES: usize = SPENT_FROM + SharedHolders::MAX_SPENT * Token::BYTES;
 
 #[cfg(test)]
 mod tests {
@@ -122,20 +122,23 @@ mod tests {
     fn tally_is_stored_unless_the_owner_needs_its_space() {
         let tally = Tally { shares: 9, weight: 70_000, revoked: 1, attended: 8 };
         for (length, stored) in [(0, true), (48, true), (49, false), (64, false)] {
-            let owned = Crowd { owner: Owner::new(vec![0xff; length]).ok(), ..Crowd::default() };
+            let owned = SharedHolders {
+                owner: Owner::new(vec![0xff; length]).ok(),
+                ..SharedHolders::default()
+            };
             assert_eq!(crowd(&crowd_column(&owned, tally)), Some((owned, stored.then_some(tally))));
         }
     }
 
     #[test]
     fn shared_lock_state_round_trips() {
-        let mut full = Crowd { limit: Some(7), ..Crowd::default() };
+        let mut full = SharedHolders { limit: Some(7), ..SharedHolders::default() };
         full.owner = Owner::new(b"job".to_vec()).ok();
         full.spent = (0..32).map(|number| Token::from_bytes([number; Token::BYTES])).collect();
-        for all in [Crowd::default(), full] {
+        for all in [SharedHolders::default(), full] {
             assert_eq!(crowd(&crowd_column(&all, Tally::default())), Some((all, None)));
         }
-        let mut wrong = crowd_column(&Crowd::default(), Tally::default());
+        let mut wrong = crowd_column(&SharedHolders::default(), Tally::default());
         wrong[4] = 65;
         assert_eq!(crowd(&wrong), None);
         wrong[4] = 0;

@@ -7,7 +7,9 @@
 //! The name is loaded in full if a share has expired, or if the caller is the one who has to notice
 //! that a holder's process has exited: the first waiter, or a caller that would otherwise be refused.
 
-use fencelock_core::{AcquireRequest, Acquired, Crowd, Kind, LockName, Mode, Queued, Token};
+use fencelock_core::{
+    AcquireRequest, Acquired, Kind, LockName, Mode, Queued, SharedHolders, Token,
+};
 use fencelock_store::rt;
 use rusqlite::Result;
 
@@ -101,7 +103,7 @@ impl Transaction<'_> {
             return Ok(false);
         }
         let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
-        Ok(head.is_some_and(|head| head.token != request.token && !head.is_lapsed(self.now.lease)))
+        Ok(head.is_some_and(|head| head.token != request.token && !head.is_expired(self.now.lease)))
     }
 }
 
@@ -117,14 +119,14 @@ pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)])
 }
 
 /// The rules count shares to enforce the maximum, so they must see all of them near it.
-fn may_reach_max_shares(crowd: &Crowd, tally: Tally, waiting: u32) -> bool {
+fn may_reach_max_shares(crowd: &SharedHolders, tally: Tally, waiting: u32) -> bool {
     let by_limit = crowd.limit.unwrap_or(u32::MAX).max(tally.shares);
     let most = tally.shares.saturating_add(waiting).min(by_limit);
-    usize::try_from(most).unwrap_or(usize::MAX) >= Crowd::MAX_SHARES
+    usize::try_from(most).unwrap_or(usize::MAX) >= SharedHolders::MAX_SHARES
 }
 
 /// Returns whether the mode fits even if every holder is alive.
-fn has_room(crowd: &Crowd, tally: Tally, mode: &Mode) -> bool {
+fn has_room(crowd: &SharedHolders, tally: Tally, mode: &Mode) -> bool {
     match (mode, crowd.limit) {
         (Mode::Shared, None) => crowd.owner.is_none(),
         (Mode::Owned(owner), None) => crowd.owner.as_ref() == Some(owner),

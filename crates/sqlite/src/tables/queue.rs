@@ -7,7 +7,7 @@
 //! Notifications are collected as [`Notification`]s and sent after the commit. Listeners are checked
 //! beforehand, so a dead waiter does not delay the next one.
 
-use fencelock_core::{Lines, ListenerId, LockName, Place, Token, Told, Wakeup};
+use fencelock_core::{Delivery, ListenerId, LockName, QueueEntry, QueueStorage, Token, Wakeup};
 use rusqlite::Result;
 
 use crate::{
@@ -94,7 +94,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         }
     }
 
-    fn read_first(&mut self, index: usize) -> Result<Option<Place>> {
+    fn read_first(&mut self, index: usize) -> Result<Option<QueueEntry>> {
         let queue = &mut self.queues[index];
         while queue.waiting > 0 {
             let Some(stored) = queue_entry::first(self.transaction, queue.name)? else {
@@ -121,7 +121,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         Ok(None)
     }
 
-    fn read_all(&mut self, index: usize) -> Result<Vec<Place>> {
+    fn read_all(&mut self, index: usize) -> Result<Vec<QueueEntry>> {
         let queue = &mut self.queues[index];
         let (mut all, mut seen) = (Vec::new(), Vec::new());
         for stored in queue_entry::all(self.transaction, queue.name)? {
@@ -146,7 +146,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         Ok(stored.place.is_some())
     }
 
-    fn write(&mut self, index: usize, place: &Place) -> Result<u32> {
+    fn write(&mut self, index: usize, place: &QueueEntry) -> Result<u32> {
         let known = match self.queues[index].found.take() {
             Some((token, known)) if token == place.token => known,
             _ if self.queues[index].waiting == 0 => None,
@@ -169,19 +169,19 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
     }
 }
 
-impl Lines for WaitQueues<'_, '_> {
+impl QueueStorage for WaitQueues<'_, '_> {
     fn len(&mut self, index: usize) -> u32 {
         self.queues[index].waiting
     }
 
-    fn first(&mut self, index: usize) -> Option<Place> {
+    fn first(&mut self, index: usize) -> Option<QueueEntry> {
         if self.queues[index].waiting == 0 {
             return None;
         }
         self.tried(None, |queues| queues.read_first(index))
     }
 
-    fn all(&mut self, index: usize) -> Vec<Place> {
+    fn all(&mut self, index: usize) -> Vec<QueueEntry> {
         if self.queues[index].waiting == 0 {
             return Vec::new();
         }
@@ -195,7 +195,7 @@ impl Lines for WaitQueues<'_, '_> {
         self.tried(false, |queues| queues.find(index, token))
     }
 
-    fn put(&mut self, index: usize, place: Place) -> u32 {
+    fn put(&mut self, index: usize, place: QueueEntry) -> u32 {
         self.tried(1, |queues| queues.write(index, &place))
     }
 
@@ -212,12 +212,13 @@ impl Lines for WaitQueues<'_, '_> {
         })
     }
 
-    fn offer(&mut self, index: usize, place: &Place, wakeup: Wakeup) -> Told {
+    fn offer(&mut self, index: usize, place: &QueueEntry, wakeup: Wakeup) -> Delivery {
         let queue = &mut self.queues[index];
         if let Some(listener) = place.listener {
             let offer = Some(PassOn::new(queue.name, place.token, place.retain));
-            if self.transaction.notify(Notification { listener, wakeup, offer }) == Told::Nobody {
-                return Told::Nobody;
+            if self.transaction.notify(Notification { listener, wakeup, offer }) == Delivery::Nobody
+            {
+                return Delivery::Nobody;
             }
         }
         match queue.seen.iter().find(|(token, _)| *token == place.token) {
@@ -225,7 +226,7 @@ impl Lines for WaitQueues<'_, '_> {
             None => queue.handed.extend(queue.head.clone().filter(|(t, _)| *t == place.token)),
         }
         // A waiter without a listener polls.
-        Told::Perhaps
+        Delivery::Perhaps
     }
 
     fn tell(&mut self, listener: ListenerId, wakeup: Wakeup) {

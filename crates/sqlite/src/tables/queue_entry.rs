@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    Binding, ListenerId, LockName, Metadata, Place, Retain, StoreNow, StoreTime, Token, Ttl,
+    Binding, ListenerId, LockName, Metadata, QueueEntry, Retain, StoreNow, StoreTime, Token, Ttl,
 };
 use rusqlite::{OptionalExtension as _, Row as SqlRow, params};
 
@@ -60,7 +60,7 @@ pub(crate) struct Stored {
     /// The row ID.
     pub(crate) number: i64,
     /// The entry to pass to the rules, or `None` if the waiter is definitely gone.
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<QueueEntry>,
     /// The processes that the lease will be bound to.
     pub(crate) bound: Option<Bound>,
     /// The waiter's listener, even if the waiter is gone.
@@ -107,7 +107,7 @@ pub(crate) fn write(
     transaction: &Transaction<'_>,
     name: &LockName,
     number: Option<i64>,
-    place: &Place,
+    place: &QueueEntry,
 ) -> rusqlite::Result<()> {
     let (here, now) = (transaction.here, transaction.now);
     let bound = Bound::new(&place.binding, here);
@@ -184,7 +184,7 @@ pub(crate) fn clear_queue(
     let Ok(name) = LockName::new(name) else { return Ok(false) };
     for _ in 0..CLEARED_AT_ONCE {
         let Some(stored) = first(transaction, &name)? else { return Ok(true) };
-        if stored.place.is_some_and(|place| !place.is_lapsed(transaction.now.lease)) {
+        if stored.place.is_some_and(|place| !place.is_expired(transaction.now.lease)) {
             break;
         }
         remove(transaction, stored.number)?;
@@ -210,7 +210,11 @@ impl Stored {
 }
 
 /// Decodes an entry, or returns `None` if it is from an earlier boot or unreadable.
-fn read(row: &SqlRow<'_>, here: &Surroundings, now: StoreNow) -> Option<(Place, Option<Bound>)> {
+fn read(
+    row: &SqlRow<'_>,
+    here: &Surroundings,
+    now: StoreNow,
+) -> Option<(QueueEntry, Option<Bound>)> {
     if blob(row, 6)?? != here.boot.as_slice() {
         return None;
     }
@@ -223,7 +227,7 @@ fn read(row: &SqlRow<'_>, here: &Surroundings, now: StoreNow) -> Option<(Place, 
     // Process start times are relative to the reader's time namespace.
     let bound = bound(row, 14, 15)?.filter(|_| same_clock);
     let unsigned = |index| u64::try_from(integer(row, index)??).ok();
-    let place = Place {
+    let place = QueueEntry {
         token: Token::from_bytes(blob(row, 0)??.try_into().ok()?),
         is_set: integer(row, 1)?? != 0,
         barging: integer(row, 2)?? != 0,

@@ -5,7 +5,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use fencelock_core::{Binding, Crowd, LockName, Metadata, Share, StoreNow, StoreTime, Token};
+use fencelock_core::{
+    Binding, LockName, Metadata, Share, SharedHolders, StoreNow, StoreTime, Token,
+};
 use rusqlite::{Params, Row as SqlRow, params};
 
 use crate::{
@@ -109,7 +111,7 @@ pub(crate) fn remove_missing(
     transaction: &Transaction<'_>,
     name: &LockName,
     known: &[Share],
-    crowd: Option<&Crowd>,
+    crowd: Option<&SharedHolders>,
 ) -> rusqlite::Result<()> {
     let kept: HashSet<_> =
         crowd.iter().flat_map(|crowd| &crowd.shares).map(|share| share.token).collect();
@@ -126,7 +128,7 @@ pub(crate) fn save(
     name: &LockName,
     known: &[Share],
     handed: &[(Token, Option<Bound>)],
-    crowd: Option<&Crowd>,
+    crowd: Option<&SharedHolders>,
 ) -> rusqlite::Result<()> {
     let shares = crowd.map_or(&[][..], |crowd| &crowd.shares);
     let known: HashMap<_, _> = known.iter().map(|share| (share.token, share)).collect();

@@ -4,7 +4,7 @@
 //! column whenever it changes a share, and versions up to 0.1.1 write zeros there. A stored tally is
 //! therefore exact or absent.
 
-use fencelock_core::{Binding, Crowd, Metadata, Share, StoreTime, Token};
+use fencelock_core::{Binding, Metadata, Share, SharedHolders, StoreTime, Token};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
@@ -76,7 +76,7 @@ impl Unloaded {
 }
 
 /// Totals the share rows that a name has once `crowd` is saved.
-pub(crate) fn after_save(crowd: &Crowd, unloaded: Option<Unloaded>) -> Tally {
+pub(crate) fn after_save(crowd: &SharedHolders, unloaded: Option<Unloaded>) -> Tally {
     let (stand_in, rest) = unloaded.map(|it| (it.stand_in, it.tally)).unzip();
     let loaded = crowd.shares.iter().filter(|share| Some(share.token) != stand_in);
     loaded.fold(rest.unwrap_or_default(), Tally::plus)

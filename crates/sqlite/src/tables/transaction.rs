@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use fencelock_core::{StoreNow, Told};
+use fencelock_core::{Delivery, StoreNow};
 use rusqlite::Connection;
 
 use crate::{
@@ -30,7 +30,7 @@ pub(crate) struct Transaction<'c> {
 
 impl Transaction<'_> {
     /// Queues a notification for delivery after the commit.
-    pub(crate) fn notify(&self, notification: Notification) -> Told {
+    pub(crate) fn notify(&self, notification: Notification) -> Delivery {
         self.outbox.borrow_mut().push(self.folder, notification)
     }
 }

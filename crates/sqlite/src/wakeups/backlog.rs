@@ -12,12 +12,12 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Crowd, ListenerId};
+use fencelock_core::{ListenerId, SharedHolders};
 use fencelock_store::rt::{self, sync::mpsc};
 
 const MAX_SOCKETS: usize = 32;
 /// Enough for a release that admits the maximum number of readers, all in one process.
-const MAX_MESSAGES: usize = 2 * Crowd::MAX_SHARES;
+const MAX_MESSAGES: usize = 2 * SharedHolders::MAX_SHARES;
 /// A listener that reads nothing for this long loses its backlog.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 

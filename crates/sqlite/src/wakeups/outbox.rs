@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, io, os::unix::net::UnixDatagram, path::Path};
 
-use fencelock_core::{ListenerId, LockName, ReleaseRequest, Retain, Token, Told, Wakeup};
+use fencelock_core::{Delivery, ListenerId, LockName, ReleaseRequest, Retain, Token, Wakeup};
 use fencelock_store::transactional::message;
 
 use crate::wakeups::{
@@ -56,11 +56,11 @@ impl PassOn {
 
 impl Outbox {
     /// Adds a notification, unless its listener is unreachable.
-    pub(crate) fn push(&mut self, folder: &WakeFolder, notification: Notification) -> Told {
+    pub(crate) fn push(&mut self, folder: &WakeFolder, notification: Notification) -> Delivery {
         if !self.sockets.contains_key(&notification.listener) {
             let socket = match folder.probe(notification.listener) {
-                ListenerState::Gone => return Told::Nobody,
-                ListenerState::Unknown => return Told::Perhaps,
+                ListenerState::Gone => return Delivery::Nobody,
+                ListenerState::Unknown => return Delivery::Perhaps,
                 ListenerState::Connected(socket) => socket,
             };
             if self.sockets.len() < MAX_SOCKETS {
@@ -68,7 +68,7 @@ impl Outbox {
             }
         }
         self.notifications.push(notification);
-        Told::Perhaps
+        Delivery::Perhaps
     }
 
     /// Sends the notifications after the commit, and returns a release for each dead waiter.
@@ -127,7 +127,7 @@ mod tests {
                 let offer = Some(PassOn::new(&name, token, Retain::default()));
                 let notification =
                     Notification { listener: file.listener, wakeup: Wakeup::Turn(token), offer };
-                assert_eq!(outbox.push(&folder, notification), Told::Perhaps);
+                assert_eq!(outbox.push(&folder, notification), Delivery::Perhaps);
             }
             // Closing is not enough while another test forks.
             let _ = socket.shutdown(std::net::Shutdown::Both);

@@ -19,7 +19,7 @@ use crate::support::{
 async fn full_file_rejects_only_new_names() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("locks.db");
-    let store = SqliteStore::builder(&path).pages_max(12).build().unwrap();
+    let store = SqliteStore::builder(&path).max_pages(12).build().unwrap();
     let mut held = Vec::new();
     let refused = loop {
         let lock = name(&format!("{:0>300}", held.len()));
@@ -42,7 +42,7 @@ async fn full_file_rejects_only_new_names() {
         let release = ReleaseRequest::new(held.names.clone(), held.token);
         assert_eq!(store.release(&release, soon()).await.unwrap().answer, Released::Held);
     }
-    let larger = SqliteStore::builder(&path).pages_max(1_000).build().unwrap();
+    let larger = SqliteStore::builder(&path).max_pages(1_000).build().unwrap();
     assert!(matches!(larger.acquire(&request, soon()).await.unwrap().answer, Acquired::Granted(_)));
 }
 
@@ -50,7 +50,7 @@ async fn full_file_rejects_only_new_names() {
 async fn full_file_rejects_new_waiters_and_serves_existing_ones() {
     let db = Database::new();
     let store =
-        SqliteStore::builder(db.path()).manual(db.clock.clone()).pages_max(40).build().unwrap();
+        SqliteStore::builder(db.path()).manual(db.clock.clone()).max_pages(40).build().unwrap();
     let (first, _) = take(&store, "x", 60_000).await;
     let mut waiters = Vec::new();
     let error = loop {

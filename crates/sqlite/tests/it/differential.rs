@@ -283,12 +283,13 @@ fn mirror_sweep(file: &rusqlite::Connection, table: &mut LockTable, now: StoreNo
         let mut select = file.prepare_cached(SELECT_QUEUE).unwrap();
         let kept = select.query_map([name.as_bytes()], |row| row.get(0)).unwrap();
         let kept: Vec<[u8; Token::BYTES]> = kept.collect::<Result<_, _>>().unwrap();
-        while table.line(&name).count() > kept.len() {
+        while table.wait_queue(&name).count() > kept.len() {
             let forgotten = table.record(&name).is_none_or(|record| record.is_forgotten(now));
             let place = table.remove_first(&name).unwrap();
-            assert!(forgotten && place.is_lapsed(now.lease), "{name:?} lost {place:?}");
+            assert!(forgotten && place.is_expired(now.lease), "{name:?} lost {place:?}");
         }
-        let expected: Vec<_> = table.line(&name).map(|place| *place.token.as_bytes()).collect();
+        let expected: Vec<_> =
+            table.wait_queue(&name).map(|place| *place.token.as_bytes()).collect();
         assert_eq!(kept, expected, "{name:?}");
     }
 }
@@ -369,7 +370,7 @@ fn run(steps: Vec<Step>) {
             }
             mirror_sweep(&file, &mut table, stores[at].store_now());
             // Compare wakeups after every step, because a socket's queue is short.
-            let wakeups = table.take_mail().into_iter();
+            let wakeups = table.take_wakeups().into_iter();
             expected.extend(wakeups.filter(|(to, _)| *to == listener).map(|(_, wakeup)| wakeup));
             subscriber.assert_receives(&expected).await;
         }

@@ -40,7 +40,7 @@ async fn hand_off_wakeup_matches_the_stored_lease() {
     assert_eq!((hand_off.claim, hand_off.waiting), (Duration::from_secs(10), 1));
     let fence = hand_off.fencing_token.unwrap();
     assert!(Some(fence) > grant.fence.token());
-    assert_eq!(hand_off.last_fence, fence.plus(3));
+    assert_eq!(hand_off.last_fence, fence.checked_add(3));
     assert!(is_held_by(&holder, "x", request.token).await);
     match acquire(&other, &request).await.unwrap() {
         Acquired::Granted(grant) => assert_eq!(grant.fence.token(), Some(fence)),

@@ -128,7 +128,7 @@ async fn busy_file_counts_as_reached_also_when_opening() {
         let (store, request) = (SqliteStore::open(&path).unwrap(), request("a"));
         let by = Clock::Monotonic.now().saturating_add(Duration::from_millis(300));
         let error = store.acquire(&request, by).await.unwrap_err();
-        assert!(error.is_of_a_part() && error.is_passing(), "{lock}: {error}");
+        assert!(error.is_partial() && error.is_transient(), "{lock}: {error}");
         assert!(error.to_string().contains("the file is busy: it was locked"), "{lock}: {error}");
         drop(blocker);
         assert!(is_free(&store, "a").await);

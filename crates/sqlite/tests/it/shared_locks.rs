@@ -29,7 +29,7 @@ struct Processes {
 fn open(path: &Path) -> (SqliteStore, Arc<Processes>) {
     let processes = Arc::new(Processes::default());
     let view = Arc::clone(&processes);
-    let here = Surroundings::made_up([1; 16]).processes(move |process| {
+    let here = Surroundings::simulated([1; 16]).processes(move |process| {
         view.checks.fetch_add(1, Relaxed);
         if process.pid == view.exited.load(Relaxed) {
             Presence::Gone

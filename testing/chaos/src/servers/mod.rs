@@ -7,7 +7,7 @@ mod failover;
 
 use std::path::Path;
 
-use fencelock::{Client, IfUsed};
+use fencelock::{Client, admin::IfUsed};
 use fencelock_testkit::{RedisCluster, RedisServer, RedisServerBuilder, Replicated};
 
 use crate::{

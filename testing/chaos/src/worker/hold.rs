@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    AcrossGuard, CompositeGuard, Error, FencingToken, Guard, Leadership, LockName, LossReason,
-    Names, Permit, ReadGuard, ReentrantGuard, Released, WriteGuard,
+    Error, FencingToken, Guard, LockName, LossReason, Released,
+    election::Leadership,
+    sync::{AcrossGuard, CompositeGuard, Names, Permit, ReadGuard, ReentrantGuard, WriteGuard},
 };
 
 use super::{

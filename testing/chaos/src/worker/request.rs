@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use fencelock::{Attempt, Binding, Client, Error, Part, Renew, RetryStrategy};
+use fencelock::{
+    Attempt, Client, Error,
+    config::{Binding, Renew, RetryStrategy},
+    sync::Part,
+};
 
 use super::hold::AnyGuard;
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::Renew;
+use fencelock::config::Renew;
 use tokio::time::timeout;
 
 use super::{

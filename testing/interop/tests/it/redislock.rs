@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{LockName, Names, Released, Token};
+use fencelock::{LockName, Released, sync::Names, token::Token};
 use fencelock_interop::{
     driver::{Driver, Reply},
     fixture::Fixture,

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, Inspection, Released};
+use fencelock::{Attempt, Released, admin::Inspection};
 use fencelock_interop::{
     driver::{Driver, Reply},
     fixture::Fixture,

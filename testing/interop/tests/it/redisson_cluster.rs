@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{Attempt, Client, Released, Renew, blocking};
+use fencelock::{Attempt, Client, Released, blocking, config::Renew};
 use fencelock_interop::{
     driver::{Driver, Reply},
     peers::{PEERS, Peer},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Inspection, Released, blocking::Client};
+use fencelock::{Released, admin::Inspection, blocking::Client};
 use fencelock_interop::{
     driver::{Driver, Reply},
     peers::PEERS,

@@ -3,8 +3,8 @@
 use std::hash::{Hash, Hasher};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ForceReleaseRequest, HandOff, LockName, LockTable, Moment,
-    PlaceRequest, ReleaseRequest, Released, RenewRequest, Renewed, Rules, StoreTime, Wakeup,
+    AcquireRequest, Acquired, EnqueueRequest, ForceReleaseRequest, HandOff, LockName, LockTable,
+    Moment, ReleaseRequest, Released, RenewRequest, Renewed, Rules, StoreTime, Wakeup,
 };
 
 use super::{
@@ -211,7 +211,7 @@ impl World {
             Operation::Acquire => {
                 let mut request = AcquireRequest::new(name, token, ttl());
                 request.listener = Some(listener(index));
-                request.place = Some(PlaceRequest::new(claim(), Client::TICK * 9));
+                request.place = Some(EnqueueRequest::new(claim(), Client::TICK * 9));
                 Reply::Acquired(self.table.acquire(&request, now), self.now)
             }
             Operation::Renew => {
@@ -226,7 +226,7 @@ impl World {
                 Reply::Released(self.table.release(&ReleaseRequest::new(name, token), now))
             }
         };
-        for (to, wakeup) in self.table.take_mail() {
+        for (to, wakeup) in self.table.take_wakeups() {
             // Other wakeups are only hints.
             let Wakeup::Granted(hand_off) = wakeup else { continue };
             let to = usize::try_from(to.as_u64()).expect("the number of a client");
@@ -258,7 +258,7 @@ impl World {
         let now = store_now(self.now);
         let is_free = !self.table.record(&self.name).is_some_and(|record| record.is_live(now));
         is_free
-            && self.table.line(&self.name).any(|place| {
+            && self.table.wait_queue(&self.name).any(|place| {
                 place.listener.is_some_and(|listener| {
                     let index = usize::try_from(listener.as_u64()).expect("a client");
                     self.clients[index].phase == Phase::Waiting
@@ -277,7 +277,7 @@ impl World {
             view.extend(encode_record(record, self.now));
             view.push(u64::MAX);
         }
-        for place in self.table.line(&self.name) {
+        for place in self.table.wait_queue(&self.name) {
             let age = self.now.saturating_since(place.seen);
             view.extend([encode_token(place.token), micros(age.min(place.live + Client::TICK))]);
         }

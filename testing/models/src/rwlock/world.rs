@@ -5,8 +5,8 @@ mod view;
 use std::hash::{Hash, Hasher};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ForceReleaseRequest, LockName,
-    LockTable, Mode, PlaceRequest, RecordState, ReleaseRequest, Released, Rules, StoreTime, Wakeup,
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, EnqueueRequest, ForceReleaseRequest,
+    LockName, LockTable, Mode, RecordState, ReleaseRequest, Released, Rules, StoreTime, Wakeup,
 };
 
 use super::{
@@ -211,7 +211,7 @@ impl World {
                 let mut request = AcquireRequest::new(name, token, ttl());
                 request.mode = self.clients[index].mode();
                 request.listener = Some(listener(index));
-                request.place = Some(PlaceRequest::new(claim(), LIVE));
+                request.place = Some(EnqueueRequest::new(claim(), LIVE));
                 Reply::Acquired(self.table.acquire(&request, now), self.now)
             }
             Operation::Downgrade => {
@@ -232,7 +232,7 @@ impl World {
             Reply::Downgraded(Downgraded::NotHeld(_)) | Reply::Acquired(Acquired::Refused(_), _)
         );
         self.left_out |= !is_refused && self.head_fits();
-        for (to, wakeup) in self.table.take_mail() {
+        for (to, wakeup) in self.table.take_wakeups() {
             let to = usize::try_from(to.as_u64()).expect("the number of a client");
             if !self.clients[to].is_over() {
                 self.connections[to].wakeup = Some(wakeup);
@@ -249,7 +249,7 @@ impl World {
         let has = |index: usize| {
             [token(index, 0), token(index, 1)].into_iter().any(|token| {
                 let holds = record.is_some_and(|record| record.is_live_for(token, now));
-                holds || self.table.line(&self.name).any(|place| place.token == token)
+                holds || self.table.wait_queue(&self.name).any(|place| place.token == token)
             })
         };
         let back = (0..self.connections.len()).any(|index| self.released[index] && has(index));
@@ -263,7 +263,8 @@ impl World {
     /// Returns whether the first unexpired waiter is compatible with the current holders.
     fn head_fits(&self) -> bool {
         let now = store_now(self.now);
-        let Some(head) = self.table.line(&self.name).find(|place| !place.is_lapsed(self.now))
+        let Some(head) =
+            self.table.wait_queue(&self.name).find(|place| !place.is_expired(self.now))
         else {
             return false;
         };
@@ -286,7 +287,7 @@ impl World {
 
     fn tick(&mut self) {
         self.now = self.now.saturating_add(Client::TICK);
-        let head = self.table.line(&self.name).find(|place| !place.is_lapsed(self.now));
+        let head = self.table.wait_queue(&self.name).find(|place| !place.is_expired(self.now));
         let is_alive = head.is_some_and(|head| {
             (0..self.clients.len()).any(|index| {
                 head.token == token(index, 0) && self.clients[index].phase == Phase::Waiting

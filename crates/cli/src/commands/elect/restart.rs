@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Released, RetryStrategy};
+use fencelock::{Released, config::RetryStrategy};
 use rustix::process::Signal;
 
 use crate::child::{Status, StopReason};

@@ -6,7 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fencelock::{ClientBuilder, IfUsed, Initialised, Inspection, QuorumBuilder};
+use fencelock::{
+    admin::{IfUsed, Initialised, Inspection},
+    config::{ClientBuilder, QuorumBuilder},
+};
 
 use crate::locking::context::{self, Context};
 

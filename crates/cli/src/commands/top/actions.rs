@@ -2,7 +2,10 @@
 
 use std::cell::RefCell;
 
-use fencelock::{Client, Conditional, HolderView, LockName};
+use fencelock::{
+    Client, LockName,
+    admin::{Conditional, HolderView},
+};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::app::App;

@@ -1,6 +1,6 @@
 //! The state of the user interface, and the effect of each key.
 
-use fencelock::{Capabilities, HolderView, LockName};
+use fencelock::{LockName, admin::HolderView, store::Capabilities};
 
 use super::actions::{Action, Request};
 use super::keys::Key;

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fencelock::{HolderView, LockName, display_safe};
+use fencelock::{
+    LockName,
+    admin::{HolderView, display_safe},
+};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::layout::{Constraint, Layout, Rect};

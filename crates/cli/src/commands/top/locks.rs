@@ -4,7 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use fencelock::{HolderView, Inspection, LockName};
+use fencelock::{
+    LockName,
+    admin::{HolderView, Inspection},
+};
 
 /// Limits memory use, since string dialects list every string key.
 const MAX_LOCKS: usize = 100_000;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fencelock::{Credentials, CredentialsProvider};
+use fencelock::config::{Credentials, CredentialsProvider};
 
 use super::Node;
 use crate::base::exit::Exit;

@@ -3,8 +3,8 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use fencelock::store::{ManualClock, MemoryStore};
-use fencelock::{Client, Renew};
+use fencelock::testing::{ManualClock, MemoryStore};
+use fencelock::{Client, config::Renew};
 
 use super::*;
 use crate::base::console::Level;

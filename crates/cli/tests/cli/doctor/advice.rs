@@ -79,7 +79,7 @@ fn settings_and_role_are_found_without_info() {
 #[test]
 fn acl_fixes_lead_to_a_working_user_in_every_dialect() {
     let server = durable().start();
-    for dialect in fencelock::dialects() {
+    for dialect in fencelock::config::dialects() {
         for key_prefix in [None, Some("keys"), Some("{keys}")] {
             let mut fixture = at(&server.url_as("app", "s3cret")).set("FENCELOCK_DIALECT", dialect);
             match (key_prefix, dialect) {

@@ -61,7 +61,7 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
                 });
             }
             Err(error) => {
-                let (transient, limit) = (error.is_passing(), wait.request_limit());
+                let (transient, limit) = (error.is_transient(), wait.request_limit());
                 let next = context.clock.now().saturating_add(pause);
                 if !transient || !pending.is_uncertain() || next >= limit {
                     let error = context.last_cause(error, previous, limit);

@@ -147,7 +147,7 @@ impl Job {
             Err(error) => {
                 // Retry permanent errors too: an operator may fix the cause, and the lock blocks
                 // others until then.
-                if !error.is_passing() && !self.warned {
+                if !error.is_transient() && !self.warned {
                     self.warned = true;
                     tracing::warn!(
                         lock = %self.request.names, store = %context.display, %error,

@@ -46,7 +46,7 @@ use crate::{
 /// # Examples
 ///
 /// ```
-/// use fencelock::Part;
+/// use fencelock::sync::Part;
 ///
 /// # async fn example() -> Result<(), fencelock::Error> {
 /// let locks = fencelock::connect("memory:").await?;
@@ -104,7 +104,7 @@ impl Composite {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
-    /// use fencelock::Part;
+    /// use fencelock::sync::Part;
     ///
     /// let job = locks.all_of([locks.mutex("job").into(), Part::read(&locks.rwlock("prices"))]);
     /// let guard = job.lock().await?;
@@ -161,7 +161,7 @@ impl Composite {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
-    /// use fencelock::Part;
+    /// use fencelock::sync::Part;
     ///
     /// let gpus = Part::permits(&locks.semaphore("gpu", 4), 2);
     /// let job = locks.all_of([locks.mutex("job").into(), gpus]);

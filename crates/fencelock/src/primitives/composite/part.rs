@@ -10,7 +10,7 @@ use crate::{
     types::{Error, SharedToken},
 };
 
-/// One lock in a [`Composite`](crate::Composite).
+/// One lock in a [`Composite`](crate::sync::Composite).
 ///
 /// A part is a mutex with one or more names, a read or write lock, semaphore permits, or a
 /// re-entrant mutex. Latches and barriers cannot be parts because they are never held.

@@ -168,7 +168,7 @@ impl Election {
     /// # Errors
     ///
     /// Same as [`Election::campaign`], except that once the store has been reached, [transient
-    /// errors](crate::RetryAdvice::Later) are retried with a backoff of up to ten seconds. An
+    /// errors](crate::error::RetryAdvice::Later) are retried with a backoff of up to ten seconds. An
     /// expired [wait limit](Election::wait) is still an error. Returns `Lost` if leadership is lost
     /// just as `work` returns `Break`, or the release finds another holder.
     ///
@@ -261,7 +261,7 @@ impl Election {
     /// # async fn main() -> Result<(), fencelock::Error> {
     /// # let locks = fencelock::connect("memory:").await?;
     /// let mut changes = locks.election("scheduler").observe();
-    /// assert!(matches!(changes.next().await, Some(Ok(fencelock::Observed::Vacant))));
+    /// assert!(matches!(changes.next().await, Some(Ok(fencelock::election::Observed::Vacant))));
     /// # Ok(()) }
     /// ```
     pub fn observe(&self) -> Observation {

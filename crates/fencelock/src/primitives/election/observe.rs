@@ -35,7 +35,7 @@ pub struct Leader {
     /// tokens.
     pub term: Option<FencingToken>,
     /// The information that the leader published. It is untrusted; see
-    /// [`display_safe`](crate::display_safe).
+    /// [`display_safe`](crate::admin::display_safe).
     pub info: String,
     /// When the term began, by the store's clock.
     pub since: Option<SystemTime>,
@@ -73,7 +73,7 @@ pub enum Observed {
 /// # Examples
 ///
 /// ```
-/// use fencelock::Observed;
+/// use fencelock::election::Observed;
 ///
 /// # async fn example() -> Result<(), fencelock::Error> {
 /// let locks = fencelock::connect("memory:").await?;

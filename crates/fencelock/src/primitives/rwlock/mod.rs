@@ -32,7 +32,7 @@ use crate::{
 ///
 /// Every grant has its own number, but a resource stores only the highest *writer's* token.
 /// [`fenced::check_read`](crate::fenced::check_read) rejects a reader whose
-/// [`SharedToken`](crate::SharedToken) is lower, and never raises the stored token.
+/// [`SharedToken`](crate::token::SharedToken) is lower, and never raises the stored token.
 ///
 /// # Examples
 ///

@@ -179,7 +179,7 @@ impl Process {
 ///
 /// ```
 /// // After installing your exporter's recorder:
-/// fencelock::describe_metrics();
+/// fencelock::config::describe_metrics();
 /// ```
 pub fn describe_metrics() {
     use metrics::Unit;

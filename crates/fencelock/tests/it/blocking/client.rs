@@ -9,8 +9,12 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, Inspection, LossReason, ManualClock, MemoryStore, Released,
-    Renew, Revoked, Store, blocking,
+    Attempt, Client, Error, ErrorKind, LossReason, Released,
+    admin::{Inspection, Revoked},
+    blocking,
+    config::Renew,
+    store::Store,
+    testing::{ManualClock, MemoryStore},
 };
 
 use crate::{
@@ -140,7 +144,7 @@ fn run_reports_a_loss_during_the_work() {
         7
     });
     let error: Error = result.unwrap_err();
-    assert!(error.is_lost() && error.loss() != Some(LossReason::Closed), "{error}");
+    assert!(error.is_lost() && error.loss_reason() != Some(LossReason::Closed), "{error}");
     assert!(seen.load(Ordering::SeqCst));
 }
 

@@ -1,6 +1,6 @@
 //! Tests each blocking primitive on every store, without a runtime.
 
-use fencelock::{Attempt, ErrorKind, LossReason, Part, blocking};
+use fencelock::{Attempt, ErrorKind, LossReason, blocking, sync::Part};
 
 use crate::{
     scoped::apis::{Outcome, TTL},
@@ -84,11 +84,11 @@ fn invalid_counts_are_rejected_before_any_request() {
 fn elections_work_without_a_runtime() {
     use std::ops::ControlFlow;
 
-    use fencelock::Observed;
+    use fencelock::election::Observed;
 
     for pair in &BlockingPair::all() {
         let (own, other) = (pair.own.election("boss").ttl(TTL), pair.other.election("boss"));
-        let mut changes = other.observe().every(std::time::Duration::from_millis(50));
+        let mut changes = other.observe().poll_interval(std::time::Duration::from_millis(50));
         assert_eq!(changes.next().unwrap().unwrap(), Observed::Vacant);
         let leadership = own.campaign("first").unwrap();
         let Observed::Leader(leader) = changes.next().unwrap().unwrap() else {
@@ -120,7 +120,7 @@ fn elections_work_without_a_runtime() {
             pair.other.danger().force_release("boss").expect("the lock is held");
             ControlFlow::Break(())
         });
-        let reason = broke.unwrap_err().loss();
+        let reason = broke.unwrap_err().loss_reason();
         assert!(
             matches!(reason, Some(LossReason::Taken | LossReason::ExpiredAtStore)),
             "{reason:?}"

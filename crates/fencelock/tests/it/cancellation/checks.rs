@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Client, Inspection, Released};
+use fencelock::{Client, Released, admin::Inspection};
 use tokio::sync::Notify;
 
 pub(crate) const TTL: Duration = Duration::from_secs(60);

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use fencelock::Inspection;
+use fencelock::admin::Inspection;
 use fencelock_testkit::RedisCluster;
 
 use crate::cluster::{NAMES, SOON, all_free, client};

@@ -3,8 +3,9 @@
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Instant};
 
 use fencelock::{
-    Client, MemoryStore, Store,
-    store::{Fault, Verb},
+    Client,
+    store::Store,
+    testing::{Fault, MemoryStore, Operation},
 };
 
 use crate::support::{Simulation, millis, name, secs, take, until};
@@ -107,7 +108,7 @@ async fn cancelled_set_holds_none_of_its_names() {
     let names: Vec<String> = (1..=10).map(|n| format!("k{n}")).collect();
     let mutex = sim.client.mutexes(names);
     let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
-    until("the waiter has made an attempt", || sim.faulty.calls(Verb::Acquire) > 0).await;
+    until("the waiter has made an attempt", || sim.faulty.calls(Operation::Acquire) > 0).await;
     waiter.abort();
     assert!(waiter.await.unwrap_err().is_cancelled());
     for n in (1..=10).filter(|&n| n != 7) {
@@ -131,15 +132,15 @@ async fn last_client_flushes_releases_for_a_bounded_time() {
 
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     let guard = take(client.mutex("job")).await;
-    faulty.plan_for_all(Some(Fault::HoldRequest));
+    faulty.inject_all(Some(Fault::HoldRequest));
     drop(guard);
     let started = Instant::now();
     drop(client);
     let took = started.elapsed();
     assert!(took >= millis(240) && took < secs(5), "{took:?}");
     // The keeper continues after the last client is gone.
-    faulty.plan_for_all(None);
-    faulty.let_go();
+    faulty.inject_all(None);
+    faulty.resume();
     let free = || {
         clock.advance(millis(10));
         let seen = memory.with_table(|table| table.inspect(&request, memory.store_now()));

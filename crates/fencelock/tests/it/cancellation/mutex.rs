@@ -8,8 +8,9 @@ use std::{
 };
 
 use fencelock::{
-    Client, Store,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb},
+    Client,
+    store::{Store, StoreErrorKind},
+    testing::{Fault, FaultyStore, Operation},
 };
 
 use crate::support::{Simulation, millis, runtime, secs, take, until};
@@ -31,15 +32,15 @@ const FAULTS: [Fault; 7] = [
 
 /// Polls a future `polls` times and drops it. Between polls, advances the clock and optionally
 /// resumes held requests. Returns `true` if the future completed.
-fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
+fn poll_then_drop(sim: &Simulation, polls: usize, resume: bool, future: Boxed<'_>) -> bool {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     for _ in 0..polls {
         if let Poll::Ready(()) = future.as_mut().poll(&mut context) {
             return true;
         }
-        if let_go {
-            sim.faulty.let_go();
+        if resume {
+            sim.faulty.resume();
         }
         sim.clock.advance(millis(300));
     }
@@ -47,38 +48,38 @@ fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_
 }
 
 /// Runs one operation under each fault, and drops it after each possible number of polls.
-async fn at_every_await<F>(verb: Verb, faults_in_a_row: usize, operation: F)
+async fn at_every_await<F>(verb: Operation, faults_in_a_row: usize, operation: F)
 where
     F: for<'a> Fn(&'a Simulation, Vec<fencelock::Guard>) -> Boxed<'a>,
 {
     for fault in &FAULTS {
-        for let_go in [true, false] {
+        for resume in [true, false] {
             for polls in 0..=MAX_POLLS {
                 let sim = Simulation::connected().await;
                 let guards = match verb {
-                    Verb::Acquire => Vec::new(),
+                    Operation::Acquire => Vec::new(),
                     _ => vec![take(sim.mutex("job").ttl(secs(3_600))).await],
                 };
                 for _ in 0..faults_in_a_row {
-                    sim.faulty.plan(verb, fault.clone());
+                    sim.faulty.inject(verb, fault.clone());
                 }
                 let future = operation(&sim, guards);
-                let ended = poll_then_drop(&sim, polls, let_go, future);
+                let ended = poll_then_drop(&sim, polls, resume, future);
                 let what =
                     format!("the lock is free: {verb:?} {fault:?} polls {polls} ended {ended}");
                 sim.advance_in_steps(secs(1), secs(60), &what, || {
-                    sim.faulty.let_go();
+                    sim.faulty.resume();
                     !sim.is_held("job")
                 })
                 .await;
                 sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || {
-                    sim.faulty.let_go();
+                    sim.faulty.resume();
                     sim.keeper_counts() == (0, 0)
                 })
                 .await;
                 assert_eq!(
-                    sim.faulty.calls(Verb::Renew).min(1),
-                    u64::from(verb == Verb::Renew && polls > 0)
+                    sim.faulty.calls(Operation::Renew).min(1),
+                    u64::from(verb == Operation::Renew && polls > 0)
                 );
                 if ended {
                     break;
@@ -90,7 +91,7 @@ where
 
 #[tokio::test]
 async fn dropped_try_leaves_nothing() {
-    at_every_await(Verb::Acquire, 1, |sim, _| {
+    at_every_await(Operation::Acquire, 1, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600));
         Box::pin(async move { drop(mutex.try_lock().await) })
     })
@@ -99,7 +100,7 @@ async fn dropped_try_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_wait_leaves_nothing() {
-    at_every_await(Verb::Acquire, 3, |sim, _| {
+    at_every_await(Operation::Acquire, 3, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move { drop(mutex.lock().await) })
     })
@@ -108,7 +109,7 @@ async fn dropped_wait_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_run_leaves_nothing() {
-    at_every_await(Verb::Acquire, 1, |sim, _| {
+    at_every_await(Operation::Acquire, 1, |sim, _| {
         let mutex = sim.mutex("job").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             let _result = mutex.run(|_held| tokio::task::yield_now()).await;
@@ -119,7 +120,7 @@ async fn dropped_run_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_release_is_finished() {
-    at_every_await(Verb::Release, 2, |_, guards| {
+    at_every_await(Operation::Release, 2, |_, guards| {
         Box::pin(async move {
             for guard in guards {
                 let _released = guard.release().await;
@@ -131,7 +132,7 @@ async fn dropped_release_is_finished() {
 
 #[tokio::test]
 async fn dropped_renewal_leaves_nothing() {
-    at_every_await(Verb::Renew, 1, |_, guards| {
+    at_every_await(Operation::Renew, 1, |_, guards| {
         Box::pin(async move {
             for guard in guards {
                 let _renewed = guard.renew(secs(3_600)).await;
@@ -149,12 +150,12 @@ async fn dropped_adoption_leaves_no_new_lease() {
         for polls in 0..=MAX_POLLS {
             let sim = Simulation::connected().await;
             let ticket = take(sim.mutex("job").ttl(secs(3_600))).await.leak().await.unwrap();
-            sim.faulty.plan(Verb::ExchangeToken, fault.clone());
+            sim.faulty.inject(Operation::ExchangeToken, fault.clone());
             let (client, adopted) = (sim.client.clone(), ticket.clone());
             let future: Boxed<'_> = Box::pin(async move { drop(client.adopt(adopted).await) });
             let ended = poll_then_drop(&sim, polls, true, future);
             sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || {
-                sim.faulty.let_go();
+                sim.faulty.resume();
                 sim.keeper_counts() == (0, 0)
             })
             .await;
@@ -171,7 +172,7 @@ async fn dropped_adoption_leaves_no_new_lease() {
 #[test]
 fn future_dropped_outside_a_runtime_is_cleaned_up() {
     let sim = Simulation::new();
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let store: FaultyStore<_> = sim.faulty.clone();
     let client = Client::with_store(Arc::new(store) as Arc<dyn Store>);
     let mutex = client.mutex("job").ttl(secs(3_600));

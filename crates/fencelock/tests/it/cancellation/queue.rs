@@ -1,6 +1,6 @@
 //! Tests cancelling a waiter that has others ahead of it and behind it in the queue.
 
-use fencelock::{Client, Guard, Mutex, Released, Revoked};
+use fencelock::{Client, Guard, Mutex, Released, admin::Revoked};
 use tokio::task::JoinHandle;
 
 use crate::{

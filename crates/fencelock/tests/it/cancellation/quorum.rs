@@ -7,7 +7,7 @@ use std::{
 
 use fencelock::{
     Guard, Mutex,
-    store::{Fault, Verb},
+    testing::{Fault, Operation},
 };
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 async fn try_dropped_while_nodes_are_silent_leaves_nothing() {
     let sim = Simulation::quorum_with_timeout(5, millis(250));
     for node in &sim.nodes[2..] {
-        node.plan(Verb::Acquire, Fault::HoldReply);
+        node.inject(Operation::Acquire, Fault::HoldReply);
     }
     {
         let mutex = sim.client.mutex("job").ttl(secs(10));

@@ -9,8 +9,9 @@ use std::{
 };
 
 use fencelock::{
-    Part,
-    store::{Fault, StoreErrorKind, Verb},
+    store::StoreErrorKind,
+    sync::Part,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, secs};
@@ -31,15 +32,15 @@ const FAULTS: [Fault; 6] = [
 
 /// Polls a future `polls` times and drops it. Between polls, advances the clock and optionally
 /// resumes held requests. Returns `true` if the future completed.
-fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_>) -> bool {
+fn poll_then_drop(sim: &Simulation, polls: usize, resume: bool, future: Boxed<'_>) -> bool {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     for _ in 0..polls {
         if let Poll::Ready(()) = future.as_mut().poll(&mut context) {
             return true;
         }
-        if let_go {
-            sim.faulty.let_go();
+        if resume {
+            sim.faulty.resume();
         }
         sim.clock.advance(millis(300));
     }
@@ -48,7 +49,7 @@ fn poll_then_drop(sim: &Simulation, polls: usize, let_go: bool, future: Boxed<'_
 
 async fn assert_drained(sim: &Simulation, what: &str) {
     let none = || {
-        sim.faulty.let_go();
+        sim.faulty.resume();
         let names = ["k", "m", "z"];
         names.iter().all(|name| !sim.is_held(name) && sim.waiting(name) == 0)
             && sim.keeper_counts() == (0, 0)
@@ -58,18 +59,18 @@ async fn assert_drained(sim: &Simulation, what: &str) {
 }
 
 /// Runs a future under each fault, and drops it after each possible number of polls.
-async fn at_every_await<F>(verb: Verb, future_of: F)
+async fn at_every_await<F>(verb: Operation, future_of: F)
 where
     F: for<'a> Fn(&'a Simulation) -> Boxed<'a>,
 {
     for fault in &FAULTS {
-        for let_go in [true, false] {
+        for resume in [true, false] {
             for polls in 0..=MAX_POLLS {
                 let sim = Simulation::connected().await;
                 for _ in 0..2 {
-                    sim.faulty.plan(verb, fault.clone());
+                    sim.faulty.inject(verb, fault.clone());
                 }
-                let ended = poll_then_drop(&sim, polls, let_go, future_of(&sim));
+                let ended = poll_then_drop(&sim, polls, resume, future_of(&sim));
                 let what = format!("nothing is left: {verb:?} {fault:?} polls {polls} {ended}");
                 assert_drained(&sim, &what).await;
                 if ended {
@@ -82,7 +83,7 @@ where
 
 #[tokio::test]
 async fn dropped_read_or_write_leaves_nothing() {
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let lock = sim.client.rwlock("k").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             let _reader = lock.read().await;
@@ -94,7 +95,7 @@ async fn dropped_read_or_write_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_downgrade_leaves_nothing() {
-    at_every_await(Verb::Downgrade, |sim| {
+    at_every_await(Operation::Downgrade, |sim| {
         let lock = sim.client.rwlock("k").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             if let Ok(writer) = lock.write().await {
@@ -107,7 +108,7 @@ async fn dropped_downgrade_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_acquire_of_permits_leaves_nothing() {
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let semaphore = sim.client.semaphore("k", 3).ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             let _all = semaphore.acquire_many(3).await;
@@ -119,7 +120,7 @@ async fn dropped_acquire_of_permits_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_reentry_leaves_nothing() {
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let lock = sim.client.reentrant("k", "me").ttl(secs(3_600)).wait(secs(20));
         Box::pin(async move {
             let _outer = lock.lock().await;
@@ -131,19 +132,19 @@ async fn dropped_reentry_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let latch = sim.client.latch("k", 2).wait_limit(secs(20));
         Box::pin(async move { drop(latch.wait().await) })
     })
     .await;
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let barrier = sim.client.barrier("k", 2).wait_limit(secs(20));
         Box::pin(async move {
             let (_one, _other) = (barrier.wait().await, barrier.wait().await);
         })
     })
     .await;
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let barrier = sim.client.barrier("k", 1).wait_limit(secs(20));
         Box::pin(async move { drop(barrier.wait().await) })
     })
@@ -152,7 +153,7 @@ async fn dropped_wait_at_a_latch_or_barrier_leaves_nothing() {
 
 #[tokio::test]
 async fn dropped_composite_leaves_nothing() {
-    at_every_await(Verb::Acquire, |sim| {
+    at_every_await(Operation::Acquire, |sim| {
         let client = &sim.client;
         let all = client.all_of([
             Part::permits(&client.semaphore("k", 2).ttl(secs(3_600)), 2),

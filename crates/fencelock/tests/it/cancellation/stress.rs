@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{Clock, Guard, Moment};
+use fencelock::{Guard, store::Clock, sync::Moment};
 
 use crate::{
     cancellation::checks::{SOON, TTL, assert_free},

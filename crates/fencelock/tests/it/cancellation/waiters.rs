@@ -16,8 +16,10 @@ use std::{
 };
 
 use fencelock::{
-    Error, Guard, Mutex, Renew,
-    store::{Fault, StoreErrorKind, Verb},
+    Error, Guard, Mutex,
+    config::Renew,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
 };
 use tokio::task::JoinHandle;
 
@@ -34,9 +36,9 @@ const SOON: std::time::Duration = secs(20);
 
 /// Returns each combination of an operation, a fault for its first two requests, and whether held
 /// requests are resumed between polls.
-fn faults() -> Vec<(Verb, Fault, bool)> {
-    let mut all = vec![(Verb::Acquire, Fault::Pass, false)];
-    for verb in [Verb::Acquire, Verb::Listen, Verb::Release, Verb::Renew] {
+fn faults() -> Vec<(Operation, Fault, bool)> {
+    let mut all = vec![(Operation::Acquire, Fault::Pass, false)];
+    for verb in [Operation::Acquire, Operation::Listen, Operation::Release, Operation::Renew] {
         for fault in [
             Fault::Fail(StoreErrorKind::Unavailable),
             Fault::LostRequest,
@@ -56,9 +58,9 @@ fn faults() -> Vec<(Verb, Fault, bool)> {
 
 /// One run: what fails, when the event comes, and when the subject is dropped.
 struct Case {
-    verb: Verb,
+    verb: Operation,
     fault: Fault,
-    let_go: bool,
+    resume: bool,
     event_at: usize,
     polls: usize,
 }
@@ -70,14 +72,14 @@ impl Case {
     }
 
     fn what(&self, what: &str) -> String {
-        let Self { verb, fault, let_go, event_at, polls } = self;
-        format!("{what}: {verb:?} {fault:?} let_go {let_go}, event {event_at}, polls {polls}")
+        let Self { verb, fault, resume, event_at, polls } = self;
+        format!("{what}: {verb:?} {fault:?} resume {resume}, event {event_at}, polls {polls}")
     }
 
     fn plan(&self, sim: &Simulation) {
         if !self.has_no_fault() {
             for _ in 0..2 {
-                sim.faulty.plan(self.verb, self.fault.clone());
+                sim.faulty.inject(self.verb, self.fault.clone());
             }
         }
     }
@@ -89,7 +91,7 @@ impl Case {
             until(&what, done).await;
         } else {
             let done = || {
-                sim.faulty.let_go();
+                sim.faulty.resume();
                 done()
             };
             sim.advance_in_steps(millis(200), SOON, &what, done).await;
@@ -110,8 +112,8 @@ impl Case {
                 return;
             }
             settle().await;
-            if self.let_go {
-                sim.faulty.let_go();
+            if self.resume {
+                sim.faulty.resume();
             }
             // A lost request times out after one second.
             sim.clock.advance(millis(if self.has_no_fault() { 20 } else { 300 }));
@@ -129,7 +131,7 @@ async fn settle() {
 
 /// Runs all cases. Those of one fault run concurrently, each in its own simulation.
 async fn in_all_cases(run: impl AsyncFn(Case)) {
-    for (verb, fault, let_go) in faults() {
+    for (verb, fault, resume) in faults() {
         let mut cases = Vec::new();
         for event_at in 0..=MAX_POLLS {
             for polls in 0..=MAX_POLLS {
@@ -137,7 +139,7 @@ async fn in_all_cases(run: impl AsyncFn(Case)) {
                 if event_at > polls + 1 {
                     continue;
                 }
-                cases.push(run(Case { verb, fault: fault.clone(), let_go, event_at, polls }));
+                cases.push(run(Case { verb, fault: fault.clone(), resume, event_at, polls }));
             }
         }
         all(cases).await;
@@ -328,7 +330,7 @@ enum Ahead {
 /// The subject waits behind another task of its client. A third task and a rival wait behind it.
 async fn behind_a_local_task(ahead: Ahead) {
     in_all_cases(async |case: Case| {
-        if matches!((ahead, case.verb), (Ahead::Loses, Verb::Renew)) {
+        if matches!((ahead, case.verb), (Ahead::Loses, Operation::Renew)) {
             // If renewals fail, the holder cannot learn of its loss.
             return;
         }
@@ -467,7 +469,7 @@ async fn grant_survives_a_drop_while_its_claim_is_extended() {
     let mut queued = long_lived(&sim).renewal(Renew::Manual).enqueue().await.unwrap();
     let mut behind = other.mutex("job").enqueue().await.unwrap();
     assert!(poll_once(Box::pin(queued.granted()).as_mut()).is_none());
-    sim.faulty.plan(Verb::Renew, Fault::HoldReply);
+    sim.faulty.inject(Operation::Renew, Fault::HoldReply);
     release_at_once(Some(guard));
     assert!(
         poll_once(Box::pin(queued.granted()).as_mut()).is_none(),
@@ -489,22 +491,22 @@ fn token_reservation_is_repeated_after_a_runtime_shutdown() {
     let (first, second) = (runtime(), runtime());
     let guard = first.block_on(async {
         let guard = long_lived(&sim).lock().await.unwrap();
-        sim.faulty.plan(Verb::Renew, Fault::HoldReply);
+        sim.faulty.inject(Operation::Renew, Fault::HoldReply);
         // Joining the local queue starts a reservation.
         let waiter = spawn_waiter(&long_lived(&sim));
-        until("the reservation is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
+        until("the reservation is sent", || sim.faulty.calls(Operation::Renew) == 1).await;
         waiter.abort();
         guard
     });
     drop(first);
     second.block_on(async {
         let waiter = spawn_waiter(&long_lived(&sim));
-        until("the reservation is sent again", || sim.faulty.calls(Verb::Renew) == 2).await;
+        until("the reservation is sent again", || sim.faulty.calls(Operation::Renew) == 2).await;
         settle().await;
-        let acquires = sim.faulty.calls(Verb::Acquire);
+        let acquires = sim.faulty.calls(Operation::Acquire);
         guard.release().await;
         waiter.await.unwrap().unwrap();
-        assert_eq!(sim.faulty.calls(Verb::Acquire), acquires, "the lease was passed locally");
+        assert_eq!(sim.faulty.calls(Operation::Acquire), acquires, "the lease was passed locally");
     });
 }
 

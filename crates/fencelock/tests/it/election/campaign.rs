@@ -1,8 +1,11 @@
 //! Tests winning and giving up leadership.
 
 use fencelock::{
-    Election, ErrorKind, Inspection, Leadership, Leading, Observation, Released,
-    store::{Fault, StoreErrorKind},
+    Election, ErrorKind, Released,
+    admin::Inspection,
+    election::{Leadership, Leading, Observation},
+    store::StoreErrorKind,
+    testing::Fault,
 };
 
 use crate::support::{Simulation, poll_once, secs, until};
@@ -63,7 +66,7 @@ async fn leader_that_cannot_renew_stops_before_the_next_is_elected() {
     let other = sim.other().election("job");
     let next = tokio::spawn(async move { other.campaign("b").await.unwrap() });
     until("the waiter is queued", || sim.waiting("job") == 1).await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.advance_until(secs(12), "the next leader is elected", || {
         assert!(!(next.is_finished() && leader.is_leader()), "two candidates are leading");
         next.is_finished()

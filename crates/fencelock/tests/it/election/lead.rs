@@ -9,11 +9,13 @@ use std::{
 };
 
 use fencelock::{
-    ErrorKind, FencingToken, Leading, MemoryStore,
+    ErrorKind, FencingToken,
+    election::Leading,
     store::{
-        Fault, StoreErrorKind, Verb,
+        StoreErrorKind,
         core::{InspectRequest, Inspection},
     },
+    testing::{Fault, MemoryStore, Operation},
 };
 use tokio::sync::mpsc;
 
@@ -137,10 +139,10 @@ async fn loss_cancels_the_work_and_campaigns_again() {
     let first = terms.recv().await.unwrap();
     assert_eq!(ends.all(), 0);
     // The store is unavailable until the lease has expired.
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.advance_until(secs(10), "the work is dropped", || ends.all() == 1).await;
     assert_eq!(ends.late(), 0, "the work ended before its lease did");
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     sim.advance_until(secs(30), "the second term starts", || !terms.is_empty()).await;
     let second = terms.recv().await.unwrap();
     assert!(second > first);
@@ -221,7 +223,7 @@ async fn transient_errors_are_retried_and_permanent_ones_returned() {
     let sim = Simulation::connected().await;
     let faults = [StoreErrorKind::NotAcknowledged, StoreErrorKind::Full];
     for kind in faults {
-        sim.faulty.plan_for_all(Some(Fault::Fail(kind)));
+        sim.faulty.inject_all(Some(Fault::Fail(kind)));
         let election = sim.client.election("job");
         let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
         // A plain mutex would give up after two seconds of these errors.
@@ -231,11 +233,11 @@ async fn transient_errors_are_retried_and_permanent_ones_returned() {
             sim.clock.now() >= end
         })
         .await;
-        sim.faulty.plan_for_all(None);
+        sim.faulty.inject_all(None);
         sim.advance_until(secs(12), "the loop ends", || task.is_finished()).await;
         task.await.unwrap().unwrap();
     }
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Denied));
     let election = sim.client.election("job");
     let error = election.lead("a", |_| async { Break(()) }).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied);
@@ -244,7 +246,7 @@ async fn transient_errors_are_retried_and_permanent_ones_returned() {
 #[tokio::test]
 async fn unreachable_store_ends_the_loop() {
     let sim = Simulation::new();
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let election = sim.client.election("job");
     let task = tokio::spawn(async move { election.lead("a", |_| async { Break(()) }).await });
     sim.advance_in_steps(millis(100), secs(4), "the task ends", || task.is_finished()).await;

@@ -7,7 +7,7 @@ use std::{
     task::Poll,
 };
 
-use fencelock::{Leading, blocking, store::Verb};
+use fencelock::{blocking, election::Leading, testing::Operation};
 use tokio::sync::oneshot;
 
 use crate::support::{Simulation, poll_once, secs, take, until};
@@ -23,7 +23,7 @@ async fn earlier_shutdown_sends_no_request() {
     assert_eq!(election.lead_until(ready(()), "", forbidden).await.unwrap(), None);
     let election = blocking::Client::new(sim.client.clone()).unwrap().election("job");
     assert_eq!(election.lead_until(|| true, "", |_| Break(())).unwrap(), None);
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 0);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 0);
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn loss_after_the_shutdown_cancels_the_work_and_is_reported() {
     sim.delete("job");
     sim.clock.advance(secs(4));
     assert!(lead.await.unwrap_err().is_lost());
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 1);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 1);
 }
 
 #[tokio::test]

@@ -5,7 +5,10 @@
 
 use std::collections::VecDeque;
 
-use fencelock::{Leadership, Observed, Released};
+use fencelock::{
+    Released,
+    election::{Leadership, Observed},
+};
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
 

@@ -3,11 +3,14 @@
 use std::{future::poll_fn, pin::Pin};
 
 use fencelock::{
-    ErrorKind, Inspection, Observation, Observed,
+    ErrorKind,
+    admin::Inspection,
+    election::{Observation, Observed},
     store::{
-        Fault, StoreErrorKind, Verb,
+        StoreErrorKind,
         core::{ForeignKind, Moment},
     },
+    testing::{Fault, Operation},
 };
 use tokio::task::JoinHandle;
 
@@ -97,7 +100,7 @@ async fn unchanged_leader_is_reported_once_and_polled_each_second() {
     assert_eq!(info(&item), "a");
     // A renewal is not a change.
     leadership.guard().renew(secs(7_200)).await.unwrap();
-    let before = sim.faulty.calls(Verb::Inspect);
+    let before = sim.faulty.calls(Operation::Inspect);
     let task = tokio::spawn(async move { observation.next().await });
     let end = sim.clock.now().saturating_add(secs(60));
     let renewed = || {
@@ -105,7 +108,7 @@ async fn unchanged_leader_is_reported_once_and_polled_each_second() {
         sim.clock.now() >= end
     };
     sim.advance_in_steps(millis(250), secs(61), "a minute passes", renewed).await;
-    let polls = sim.faulty.calls(Verb::Inspect) - before;
+    let polls = sim.faulty.calls(Operation::Inspect) - before;
     // The interval is one second less up to an eighth, rounded to the clock's steps.
     assert!((50..=70).contains(&polls), "{polls} polls in a minute");
     task.abort();
@@ -117,14 +120,14 @@ async fn unpolled_observer_sends_nothing_and_skips_to_the_current_leader() {
     let election = sim.client.election("job");
     let (observation, item) = next(&sim, election.observe()).await;
     assert_eq!(info(&item), "vacant");
-    let polls = sim.faulty.calls(Verb::Inspect);
+    let polls = sim.faulty.calls(Operation::Inspect);
     for candidate in ["a", "b"] {
         let leadership = election.campaign(candidate).await.unwrap();
         sim.clock.advance(secs(5));
         leadership.resign().await;
     }
     let _leadership = election.campaign("c").await.unwrap();
-    assert_eq!(sim.faulty.calls(Verb::Inspect), polls);
+    assert_eq!(sim.faulty.calls(Operation::Inspect), polls);
     let (_, item) = next(&sim, observation).await;
     assert_eq!(info(&item), "c");
 }
@@ -135,9 +138,9 @@ async fn expiry_of_the_leader_is_seen_before_the_next_poll() {
     let leadership = sim.client.election("job").ttl(secs(5)).campaign("a").await.unwrap();
     let observer = sim.other();
     let (observation, item) =
-        next(&sim, observer.election("job").observe().every(secs(3_600))).await;
+        next(&sim, observer.election("job").observe().poll_interval(secs(3_600))).await;
     assert_eq!(info(&item), "a");
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     // The next regular poll is an hour away.
     let (_, item) = next(&sim, observation).await;
     assert_eq!(info(&item), "vacant");
@@ -150,10 +153,10 @@ async fn outage_and_recovery_are_each_reported_once() {
     let leadership = sim.other().election("job").ttl(secs(600)).campaign("a").await.unwrap();
     let (observation, item) = next(&sim, sim.client.election("job").observe()).await;
     assert_eq!(info(&item), "a");
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let (mut observation, item) = next(&sim, observation).await;
     assert_eq!(failure(&item), ErrorKind::Unavailable);
-    let before = sim.faulty.calls(Verb::Inspect);
+    let before = sim.faulty.calls(Operation::Inspect);
     let task = tokio::spawn(async move {
         let item = observation.next().await;
         (observation, item)
@@ -164,9 +167,9 @@ async fn outage_and_recovery_are_each_reported_once() {
         sim.clock.now() >= end
     };
     sim.advance_in_steps(millis(250), secs(61), "a minute passes", quiet).await;
-    let polls = sim.faulty.calls(Verb::Inspect) - before;
+    let polls = sim.faulty.calls(Operation::Inspect) - before;
     assert!((4..=12).contains(&polls), "{polls} polls in a minute of outage");
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     sim.advance_until(secs(15), "the recovery is reported", || task.is_finished()).await;
     let (observation, item) = task.await.unwrap();
     assert_eq!(info(&item), "a", "the state is reported again although it is unchanged");
@@ -178,7 +181,7 @@ async fn outage_and_recovery_are_each_reported_once() {
 #[tokio::test]
 async fn foreign_value_is_reported_without_ending_the_stream() {
     let sim = Simulation::connected().await;
-    sim.memory.with_table(|table| table.plant_foreign(name("job"), ForeignKind::String));
+    sim.memory.with_table(|table| table.insert_foreign(name("job"), ForeignKind::String));
     let (observation, item) = next(&sim, sim.client.election("job").observe()).await;
     assert_eq!(failure(&item), ErrorKind::ForeignValue);
     sim.delete("job");
@@ -205,8 +208,8 @@ async fn dropped_next_call_keeps_its_request() {
     use futures_core::Stream;
 
     let sim = Simulation::connected().await;
-    let mut observation = sim.client.election("job").observe().every(millis(1));
-    sim.faulty.plan(Verb::Inspect, Fault::HoldReply);
+    let mut observation = sim.client.election("job").observe().poll_interval(millis(1));
+    sim.faulty.inject(Operation::Inspect, Fault::HoldReply);
     {
         let mut first = std::pin::pin!(observation.next());
         tokio::select! {
@@ -215,11 +218,11 @@ async fn dropped_next_call_keeps_its_request() {
             () = tokio::task::yield_now() => {}
         }
     }
-    let polls = sim.faulty.calls(Verb::Inspect);
+    let polls = sim.faulty.calls(Operation::Inspect);
     assert_eq!(polls, 1);
-    sim.faulty.let_go();
+    sim.faulty.resume();
     let item = poll_fn(|cx| Pin::new(&mut observation).poll_next(cx)).await;
     assert_eq!(info(&item), "vacant");
-    assert_eq!(sim.faulty.calls(Verb::Inspect), polls, "the pending request was reused");
+    assert_eq!(sim.faulty.calls(Operation::Inspect), polls, "the pending request was reused");
     assert!(sim.clock.now() > Moment::START);
 }

@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{Client, ErrorKind, FencingToken, Inspection, Observed, connect_quorum};
+use fencelock::{
+    Client, ErrorKind, FencingToken, admin::Inspection, connect_quorum, election::Observed,
+};
 use fencelock_testkit::RedisServer;
 use tokio::sync::{mpsc, watch};
 
@@ -30,7 +32,8 @@ async fn within<F: Future>(what: &str, future: F) -> F::Output {
 async fn three_candidates_and_an_observer(clients: [Client; 4]) {
     let [observer, candidates @ ..] = clients;
     let what = observer.store_display();
-    let mut observation = observer.election("job").observe().every(Duration::from_millis(50));
+    let mut observation =
+        observer.election("job").observe().poll_interval(Duration::from_millis(50));
     let (led, mut leaders) = mpsc::unbounded_channel::<Term>();
     let (report, observed) = watch::channel::<Vec<Term>>(Vec::new());
     let mut tasks = Vec::new();
@@ -114,7 +117,7 @@ async fn observer_sees_all_terms_in_order_on_a_quorum() {
     let mut clients = Vec::new();
     for server in &servers {
         let builder = Client::builder(server.url());
-        builder.initialise(secs(60), fencelock::IfUsed::Accept).await.unwrap();
+        builder.initialise(secs(60), fencelock::admin::IfUsed::Accept).await.unwrap();
     }
     for _ in 0..4 {
         let urls = servers.iter().map(|server| server.url());
@@ -171,7 +174,7 @@ async fn unfenced_dialect_requires_allow_unfenced() {
     assert_eq!(election.campaign("a").await.unwrap_err().kind(), ErrorKind::Unsupported);
     let leadership = election.campaign("").await.unwrap();
     assert!(leadership.is_leader() && leadership.term().is_none());
-    let mut observation = other.election("job").observe().every(Duration::from_millis(50));
+    let mut observation = other.election("job").observe().poll_interval(Duration::from_millis(50));
     let item = within("an item", observation.next()).await.unwrap().unwrap();
     assert!(matches!(item, Observed::Leader(leader) if leader.term.is_none()));
     // Two terms of one process are still distinguished.

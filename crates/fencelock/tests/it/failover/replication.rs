@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, ErrorKind, Inspection, LossReason, Released};
+use fencelock::{Client, ErrorKind, LossReason, Released, admin::Inspection};
 use fencelock_testkit::{RedisServer, Replicated};
 
 use crate::support::{client_at, secs, take};

@@ -57,7 +57,7 @@ async fn waiter_keeps_its_turn_while_the_replica_stalls() {
         waiters.push(tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") }));
         while !matches!(
             observer.inspect("job").await.expect("the store replies"),
-            fencelock::Inspection::Held(holder) if holder.waiting as usize == waiters.len()
+            fencelock::admin::Inspection::Held(holder) if holder.waiting as usize == waiters.len()
         ) {}
     }
     let monitor = primary.monitor();

@@ -1,12 +1,13 @@
 //! Tests that fenced reads reject tokens below the last writer's and never raise the stored token.
 
 use fencelock::{
-    FencingToken, SharedToken,
+    FencingToken,
     fenced::{
         Checked,
         redis::{self as scripts, Keep},
         sql,
     },
+    token::SharedToken,
 };
 use fencelock_testkit::RedisServer;
 use redis::Script;

@@ -2,7 +2,7 @@
 
 use fencelock::{
     Guard,
-    store::{Fault, Verb},
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, secs, take, until};
@@ -17,7 +17,7 @@ async fn stalling_guards(sim: &Simulation) -> Vec<Guard> {
     for number in 0..LEASES {
         guards.push(take(sim.mutex(&format!("job:{number}")).ttl(secs(3_600))).await);
     }
-    (0..IN_FLIGHT_MAX).for_each(|_| sim.faulty.plan(Verb::Release, Fault::HoldRequest));
+    (0..IN_FLIGHT_MAX).for_each(|_| sim.faulty.inject(Operation::Release, Fault::HoldRequest));
     guards
 }
 
@@ -26,15 +26,15 @@ async fn renewal_overtakes_the_releases_of_dropped_guards() {
     let sim = Simulation::connected().await;
     let bystander = take(sim.mutex("bystander").ttl(secs(2))).await;
     drop(stalling_guards(&sim).await);
-    until("the releases stall", || sim.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
+    until("the releases stall", || sim.faulty.calls(Operation::Release) >= IN_FLIGHT_MAX).await;
     let deadline = bystander.deadline();
     // The renewal is due, and no release has timed out.
     sim.clock.advance(secs(2) * 2 / 5);
     until("the bystander is renewed", || bystander.deadline() > deadline).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
-    sim.faulty.let_go();
+    assert_eq!(sim.faulty.calls(Operation::Release), IN_FLIGHT_MAX);
+    sim.faulty.resume();
     until("all are released", || sim.keeper_counts() == (1, 0)).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
+    assert_eq!(sim.faulty.calls(Operation::Release), LEASES);
 }
 
 #[tokio::test]
@@ -43,11 +43,11 @@ async fn releases_that_outlast_close_stay_bounded_and_are_completed() {
     let _guards = stalling_guards(&sim).await;
     let unreleased = sim.client.clone().try_close().await.unwrap_err();
     assert_eq!(u64::try_from(unreleased.len()), Ok(LEASES));
-    until("the releases stall", || sim.faulty.calls(Verb::Release) >= IN_FLIGHT_MAX).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), IN_FLIGHT_MAX);
-    sim.faulty.let_go();
+    until("the releases stall", || sim.faulty.calls(Operation::Release) >= IN_FLIGHT_MAX).await;
+    assert_eq!(sim.faulty.calls(Operation::Release), IN_FLIGHT_MAX);
+    sim.faulty.resume();
     until("all are released", || sim.keeper_counts() == (0, 0)).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), LEASES);
+    assert_eq!(sim.faulty.calls(Operation::Release), LEASES);
     assert!((0..LEASES).all(|number| !sim.is_held(&format!("job:{number}"))));
 }
 
@@ -61,18 +61,19 @@ async fn releases_in_flight_are_bounded_during_an_outage() {
     for n in 0..MANY {
         guards.push(take(sim.mutex(&format!("job:{n}")).ttl(secs(3_600))).await);
     }
-    sim.faulty.plan_for_all(Some(Fault::HoldRequest));
+    sim.faulty.inject_all(Some(Fault::HoldRequest));
     drop(guards);
-    until("the limit of releases is in flight", || sim.faulty.calls(Verb::Release) >= AT_ONCE)
+    until("the limit of releases is in flight", || sim.faulty.calls(Operation::Release) >= AT_ONCE)
         .await;
     // When these time out, the next ones are sent under the same limit.
-    assert_eq!(sim.faulty.calls(Verb::Release), AT_ONCE);
+    assert_eq!(sim.faulty.calls(Operation::Release), AT_ONCE);
     assert_eq!(sim.keeper_counts().1, MANY);
     sim.clock.advance(secs(1));
-    until("the next releases are sent", || sim.faulty.calls(Verb::Release) >= 2 * AT_ONCE).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), 2 * AT_ONCE);
-    sim.faulty.plan_for_all(None);
-    sim.faulty.let_go();
+    until("the next releases are sent", || sim.faulty.calls(Operation::Release) >= 2 * AT_ONCE)
+        .await;
+    assert_eq!(sim.faulty.calls(Operation::Release), 2 * AT_ONCE);
+    sim.faulty.inject_all(None);
+    sim.faulty.resume();
     until("all are released", || {
         sim.clock.advance(millis(10));
         sim.keeper_counts().1 == 0

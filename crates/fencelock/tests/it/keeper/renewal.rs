@@ -7,8 +7,11 @@ use std::{
 };
 
 use fencelock::{
-    Client, Guard, LeaseState, LossReason, MemoryStore, Moment, Released, Renew, Store,
-    store::{Fault, StoreErrorKind, Verb},
+    Client, Guard, LossReason, Released,
+    config::Renew,
+    store::{Store, StoreErrorKind},
+    sync::{LeaseState, Moment},
+    testing::{Fault, MemoryStore, Operation},
 };
 
 use crate::support::{Simulation, millis, poll_once, runtime, secs, take, until};
@@ -28,9 +31,9 @@ async fn lease_is_renewed_however_it_was_granted() {
             "after polling" => {
                 sim.hold_as_other("job");
             }
-            "after a lost reply" => sim.faulty.plan(Verb::Acquire, Fault::LostReply),
+            "after a lost reply" => sim.faulty.inject(Operation::Acquire, Fault::LostReply),
             "after a failure" => {
-                sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Unavailable));
+                sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Unavailable));
             }
             _ => {}
         }
@@ -38,7 +41,7 @@ async fn lease_is_renewed_however_it_was_granted() {
         let waiter = tokio::spawn(async move { mutex.lock().await });
         if how == "after polling" {
             until("the waiter has made an attempt", || {
-                sim.faulty.calls(Verb::Acquire) > 1 || {
+                sim.faulty.calls(Operation::Acquire) > 1 || {
                     sim.clock.advance(millis(100));
                     false
                 }
@@ -98,7 +101,7 @@ async fn explicit_renewal_returns_a_loss_as_an_error() {
         }
         let error = guard.renew(secs(30)).await.unwrap_err();
         let reason = if taken { LossReason::Taken } else { LossReason::Disappeared };
-        assert_eq!((error.is_lost(), error.loss()), (true, Some(reason)), "{error}");
+        assert_eq!((error.is_lost(), error.loss_reason()), (true, Some(reason)), "{error}");
         assert_eq!(guard.state(), LeaseState::Lost(reason));
         assert_eq!(sim.is_held("job"), taken);
     }
@@ -136,10 +139,10 @@ async fn quick_grants_leave_no_renewals_behind() {
         }
     }
     until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
-    let calls = sim.faulty.calls(Verb::Renew);
+    let calls = sim.faulty.calls(Operation::Renew);
     let probe = take(sim.mutex("probe").ttl(secs(9))).await;
     renewed(&sim, &probe, secs(4)).await;
-    assert_eq!(sim.faulty.calls(Verb::Renew), calls + 1, "only the probe is renewed");
+    assert_eq!(sim.faulty.calls(Operation::Renew), calls + 1, "only the probe is renewed");
     assert!(!sim.is_held("job"));
 }
 
@@ -158,9 +161,9 @@ async fn lease_survives_one_failed_renewal() {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").ttl(millis(900))).await;
         let first = guard.deadline();
-        sim.faulty.plan(Verb::Renew, fault.clone());
+        sim.faulty.inject(Operation::Renew, fault.clone());
         sim.clock.advance(millis(300));
-        until("the first renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
+        until("the first renewal is sent", || sim.faulty.calls(Operation::Renew) == 1).await;
         // The retry does not wait for a reply to the first request.
         sim.clock.advance(millis(95));
         until("the second renewal succeeds", || guard.deadline() > first).await;
@@ -179,7 +182,7 @@ async fn failing_renewals_make_the_lease_suspect_and_then_lost() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(millis(900))).await;
     let deadline = guard.deadline();
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     sim.clock.advance(millis(300));
     until("a renewal failed", || guard.state() == LeaseState::Suspect).await;
     assert!(guard.is_valid());
@@ -196,12 +199,12 @@ async fn failing_renewals_make_the_lease_suspect_and_then_lost() {
 async fn renewal_that_succeeds_after_the_deadline_does_not_revive_the_lease() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job").ttl(millis(900))).await;
-    sim.faulty.plan_for_all(Some(Fault::HoldReply));
+    sim.faulty.inject_all(Some(Fault::HoldReply));
     sim.clock.advance(millis(720));
     until("a renewal is executed", || sim.ttl_left("job") == millis(900)).await;
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     sim.clock.advance(millis(200));
-    sim.faulty.let_go();
+    sim.faulty.resume();
     until("the lease is lost", || poll_once(guard.lost()).is_some()).await;
     assert!(!guard.is_valid());
     // The store did extend the lease, so the keeper releases it.
@@ -225,7 +228,7 @@ async fn loss_in_a_batch_does_not_affect_other_leases() {
     })
     .await;
     until("the deleted lease is lost", || !guards[7].is_valid()).await;
-    assert_eq!(sim.faulty.calls(Verb::Renew), 2, "two batches of at most 200");
+    assert_eq!(sim.faulty.calls(Operation::Renew), 2, "two batches of at most 200");
     assert_eq!(guards.iter().filter(|guard| guard.is_valid()).count(), 249);
 }
 
@@ -236,7 +239,7 @@ async fn panicking_or_blocking_listener_does_not_affect_other_leases() {
     for n in 0..100 {
         guards.push(Arc::new(take(sim.mutex(&format!("job:{n}")).ttl(secs(9))).await));
     }
-    let (let_go, blocked) = std::sync::mpsc::channel::<()>();
+    let (resume, blocked) = std::sync::mpsc::channel::<()>();
     let (first, second) = (Arc::clone(&guards[1]), Arc::clone(&guards[2]));
     let panics = tokio::spawn(async move {
         first.lost().await;
@@ -262,7 +265,7 @@ async fn panicking_or_blocking_listener_does_not_affect_other_leases() {
         })
         .await;
     }
-    let_go.send(()).unwrap();
+    resume.send(()).unwrap();
     blocks.await.unwrap();
 }
 
@@ -289,7 +292,7 @@ async fn shorter_ttl_shortens_the_renewal_interval() {
     guard.renew(secs(3)).await.unwrap();
     assert_eq!(sim.ttl_left("job"), secs(60), "a renewal never shortens");
     sim.clock.advance(millis(1_000));
-    until("the lease is renewed", || sim.faulty.calls(Verb::Renew) == 2).await;
+    until("the lease is renewed", || sim.faulty.calls(Operation::Renew) == 2).await;
 }
 
 #[tokio::test]
@@ -297,11 +300,11 @@ async fn release_succeeds_during_a_failing_renewal() {
     for fault in [Fault::Fail(StoreErrorKind::Unavailable), Fault::HoldRequest, Fault::HoldReply] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").ttl(secs(9))).await;
-        sim.faulty.plan(Verb::Renew, fault);
+        sim.faulty.inject(Operation::Renew, fault);
         sim.clock.advance(secs(3));
-        until("the renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
+        until("the renewal is sent", || sim.faulty.calls(Operation::Renew) == 1).await;
         assert_eq!(guard.release().await, Released::Held);
-        sim.faulty.let_go();
+        sim.faulty.resume();
         until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
         assert!(!sim.is_held("job"));
     }

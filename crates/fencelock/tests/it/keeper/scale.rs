@@ -3,8 +3,11 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, Guard, LeaseState, LossReason, Moment, Released, Renew, Store,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb, core::RenewRequest, rt},
+    Client, Guard, LossReason, Released,
+    config::Renew,
+    store::{Store, StoreErrorKind, core::RenewRequest, rt},
+    sync::{LeaseState, Moment},
+    testing::{Fault, FaultyStore, Operation},
 };
 use fencelock_testkit::RedisServer;
 
@@ -112,8 +115,8 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
 async fn slow_store_gets_at_most_four_batches_at_once() {
     let watched = Watched::new();
     let long = watched.take("long", 2_000, secs(30)).await;
-    let sent = || watched.faulty.calls(Verb::Renew);
-    watched.faulty.plan_for_all(Some(Fault::HoldReply));
+    let sent = || watched.faulty.calls(Operation::Renew);
+    watched.faulty.inject_all(Some(Fault::HoldReply));
     watched.sim.clock.advance(secs(10));
     until("four batches are sent", || sent() == 4).await;
     // No further batch starts until one of these has ended.
@@ -121,8 +124,8 @@ async fn slow_store_gets_at_most_four_batches_at_once() {
     tokio::time::sleep(millis(20)).await;
     assert_eq!(sent(), 4);
 
-    watched.faulty.plan_for_all(None);
-    watched.faulty.let_go();
+    watched.faulty.inject_all(None);
+    watched.faulty.resume();
     watched
         .sim
         .advance_until(secs(3), "all are renewed", all(&long, |g| g.validity_left() > secs(26)))
@@ -135,10 +138,10 @@ async fn short_lease_does_not_wait_for_batches_of_long_ones() {
     let watched = Watched::new();
     let long = watched.take("long", 1_000, secs(30)).await;
     for _ in 0..4 {
-        watched.faulty.plan(Verb::Renew, Fault::HoldReply);
+        watched.faulty.inject(Operation::Renew, Fault::HoldReply);
     }
     watched.sim.clock.advance(secs(10));
-    until("four batches are sent", || watched.faulty.calls(Verb::Renew) == 4).await;
+    until("four batches are sent", || watched.faulty.calls(Operation::Renew) == 4).await;
     let short = take(watched.client.mutex("short").ttl(millis(900))).await;
     let before = short.deadline();
     watched.sim.clock.advance(millis(300));
@@ -151,10 +154,10 @@ async fn release_during_a_renewal_stops_only_that_lease() {
     loss_log::install();
     let watched = Watched::new();
     let mut guards = watched.take("going", 400, secs(9)).await;
-    watched.faulty.plan_for_all(Some(Fault::HoldReply));
+    watched.faulty.inject_all(Some(Fault::HoldReply));
     watched.sim.clock.advance(secs(3));
     until("both batches are executed", || watched.sim.ttl_left("going:399") == secs(9)).await;
-    watched.faulty.plan_for_all(None);
+    watched.faulty.inject_all(None);
     let others = guards.split_off(200);
     for (number, guard) in guards.into_iter().enumerate() {
         if number % 2 == 0 {
@@ -163,7 +166,7 @@ async fn release_during_a_renewal_stops_only_that_lease() {
             drop(guard);
         }
     }
-    watched.faulty.let_go();
+    watched.faulty.resume();
     until("the others are renewed", all(&others, |g| g.validity_left() > secs(8))).await;
     until("the dropped guards are released", || {
         watched.sim.keeper_counts_of(&watched.client) == (200, 0)
@@ -189,23 +192,23 @@ async fn leases_survive_short_outages_and_log_a_loss_once() {
     let clock = &watched.sim.clock;
     let guards = watched.take("storm", 1_000, secs(30)).await;
     for kind in [StoreErrorKind::Unavailable, StoreErrorKind::Protocol] {
-        watched.faulty.plan_for_all(Some(Fault::Fail(kind)));
-        let calls = watched.faulty.calls(Verb::Renew);
+        watched.faulty.inject_all(Some(Fault::Fail(kind)));
+        let calls = watched.faulty.calls(Operation::Renew);
         let start = clock.now();
         let stormy = || {
             let long = clock.now() >= start.saturating_add(secs(14));
             long && guards.iter().all(|guard| guard.state() == LeaseState::Suspect)
         };
         watched.sim.advance_in_steps(millis(100), secs(15), "all leases are suspect", stormy).await;
-        let failed = watched.faulty.calls(Verb::Renew) - calls;
+        let failed = watched.faulty.calls(Operation::Renew) - calls;
         // This allows five seconds of retries, at least 2.25 s apart, in five batches that may be
         // split.
         assert!(failed <= 5 * 3 * 2, "{failed} calls");
-        watched.faulty.plan_for_all(None);
+        watched.faulty.inject_all(None);
         let back = || guards.iter().all(|guard| guard.state() == LeaseState::Held);
         watched.sim.advance_in_steps(millis(100), secs(4), "all are held again", back).await;
     }
-    watched.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    watched.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let lost = || guards.iter().all(|guard| poll_once(guard.lost()).is_some());
     watched.sim.advance_in_steps(millis(200), secs(31), "all are lost", lost).await;
     for guard in &guards {
@@ -213,7 +216,7 @@ async fn leases_survive_short_outages_and_log_a_loss_once() {
         let name = guard.name().to_string();
         until("the loss is logged", || loss_log::losses(&name) > 0).await;
     }
-    watched.faulty.plan_for_all(None);
+    watched.faulty.inject_all(None);
     drop(guards);
     watched
         .sim

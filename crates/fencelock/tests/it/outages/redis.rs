@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use fencelock::{Client, LeaseState, LossReason, Released, Wait};
+use fencelock::{Client, LossReason, Released, Wait, sync::LeaseState};
 use fencelock_testkit::{Proxy, RedisServer};
 
 use crate::support::{client_at, is_free, millis, take, within};

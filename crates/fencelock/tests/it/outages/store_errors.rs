@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Client, ErrorKind, Guard, LossReason, ManualClock, MemoryStore, Mutex, Released, Renew,
-    RetryStrategy, Store, Wait,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb, core::ForeignKind},
+    Client, ErrorKind, Guard, LossReason, Mutex, Released, Wait,
+    config::{Renew, RetryStrategy},
+    store::{Store, StoreErrorKind, core::ForeignKind},
+    testing::{Fault, FaultyStore, ManualClock, MemoryStore, Operation},
 };
 use fencelock_quorum::QuorumStore;
 use tokio::task::JoinHandle;
@@ -33,7 +34,7 @@ async fn explicit_wait_outlasts_rejected_grants() {
     ] {
         let sim = Simulation::new();
         // The pauses add up to more than the connect timeout.
-        (0..16).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::Fail(kind)));
+        (0..16).for_each(|_| sim.faulty.inject(Operation::Acquire, Fault::Fail(kind)));
         let waiter = start(sim.mutex("job").wait(wait));
         sim.advance_in_steps(millis(250), secs(50), "the wait ends", || waiter.is_finished()).await;
         assert!(waiter.await.unwrap().unwrap().is_valid());
@@ -45,7 +46,7 @@ async fn expired_wait_reports_repeatedly_missed_turns() {
     for (missed, advice) in [(1, "wait longer"), (2, "use a longer ttl")] {
         for polls in [false, true] {
             let sim = Simulation::connected().await;
-            (0..missed).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::HoldReply));
+            (0..missed).for_each(|_| sim.faulty.inject(Operation::Acquire, Fault::HoldReply));
             let mutex = sim.mutex("job").ttl(secs(1)).wait(secs(5));
             let waiter = start(if polls { mutex.retry(RetryStrategy::default()) } else { mutex });
             for _ in 0..missed {
@@ -54,7 +55,7 @@ async fn expired_wait_reports_repeatedly_missed_turns() {
                 })
                 .await;
                 sim.clock.advance(millis(900));
-                sim.faulty.let_go();
+                sim.faulty.resume();
                 until("the late grant is released", || !sim.is_held("job")).await;
             }
             let _holder = take(sim.other().mutex("job")).await;
@@ -74,12 +75,13 @@ async fn quorum_wait_ends_on_time_while_another_waiter_subscribes() {
     let client = Client::with_store(Arc::new(QuorumStore::builder(stores).build().unwrap()));
     let _holder = take(client.mutex("job")).await;
     for node in &nodes {
-        node.plan(Verb::Listen, Fault::LostRequest);
+        node.inject(Operation::Listen, Fault::LostRequest);
     }
     let _patient = start(client.mutex("job"));
-    until("the waiter subscribes", || nodes[0].calls(Verb::Listen) == 1).await;
+    until("the waiter subscribes", || nodes[0].calls(Operation::Listen) == 1).await;
     let hurried = start(client.mutex("job").wait(millis(20)));
-    until("both are refused", || nodes.iter().all(|node| node.calls(Verb::Acquire) == 3)).await;
+    until("both are refused", || nodes.iter().all(|node| node.calls(Operation::Acquire) == 3))
+        .await;
     clock.advance(millis(20));
     until("the short wait ends", || hurried.is_finished()).await;
     assert_eq!(hurried.await.unwrap().unwrap_err().kind(), ErrorKind::WaitExpired);
@@ -88,8 +90,8 @@ async fn quorum_wait_ends_on_time_while_another_waiter_subscribes() {
 #[tokio::test]
 async fn local_waiters_and_cut_off_requests_report_the_last_refusal() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Full));
-    (0..3).for_each(|_| sim.faulty.plan(Verb::Acquire, Fault::LostRequest));
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
+    (0..3).for_each(|_| sim.faulty.inject(Operation::Acquire, Fault::LostRequest));
     let waiters = [600, 300, 600].map(|wait| start(sim.mutex("job").wait(millis(wait))));
     for waiter in waiters {
         sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
@@ -108,7 +110,7 @@ async fn claim_scales_with_the_ttl_unless_it_is_set() {
         (30, Some(90), 30),
     ] {
         let sim = Simulation::connected().await;
-        sim.faulty.plan(Verb::Renew, Fault::LostRequest);
+        sim.faulty.inject(Operation::Renew, Fault::LostRequest);
         let mut mutex = sim.mutex("job").ttl(secs(ttl));
         if let Some(claim) = claim {
             mutex = mutex.claim(secs(claim));
@@ -123,11 +125,11 @@ async fn claim_scales_with_the_ttl_unless_it_is_set() {
 async fn default_claim_survives_a_two_second_stall() {
     for renewal in [Renew::Auto, Renew::Manual] {
         let sim = Simulation::connected().await;
-        sim.faulty.plan(Verb::Renew, Fault::LostRequest);
+        sim.faulty.inject(Operation::Renew, Fault::LostRequest);
         let waiter = hand_off(&sim, sim.mutex("job").renewal(renewal)).await;
         until("the claim is accepted", || sim.keeper_counts().0 == 1).await;
         sim.clock.advance(millis(60));
-        until("a renewal is sent", || sim.faulty.calls(Verb::Renew) == 1).await;
+        until("a renewal is sent", || sim.faulty.calls(Operation::Renew) == 1).await;
         sim.clock.advance(secs(2));
         sim.advance_in_steps(millis(5), millis(200), "the wait ends", || waiter.is_finished())
             .await;
@@ -143,7 +145,7 @@ async fn loss_names_the_failed_renewal() {
     for fault in
         [Fault::Fail(StoreErrorKind::Full), Fault::Pass, Fault::Fail(StoreErrorKind::Denied)]
     {
-        sim.faulty.plan(Verb::Renew, fault);
+        sim.faulty.inject(Operation::Renew, fault);
         let failed = guard.renew(secs(30)).await.err().map(|error| error.kind());
         assert_eq!(guard.renewal_error().map(|error| error.kind()), failed);
     }
@@ -189,7 +191,7 @@ fn blocking_work_keeps_its_result_after_a_loss() {
 async fn release_and_close_report_locks_that_stay_held() {
     let sim = Simulation::connected().await;
     let (first, _second) = (take(sim.mutex("a")).await, take(sim.mutex("b")).await);
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     assert_eq!(first.try_release().await.unwrap_err().kind(), ErrorKind::Denied);
     let errors = sim.client.clone().try_close().await.unwrap_err();
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Denied), "{errors:?}");
@@ -213,10 +215,10 @@ async fn last_check_reports_a_refusal_but_not_a_slow_reply() {
             let _head = is_follower.then(|| start(sim.mutex("job")));
             let waiter = start(sim.mutex("job").wait(secs(1)));
             until("the head subscribes", || sim.is_subscribed("job")).await;
-            let sent = sim.faulty.calls(Verb::Acquire);
-            (0..8).for_each(|_| sim.faulty.plan(Verb::Acquire, fault.clone()));
+            let sent = sim.faulty.calls(Operation::Acquire);
+            (0..8).for_each(|_| sim.faulty.inject(Operation::Acquire, fault.clone()));
             sim.clock.advance(millis(750));
-            until("the last check is sent", || sim.faulty.calls(Verb::Acquire) > sent).await;
+            until("the last check is sent", || sim.faulty.calls(Operation::Acquire) > sent).await;
             sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
             assert_eq!(waiter.await.unwrap().unwrap_err().kind(), expected, "{is_follower}");
         }
@@ -227,10 +229,10 @@ async fn last_check_reports_a_refusal_but_not_a_slow_reply() {
 async fn foreign_value_found_at_release_is_not_another_holder() {
     let sim = Simulation::connected().await;
     let work = |_| async {
-        sim.memory.with_table(|table| table.plant_foreign(name("job"), ForeignKind::String));
+        sim.memory.with_table(|table| table.insert_foreign(name("job"), ForeignKind::String));
     };
     let error = sim.mutex("job").run(work).await.unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::Foreign));
+    assert_eq!(error.loss_reason(), Some(LossReason::Foreign));
 }
 
 #[tokio::test]
@@ -242,7 +244,7 @@ async fn every_guard_reports_a_refused_release() {
         (both("b", "c").lock().await.unwrap(), both("d", "e").lock().await.unwrap());
     let leader = sim.client.election("f").campaign("me").await.unwrap();
     sim.delete("e");
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Denied)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     for result in
         [across.try_release().await, intact.try_release().await, leader.try_resign().await]
     {

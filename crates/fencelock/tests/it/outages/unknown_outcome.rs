@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Client, ErrorKind, Released, Store,
-    store::{Fault, StoreErrorKind, Verb, core::Acquired},
+    Client, ErrorKind, Released,
+    store::{Store, StoreErrorKind, core::Acquired},
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, SkewedStore, millis, secs, take, until};
@@ -12,7 +13,7 @@ use crate::support::{Simulation, SkewedStore, millis, secs, take, until};
 #[tokio::test]
 async fn lost_acquire_reply_is_retried_with_the_same_token() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::LostReply);
+    sim.faulty.inject(Operation::Acquire, Fault::LostReply);
     let mutex = sim.mutex("job").wait(secs(30));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("the store grants the lock", || sim.is_held("job")).await;
@@ -28,7 +29,7 @@ async fn lost_acquire_reply_is_retried_with_the_same_token() {
 #[tokio::test]
 async fn unanswered_acquire_is_reported_and_released() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::LostReply);
+    sim.faulty.inject(Operation::Acquire, Fault::LostReply);
     let mutex = sim.mutex("job").ttl(secs(3_600));
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
     sim.advance_until(secs(10), "the attempt ends", || attempt.is_finished()).await;
@@ -41,19 +42,19 @@ async fn unanswered_acquire_is_reported_and_released() {
 #[tokio::test]
 async fn cleanup_continues_until_the_store_recovers() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan_for_all(Some(Fault::LostReply));
+    sim.faulty.inject_all(Some(Fault::LostReply));
     let mutex = sim.mutex("job").ttl(secs(3_600));
-    sim.faulty.plan(Verb::Release, Fault::LostRequest);
-    sim.faulty.plan(Verb::Release, Fault::LostRequest);
+    sim.faulty.inject(Operation::Release, Fault::LostRequest);
+    sim.faulty.inject(Operation::Release, Fault::LostRequest);
     let attempt = tokio::spawn(async move { mutex.try_lock().await });
     sim.advance_until(secs(10), "the attempt ends", || attempt.is_finished()).await;
-    sim.faulty.plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.faulty.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     for _ in 0..100 {
         sim.clock.advance(millis(100));
         tokio::task::yield_now().await;
     }
     assert!(sim.is_held("job"));
-    sim.faulty.plan_for_all(None);
+    sim.faulty.inject_all(None);
     sim.advance_until(secs(2), "the lock is freed soon after the recovery", || !sim.is_held("job"))
         .await;
 }
@@ -87,7 +88,7 @@ async fn late_acquire_leaves_no_lease() {
 #[tokio::test]
 async fn new_attempt_is_not_blocked_by_an_unanswered_one() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::LostReply);
+    sim.faulty.inject(Operation::Acquire, Fault::LostReply);
     let mutex = sim.mutex("job").ttl(secs(3_600));
     let first = mutex.clone();
     let attempt = tokio::spawn(async move { first.try_lock().await });
@@ -109,7 +110,7 @@ async fn retried_release_recognises_its_first_attempt() {
     ] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job")).await;
-        sim.faulty.plan(Verb::Release, fault.clone());
+        sim.faulty.inject(Operation::Release, fault.clone());
         let release = tokio::spawn(guard.release());
         sim.advance_until(secs(5), "the task ends", || release.is_finished()).await;
         assert_eq!(release.await.unwrap(), Released::Held, "{fault:?}");
@@ -121,7 +122,7 @@ async fn retried_release_recognises_its_first_attempt() {
 async fn retried_release_is_unknown_if_the_lock_was_taken() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job")).await;
-    sim.faulty.plan(Verb::Release, Fault::LostReply);
+    sim.faulty.inject(Operation::Release, Fault::LostReply);
     let release = tokio::spawn(guard.release());
     until("the lock is free", || !sim.is_held("job")).await;
     sim.hold_as_other("job");
@@ -134,7 +135,7 @@ async fn retried_release_is_unknown_if_the_lock_was_taken() {
 async fn repeated_release_of_an_evicted_record_is_unknown() {
     let sim = Simulation::new();
     let guard = take(sim.mutex("job")).await;
-    sim.faulty.plan(Verb::Release, Fault::LostReply);
+    sim.faulty.inject(Operation::Release, Fault::LostReply);
     let release = tokio::spawn(guard.release());
     until("the lock is free", || !sim.is_held("job")).await;
     // The record is evicted before the second try.
@@ -148,12 +149,12 @@ async fn unanswered_release_is_unknown_and_stops_renewal() {
     for kind in [StoreErrorKind::Unavailable, StoreErrorKind::Denied, StoreErrorKind::Protocol] {
         let sim = Simulation::new();
         let guard = take(sim.mutex("job").ttl(secs(9))).await;
-        sim.faulty.plan_for_all(Some(Fault::Fail(kind)));
+        sim.faulty.inject_all(Some(Fault::Fail(kind)));
         let release = tokio::spawn(guard.release());
         sim.advance_until(secs(5), "the task ends", || release.is_finished()).await;
         assert_eq!(release.await.unwrap(), Released::Unknown);
         assert_eq!(sim.keeper_counts().0, 0, "nothing is renewed");
-        sim.faulty.plan_for_all(None);
+        sim.faulty.inject_all(None);
         sim.advance_until(secs(2), "the keeper releases the lock", || !sim.is_held("job")).await;
     }
 }

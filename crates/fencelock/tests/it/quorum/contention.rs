@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, AtomicU64, Ordering::SeqCst},
 };
 
-use fencelock::{Client, MemoryStore, Released, Store};
+use fencelock::{Client, Released, store::Store, testing::MemoryStore};
 use fencelock_quorum::QuorumStore;
 
 use crate::support::TIMEOUT;
@@ -14,7 +14,7 @@ use crate::support::TIMEOUT;
 fn clients(nodes: usize, count: usize) -> Vec<Client> {
     let nodes: Vec<_> = (0..nodes).map(|_| MemoryStore::new()).collect();
     let client = |_| {
-        let stores = nodes.iter().map(|node| Arc::new(node.another_client()) as Arc<dyn Store>);
+        let stores = nodes.iter().map(|node| Arc::new(node.new_client()) as Arc<dyn Store>);
         let store = QuorumStore::builder(stores).build().unwrap();
         Client::with_store(Arc::new(store))
     };

@@ -4,11 +4,15 @@
 use std::time::Duration;
 
 use fencelock::{
-    Client, ErrorKind, FencingToken, LockName, Observed, Store, Token, Ttl,
+    Client, ErrorKind, FencingToken, LockName,
+    config::Ttl,
+    election::Observed,
     store::{
+        Store,
         core::{AcquireRequest, Moment, RaiseFenceRequest, ReleaseRequest},
         rt,
     },
+    token::Token,
 };
 use fencelock_redis::RedisStore;
 use fencelock_testkit::RedisServer;

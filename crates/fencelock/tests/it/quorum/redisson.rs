@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock::{Attempt, Client, Released};
 use fencelock_core::{
-    AcquireRequest, Acquired, LockName, PlaceRequest, ReleaseRequest, Ttl, Wakeup,
+    AcquireRequest, Acquired, EnqueueRequest, LockName, ReleaseRequest, Ttl, Wakeup,
 };
 use fencelock_quorum::QuorumStore;
 use fencelock_redis::RedisStore;
@@ -58,7 +58,7 @@ async fn release_notifies_the_first_waiter_and_the_next_if_that_one_withdraws() 
     servers[2].kill();
     for token in tokens {
         let mut request = AcquireRequest::new(name.clone(), token, ttl);
-        request.place = Some(PlaceRequest::new(ttl, TIMEOUT));
+        request.place = Some(EnqueueRequest::new(ttl, TIMEOUT));
         (request.listener, request.barging) = (Some(subscription.listener), true);
         let reply = store.acquire(&request, by).await.unwrap().answer;
         assert!(matches!(reply, Acquired::Queued(_)), "{reply:?}");

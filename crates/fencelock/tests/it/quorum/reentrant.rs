@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::{Client, QuorumBuilder, ReentrantGuard, Released};
+use fencelock::{Client, Released, config::QuorumBuilder, sync::ReentrantGuard};
 use fencelock_store::{ManualClock, MemoryStore};
 use fencelock_testkit::RedisServer;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, ErrorKind, QuorumBuilder, Released, RestartGuard};
+use fencelock::{
+    Client, ErrorKind, Released,
+    config::{QuorumBuilder, RestartGuard},
+};
 use fencelock_testkit::{Proxy, RedisServer};
 use tokio::time::sleep;
 

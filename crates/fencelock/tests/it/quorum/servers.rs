@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use fencelock::{Attempt, Client, ErrorKind, Guard, IfUsed, Initialised, Inspection, Released};
+use fencelock::{
+    Attempt, Client, ErrorKind, Guard, Released,
+    admin::{IfUsed, Initialised, Inspection},
+};
 use fencelock_testkit::{Proxy, RedisServer};
 
 use crate::support::{TIMEOUT, millis, quorum_builder, take, until_async, within};

@@ -23,7 +23,7 @@ async fn quorum_of_memory_stores_works_with_the_defaults() {
 
 #[test]
 fn invalid_settings_are_rejected_with_the_reason() {
-    let cases: [(fencelock::QuorumBuilder, &str); 8] = [
+    let cases: [(fencelock::config::QuorumBuilder, &str); 8] = [
         (Client::quorum_builder([""; 0]), "at least one"),
         (Client::quorum_builder(THREE).quorum(1), "between 2 and 3"),
         (Client::quorum_builder(THREE).quorum(4), "between 2 and 3"),
@@ -54,7 +54,7 @@ fn duplicate_server_is_rejected() {
 #[cfg(feature = "redis")]
 #[test]
 fn node_behind_sentinel_requires_the_strict_guard() {
-    use fencelock::RestartGuard;
+    use fencelock::config::RestartGuard;
 
     let nodes = ["redis+sentinel://h1/a", "REDIS+sentinel://h2/b", "redis://h3/"];
     let usual = Client::quorum_builder(nodes);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use fencelock::{
     Attempt, ErrorKind, LossReason,
-    store::{Fault, Verb, core::LockName},
+    store::core::LockName,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, TIMEOUT, millis};
@@ -24,12 +25,12 @@ pub(crate) async fn until_free_on_all_nodes(sim: &Simulation) {
 #[tokio::test]
 async fn validity_starts_before_the_first_request() {
     let sim = Simulation::quorum_with_timeout(3, millis(250));
-    sim.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
-    sim.nodes[2].plan(Verb::Acquire, Fault::HoldReply);
+    sim.nodes[1].inject(Operation::Acquire, Fault::HoldReply);
+    sim.nodes[2].inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.client.mutex("job").ttl(TTL);
     let (attempt, ()) = tokio::join!(mutex.try_lock(), async {
         sim.clock.advance(millis(40));
-        sim.nodes[1].let_go();
+        sim.nodes[1].resume();
     });
     let guard = attempt.unwrap().granted().expect("two of three nodes grant the lock");
     let left = guard.validity_left();
@@ -41,14 +42,14 @@ async fn validity_starts_before_the_first_request() {
 #[tokio::test]
 async fn late_grant_is_released_on_all_nodes() {
     let sim = Simulation::quorum_with_timeout(3, millis(900));
-    sim.nodes[1].plan(Verb::Acquire, Fault::HoldReply);
-    sim.nodes[2].plan(Verb::Acquire, Fault::HoldReply);
+    sim.nodes[1].inject(Operation::Acquire, Fault::HoldReply);
+    sim.nodes[2].inject(Operation::Acquire, Fault::HoldReply);
     let mutex = sim.client.mutex("job").ttl(millis(500));
     // The grant arrives with 20 ms left, which is below the minimum validity.
     let (attempt, ()) = tokio::join!(mutex.try_lock(), async {
         sim.clock.advance(millis(480));
-        sim.nodes[1].let_go();
-        sim.nodes[2].let_go();
+        sim.nodes[1].resume();
+        sim.nodes[2].resume();
     });
     assert_eq!(attempt.unwrap_err().kind(), ErrorKind::TooLate);
     let now = sim.clock.now();

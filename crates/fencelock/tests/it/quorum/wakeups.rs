@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use fencelock::{
-    ErrorKind, Guard, Mutex, Released, Store,
+    ErrorKind, Guard, Mutex, Released,
     store::{
-        Fault, StoreErrorKind, Verb,
+        Store, StoreErrorKind,
         core::{AcquireRequest, Acquired, ReleaseRequest, Token, Ttl},
         rt,
     },
+    testing::{Fault, Operation},
 };
 use tokio::task::JoinHandle;
 
@@ -70,12 +71,12 @@ async fn releasing_client_lets_the_next_waiter_go_first() {
     let other = spawn_waiter(&sim, &[2; 3]).await;
     release(&sim, holder).await;
     let guard = within(first).await.expect("the task does not panic");
-    let requests = sim.faulty.calls(Verb::Acquire);
+    let requests = sim.faulty.calls(Operation::Acquire);
     assert_eq!(guard.release().await, Released::Held);
     let first = again(client.mutex("job").ttl(TTL));
     let guard = within(other).await.expect("the task does not panic");
     assert_eq!(
-        sim.faulty.calls(Verb::Acquire),
+        sim.faulty.calls(Operation::Acquire),
         requests + 1,
         "only the other waiter has sent a request"
     );
@@ -95,7 +96,7 @@ async fn releasing_client_lets_the_next_waiter_go_first() {
 #[tokio::test]
 async fn waiter_is_notified_while_a_node_is_down() {
     let sim = Simulation::quorum(3);
-    sim.nodes[1].plan_for_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+    sim.nodes[1].inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
     let holder = hold(&sim).await;
     let waiter = spawn_waiter(&sim, &[1, 0, 1]).await;
     release(&sim, holder).await;
@@ -118,7 +119,7 @@ async fn waiters_behind_a_long_lease_send_only_heartbeats() {
             waiter.await.expect("the task does not panic").release().await
         }));
     }
-    let (before, span) = (sim.faulty.calls(Verb::Acquire), Duration::from_secs(50));
+    let (before, span) = (sim.faulty.calls(Operation::Acquire), Duration::from_secs(50));
     for _ in 0..500 {
         sim.clock.advance(span / 500);
         // Let every waiter run until it blocks.
@@ -126,7 +127,7 @@ async fn waiters_behind_a_long_lease_send_only_heartbeats() {
             tokio::task::yield_now().await;
         }
     }
-    let requests = sim.faulty.calls(Verb::Acquire) - before;
+    let requests = sim.faulty.calls(Operation::Acquire) - before;
     let heartbeats =
         u64::try_from(span.as_nanos() / SHORTEST_HEARTBEAT.as_nanos()).expect("a small number") + 1;
     assert!(requests >= u64::from(WAITERS), "too few heartbeats: {requests}");
@@ -175,17 +176,17 @@ async fn waiter_polls_without_a_majority_of_subscriptions() {
     let sim = Simulation::quorum(3);
     for node in &sim.nodes[..2] {
         for _ in 0..100 {
-            node.plan(Verb::Listen, Fault::Fail(StoreErrorKind::Denied));
+            node.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
         }
     }
     let holder = hold(&sim).await;
-    let before = sim.faulty.calls(Verb::Acquire);
+    let before = sim.faulty.calls(Operation::Acquire);
     let mutex = sim.quorum_client().mutex("job").ttl(TTL);
     let waiter = tokio::spawn(async move { mutex.lock().await.expect("the lock is granted") });
     let moving = || sim.clock.advance(millis(5));
     until("the waiter polls", || {
         moving();
-        sim.faulty.calls(Verb::Acquire) >= before + 10
+        sim.faulty.calls(Operation::Acquire) >= before + 10
     })
     .await;
     assert_eq!(

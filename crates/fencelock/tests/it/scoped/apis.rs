@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Client, Error, ErrorKind, LossReason, Mutex, Released, Renew, blocking};
+use fencelock::{Client, Error, ErrorKind, LossReason, Mutex, Released, blocking, config::Renew};
 use futures_util::{StreamExt as _, stream};
 
 use crate::support::{BlockingPair, runtime};
@@ -55,7 +55,7 @@ impl From<Result<(), Error>> for Outcome {
     fn from(result: Result<(), Error>) -> Self {
         match result {
             Ok(()) => Self::Done,
-            Err(error) => match error.loss() {
+            Err(error) => match error.loss_reason() {
                 Some(reason) => Self::Lost(reason),
                 None => Self::Failed(error.kind()),
             },

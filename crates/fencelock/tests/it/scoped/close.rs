@@ -9,8 +9,10 @@ use std::{
 };
 
 use fencelock::{
-    Client, IfUsed, LossReason, ManualClock, MemoryStore, blocking,
-    store::{FaultyStore, Verb},
+    Client, LossReason,
+    admin::IfUsed,
+    blocking,
+    testing::{FaultyStore, ManualClock, MemoryStore, Operation},
 };
 use fencelock_testkit::RedisServer;
 
@@ -139,7 +141,7 @@ fn work_that_outlasts_close_is_reported_and_released_when_it_ends() {
 #[tokio::test]
 async fn close_cancels_idle_work_and_releases_its_lock() {
     let store = MemoryStore::new();
-    let other = Client::with_store(Arc::new(store.another_client()));
+    let other = Client::with_store(Arc::new(store.new_client()));
     let own = Client::with_store(Arc::new(store));
     let job = own.mutex("job");
     let running = tokio::spawn(async move { job.run(|_| std::future::pending::<()>()).await });
@@ -148,7 +150,7 @@ async fn close_cancels_idle_work_and_releases_its_lock() {
     }
     own.try_close().await.unwrap();
     assert!(!other.is_locked("job").await.unwrap());
-    assert_eq!(running.await.unwrap().unwrap_err().loss(), Some(LossReason::Closed));
+    assert_eq!(running.await.unwrap().unwrap_err().loss_reason(), Some(LossReason::Closed));
 }
 
 fn manual() -> (blocking::Client, FaultyStore<MemoryStore>, ManualClock) {
@@ -169,7 +171,7 @@ fn work_that_outlasts_its_lease_is_neither_renewed_nor_released() {
     });
     assert_eq!(Outcome::from(ended), Outcome::Lost(LossReason::Closed));
     assert!(keeper_shows(&own, "pending: 0"));
-    assert_eq!((store.calls(Verb::Renew), store.calls(Verb::Release)), (0, 0));
+    assert_eq!((store.calls(Operation::Renew), store.calls(Operation::Release)), (0, 0));
 }
 
 #[test]
@@ -180,7 +182,7 @@ fn max_hold_does_not_release_during_the_step() {
         clock.advance(limit);
         until_blocking("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
         assert!(own.is_locked("job").unwrap());
-        assert_eq!(store.calls(Verb::Release), 0);
+        assert_eq!(store.calls(Operation::Release), 0);
     });
     assert_eq!(Outcome::from(ended), Outcome::Lost(LossReason::MaxHold));
     until_blocking("the lock is released", || !own.is_locked("job").unwrap());
@@ -194,7 +196,7 @@ fn partly_lost_set_keeps_its_other_names_during_the_step() {
         clock.advance(TTL / 2);
         until_blocking("the release is deferred", || keeper_shows(&own, "leases: 0, pending: 1"));
         assert!(own.is_locked("b").unwrap());
-        assert_eq!(store.calls(Verb::Release), 0);
+        assert_eq!(store.calls(Operation::Release), 0);
     });
     assert!(ended.unwrap_err().is_lost());
     until_blocking("the other name is released", || !own.is_locked("b").unwrap());

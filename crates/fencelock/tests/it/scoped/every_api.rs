@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, ErrorKind, Inspection, LossReason, Renew};
+use fencelock::{Attempt, ErrorKind, LossReason, admin::Inspection, config::Renew};
 
 use crate::{
     scoped::apis::{LockSpec, MUTEX_APIS, MutexApi, Outcome, for_each_api, serial},

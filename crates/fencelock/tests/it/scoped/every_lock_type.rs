@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Attempt, ErrorKind, Inspection, Renew};
+use fencelock::{Attempt, ErrorKind, admin::Inspection, config::Renew};
 
 use crate::{
     scoped::{

@@ -1,6 +1,6 @@
 //! Runs a step under each lock type through each locking API.
 
-use fencelock::{Error, Part, Released, blocking};
+use fencelock::{Error, Released, blocking, sync::Part};
 use futures_util::{StreamExt as _, stream};
 
 use crate::{

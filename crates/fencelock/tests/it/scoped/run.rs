@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use fencelock::{Client, LossReason, Renew, store::Verb};
+use fencelock::{Client, LossReason, config::Renew, testing::Operation};
 
 use crate::support::{Simulation, millis, poll_once, secs, until};
 
@@ -52,7 +52,7 @@ async fn loss_cancels_the_work() {
     let next = sim.hold_as_other("job");
     sim.clock.advance(secs(3));
     let error = work.await.unwrap().unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::Taken), "{error}");
+    assert_eq!(error.loss_reason(), Some(LossReason::Taken), "{error}");
     assert!(error.to_string().contains("3s") && error.to_string().contains("job"), "{error}");
     assert!(dropped.load(Ordering::SeqCst));
     assert_eq!(sim.holder_token("job"), Some(next.to_hex().to_vec()));
@@ -114,7 +114,7 @@ async fn loss_found_by_the_release_is_reported() {
             inner.hold_as_other("job");
         })
         .await;
-    assert_eq!(result.unwrap_err().loss(), Some(LossReason::Taken));
+    assert_eq!(result.unwrap_err().loss_reason(), Some(LossReason::Taken));
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn nested_acquire_fails_without_a_request() {
         .await
         .unwrap();
     assert_eq!(kinds, [fencelock::ErrorKind::AlreadyHeld; 4]);
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 2);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 2);
     // Another store with the same name is another lock.
     let other = Client::builder("memory:").build().unwrap();
     let nested =

@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use fencelock::{Error, LossReason, Renew, store::Verb};
+use fencelock::{Error, LossReason, config::Renew, testing::Operation};
 use futures_util::{Stream, StreamExt as _, stream};
 
 use crate::support::{Simulation, poll_once, secs, until};
@@ -48,7 +48,7 @@ async fn first_poll_acquires_and_creates_the_stream() {
     // The stream does not borrow its builder.
     drop(mutex);
     tokio::task::yield_now().await;
-    assert_eq!((made.load(Ordering::SeqCst), sim.faulty.calls(Verb::Acquire)), (0, 0));
+    assert_eq!((made.load(Ordering::SeqCst), sim.faulty.calls(Operation::Acquire)), (0, 0));
     assert!(items.next().await.unwrap().unwrap().is_some());
     assert_eq!(made.load(Ordering::SeqCst), 1);
     assert!(items.next().await.is_none());
@@ -97,7 +97,7 @@ async fn loss_drops_the_stream_and_is_the_last_item() {
     until("the keeper notices the loss", || sim.keeper_counts().0 == 0).await;
     // The source has more items, but must not be polled.
     let error = items.next().await.unwrap().unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::Taken), "{error}");
+    assert_eq!(error.loss_reason(), Some(LossReason::Taken), "{error}");
     assert!(dropped.load(Ordering::SeqCst), "the stream is dropped before the loss is reported");
     assert!(items.next().await.is_none());
     assert_eq!(sim.holder_token("job"), Some(next.to_hex().to_vec()));
@@ -143,7 +143,7 @@ async fn release_that_finds_the_lock_taken_is_the_last_item() {
     sim.delete("job");
     let _next = sim.hold_as_other("job");
     let error = items.next().await.unwrap().unwrap_err();
-    assert_eq!(error.loss(), Some(LossReason::Taken));
+    assert_eq!(error.loss_reason(), Some(LossReason::Taken));
     assert!(items.next().await.is_none());
 }
 

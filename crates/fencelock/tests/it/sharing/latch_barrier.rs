@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Barrier, BarrierPass, Wait,
-    store::{Fault, Verb},
+    Wait,
+    sync::{Barrier, BarrierWaitResult},
+    testing::{Fault, Operation},
 };
 use tokio::task::JoinHandle;
 
 use crate::support::{Simulation, millis, name, poll_once, secs, until};
 
-fn enter(barrier: Barrier) -> JoinHandle<Result<BarrierPass, fencelock::Error>> {
+fn enter(barrier: Barrier) -> JoinHandle<Result<BarrierWaitResult, fencelock::Error>> {
     tokio::spawn(async move { barrier.wait().await })
 }
 
@@ -37,21 +38,21 @@ async fn step_whose_reply_is_lost_counts_once() {
     for fault in [Fault::LostReply, Fault::LostRequest] {
         let sim = Simulation::connected().await;
         for _ in 0..2 {
-            sim.faulty.plan(Verb::Acquire, fault.clone());
+            sim.faulty.inject(Operation::Acquire, fault.clone());
         }
         let latch = sim.client.latch("ready", 3);
         let step = tokio::spawn(async move { latch.count_down().await });
         sim.advance_in_steps(millis(5), secs(30), "the task ends", || step.is_finished()).await;
         step.await.unwrap().unwrap();
         assert_eq!(sim.client.latch("ready", 3).remaining().await.unwrap(), 2, "{fault:?}");
-        assert_eq!(sim.faulty.calls(Verb::Release), 0, "a step is never released");
+        assert_eq!(sim.faulty.calls(Operation::Release), 0, "a step is never released");
     }
 }
 
 #[tokio::test]
 async fn step_dropped_in_flight_still_counts() {
     let sim = Simulation::connected().await;
-    sim.faulty.plan(Verb::Acquire, Fault::HoldReply);
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
     let latch = sim.client.latch("ready", 1);
     {
         let mut step = Box::pin(latch.count_down_as("a"));
@@ -67,15 +68,15 @@ async fn step_dropped_in_flight_still_counts() {
 #[tokio::test]
 async fn count_must_be_between_one_and_max_count() {
     let sim = Simulation::connected().await;
-    for count in [0, fencelock::Latch::MAX_COUNT + 1] {
+    for count in [0, fencelock::sync::Latch::MAX_COUNT + 1] {
         let error = sim.client.latch("ready", count).wait().await.unwrap_err();
         assert!(error.is_config(), "{error}");
         let error = sim.client.barrier("step", count).wait().await.unwrap_err();
         assert!(error.is_config(), "{error}");
     }
-    let latch = sim.client.latch("ready", fencelock::Latch::MAX_COUNT);
-    for step in 0..fencelock::Latch::MAX_COUNT {
-        assert_eq!(latch.remaining().await.unwrap(), fencelock::Latch::MAX_COUNT - step);
+    let latch = sim.client.latch("ready", fencelock::sync::Latch::MAX_COUNT);
+    for step in 0..fencelock::sync::Latch::MAX_COUNT {
+        assert_eq!(latch.remaining().await.unwrap(), fencelock::sync::Latch::MAX_COUNT - step);
         latch.count_down().await.unwrap();
     }
     latch.wait().await.unwrap();
@@ -132,7 +133,7 @@ async fn barrier_survives_a_lost_reply_or_notification() {
         let other = sim.other();
         let first = enter(other.barrier("step", 2));
         until("the waiter is queued", || sim.waiting("step") == 1).await;
-        sim.faulty.plan(Verb::Acquire, fault.clone());
+        sim.faulty.inject(Operation::Acquire, fault.clone());
         let last = enter(sim.client.barrier("step", 2));
         sim.advance_in_steps(millis(5), secs(60), "the task ends", || {
             last.is_finished() && first.is_finished()
@@ -149,12 +150,12 @@ async fn barrier_survives_a_lost_reply_or_notification() {
     let (memory, now) = (sim.memory.clone(), sim.memory.store_now());
     let token = fencelock::store::rt::fresh_token();
     let names = fencelock::store::core::Names::one(name("step"));
-    let ttl = fencelock::Ttl::new(secs(60)).unwrap();
+    let ttl = fencelock::config::Ttl::new(secs(60)).unwrap();
     let mut last = fencelock::store::core::AcquireRequest::new(names, token, ttl);
     last.mode = fencelock::store::core::Mode::Meeting { parties: 2 };
     let answer = memory.with_table(|table| {
         let answer = table.acquire(&last, now);
-        let _lost = table.take_mail();
+        let _lost = table.take_wakeups();
         answer
     });
     assert!(matches!(answer, fencelock::store::core::Acquired::Granted(_)), "{answer:?}");
@@ -181,12 +182,12 @@ async fn latch_waiters_leave_nothing_behind() {
     // The keeper cleans up after a dropped request until that request's deadline.
     sim.advance_in_steps(secs(1), secs(60), "the keeper is idle", || sim.keeper_counts() == (0, 0))
         .await;
-    let releases = sim.faulty.calls(Verb::Release);
+    let releases = sim.faulty.calls(Operation::Release);
     latch.count_down().await.unwrap();
     for waiting in waiting.into_iter().skip(1) {
         waiting.await.unwrap().unwrap();
     }
     assert_eq!((sim.waiting("ready"), sim.routes()), (0, 0));
     until("the keeper is idle", || sim.keeper_counts() == (0, 0)).await;
-    assert_eq!(sim.faulty.calls(Verb::Release), releases, "there is nothing to release");
+    assert_eq!(sim.faulty.calls(Operation::Release), releases, "there is nothing to release");
 }

@@ -1,8 +1,12 @@
 //! Tests shared locks on a manual clock: per-holder leases, nesting, loss and store faults.
 
 use fencelock::{
-    Attempt, Error, ErrorKind, LossReason, Part, Permit, ReadGuard, Released, Renew, Revoked, Wait,
-    store::{Fault, StoreErrorKind, Verb},
+    Attempt, Error, ErrorKind, LossReason, Released, Wait,
+    admin::Revoked,
+    config::Renew,
+    store::StoreErrorKind,
+    sync::{Part, Permit, ReadGuard},
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, poll_once, secs, until};
@@ -123,13 +127,13 @@ async fn busy_composite_does_not_wait_for_a_hanging_release() {
     let all = busy.client.all_of(parts).wait(Wait::Never);
     let _held = granted(busy.other().mutex("b").try_lock().await);
     for tries in [false, true] {
-        away.faulty.plan(Verb::Release, Fault::HoldRequest);
+        away.faulty.inject(Operation::Release, Fault::HoldRequest);
         match tries {
             true => assert!(is_busy(all.try_lock().await)),
             false => assert!(all.lock().await.unwrap_err().is_wait_expired()),
         }
         let given_back = || {
-            away.faulty.let_go();
+            away.faulty.resume();
             !away.is_held("a")
         };
         until("the lock is released", given_back).await;
@@ -209,7 +213,7 @@ async fn number_of_holders_is_limited() {
     let sim = Simulation::connected().await;
     let semaphore = sim.client.semaphore("gpu", 5_000);
     let mut permits: Vec<Permit> = Vec::new();
-    for _ in 0..fencelock::Latch::MAX_COUNT {
+    for _ in 0..fencelock::sync::Latch::MAX_COUNT {
         permits.push(granted(semaphore.try_acquire().await));
     }
     let error = semaphore.try_acquire().await.map(drop).unwrap_err();
@@ -225,7 +229,7 @@ async fn downgrade_is_retried_and_reports_a_loss() {
         let lock = sim.client.rwlock("k");
         let writer = granted(lock.try_write().await);
         let number = writer.fencing_token().expect("a number");
-        sim.faulty.plan(Verb::Downgrade, fault.clone());
+        sim.faulty.inject(Operation::Downgrade, fault.clone());
         let reader = tokio::spawn(writer.downgrade());
         sim.advance_in_steps(millis(5), secs(10), "the downgrade ends", || reader.is_finished())
             .await;
@@ -244,7 +248,7 @@ async fn downgrade_is_retried_and_reports_a_loss() {
     sim.delete("k");
     assert!(writer.downgrade().await.unwrap_err().is_lost());
     let writer = granted(lock.try_write().await);
-    sim.faulty.plan(Verb::Downgrade, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Downgrade, Fault::Fail(StoreErrorKind::Denied));
     assert_eq!(writer.downgrade().await.unwrap_err().kind(), ErrorKind::Denied);
     until("the lock is released", || !sim.is_held("k")).await;
 }

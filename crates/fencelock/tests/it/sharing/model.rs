@@ -10,8 +10,12 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Barrier, BarrierPass, Error, Guard, Latch, Moment, Part, Permit, ReadGuard,
-    ReentrantGuard, Released, Renew, WriteGuard,
+    Attempt, Error, Guard, Released,
+    config::Renew,
+    sync::{
+        Barrier, BarrierWaitResult, Latch, Moment, Part, Permit, ReadGuard, ReentrantGuard,
+        WriteGuard,
+    },
 };
 use proptest::prelude::*;
 use tokio::task::JoinHandle;
@@ -453,7 +457,7 @@ async fn play_latch(ops: Vec<LatchOp>) {
 async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
     let sim = Simulation::connected().await;
     let barrier: Barrier = sim.client.barrier("step", parties);
-    let mut waiting: Vec<JoinHandle<Result<BarrierPass, Error>>> = Vec::new();
+    let mut waiting: Vec<JoinHandle<Result<BarrierWaitResult, Error>>> = Vec::new();
     let mut last = None;
     for op in ops {
         match op {
@@ -473,7 +477,7 @@ async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
                 passes.push(waiting.await.expect("the task ends").expect("the party passes"));
             }
             let leaders = passes.iter().filter(|pass| pass.is_leader()).count();
-            assert!(leaders == 1 && passes.last().is_some_and(BarrierPass::is_leader));
+            assert!(leaders == 1 && passes.last().is_some_and(BarrierWaitResult::is_leader));
             assert!(passes.iter().all(|pass| pass.number() == passes[0].number()));
             assert!(passes[0].number() > last);
             last = passes[0].number();
@@ -492,7 +496,7 @@ async fn play_barrier(parties: u32, ops: Vec<Option<usize>>) {
 async fn play_composite(ops: Vec<(u8, bool)>) {
     let sim = Simulation::connected().await;
     let client = &sim.client;
-    let mut held: Vec<(u8, fencelock::CompositeGuard)> = Vec::new();
+    let mut held: Vec<(u8, fencelock::sync::CompositeGuard)> = Vec::new();
     for (set, gives) in ops {
         if gives && !held.is_empty() {
             let (_, guard) = held.remove(usize::from(set) % held.len());

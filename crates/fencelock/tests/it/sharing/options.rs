@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fencelock::{ErrorKind, Inspection, Mutex, Released, Revoked, RwLock, Semaphore, Wait};
+use fencelock::{
+    ErrorKind, Mutex, Released, RwLock, Semaphore, Wait,
+    admin::{Inspection, Revoked},
+};
 
 use crate::support::{Simulation, millis, secs};
 
@@ -15,8 +18,8 @@ async fn mutex_options_apply_to_the_derived_lock() {
     let sim = Simulation::new();
     let mutex = sim.mutex("job").ttl(secs(9)).metadata("team", "ops").max_hold(secs(60));
     let mutex = mutex.min_hold(secs(3)).wait(Wait::Never);
-    let reader = RwLock::of_mutex(mutex.clone()).read().await.unwrap();
-    assert!(reader.hold_limit().is_some() && reader.kept_until().is_some());
+    let reader = RwLock::from_mutex(mutex.clone()).read().await.unwrap();
+    assert!(reader.max_hold_end().is_some() && reader.min_hold_end().is_some());
     let Inspection::Held(holder) = sim.client.inspect("job").await.unwrap() else {
         panic!("the lock is held");
     };
@@ -25,23 +28,23 @@ async fn mutex_options_apply_to_the_derived_lock() {
     assert_eq!(holder.permits, None);
     assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::WaitExpired);
     assert_eq!(reader.release_now().await, Released::Held);
-    let permit = Semaphore::of_mutex(mutex.clone(), 2).acquire().await.unwrap();
-    assert!(permit.hold_limit().is_some() && permit.kept_until().is_some());
+    let permit = Semaphore::from_mutex(mutex.clone(), 2).acquire().await.unwrap();
+    assert!(permit.max_hold_end().is_some() && permit.min_hold_end().is_some());
 }
 
 #[tokio::test]
 async fn several_names_are_rejected() {
     let sim = Simulation::new();
-    let error = RwLock::of_mutex(many(&sim)).read().await.unwrap_err();
+    let error = RwLock::from_mutex(many(&sim)).read().await.unwrap_err();
     assert!(error.is_config() && error.to_string().contains("one name"), "{error}");
-    let error = Semaphore::of_mutex(many(&sim), 2).acquire().await.unwrap_err();
+    let error = Semaphore::from_mutex(many(&sim), 2).acquire().await.unwrap_err();
     assert!(error.is_config() && error.to_string().contains("one name"), "{error}");
 }
 
 #[tokio::test]
 async fn holders_report_their_permits_and_errors_the_stored_limit() {
     let sim = Simulation::new();
-    let semaphore = Semaphore::of_mutex(sim.mutex("gpu").metadata("a", "b"), 5);
+    let semaphore = Semaphore::from_mutex(sim.mutex("gpu").metadata("a", "b"), 5);
     let _three = semaphore.acquire_many(3).await.unwrap();
     let _one = semaphore.acquire().await.unwrap();
     let Inspection::Held(holder) = sim.client.inspect("gpu").await.unwrap() else {
@@ -51,16 +54,16 @@ async fn holders_report_their_permits_and_errors_the_stored_limit() {
     assert_eq!((holder.permits, sharing.others[0].permits), (Some(1), Some(3)));
     assert_eq!((sharing.used, sharing.limit), (4, Some(5)));
     assert_eq!(sharing.others[0].metadata.len(), 1, "only the caller's metadata is reported");
-    let error = Semaphore::of_mutex(sim.mutex("gpu"), 4).acquire().await.unwrap_err();
-    assert_eq!((error.kind(), error.kept_limit()), (ErrorKind::Config, Some(5)));
-    let error = Semaphore::of_mutex(sim.mutex("gpu"), 0).acquire().await.unwrap_err();
-    assert_eq!(error.kept_limit(), None, "{error}");
+    let error = Semaphore::from_mutex(sim.mutex("gpu"), 4).acquire().await.unwrap_err();
+    assert_eq!((error.kind(), error.stored_limit()), (ErrorKind::Config, Some(5)));
+    let error = Semaphore::from_mutex(sim.mutex("gpu"), 0).acquire().await.unwrap_err();
+    assert_eq!(error.stored_limit(), None, "{error}");
 }
 
 #[tokio::test]
 async fn revoke_within_waits_for_all_revoked_readers() {
     let sim = Simulation::connected().await;
-    let lock = RwLock::of_mutex(sim.mutex("job").ttl(secs(600)));
+    let lock = RwLock::from_mutex(sim.mutex("job").ttl(secs(600)));
     let (first, last) = (lock.read().await.unwrap(), lock.read().await.unwrap());
     let other = sim.other();
     let revoking = tokio::spawn(async move { other.revoke_within("job", secs(100)).await });

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use fencelock::{
-    Attempt, Client, Error, ErrorKind, Inspection, Part, Released, Wait, fenced::check_read,
+    Attempt, Client, Error, ErrorKind, Released, Wait, admin::Inspection, fenced::check_read,
+    sync::Part,
 };
 
 use crate::support::{TIMEOUT, TestStore};
@@ -47,7 +48,7 @@ async fn until_waiting(client: &Client, name: &str, count: u32, what: &str) {
 async fn store_without_sharing_returns_unsupported() {
     let store = TestStore::redis("plain");
     let client = store.client();
-    assert!(!client.capabilities().modes.are_shared());
+    assert!(!client.capabilities().modes.any_shared());
     let (rwlock, semaphore) = (client.rwlock("k"), client.semaphore("k", 2));
     let (reentrant, latch) = (client.reentrant("k", "me"), client.latch("k", 1));
     let part = Part::read(&rwlock);
@@ -243,7 +244,7 @@ async fn latch_opens_for_all_waiters_and_counts_each_step_once() {
         let what = one.store_display();
         let (own, theirs) = (one.latch("ready", 2), other.latch("ready", 2));
         assert_eq!(own.remaining().await.unwrap(), 2, "{what}");
-        let waits = |latch: &fencelock::Latch| {
+        let waits = |latch: &fencelock::sync::Latch| {
             let latch = latch.clone();
             tokio::spawn(async move { latch.wait().await.unwrap() })
         };
@@ -278,7 +279,7 @@ async fn barrier_releases_all_parties_with_one_leader() {
         for round in 0..3 {
             let what = format!("{what}, round {round}");
             let (own, theirs) = (one.barrier("step", 3), other.barrier("step", 3));
-            let enter = |barrier: &fencelock::Barrier| {
+            let enter = |barrier: &fencelock::sync::Barrier| {
                 let barrier = barrier.clone();
                 tokio::spawn(async move { barrier.wait().await.unwrap() })
             };

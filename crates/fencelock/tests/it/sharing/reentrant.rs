@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock::{Client, Released, Renew};
+use fencelock::{Client, Released, config::Renew};
 use fencelock_testkit::RedisServer;
 
 const INNER_TTL: Duration = Duration::from_secs(3);

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use fencelock::store::Verb;
+use fencelock::testing::Operation;
 
 use crate::support::{Simulation, poll_once, secs, take};
 
@@ -44,7 +44,7 @@ async fn requests(tasks: usize) -> u64 {
         }
     }
     running.join_all().await;
-    sim.faulty.calls(Verb::Acquire)
+    sim.faulty.calls(Operation::Acquire)
 }
 
 #[tokio::test]
@@ -71,9 +71,9 @@ async fn small_request_still_overtakes_after_a_lost_race() {
     let _first = waiter.await.unwrap();
     let _queued = large.enqueue_many(2).await.unwrap();
     for requests in [2, 1] {
-        let before = sim.faulty.calls(Verb::Acquire);
+        let before = sim.faulty.calls(Operation::Acquire);
         poll_once(small.acquire()).unwrap().unwrap().release().await;
-        assert_eq!(sim.faulty.calls(Verb::Acquire) - before, requests);
+        assert_eq!(sim.faulty.calls(Operation::Acquire) - before, requests);
     }
     assert_eq!(sim.waiting("pool"), 1);
 }

@@ -2,7 +2,8 @@
 
 use fencelock::{
     Attempt, ErrorKind, Released,
-    store::{Fault, StoreErrorKind, Verb},
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, secs, take, until};
@@ -15,7 +16,7 @@ async fn wait_ends_in_time_while_the_subscription_hangs() {
     for (what, first_waits) in [("alone", None), ("behind another", Some(secs(3_600)))] {
         let sim = Simulation::connected().await;
         let token = sim.hold_as_other("job");
-        sim.faulty.plan(Verb::Listen, Fault::HoldRequest);
+        sim.faulty.inject(Operation::Listen, Fault::HoldRequest);
         let mutex = sim.mutex("job").strict_fifo();
         let first = first_waits.map(|wait| {
             let mutex = mutex.clone().wait(wait);
@@ -23,11 +24,11 @@ async fn wait_ends_in_time_while_the_subscription_hangs() {
         });
         let before = u32::from(first.is_some());
         if first.is_some() {
-            until("the waiter subscribes", || sim.faulty.calls(Verb::Listen) == 1).await;
+            until("the waiter subscribes", || sim.faulty.calls(Operation::Listen) == 1).await;
         }
         let waiter = tokio::spawn(async move { mutex.wait(millis(WAIT)).lock().await.map(drop) });
         until("the waiter is queued", || sim.waiting("job") == before + 1).await;
-        until("the waiter subscribes", || sim.faulty.calls(Verb::Listen) == 1).await;
+        until("the waiter subscribes", || sim.faulty.calls(Operation::Listen) == 1).await;
         sim.clock.advance(millis(WAIT - 1));
         for _ in 0..50 {
             tokio::task::yield_now().await;
@@ -43,7 +44,7 @@ async fn wait_ends_in_time_while_the_subscription_hangs() {
             first.abort();
             assert!(first.await.unwrap_err().is_cancelled());
         }
-        sim.faulty.let_go();
+        sim.faulty.resume();
         until("nothing is left", || sim.waiting("job") == 0 && sim.keeper_counts() == (0, 0)).await;
         assert_eq!(sim.routes(), 0, "{what}");
     }
@@ -66,11 +67,11 @@ async fn entry_whose_reply_was_lost_is_removed_with_its_waiter() {
             let other = sim.other();
             let guard = take(other.mutex("job").ttl(secs(3_600))).await;
             if request == 2 {
-                sim.faulty.plan(Verb::Acquire, Fault::Pass);
+                sim.faulty.inject(Operation::Acquire, Fault::Pass);
             }
             // No further request gets a reply before the waiter gives up.
             for _ in 0..100 {
-                sim.faulty.plan(Verb::Acquire, fault.clone());
+                sim.faulty.inject(Operation::Acquire, fault.clone());
             }
             let mutex = sim.mutex("job").wait(millis(700)).ttl(secs(3_600));
             let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
@@ -83,7 +84,7 @@ async fn entry_whose_reply_was_lost_is_removed_with_its_waiter() {
             let error = waiter.await.unwrap().unwrap_err();
             let kinds = [ErrorKind::WaitExpired, ErrorKind::Unknown, ErrorKind::Unavailable];
             assert!(kinds.contains(&error.kind()), "{what}: {error}");
-            sim.faulty.let_go();
+            sim.faulty.resume();
             until(&what, || sim.waiting("job") == 0).await;
             // The keeper continues until no copy of the request can still arrive.
             sim.advance_in_steps(millis(50), secs(10), &what, || sim.keeper_counts() == (0, 0))
@@ -105,10 +106,10 @@ async fn handed_off_lease_stays_exclusive() {
     let mutex = sim.mutex("job").ttl(secs(TTL));
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("the waiter subscribes", || sim.is_subscribed("job")).await;
-    let requests = sim.faulty.calls(Verb::Acquire);
+    let requests = sim.faulty.calls(Operation::Acquire);
     guard.release().await;
     let held = waiter.await.unwrap().unwrap();
-    assert_eq!(sim.faulty.calls(Verb::Acquire), requests, "the hand-off needed no request");
+    assert_eq!(sim.faulty.calls(Operation::Acquire), requests, "the hand-off needed no request");
     let behind = tokio::spawn({
         let mutex = other.mutex("job").ttl(secs(TTL));
         async move { mutex.lock().await }
@@ -128,7 +129,7 @@ async fn handed_off_lease_stays_exclusive() {
         until("the lease is renewed", || held.validity_left() > secs(2)).await;
     }
     assert!(!behind.is_finished());
-    let renewals = sim.faulty.calls(Verb::Renew);
+    let renewals = sim.faulty.calls(Operation::Renew);
     assert!((5..=40).contains(&renewals), "{renewals} renewals");
     assert_eq!(held.release().await, Released::Held);
     behind.await.unwrap().unwrap().release().await;

@@ -9,8 +9,11 @@ use std::{
 };
 
 use fencelock::{
-    Attempt, Client, Guard, LeaseState, Mutex, Renew,
-    store::{Fault, FaultyStore, StoreErrorKind, Verb},
+    Attempt, Client, Guard, Mutex,
+    config::Renew,
+    store::StoreErrorKind,
+    sync::LeaseState,
+    testing::{Fault, FaultyStore, Operation},
 };
 
 use crate::support::{
@@ -46,9 +49,9 @@ async fn lease_is_not_passed_after_a_failed_leak() {
     let token = guard.token_hash();
     let mutex = sim.mutex("job").ttl(secs(9));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Operation::Renew) == 1).await;
     tokio::task::yield_now().await;
-    sim.faulty.plan(Verb::Renew, Fault::LostReply);
+    sim.faulty.inject(Operation::Renew, Fault::LostReply);
     let leak = tokio::spawn(guard.leak());
     sim.advance_in_steps(millis(100), secs(5), "the leak fails", || leak.is_finished()).await;
     leak.await.unwrap().unwrap_err();
@@ -77,7 +80,7 @@ async fn joining_does_not_renew_a_manual_lease() {
         tokio::task::yield_now().await;
     }
     assert_eq!(guard.deadline(), before);
-    assert_eq!(sim.faulty.calls(Verb::Renew), 0);
+    assert_eq!(sim.faulty.calls(Operation::Renew), 0);
     waiter.abort();
     guard.release().await;
 }
@@ -124,7 +127,7 @@ async fn local_passes_stop_once_a_reply_shows_that_the_record_is_gone() {
         tokio::spawn(async move { mutex.lock().await })
     };
     let mut waiter = wait();
-    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Operation::Renew) == 1).await;
     tokio::task::yield_now().await;
     sim.delete("job");
     let mut passes = 0;
@@ -143,19 +146,19 @@ async fn local_passes_stop_once_a_reply_shows_that_the_record_is_gone() {
 async fn dropped_guards_pass_one_lease_through_the_local_queue() {
     let sim = Simulation::connected().await;
     let mut guard = sim.mutex("job").lock().await.unwrap();
-    let (lease, acquires) = (guard.token_hash(), sim.faulty.calls(Verb::Acquire));
+    let (lease, acquires) = (guard.token_hash(), sim.faulty.calls(Operation::Acquire));
     let waiters = [(); 4].map(|()| {
         let mutex = sim.mutex("job");
         tokio::spawn(async move { mutex.lock().await })
     });
-    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Operation::Renew) == 1).await;
     tokio::task::yield_now().await;
     for waiter in waiters {
         drop(guard);
         guard = waiter.await.unwrap().unwrap();
         assert_eq!(guard.token_hash(), lease);
     }
-    assert_eq!(sim.faulty.calls(Verb::Acquire), acquires);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), acquires);
 }
 
 /// Returns whether a release passes the lease to a local waiter. `configure` sets the waiter's
@@ -171,7 +174,7 @@ async fn is_passed(
     // A first waiter with the same options reserves the fencing tokens that a pass needs.
     let mut reserving = Box::pin(mutex.lock());
     assert!(poll_once(reserving.as_mut()).is_none());
-    until("a range is reserved", || sim.faulty.calls(Verb::Renew) == 1).await;
+    until("a range is reserved", || sim.faulty.calls(Operation::Renew) == 1).await;
     tokio::task::yield_now().await;
     drop(reserving);
     let next = configure(mutex.clone());
@@ -204,7 +207,7 @@ async fn lease_is_not_passed_after_a_refresh() {
 #[tokio::test]
 async fn suspect_lease_is_not_passed() {
     let fail_renewal = async |sim: &Simulation, guard: &Guard| {
-        sim.faulty.plan(Verb::Renew, Fault::Fail(StoreErrorKind::Unavailable));
+        sim.faulty.inject(Operation::Renew, Fault::Fail(StoreErrorKind::Unavailable));
         sim.clock.advance(secs(12));
         until("the renewal fails", || guard.state() == LeaseState::Suspect).await;
     };
@@ -248,11 +251,11 @@ async fn lost_leak_reply_leaves_one_holder() {
     });
     let token = guard.token_hash();
     let end = Instant::now() + TIMEOUT;
-    while faulty.calls(Verb::Renew) == 0 {
+    while faulty.calls(Operation::Renew) == 0 {
         assert!(Instant::now() < end, "no fencing tokens were reserved for the waiter");
         tokio::time::sleep(millis(1)).await;
     }
-    faulty.plan(Verb::ExchangeToken, Fault::LostReply);
+    faulty.inject(Operation::ExchangeToken, Fault::LostReply);
     within(guard.leak()).await.unwrap_err();
     // The exchanged lease was released, and the waiter has a new one.
     let next = within(waiter).await.unwrap();
@@ -328,7 +331,7 @@ async fn passes_need_no_requests_and_yield_to_other_clients() {
         }));
     }
     until("the tasks take turns", || rounds.load(Ordering::Relaxed) > 20_000).await;
-    let requests = sim.faulty.calls(Verb::Acquire) + sim.faulty.calls(Verb::Release);
+    let requests = sim.faulty.calls(Operation::Acquire) + sim.faulty.calls(Operation::Release);
     assert!(requests < 2_000, "{requests} requests for 20,000 grants");
     let other = sim.other();
     let waits = tokio::spawn(async move { other.mutex("job").lock().await });

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{Client, ErrorKind, Guard, Inspection, Released};
+use fencelock::{Client, ErrorKind, Guard, Released, admin::Inspection};
 use fencelock_testkit::{Proxy, RedisServer, eventually};
 
 use crate::support::{LONG_TIMEOUT, client_at, subscriptions};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::{Client, RetryStrategy, Store, store::Verb};
+use fencelock::{Client, config::RetryStrategy, store::Store, testing::Operation};
 
 use crate::support::{Simulation, millis, until};
 
@@ -20,7 +20,7 @@ async fn simultaneous_pollers_spread_out() {
         tokio::spawn(async move { mutex.lock().await })
     });
     let waiters: Vec<_> = waiters.collect();
-    let calls = || sim.faulty.calls(Verb::Acquire);
+    let calls = || sim.faulty.calls(Operation::Acquire);
     until("all requests are sent", || calls() == PROCESSES).await;
     let mut bins = Vec::new();
     for _ in 0..300 {

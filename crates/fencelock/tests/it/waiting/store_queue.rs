@@ -1,8 +1,9 @@
 //! Tests the store's wait queue: hand-offs, claims and `enqueue`.
 
 use fencelock::{
-    Renew,
-    store::{Fault, StoreErrorKind, Verb},
+    config::Renew,
+    store::StoreErrorKind,
+    testing::{Fault, Operation},
 };
 
 use crate::support::{Simulation, millis, poll_once, secs, take, until};
@@ -16,13 +17,13 @@ async fn hand_off_needs_no_request_from_the_waiter() {
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("the waiter is queued", || sim.waiting("job") == 1).await;
     // The second request registers the subscription.
-    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
-    let requests = sim.faulty.calls(Verb::Acquire);
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Acquire) >= 2).await;
+    let requests = sim.faulty.calls(Operation::Acquire);
     let first = guard.fencing_token();
     assert_eq!(guard.release().await, fencelock::Released::Held);
     let next = waiter.await.unwrap().unwrap();
     assert!(next.fencing_token() > first);
-    assert_eq!(sim.faulty.calls(Verb::Acquire), requests, "the hand-off needed no request");
+    assert_eq!(sim.faulty.calls(Operation::Acquire), requests, "the hand-off needed no request");
     assert!(next.is_valid());
     // The claim is short, and the keeper extends it to the full TTL.
     assert!(next.validity_left() <= secs(3));
@@ -37,7 +38,7 @@ async fn manual_lease_has_its_full_ttl_after_a_hand_off() {
     let guard = take(sim.other().mutex("job")).await;
     let mutex = sim.mutex("job").ttl(secs(40)).renewal(Renew::Manual);
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Acquire) >= 2).await;
     guard.release().await;
     let next = waiter.await.unwrap().unwrap();
     assert!(next.validity_left() > secs(39), "{next:?}");
@@ -49,10 +50,10 @@ async fn waiter_without_a_subscription_is_served() {
     let sim = Simulation::connected().await;
     let guard = take(sim.other().mutex("job")).await;
     let denied = Fault::Fail(StoreErrorKind::Denied);
-    sim.faulty.plan(Verb::Listen, denied);
+    sim.faulty.inject(Operation::Listen, denied);
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("the subscription is refused", || sim.faulty.calls(Verb::Listen) == 1).await;
+    until("the subscription is refused", || sim.faulty.calls(Operation::Listen) == 1).await;
     guard.release().await;
     sim.advance_in_steps(millis(20), secs(2), "the waiter polls and acquires the lock", || {
         waiter.is_finished()
@@ -67,7 +68,7 @@ async fn waiter_acquires_when_a_dead_holders_lease_expires() {
     sim.hold_as_other("job");
     let mutex = sim.mutex("job").ttl(secs(30));
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Acquire) >= 2).await;
     // Heartbeats keep the entry alive for an hour.
     let left = sim.ttl_left("job");
     sim.advance_in_steps(secs(3), left - secs(4), "an hour has passed", || {
@@ -101,7 +102,7 @@ async fn unaccepted_claim_passes_to_the_next_waiter() {
     let mutex = sim.mutex("job");
     let waiter = tokio::spawn(async move { mutex.lock().await });
     until("both waiters are queued", || sim.waiting("job") == 2).await;
-    until("the waiter subscribes", || sim.faulty.calls(Verb::Acquire) >= 2).await;
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Acquire) >= 2).await;
     guard.release().await;
     until("the lock is handed to the frozen waiter", || sim.waiting("job") == 1).await;
     assert!(!waiter.is_finished());
@@ -170,7 +171,7 @@ async fn wait_of_zero_registers_a_new_subscription() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let holder = take(other.mutex("job").ttl(secs(600))).await;
-    sim.faulty.plan(Verb::Listen, Fault::Fail(StoreErrorKind::Unavailable));
+    sim.faulty.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Unavailable));
     let mut queued = sim.mutex("job").wait(secs(0)).enqueue().await.unwrap();
     sim.clock.advance(secs(60));
     assert!(queued.granted().await.unwrap_err().is_wait_expired());
@@ -184,10 +185,10 @@ async fn enqueue_succeeds_if_only_the_registration_of_its_subscription_fails() {
     let sim = Simulation::connected().await;
     let other = sim.other();
     let holder = take(other.mutex("job")).await;
-    sim.faulty.plan(Verb::Acquire, Fault::Pass);
-    sim.faulty.plan(Verb::Acquire, Fault::Fail(StoreErrorKind::Denied));
+    sim.faulty.inject(Operation::Acquire, Fault::Pass);
+    sim.faulty.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Denied));
     let mut queued = sim.mutex("job").enqueue().await.unwrap();
-    assert_eq!(sim.faulty.calls(Verb::Acquire), 2);
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 2);
     holder.release().await;
     queued.granted().await.unwrap().release().await;
 }

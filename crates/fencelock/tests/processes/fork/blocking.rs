@@ -7,8 +7,10 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, ErrorKind, LossReason, MemoryStore, Moment, Released, Store, blocking,
-    store::{FaultyStore, Verb},
+    Client, ErrorKind, LossReason, Released, blocking,
+    store::Store,
+    sync::Moment,
+    testing::{FaultyStore, MemoryStore, Operation},
 };
 
 /// Runs the checks in the child, and returns zero or the number of the check that failed.
@@ -63,7 +65,8 @@ fn scenario() {
     let calls = {
         let store = store.clone();
         move || {
-            let verbs = [Verb::Acquire, Verb::Release, Verb::Renew, Verb::Inspect];
+            let verbs =
+                [Operation::Acquire, Operation::Release, Operation::Renew, Operation::Inspect];
             verbs.into_iter().map(|verb| store.calls(verb)).sum()
         }
     };

@@ -6,8 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{
-    Client, ErrorKind, LeaseState, LossReason, MemoryStore, Released, Store,
-    store::{FaultyStore, Verb},
+    Client, ErrorKind, LossReason, Released,
+    store::Store,
+    sync::LeaseState,
+    testing::{FaultyStore, MemoryStore, Operation},
 };
 
 use crate::support::runtime;
@@ -62,7 +64,12 @@ fn scenario() {
     let calls = {
         let store = store.clone();
         move || {
-            let verbs = [Verb::Acquire, Verb::Release, Verb::Renew, Verb::ExchangeToken];
+            let verbs = [
+                Operation::Acquire,
+                Operation::Release,
+                Operation::Renew,
+                Operation::ExchangeToken,
+            ];
             verbs.into_iter().map(|verb| store.calls(verb)).sum()
         }
     };

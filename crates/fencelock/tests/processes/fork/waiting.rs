@@ -13,8 +13,11 @@ use std::{
 };
 
 use fencelock::{
-    Client, Error, ErrorKind, Guard, Inspection, MemoryStore, Queued, Released, Store,
-    store::{FaultyStore, Verb},
+    Client, Error, ErrorKind, Guard, Released,
+    admin::Inspection,
+    store::Store,
+    sync::Queued,
+    testing::{FaultyStore, MemoryStore, Operation},
 };
 use fencelock_testkit::RedisServer;
 use tokio::runtime::Runtime;
@@ -153,10 +156,10 @@ fn child_leaves_the_parents_waits_intact() {
 fn scenario() {
     let runtime = runtime();
     let memory = MemoryStore::new();
-    let store = FaultyStore::new(memory.another_client());
+    let store = FaultyStore::new(memory.new_client());
     let own = Client::with_store(Arc::new(store.clone()) as Arc<dyn Store>);
     let calls = move || {
-        let verbs = [Verb::Acquire, Verb::Release, Verb::Renew, Verb::Listen];
+        let verbs = [Operation::Acquire, Operation::Release, Operation::Renew, Operation::Listen];
         verbs.into_iter().map(|verb| store.calls(verb)).sum()
     };
     forked(&runtime, &own, &Client::with_store(Arc::new(memory)), calls);

@@ -28,8 +28,10 @@ use std::{
 };
 
 use fencelock::{
-    Client, Guard, Inspection, Store,
-    store::{FaultyStore, Verb},
+    Client, Guard,
+    admin::Inspection,
+    store::Store,
+    testing::{FaultyStore, Operation},
 };
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{oneshot, watch};
@@ -290,7 +292,7 @@ fn counted(url: &str) -> (Client, Calls) {
 fn count<S: Store + Clone + 'static>(store: S) -> (Client, Calls) {
     let faulty = FaultyStore::new(store);
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
-    (client, Arc::new(move || faulty.calls(Verb::Acquire)))
+    (client, Arc::new(move || faulty.calls(Operation::Acquire)))
 }
 
 fn number<N: FromStr>(text: &str) -> N {

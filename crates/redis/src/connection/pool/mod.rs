@@ -52,7 +52,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Up to this timeout, a timer that stops during system suspend is precise enough. It equals
-    /// the interval at which `Clock::until` rechecks the clock.
+    /// the interval at which `Clock::timeout_at` rechecks the clock.
     const ONE_TIMER: Duration = Duration::from_secs(1);
     /// The limit on runtimes with their own connection. Beyond it, the oldest is evicted.
     const RUNTIMES_MAX: usize = 256;
@@ -157,7 +157,7 @@ impl Pool {
         let call = Call::new(self.manager()?, &self.target);
         let mut first = None;
         // The fast path sends one request, gets a successful reply and reads the clock once, where
-        // `Clock::until` reads it twice. All other paths are boxed to keep this future small.
+        // `Clock::timeout_at` reads it twice. All other paths are boxed to keep this future small.
         let is_short = left <= Self::ONE_TIMER;
         let prepared = if is_short { call.try_prepare(request)? } else { None };
         if let Some(Prepared { session, command, by_text }) = prepared {
@@ -173,7 +173,7 @@ impl Pool {
             }
         }
         let asked = self.follow(request, &call, first);
-        match Box::pin(clock.until(by, asked)).await {
+        match Box::pin(clock.timeout_at(by, asked)).await {
             Some(result) => result.map_err(NoResponse::from),
             None => Err(call.overdue(clock.now()).into()),
         }

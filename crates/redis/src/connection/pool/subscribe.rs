@@ -87,7 +87,7 @@ impl Pool {
         // there.
         let mut request = Request::command(command, Resend::Idempotent, Order::Any)
             .admission(Admission::Granting);
-        match Box::pin(clock.until(by, self.follow(&mut request, call, None))).await {
+        match Box::pin(clock.timeout_at(by, self.follow(&mut request, call, None))).await {
             Some(Ok(response)) => Ok(response),
             Some(Err(failure)) => {
                 if failure.kind == StoreErrorKind::Denied {

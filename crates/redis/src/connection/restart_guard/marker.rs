@@ -59,5 +59,5 @@ pub(crate) fn restart_state(server: &ServerInfo, value: &Value) -> Reply<Option<
     state.max_ttl = marker.map(|marker| marker.max_ttl);
     state.is_current = marker.is_some_and(|marker| Some(marker.run_id) == run_id);
     state.uptime = server.uptime.unwrap_or_default().saturating_add(server.age());
-    Reply::new(Some(state)).of(server.incarnation.clone())
+    Reply::new(Some(state)).with_incarnation(server.incarnation.clone())
 }

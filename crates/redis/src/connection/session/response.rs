@@ -34,7 +34,8 @@ impl Response {
     /// Wraps a decoded result with this response's server information.
     pub(crate) fn reply<A>(&self, meaning: A) -> Reply<A> {
         let server = &self.server_info;
-        let mut reply = Reply::new(meaning).of(server.incarnation.clone()).once(!self.resent);
+        let mut reply =
+            Reply::new(meaning).with_incarnation(server.incarnation.clone()).once(!self.resent);
         reply.started = server.max_uptime.map(|uptime| server.received_at.saturating_sub(uptime));
         reply
     }

@@ -108,7 +108,7 @@ pub(crate) async fn restart_state(
     let mut request = Request::command(guard.get_marker(), Resend::Idempotent, Order::Any);
     match executor.execute(&mut request, by).await {
         Ok(response) => Ok(restart_guard::restart_state(&response.server_info, &response.value)),
-        Err(error) if error.is_passing() => Err(error),
+        Err(error) if error.is_transient() => Err(error),
         // An ACL may allow the lock keys but not the marker.
         Err(_) => {
             let server_info = fetch_server_info(executor, by).await?;

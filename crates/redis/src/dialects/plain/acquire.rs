@@ -206,7 +206,7 @@ async fn held(
         _ if was_ours => Acquired::Refused(Refusal::TokenRetired),
         _ => Acquired::Busy(Busy::new(name.clone(), Holder::new(Some(Duration::ZERO)))),
     };
-    let mut reply = Reply::new(response).of(seen.incarnation);
+    let mut reply = Reply::new(response).with_incarnation(seen.incarnation);
     reply.started = seen.started;
     Ok(reply)
 }
@@ -248,7 +248,7 @@ async fn of_another_type(
         // The value has since gone, but the lock was not free at the time of the request.
         _ => Acquired::Busy(Busy::new(name.clone(), Holder::new(Some(Duration::ZERO)))),
     };
-    let mut reply = Reply::new(response).of(seen.incarnation);
+    let mut reply = Reply::new(response).with_incarnation(seen.incarnation);
     reply.started = seen.started;
     Ok(reply)
 }

@@ -42,7 +42,7 @@ static BUNDLE: LazyLock<Script> = script!("plain/is.lua", "plain/bundle.lua");
 
 impl DialectOps for Format {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare(self.name);
+        let mut capabilities = Capabilities::minimal(self.name);
         capabilities.metadata = self.has_metadata;
         capabilities.whole_values = self.has_metadata;
         capabilities.chosen_tokens = self.has_metadata;

@@ -63,7 +63,7 @@ fn keys_of<'a>(executor: &'a Executor, name: &'a LockName) -> Keys<'a> {
 
 impl DialectOps for CountDown {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare("redisson-latch");
+        let mut capabilities = Capabilities::minimal("redisson-latch");
         capabilities.modes = Modes::NONE;
         (capabilities.modes.latch, capabilities.modes.latch_set_up) = (true, true);
         (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
@@ -116,7 +116,7 @@ async fn acquire(
         &[
             (is_fence_named, "fencing tokens"),
             (request.deadline.is_some(), NO_DEADLINES),
-            (!CountDown.capabilities().modes.has(&request.mode), "locks, only latches"),
+            (!CountDown.capabilities().modes.supports(&request.mode), "locks, only latches"),
             (request.names.len() > 1, "multi-name locks"),
         ],
     )?;

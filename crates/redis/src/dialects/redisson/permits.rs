@@ -79,7 +79,7 @@ impl Permits {
 
 impl DialectOps for Permits {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare(self.name);
+        let mut capabilities = Capabilities::minimal(self.name);
         capabilities.modes = Modes::NONE;
         (capabilities.modes.permits, capabilities.modes.set_limit) = (true, self.counts_all);
         (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
@@ -115,7 +115,7 @@ async fn acquire(
         &[
             (is_fence_named, "fencing tokens"),
             (request.deadline.is_some(), NO_DEADLINES),
-            (!permits.capabilities().modes.has(&request.mode), "locks, only semaphores"),
+            (!permits.capabilities().modes.supports(&request.mode), "locks, only semaphores"),
             (request.names.len() > 1, "multi-name locks"),
         ],
     )?;

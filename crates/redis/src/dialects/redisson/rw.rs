@@ -71,7 +71,7 @@ fn keys<'a>(
 
 impl DialectOps for Rw {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare("redisson-rw");
+        let mut capabilities = Capabilities::minimal("redisson-rw");
         capabilities.modes = Modes::EXCLUSIVE;
         (capabilities.modes.shared, capabilities.modes.downgrade) = (true, true);
         (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
@@ -109,7 +109,7 @@ async fn acquire(
         &[
             (is_fence_named, "fencing tokens"),
             (request.deadline.is_some(), NO_DEADLINES),
-            (!Rw.capabilities().modes.has(&request.mode), "this lock mode"),
+            (!Rw.capabilities().modes.supports(&request.mode), "this lock mode"),
         ],
     )?;
     let response = notifications::acquire(executor, request, by, wakeup_sources, || {

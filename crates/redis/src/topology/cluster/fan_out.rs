@@ -44,7 +44,7 @@ where
                 for (index, response) in group.iter().zip(reply.answer) {
                     answers[*index] = Some(response);
                 }
-                let mut seen = Reply::new(()).of(reply.incarnation);
+                let mut seen = Reply::new(()).with_incarnation(reply.incarnation);
                 seen.at = reply.at;
                 seen.started = reply.started;
                 last = Some(seen);

@@ -104,7 +104,7 @@ impl Cluster {
             return;
         }
         let by = by.min(clock.now().saturating_add(Self::CHANNEL_WITHIN));
-        let made = clock.until(by, async {
+        let made = clock.timeout_at(by, async {
             let _guard = state.subscribing.lock().await;
             if state.has(slot) {
                 return Ok(());

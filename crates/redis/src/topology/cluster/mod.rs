@@ -145,7 +145,7 @@ impl Cluster {
             let is_overdue = error.is_pending() || clock.now() >= by;
             let is_pending = is_overdue && self.shared.look_up_primaries();
             // A node supplied the map, so at least part of the cluster is reachable.
-            if is_pending { error.pending() } else { error }.of_a_part()
+            if is_pending { error.pending() } else { error }.partial()
         })
     }
 
@@ -286,7 +286,7 @@ impl Shared {
             let result = Box::pin(node.connections.execute(request, clock, by)).await;
             return Ok((node, result));
         };
-        let Some(entry) = Box::pin(clock.until(by, queue.enter())).await else {
+        let Some(entry) = Box::pin(clock.timeout_at(by, queue.enter())).await else {
             return Err(error::overdue(&self.at, false));
         };
         if !self.is_known.load(Ordering::Acquire) {

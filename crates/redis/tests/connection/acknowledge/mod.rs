@@ -12,9 +12,9 @@ use crate::support::{
     queued_request, release, renew, soon, store_at, take, take_after_allowing_info, token, ttl,
 };
 use fencelock_core::{
-    AcquireRequest, Acquired, ExchangeRequest, Exchanged, FencingToken, HealRequest, Healed,
-    Inspection, LockName, Mode, PlaceRequest, RaiseFenceRequest, Raised, Released, RenewRequest,
-    Renewed, Wakeup,
+    AcquireRequest, Acquired, EnqueueRequest, ExchangeRequest, Exchanged, FencingToken,
+    HealRequest, Healed, Inspection, LockName, Mode, RaiseFenceRequest, Raised, Released,
+    RenewRequest, Renewed, Wakeup,
 };
 use fencelock_redis::{Dialect, RedisStore};
 use fencelock_store::{Outcome, Store, StoreError, StoreErrorKind, WakeupSink, rt};
@@ -211,7 +211,7 @@ async fn hand_off_needs_an_acknowledged_acquire() {
     let subscription =
         short_timeout.listen(sink, soon(&short_timeout)).await.expect("a subscription");
     let mut waiter = queued_request("k", Some(subscription.listener));
-    waiter.place = Some(PlaceRequest::new(ttl(4_000), Duration::from_secs(60)));
+    waiter.place = Some(EnqueueRequest::new(ttl(4_000), Duration::from_secs(60)));
     let queued_reply =
         short_timeout.acquire(&waiter, soon(&short_timeout)).await.expect("a reply").answer;
     assert!(matches!(queued_reply, Acquired::Queued(_)), "{queued_reply:?}");

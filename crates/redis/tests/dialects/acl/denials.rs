@@ -105,7 +105,7 @@ fn locks(store: &RedisStore) -> Vec<Lock> {
         lock(&["a"], Mode::Permits { permits: 1, limit: 3 }),
         lock(&["a"], Mode::CountDown { count: 3 }),
     ];
-    locks.retain(|lock| can.modes.has(&lock.mode) && lock.names.len() <= can.max_names);
+    locks.retain(|lock| can.modes.supports(&lock.mode) && lock.names.len() <= can.max_names);
     locks
 }
 

@@ -33,7 +33,7 @@ fn modes(store: &RedisStore) -> Vec<Mode> {
     let all =
         [Mode::Exclusive, Mode::Shared, Mode::Owned(owner), Mode::Permits { permits: 2, limit: 2 }];
     let can = store.capabilities().modes;
-    all.into_iter().filter(|mode| can.has(mode)).collect()
+    all.into_iter().filter(|mode| can.supports(mode)).collect()
 }
 
 /// Runs every supported operation on a free, a held and an expired name.

@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::support::{acquire, granted, inspect, name, names, release, soon, store_at, token, ttl};
 use fencelock_core::{
-    AcquireRequest, DowngradeRequest, ExchangeRequest, FencingToken, ForceReleaseRequest,
-    HealRequest, InspectRequest, Inspection, ListRequest, ListenerId, Mode, Names, PlaceRequest,
-    RaiseFenceRequest, ReleaseRequest, RenewRequest, Retain, RevokeRequest, SetLimitRequest,
+    AcquireRequest, DowngradeRequest, EnqueueRequest, ExchangeRequest, FencingToken,
+    ForceReleaseRequest, HealRequest, InspectRequest, Inspection, ListRequest, ListenerId, Mode,
+    Names, RaiseFenceRequest, ReleaseRequest, RenewRequest, Retain, RevokeRequest, SetLimitRequest,
     ShortenRequest, Token,
 };
 use fencelock_redis::{Dialect, RedisStore};
@@ -140,7 +140,7 @@ struct Clients {
 fn queued_request(names: Names, listener: Option<ListenerId>) -> AcquireRequest {
     let mut request = AcquireRequest::new(names, token(), ttl(30_000));
     request.listener = listener;
-    request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
+    request.place = Some(EnqueueRequest::new(ttl(10_000), Duration::from_secs(60)));
     request
 }
 

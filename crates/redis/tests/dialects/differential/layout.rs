@@ -6,8 +6,8 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Crowd, FencingToken, ListenerId, Mode, Place, Record, RecordState, Share,
-    StoreNow, StoreTime,
+    AcquireRequest, FencingToken, ListenerId, Mode, QueueEntry, Record, RecordState, Share,
+    SharedHolders, StoreNow, StoreTime,
 };
 
 /// The value at a key.
@@ -22,7 +22,7 @@ pub(crate) fn compare(
     at: &str,
     found: &Stored,
     record: Option<&Record>,
-    line: &[Place],
+    line: &[QueueEntry],
     gone: StoreTime,
     now: StoreNow,
 ) -> Duration {
@@ -54,7 +54,7 @@ pub(crate) fn compare(
 fn compare_queue(
     at: &str,
     fields: &HashMap<String, Vec<u8>>,
-    line: &[Place],
+    line: &[QueueEntry],
     gone: StoreTime,
 ) -> StoreTime {
     let bounds = String::from_utf8(fields["q"].clone()).expect("text");
@@ -150,7 +150,7 @@ fn encode_record(record: &Record, now: StoreNow) -> String {
 
 /// Encodes a shared record without its share count, since some shares may have expired. If all
 /// have, the expiry and owner are omitted too.
-fn encode_shared_record(record: &Record, crowd: &Crowd, now: StoreNow) -> String {
+fn encode_shared_record(record: &Record, crowd: &SharedHolders, now: StoreNow) -> String {
     let live = record.live_shares(now).map(|share| share.end).max();
     let spent: String = crowd.spent.iter().map(|token| token.reveal().to_string()).collect();
     let owner = crowd.owner.as_ref().filter(|_| live.is_some()).map(|owner| owner.as_bytes());
@@ -193,7 +193,7 @@ fn normalise(raw: &[u8], now: StoreNow) -> String {
 }
 
 /// Returns the stored form of a queue entry, escaped.
-fn encode_queue_entry(place: &Place) -> String {
+fn encode_queue_entry(place: &QueueEntry) -> String {
     let mode = encode_mode(&place.mode);
     let bits = u8::from(place.is_set) + 2 * u8::from(place.barging);
     format!(

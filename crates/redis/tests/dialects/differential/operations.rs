@@ -15,8 +15,8 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    LockName, LockTable, Mode, Owner, Place, Record, ReleaseRequest, Released, StoreNow, StoreTime,
-    Wakeup,
+    LockName, LockTable, Mode, Owner, QueueEntry, Record, ReleaseRequest, Released, StoreNow,
+    StoreTime, Wakeup,
 };
 use fencelock_redis::RedisStore;
 use fencelock_store::{
@@ -227,7 +227,7 @@ impl Pair<'_> {
             }
             let record = self.table.record(&at);
             assert!(record.is_none_or(|record| record.is_forgotten(now)), "{key}: {record:?}");
-            let lapsed = self.table.line(&at).all(|place| place.is_lapsed(now.lease));
+            let lapsed = self.table.wait_queue(&at).all(|place| place.is_expired(now.lease));
             assert!(lapsed, "{key} expired with a live waiter");
             self.table.delete(&at);
         }
@@ -260,7 +260,7 @@ impl Pair<'_> {
         assert_eq!(reply.answer, expected, "{step:?} at {at}: the server, then the table");
         let wakeups = self
             .table
-            .take_mail()
+            .take_wakeups()
             .into_iter()
             .filter(|(to, _)| *to == self.fixture.listeners[CONNECTED]);
         let wakeups: Vec<Wakeup> = wakeups.map(|(_, wakeup)| wakeup).collect();
@@ -284,7 +284,7 @@ impl Pair<'_> {
         // microsecond.
         let kept = |record: &&Record| record.is_live(now) || record.forget_at > now.wall;
         let record = self.table.record(at).filter(kept).cloned();
-        let line: Vec<Place> = self.table.line(at).cloned().collect();
+        let line: Vec<QueueEntry> = self.table.wait_queue(at).cloned().collect();
         // Read the value first. If the key then has an expiry, it existed during the read.
         let found = self.read(key);
         let Some(gone) = self.expiry(key) else {
@@ -293,7 +293,7 @@ impl Pair<'_> {
                 assert!(now > record.forget_at, "{step:?}: {key} is gone at {now}, {record:?}");
             }
             for place in line {
-                assert!(place.is_lapsed(now), "{step:?}: {key} is gone at {now}, {place:?}");
+                assert!(place.is_expired(now), "{step:?}: {key} is gone at {now}, {place:?}");
             }
             return Duration::ZERO;
         };

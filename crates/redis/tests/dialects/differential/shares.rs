@@ -124,7 +124,7 @@ impl Pair<'_> {
         let crowd = self.table.record(&name("k")).and_then(|record| record.crowd.as_ref());
         let holders = crowd.iter().flat_map(|crowd| &crowd.shares).map(|share| share.token);
         let mut known: Vec<_> = holders.collect();
-        known.extend(self.table.line(&name("k")).map(|place| place.token));
+        known.extend(self.table.wait_queue(&name("k")).map(|place| place.token));
         known.extend(self.fixture.tokens.last());
         let token = pick.get(&known);
         self.fixture.tokens.iter().position(|other| other == token).expect("a known token")
@@ -200,7 +200,7 @@ impl Pair<'_> {
         assert_eq!(found, expected, "{call:?}: the server, then the table");
         // `Next` only carries a remaining time.
         let is_exact = |wakeup: &Wakeup| !matches!(wakeup, Wakeup::Next(..));
-        let expected = self.table.take_mail().into_iter().map(|(_, wakeup)| wakeup);
+        let expected = self.table.take_wakeups().into_iter().map(|(_, wakeup)| wakeup);
         let expected: Vec<_> = expected.filter(is_exact).collect();
         let found: Vec<_> = self.subscriber.take().into_iter().filter(is_exact).collect();
         assert_eq!(found, expected, "{call:?}");

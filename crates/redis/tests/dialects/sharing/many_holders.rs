@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ExchangeRequest, FencingToken, Mode, Owner, PlaceRequest,
+    AcquireRequest, Acquired, EnqueueRequest, ExchangeRequest, FencingToken, Mode, Owner,
     RaiseFenceRequest, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Token,
 };
 use fencelock_redis::{Dialect, RedisStore};
@@ -37,7 +37,7 @@ fn request(mode: &Mode, ttl_ms: u64) -> AcquireRequest {
 
 fn waiter(mode: &Mode) -> AcquireRequest {
     let mut request = request(mode, LONG_MS);
-    request.place = Some(PlaceRequest::new(ttl(LONG_MS), Duration::from_millis(LONG_MS)));
+    request.place = Some(EnqueueRequest::new(ttl(LONG_MS), Duration::from_millis(LONG_MS)));
     request
 }
 

@@ -7,10 +7,10 @@ mod many_holders;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Crowd, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection, LimitSet,
-    ListenerId, Mode, NotHeld, PlaceRequest, Refusal, ReleaseRequest, Released, Renewed,
-    RevokeRequest, Revoked, SetLimitRequest, Sharing, Token,
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, EnqueueRequest, ExchangeRequest,
+    Exchanged, ForceReleaseRequest, Forced, ForeignKind, Grant, HealRequest, Healed, Inspection,
+    LimitSet, ListenerId, Mode, NotHeld, Refusal, ReleaseRequest, Released, Renewed, RevokeRequest,
+    Revoked, SetLimitRequest, SharedHolders, Sharing, Token,
 };
 use fencelock_redis::{Dialect, IfUsed, RedisStore};
 use fencelock_store::{Outcome, Store, StoreErrorKind};
@@ -88,7 +88,7 @@ async fn exclusive_lock_runs_no_sharing_commands() {
 async fn shares_are_limited_to_the_maximum() {
     let server = RedisServer::start();
     let store = native(&server);
-    let mut tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SHARES).await;
+    let mut tokens = join_many(&store, &Mode::Shared, SharedHolders::MAX_SHARES).await;
     let more = shared(Mode::Shared, token());
     assert_eq!(send_acquire(&store, &more).await, Acquired::Refused(Refusal::CrowdFull));
     let mut waiting = queued_request("k", None);
@@ -96,7 +96,7 @@ async fn shares_are_limited_to_the_maximum() {
     let queued = send_acquire(&store, &waiting).await;
     let Acquired::Queued(queued) = queued else { panic!("{queued:?}") };
     let sharing = queued.busy.holder.sharing.expect("a shared lock");
-    assert_eq!(sharing.holders as usize, Crowd::MAX_SHARES);
+    assert_eq!(sharing.holders as usize, SharedHolders::MAX_SHARES);
     let Inspection::Held(holder) = inspect(&store, "k").await else { panic!("not held") };
     let others = holder.sharing.expect("a shared lock").others;
     assert_eq!(others.len(), Sharing::MAX_OTHERS);
@@ -406,7 +406,7 @@ async fn assert_retired(store: &RedisStore, own: Token) {
 async fn spent_tokens_are_limited_to_the_latest() {
     let server = RedisServer::start();
     let store = native(&server);
-    let tokens = join_many(&store, &Mode::Shared, Crowd::MAX_SPENT + 3).await;
+    let tokens = join_many(&store, &Mode::Shared, SharedHolders::MAX_SPENT + 3).await;
     let (last, others) = tokens.split_last().expect("some");
     for token in others {
         assert_eq!(release(&store, "k", *token).await.expect("a reply"), Released::Held);
@@ -449,7 +449,7 @@ async fn hand_off_triggered_by_a_foreign_request_is_kept() {
         let _ = server.cli(&["FLUSHALL"]);
         let _ = take(&store, "k", token()).await;
         let mut short = queued_request("k", None);
-        short.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(1)));
+        short.place = Some(EnqueueRequest::new(ttl(10_000), Duration::from_secs(1)));
         let second = queued_request("k", None);
         assert!(matches!(send_acquire(&store, &short).await, Acquired::Queued(_)));
         assert!(matches!(send_acquire(&store, &second).await, Acquired::Queued(_)));

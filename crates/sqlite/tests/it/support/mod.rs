@@ -10,8 +10,8 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Grant, InspectRequest, Inspection, ListenerId, LockName, Moment,
-    PlaceRequest, ReleaseRequest, Released, Token, Ttl,
+    AcquireRequest, Acquired, EnqueueRequest, Grant, InspectRequest, Inspection, ListenerId,
+    LockName, Moment, ReleaseRequest, Released, Token, Ttl,
 };
 use fencelock_sqlite::{SqliteStore, Surroundings};
 pub(crate) use fencelock_store::conformance::Subscriber;
@@ -76,7 +76,7 @@ pub(crate) fn queued_request(
     listener: Option<ListenerId>,
 ) -> AcquireRequest {
     let mut request = AcquireRequest::new(name(lock), token, ttl(60_000));
-    request.place = Some(PlaceRequest::new(ttl(10_000), Duration::from_secs(60)));
+    request.place = Some(EnqueueRequest::new(ttl(10_000), Duration::from_secs(60)));
     request.listener = listener;
     request
 }
@@ -105,7 +105,7 @@ pub(crate) async fn open_error(path: &Path) -> (StoreErrorKind, String) {
 }
 
 pub(crate) fn here() -> Surroundings {
-    Surroundings::made_up([1; 16])
+    Surroundings::simulated([1; 16])
 }
 
 pub(crate) fn store_in(

@@ -44,7 +44,7 @@ impl World {
             }
         }
         view.push(u64::MAX - 2);
-        for place in self.table.line(&self.name) {
+        for place in self.table.wait_queue(&self.name) {
             let age = self.now.saturating_since(place.seen);
             view.extend([encode_token(place.token), micros(age.min(place.live + Client::TICK))]);
         }

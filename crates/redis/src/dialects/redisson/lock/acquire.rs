@@ -44,7 +44,7 @@ pub(crate) async fn acquire(
             (request.floor.is_some() && !lock.fences, "fencing tokens"),
             (request.proposed.is_some(), "fencing tokens on a quorum"),
             (request.deadline.is_some(), NO_DEADLINES),
-            (!lock.capabilities().modes.has(&request.mode), "this lock mode"),
+            (!lock.capabilities().modes.supports(&request.mode), "this lock mode"),
             (field.is_err(), field.err().unwrap_or_default()),
             (lock.queues && request.names.len() > 1, "multi-name locks"),
         ],

@@ -124,7 +124,7 @@ fn field_of(mode: &Mode) -> Result<&[u8], &'static str> {
 
 impl DialectOps for Lock {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::bare(self.name);
+        let mut capabilities = Capabilities::minimal(self.name);
         capabilities.fencing = self.fences;
         (capabilities.modes.exclusive, capabilities.modes.owned) = (true, !self.queues);
         if self.queues {
