@@ -7,7 +7,7 @@ use fencelock::{
     store::{StoreError, StoreErrorKind},
     testing::{Fault, FaultyStore, ManualClock, MemoryStore, Operation},
 };
-use fencelock_testkit::{RedisServer, ReservedPort};
+use fencelock_testkit::{RedisServer, port::ReservedPort};
 
 /// Returns the messages of the chain as `anyhow` prints them, after checking that none contains
 /// another.
