@@ -8,6 +8,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BUILD = ROOT / "target/bench"
 WORKER = f"{BUILD}/release/worker"
 CLI = f"{BUILD}/release/fencelock"
+PYTHON_WORKER = f"{ROOT}/bench/workers/worker.py"
 # The optimising compiler would still be running, in the background, during the measurements.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{BUILD}/classes:{BUILD}/jars/*"]
 NODE = ["env", f"NODE_PATH={BUILD}/node_modules", "node"]
@@ -17,6 +18,12 @@ class Library(NamedTuple):
     label: str
     command: list[str]
     warm_up_seconds: float = 0.2
+
+
+def postgres_program(name: str) -> str:
+    """Finds a server program. Debian keeps them off the PATH."""
+    found = sorted(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))
+    return str(found[-1]) if found else name
 
 
 def rust(label: str, kind: str) -> Library:
@@ -40,10 +47,11 @@ REDIS_SEMAPHORE = Library(
 )
 
 RSLOCK = rust("rslock", "rslock")
+REDIS_PY = Library("redis-py", [sys.executable, PYTHON_WORKER, "lock"])
 PEERS = [
     RSLOCK,
     Library("redislock", [f"{BUILD}/worker-go", "redislock"]),
     Library("rueidislock", [f"{BUILD}/worker-go", "rueidislock"]),
     Library("Redisson", [*JAVA, "Worker", "lock"], warm_up_seconds=8),
-    Library("redis-py", [sys.executable, f"{ROOT}/bench/workers/worker.py", "lock"]),
+    REDIS_PY,
 ]

@@ -1,18 +1,20 @@
 """Starts the stores and workers of one scenario, and stops them afterwards."""
 
 import os
+import pwd
+import signal
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from redis import Redis
 
-from .programs import WORKER, Library
+from .programs import WORKER, Library, postgres_program
 
 
 class Store(NamedTuple):
@@ -58,7 +60,8 @@ class Group(NamedTuple):
         return sum(cpu_seconds(worker.pid) for worker in self.workers)
 
     def server_cpu(self) -> float:
-        return sum(cpu_seconds(store.server_pid) for store in self.stores if store.server_pid)
+        servers = [store.server_pid for store in self.stores if store.server_pid]
+        return sum(cpu_seconds(pid) + children_cpu_seconds(pid) for pid in servers)
 
 
 class Testbed(ExitStack):
@@ -78,8 +81,7 @@ class Testbed(ExitStack):
         os.sched_setaffinity(0, {min(cores)})
 
     def redis(self) -> Store:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
+        port = free_port()
         log = Path(tempfile.mkdtemp(dir=self.folder), "log")
         log.touch()
         server = self._spawn(
@@ -90,6 +92,29 @@ class Testbed(ExitStack):
         if server.returncode is not None:
             raise RuntimeError(f"redis-server did not start:\n{log.read_text()}")
         return Store(f"redis://127.0.0.1:{port}", server.pid)
+
+    def postgres(self) -> Store:
+        """Starts a server with default durability. Its data is in /var/tmp, which is on a disk."""
+        data = self.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))
+        user = pwd.getpwnam("nobody").pw_uid if os.geteuid() == 0 else None
+        if user:
+            os.chown(data, user, -1)
+        initdb = [postgres_program("initdb"), "--auth=trust", "--username=postgres", "--no-locale"]
+        subprocess.check_output([*initdb, data], user=user, cwd=data, env=self._environment)
+        port = free_port()
+        settings = [f"--port={port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
+        command = [postgres_program("postgres"), "-D", data, "--max_connections=300", *settings]
+        server = subprocess.Popen(
+            [*command, "--log_min_messages=panic"], user=user, cwd=data, env=self._environment
+        )
+        self.callback(server.wait)
+        self.callback(server.send_signal, signal.SIGQUIT)
+        url = f"postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"
+        is_ready = [postgres_program("pg_isready"), "--quiet", f"--dbname={url}"]
+        wait_until(lambda: server.poll() is not None or subprocess.call(is_ready) == 0)
+        if server.returncode is not None:
+            raise RuntimeError("postgres did not start")
+        return Store(url, server.pid)
 
     def quorum(self, servers: int) -> list[Store]:
         nodes = [self.redis() for _ in range(servers)]
@@ -130,6 +155,11 @@ class Testbed(ExitStack):
             process.communicate()
 
 
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
 def wait_until(condition: Callable[[], object]) -> None:
     """Polls until the condition holds. The scenario's time limit bounds the wait."""
     while not condition():
@@ -144,3 +174,12 @@ def peak_memory_bytes(pid: int) -> int:
 def cpu_seconds(pid: int) -> float:
     # This is the clock ID that clock_getcpuclockid(3) returns on Linux.
     return time.clock_gettime((~pid << 3) | 2)
+
+
+def children_cpu_seconds(pid: int) -> float:
+    """Adds up the running children of a process, such as PostgreSQL's backends."""
+    total = 0.0
+    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+        with suppress(OSError):
+            total += cpu_seconds(int(child))
+    return total

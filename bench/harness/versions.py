@@ -8,7 +8,7 @@ import time
 from importlib.metadata import version
 from pathlib import Path
 
-from .programs import CLI, ROOT
+from .programs import CLI, ROOT, postgres_program
 
 
 def describe_run() -> str:
@@ -42,6 +42,12 @@ def describe_node() -> str:
     library, client = (pinned(package, f'"{name}"') for name in ("redis-semaphore", "ioredis"))
     node = reported("node", "--version")
     return f"redis-semaphore {library} ran with ioredis {client} on Node.js {node}."
+
+
+def describe_postgres() -> str:
+    server = reported(postgres_program("postgres"), "--version")
+    pglock = pinned("bench/workers/go/go.mod", "cirello.io/pglock")
+    return f"The server was PostgreSQL {server}, and pglock was version {pglock}."
 
 
 def reported(*command: str) -> str:

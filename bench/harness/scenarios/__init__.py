@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ..page import Section
 from ..testbed import Testbed
-from . import burst, contended, costs, growth, uncontended
+from . import burst, contended, costs, growth, postgres, python, uncontended
 
 
 class Scenario(NamedTuple):
@@ -28,6 +28,8 @@ SCENARIOS = {
     "burst": Scenario(burst.burst, ["rust", "java", "node"], limit_seconds=1500),
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),
+    "postgres": Scenario(postgres.postgres, ["rust", "go"]),
+    "python": Scenario(python.python, ["python"]),
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),
     "acknowledged": Scenario(costs.acknowledged, ["rust"]),

@@ -3,6 +3,7 @@ module worker
 go 1.26.0
 
 require (
+	cirello.io/pglock v1.16.1
 	github.com/bsm/redislock v0.10.0
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80
@@ -11,5 +12,6 @@ require (
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
+	github.com/lib/pq v1.10.9 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 )

@@ -1,10 +1,11 @@
-// The benchmark worker for redislock and rueidislock: `worker KIND URL`.
+// The benchmark worker for redislock, rueidislock and pglock: `worker KIND URL`.
 // See bench/README.md for the protocol.
 package main
 
 import (
 	"bufio"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log"
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"cirello.io/pglock"
 	"github.com/bsm/redislock"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
@@ -56,6 +58,27 @@ func newRueidislock(url string) acquireFunc {
 	}
 }
 
+func newPglock(url string) acquireFunc {
+	db, err := sql.Open("postgres", url)
+	check(err)
+	db.SetMaxIdleConns(64)
+	// By default, each grant starts with a heartbeat, which costs another commit.
+	client, err := pglock.New(db, pglock.WithHeartbeatFrequency(0))
+	check(err)
+	check(client.TryCreateTable())
+	return func(_ context.Context, name string) func() {
+		for {
+			// Its own wait sleeps for a whole lease between attempts.
+			lock, err := client.Acquire(name, pglock.FailIfLocked())
+			if !errors.Is(err, pglock.ErrNotAcquired) {
+				check(err)
+				return func() { check(lock.Close()) }
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
 // monotonicClock returns a function that reads CLOCK_MONOTONIC without a system call.
 func monotonicClock() func() int64 {
 	start, offset := time.Now(), int64(0)
@@ -91,7 +114,9 @@ func cycle(acquire acquireFunc, name string, end int64) string {
 }
 
 func main() {
-	kinds := map[string]func(string) acquireFunc{"redislock": newRedislock, "rueidislock": newRueidislock}
+	kinds := map[string]func(string) acquireFunc{
+		"redislock": newRedislock, "rueidislock": newRueidislock, "pglock": newPglock,
+	}
 	acquire := kinds[os.Args[1]](os.Args[2])
 	fmt.Println()
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {

@@ -4,6 +4,7 @@
 
 mod baselines;
 mod libraries;
+mod postgres;
 mod protocol;
 
 use std::time::Duration;
@@ -13,6 +14,7 @@ use fencelock::{Client, IfUsed, QuorumBuilder};
 use crate::{
     baselines::{BareCommits, MinimalFenced, MinimalQueue, RawClient, TokioMutex},
     libraries::{Mutex, Permit, Reader, Rslock, Yielding},
+    postgres::SqlLock,
     protocol::serve,
 };
 
@@ -71,6 +73,8 @@ async fn main() -> Result {
         "raw" => serve(RawClient::connect(url).await?).await,
         "minimal-fenced" => serve(MinimalFenced::connect(url).await?).await,
         "minimal-queue" => serve(MinimalQueue::connect(url).await?).await,
+        "advisory" => serve(SqlLock::advisory(url)).await,
+        "row-lease" => serve(SqlLock::lease(url)).await,
         "commits" => serve(BareCommits::open(url)?).await,
         "yielding-mutex" => serve(Yielding(Mutex::Default(client()?))).await,
         "yielding-tokio" => serve(Yielding(TokioMutex::default())).await,
