@@ -176,7 +176,7 @@ fn quarantine(max_ttl: Duration, drift: Drift) -> Duration {
 fn kind(clock: &Clock) -> u8 {
     match clock {
         Clock::Boottime => 0,
-        Clock::Monotonic => 1,
+        Clock::Monotonic | Clock::Tokio(_) => 1,
         _ => 2,
     }
 }

@@ -73,7 +73,11 @@ impl Quorum {
         debug_assert!(needed > stores.len() / 2, "two quorums share a node");
         let can = capabilities(&stores, needed);
         // The builder refuses an empty list and different kinds of clocks.
-        let clock = stores.first().map_or(Clock::Boottime, |store| store.clock());
+        let clock = match stores.first().map_or(Clock::Boottime, |store| store.clock()) {
+            // Each memory node has a clock of its own, so none may follow a paused runtime.
+            Clock::Tokio(_) => Clock::Monotonic,
+            clock => clock,
+        };
         let nodes: Vec<_> =
             stores.into_iter().map(|store| Arc::new(Node::new(store, quarantine))).collect();
         let names: Vec<_> = nodes.iter().map(|node| node.at.as_str()).collect();

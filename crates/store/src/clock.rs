@@ -21,6 +21,10 @@ pub enum Clock {
     Monotonic,
     /// Advances only under a test's control.
     Manual(ManualClock),
+    /// Follows a Tokio runtime's clock, which a test can pause. The memory store uses this instead
+    /// of `Monotonic` if Tokio's `test-util` feature is enabled.
+    #[doc(hidden)]
+    Tokio(rt::TokioClock),
 }
 
 impl Clock {
@@ -35,6 +39,7 @@ impl Clock {
             Self::Boottime => rt::boottime_now(),
             Self::Monotonic => rt::monotonic_now(),
             Self::Manual(clock) => clock.now(),
+            Self::Tokio(clock) => clock.now(),
         }
     }
 
@@ -46,6 +51,8 @@ impl Clock {
     pub async fn sleep_until(&self, moment: Moment) {
         match self {
             Self::Manual(clock) => clock.wait_until(moment).await,
+            // Boxed, so that a clock for tests does not enlarge every future that sleeps.
+            Self::Tokio(clock) => Box::pin(clock.sleep_until(moment)).await,
             Self::Boottime | Self::Monotonic => loop {
                 let left = moment.saturating_since(self.now());
                 if left.is_zero() {
@@ -59,7 +66,7 @@ impl Clock {
     /// Runs `future` with a deadline. If `moment` comes first, drops the future and returns `None`.
     pub async fn timeout_at<F: Future>(&self, moment: Moment, future: F) -> Option<F::Output> {
         match self {
-            Self::Manual(clock) => rt::first(future, clock.wait_until(moment)).await,
+            Self::Manual(_) | Self::Tokio(_) => rt::first(future, self.sleep_until(moment)).await,
             Self::Boottime | Self::Monotonic => {
                 let left = moment.saturating_since(self.now());
                 if left <= Self::LONGEST_NAP {

@@ -43,9 +43,14 @@ struct Inner {
 
 impl MemoryStore {
     /// Creates an empty store that uses the system clock.
+    ///
+    /// If a client uses the store on a Tokio runtime whose clock is paused, the store and its
+    /// clients follow that clock instead, until the runtime shuts down.
     #[must_use]
     pub fn new() -> Self {
-        Self::on(Clock::Monotonic)
+        // Tests always unwind, and following a runtime may need to catch a panic.
+        let is_test_build = rt::CAN_PAUSE && cfg!(panic = "unwind");
+        Self::on(if is_test_build { Clock::Tokio(rt::TokioClock::new()) } else { Clock::Monotonic })
     }
 
     /// Creates an empty store that uses a manual clock.
@@ -132,9 +137,11 @@ impl Inner {
     }
 
     fn now(&self) -> StoreNow {
-        let lease = StoreTime::from_micros(self.clock.now().as_nanos() / 1_000);
-        match self.clock {
+        let now = self.clock.now();
+        let lease = StoreTime::from_micros(now.as_nanos() / 1_000);
+        match &self.clock {
             Clock::Manual(_) => StoreNow::same(lease),
+            Clock::Tokio(clock) => StoreNow { lease, wall: clock.wall_at(now) },
             Clock::Boottime | Clock::Monotonic => StoreNow { lease, wall: rt::wall_now() },
         }
     }

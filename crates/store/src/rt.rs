@@ -2,6 +2,9 @@
 //!
 //! Switching to another runtime, or a simulated one, requires changing only this module.
 
+mod timer;
+mod tokio_clock;
+
 use std::{
     cell::RefCell,
     future::Future,
@@ -18,6 +21,12 @@ use std::{
 use fencelock_core::{ListenerId, Moment, StoreTime, Token};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rustix::time::{ClockId, Timespec, clock_gettime};
+
+pub(crate) use self::timer::CAN_PAUSE;
+pub use self::{
+    timer::{has_timers, sleep, timeout},
+    tokio_clock::TokioClock,
+};
 
 /// Synchronisation primitives for tasks.
 pub mod sync {
@@ -66,19 +75,9 @@ fn nanos(time: Timespec) -> u64 {
     seconds.saturating_mul(1_000_000_000).saturating_add(rest)
 }
 
-/// Sleeps on the runtime's timer.
-pub async fn sleep(span: Duration) {
-    tokio::time::sleep(span).await;
-}
-
 /// Yields to other tasks on the runtime.
 pub async fn yield_now() {
     tokio::task::yield_now().await;
-}
-
-/// Runs a future with a timeout, returning `None` if it expires.
-pub async fn timeout<F: Future>(span: Duration, future: F) -> Option<F::Output> {
-    tokio::time::timeout(span, future).await.ok()
 }
 
 /// Runs `future`, returning `None` if `other` completes first.
@@ -159,6 +158,18 @@ pub fn watched(descriptor: OwnedFd) -> io::Result<net::AsyncFd<OwnedFd>> {
     // The deprecation concerns types that may misreport their descriptor. `OwnedFd` owns it.
     #[allow(deprecated)]
     registered(|| net::AsyncFd::with_interest(descriptor, tokio::io::Interest::READABLE))
+}
+
+/// Returns `true` inside a Tokio runtime that can use sockets. This opens a socket to find out.
+#[must_use]
+pub fn has_io() -> bool {
+    let register = || {
+        let socket = std::os::unix::net::UnixDatagram::unbound()?;
+        socket.set_nonblocking(true)?;
+        net::UnixDatagram::from_std(socket)
+    };
+    // Only a panic shows a missing driver. The caller's own socket reports any other failure.
+    runtime_id().is_some() && catch_unwind(register).is_ok()
 }
 
 /// Converts the panic of a runtime without an I/O driver into an error. Tokio offers no way to

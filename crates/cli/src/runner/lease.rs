@@ -220,7 +220,7 @@ pub(super) fn kill_deadline(
 /// Converts a moment on the library's clock to a deadline for the supervisor.
 fn instant(clock: &Clock, moment: Moment) -> Deadline {
     let clock = match clock {
-        Clock::Monotonic => child::Clock::Monotonic,
+        Clock::Monotonic | Clock::Tokio(_) => child::Clock::Monotonic,
         // A clock that counts suspended time cannot fire late.
         _ => child::Clock::Boottime,
     };

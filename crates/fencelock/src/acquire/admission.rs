@@ -132,6 +132,10 @@ pub(super) async fn wait_locally(
 ) -> Result<(), Error> {
     let (context, queue) = (wait.context, ticket.gate());
     context.keeper.start()?;
+    // Without a limit, waiting for another task of this client needs no timer.
+    if wait.end != Moment::NEVER {
+        wait.check_can_wait()?;
+    }
     wait.queue_locally();
     if wait.options.on_busy.is_some()
         && let Some((view, at)) = queue.update(|queue, _| queue.holder())

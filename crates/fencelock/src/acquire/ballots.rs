@@ -67,6 +67,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(guard);
                 }
+                wait.check_can_wait()?;
                 wake_winner(context, wait.plan.names(), wait.plan.mode(), wait.end).await;
                 if !ballots.sleep(wait, &queued.busy).await {
                     return Err(wait.expired());
@@ -78,6 +79,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
                 if let Some(guard) = retake::if_carried(wait, &busy).await? {
                     return Ok(guard);
                 }
+                wait.check_can_wait()?;
                 // Subscribing pays off only now that the caller has to wait.
                 let is_first = !std::mem::replace(&mut ballots.listens, true);
                 if !is_first && !pace.sleep(busy.holder.remaining).await {

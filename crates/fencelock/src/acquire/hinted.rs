@@ -41,6 +41,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, hints: Hints) -> Result<Guard
             AttemptResult::Granted(guard) => return Ok(guard),
             AttemptResult::Busy(busy) => {
                 wait.busy(&busy);
+                wait.check_can_wait()?;
                 if waiter.resubscribe(wait).await {
                     continue;
                 }

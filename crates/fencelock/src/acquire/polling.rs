@@ -31,6 +31,9 @@ pub(super) async fn poll(
             AttemptResult::Busy(busy) => {
                 let remaining = busy.holder.remaining;
                 wait.busy(&busy);
+                if retry.start().next_delay(0).is_some() {
+                    wait.check_can_wait()?;
+                }
                 if !pace.sleep(remaining).await {
                     return Ok(None);
                 }

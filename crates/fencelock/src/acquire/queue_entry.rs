@@ -184,6 +184,7 @@ impl QueueEntry {
             if wait.is_over() {
                 return Err(wait.expired());
             }
+            wait.check_can_wait()?;
             let until = self.poll_at.min(wait.end);
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);

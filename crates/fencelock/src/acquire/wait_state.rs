@@ -143,6 +143,11 @@ impl<'a> WaitState<'a> {
         self.end != Moment::NEVER && self.context.clock.now() >= self.end
     }
 
+    /// Fails if the wait has time left, but no runtime to wait on.
+    pub(super) fn check_can_wait(&self) -> Result<(), Error> {
+        if self.is_over() { Ok(()) } else { self.context.check_can_wait(self.plan.names()) }
+    }
+
     /// Returns `true` for a wait limit of zero, which allows one attempt.
     pub(super) fn is_single_attempt(&self) -> bool {
         self.end == self.start

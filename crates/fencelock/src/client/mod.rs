@@ -424,7 +424,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         // A forked child has no keeper thread, and its mutexes may be locked for ever.
         if !self.context.is_forked() {
-            self.context.keeper.clients_gone(DROP_LIMIT);
+            self.context.keeper.clients_gone(&self.context, DROP_LIMIT);
         }
     }
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use fencelock_core::{
-    Binding, ClockStep, Drift, LossReason, Mode, Moment, NotHeld, ProcessId, RenewRequest,
+    Binding, ClockStep, Drift, LossReason, Mode, Moment, Names, NotHeld, ProcessId, RenewRequest,
     RenewalSchedule, Renewed, Retain, RetryStrategy, StoreOffset, StoreTime, Ttl, min_validity,
 };
 use fencelock_store::{
@@ -334,15 +334,62 @@ impl Context {
         self.process != rt::process_id()
     }
 
+    /// Fails if the client is closed or forked. Every operation starts with this, so it also calls
+    /// [`Context::follow_runtime`].
     pub(crate) fn check_open(&self) -> Result<(), Error> {
         let what = if self.is_forked() {
             "the client belongs to the parent of this forked process; create a new client"
         } else if self.is_closed() {
             "the client was closed; create a new client"
         } else {
+            self.follow_runtime();
             return Ok(());
         };
         Err(Error::new(ErrorKind::Closed, what).with_store(&self.display))
+    }
+
+    /// Fails if a call that must wait for `names` has no runtime to wait on. A manual clock needs
+    /// none.
+    pub(crate) fn check_can_wait(&self, names: &Names) -> Result<(), Error> {
+        if matches!(self.clock, Clock::Manual(_)) || rt::has_timers() {
+            return Ok(());
+        }
+        let (what, hint) = match rt::runtime_id() {
+            Some(_) => (
+                "cannot wait on a tokio runtime without timers",
+                "build the runtime with `enable_all`",
+            ),
+            None => (
+                "cannot wait outside a tokio runtime",
+                "call this inside a runtime, or use `fencelock::blocking`",
+            ),
+        };
+        Err(Error::config(what).with_hint(hint).with_lock(names, &self.display))
+    }
+
+    /// Returns the clock if a test may pause it.
+    pub(super) fn tokio_clock(&self) -> Option<&rt::TokioClock> {
+        match &self.clock {
+            Clock::Tokio(clock) => Some(clock),
+            _ => None,
+        }
+    }
+
+    /// Makes such a clock and the keeper follow the caller's runtime.
+    pub(crate) fn follow_runtime(&self) {
+        if let Some(clock) = self.tokio_clock().filter(|_| !self.is_forked()) {
+            clock.follow_current_runtime();
+            self.keeper.ensure_task(clock);
+        }
+    }
+
+    /// Runs `future` for up to `span`. A manual clock does not count, because the test that would
+    /// advance it may be waiting for the caller.
+    pub(crate) async fn timeout<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
+        match self.clock {
+            Clock::Manual(_) => rt::first(future, rt::sleep(span)).await,
+            _ => self.clock.until(self.clock.now().saturating_add(span), future).await,
+        }
     }
 
     /// Chooses the error that ends a retry loop. A request that `end` cut off reveals nothing, so

@@ -222,6 +222,13 @@ impl<P: Policy> Ticket<P> {
         &self.gate
     }
 
+    /// Makes the keeper check the gate for stalled tasks.
+    fn monitor(&self, context: &Context) {
+        if context.stalls.add(Arc::downgrade(&self.gate) as Weak<dyn Monitored>) {
+            context.keeper.schedule_stall_check(context.clock.now());
+        }
+    }
+
     /// Waits for a slot. Returns `false` at `end`, or if the client is closed.
     ///
     /// This is cancel safe: the ticket keeps its position. The keeper must be running.
@@ -256,7 +263,7 @@ impl<P: Policy> Ticket<P> {
             drop(state);
             next.into_iter().for_each(Waker::wake);
             if !was_monitored {
-                context.stalls.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
+                self.monitor(context);
             }
             // Check this last, so that a concurrent `close` is either seen here or wakes this task.
             if context.is_closed() { Poll::Ready(false) } else { Poll::Pending }
@@ -294,7 +301,7 @@ impl<P: Policy> Ticket<P> {
         slot.baton = Some(baton);
         if state.slots.len() > 1 && !std::mem::replace(&mut state.is_monitored, true) {
             drop(state);
-            context.stalls.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
+            self.monitor(context);
         }
     }
 
@@ -340,7 +347,7 @@ impl<P: Policy> Ticket<P> {
 /// Works like [`Clock::sleep_until`], but does not wake every second to look for a system suspend,
 /// which would cost a long queue more than its requests. The tasks ahead notice it instead.
 async fn sleep_until(clock: &Clock, end: Moment) {
-    if !matches!(clock, Clock::Manual(_)) {
+    if matches!(clock, Clock::Boottime | Clock::Monotonic) {
         rt::sleep(end.saturating_since(clock.now())).await;
     }
     clock.sleep_until(end).await;

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use fencelock_store::{Clock, rt};
-
 use crate::types::sync::{Mutex, MutexGuard};
 
 /// The time between checks. A stalled task loses its slot at the second check at the earliest.
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A gate at which tasks wait.
 pub(crate) trait Monitored: Send + Sync {
@@ -27,7 +25,6 @@ pub(crate) trait Monitored: Send + Sync {
 #[derive(Default)]
 pub(crate) struct StallMonitor {
     gates: Mutex<Vec<Weak<dyn Monitored>>>,
-    added: rt::sync::Notify,
 }
 
 impl StallMonitor {
@@ -35,14 +32,11 @@ impl StallMonitor {
         self.gates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks `gate` regularly, until it has no waiters.
-    pub(super) fn monitor(&self, gate: Weak<dyn Monitored>) {
+    /// Adds `gate` until it has no waiters. Returns `true` if the caller must schedule a check.
+    pub(super) fn add(&self, gate: Weak<dyn Monitored>) -> bool {
         let mut gates = self.gates();
         gates.push(gate);
-        if gates.len() == 1 {
-            drop(gates);
-            self.added.notify_one();
-        }
+        gates.len() == 1
     }
 
     /// Wakes the waiters of all gates, because the client is closed.
@@ -51,22 +45,18 @@ impl StallMonitor {
         gates.iter().filter_map(Weak::upgrade).for_each(|gate| gate.wake_all());
     }
 
-    /// Runs the checks. This never returns, and sets no timer while no task waits.
-    pub(crate) async fn run(&self, clock: &Clock) {
-        loop {
-            while self.gates().is_empty() {
-                self.added.notified().await;
-            }
-            clock.sleep_until(clock.now().saturating_add(INTERVAL)).await;
-            // The gates stay listed meanwhile, so that `close` finds them.
-            let mut gates = self.gates().clone();
-            let checked = gates.len();
-            gates.retain(|gate| {
-                // A check runs wakers, which are the user's code.
-                let check = AssertUnwindSafe(|| gate.upgrade().is_some_and(|gate| gate.check()));
-                panic::catch_unwind(check).unwrap_or(true)
-            });
-            self.gates().splice(..checked, gates);
-        }
+    /// Checks each gate. Returns `true` if the caller must schedule another check.
+    pub(super) fn check(&self) -> bool {
+        // The gates stay listed meanwhile, so that `close` finds them.
+        let mut needed = self.gates().clone();
+        let checked = needed.len();
+        needed.retain(|gate| {
+            // A check runs wakers, which are the user's code.
+            let check = AssertUnwindSafe(|| gate.upgrade().is_some_and(|gate| gate.check()));
+            panic::catch_unwind(check).unwrap_or(true)
+        });
+        let mut gates = self.gates();
+        gates.splice(..checked, needed);
+        !gates.is_empty()
     }
 }

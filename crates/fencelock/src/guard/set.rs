@@ -8,11 +8,10 @@
 use std::{
     future::{Future, poll_fn},
     pin::Pin,
+    sync::Arc,
     task::Poll,
     time::Duration,
 };
-
-use fencelock_store::rt;
 
 use super::{Guard, Released};
 use crate::types::Error;
@@ -61,7 +60,8 @@ impl GuardSet {
 
     /// Releases an incomplete set, leaving slow releases to the keeper.
     pub(crate) async fn roll_back(self) {
-        rt::first(self.release(), rt::sleep(Self::ROLL_BACK_LIMIT)).await;
+        let Some(context) = self.0.last().map(|guard| Arc::clone(guard.context())) else { return };
+        context.timeout(Self::ROLL_BACK_LIMIT, Box::pin(self.release())).await;
     }
 }
 

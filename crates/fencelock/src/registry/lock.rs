@@ -216,7 +216,7 @@ impl RegistryLock {
         context.keeper.start()?;
         let start = clock.now();
         let end = start.saturating_add(wait);
-        let place = self.shared.queue.head(context, end).await;
+        let place = self.shared.queue.head(context, names, end).await?;
         let left = end.saturating_since(clock.now());
         let mut mutex = mutex.clone().wait(Wait::For(left));
         mutex.options.waited = clock.now().saturating_since(start);

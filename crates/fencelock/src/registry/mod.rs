@@ -87,6 +87,7 @@ impl Registry {
         let inner = &self.inner;
         let key = name.as_ref();
         let name = inner.name(key);
+        inner.client.context().follow_runtime();
         let now = inner.client.clock().now();
         let fresh = || Shared::new(&inner.client, name, &inner.settings);
         let (shared, sweeper) = {

@@ -5,12 +5,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Inspection, Moment};
+use fencelock_core::{Inspection, Moment, Names};
 use fencelock_store::rt::{self, sync::watch};
 
 use crate::{
     engine::{Context, Gate, Policy, Ticket, inspect},
     guard::Held,
+    types::Error,
 };
 
 /// The polling interval, the same as in the JVM registries.
@@ -44,17 +45,30 @@ impl Queue {
 
     /// Waits until the caller is first and the previous holder has released or lost the lock, or
     /// until `end`.
-    pub(super) async fn head(&self, context: &Context, end: Moment) -> Place {
-        let ticket = match Arc::clone(&self.0).try_enter(&()) {
+    pub(super) async fn head(
+        &self,
+        context: &Context,
+        names: &Names,
+        end: Moment,
+    ) -> Result<Place, Error> {
+        let entered = Arc::clone(&self.0).try_enter(&());
+        if entered.is_err() && context.clock.now() < end {
+            context.check_can_wait(names)?;
+        }
+        let ticket = match entered {
             Ok(ticket) => ticket,
             Err(ticket) if ticket.admitted(context, &(), end).await => ticket,
             Err(ticket) => {
                 ticket.leave();
-                return Place(ticket);
+                return Ok(Place(ticket));
             }
         };
         let place = Place(ticket);
         if let Some((held, mut released)) = self.0.update(|previous, _| previous.0.clone()) {
+            // The sender is dropped on release.
+            if released.has_changed().is_ok() && held.is_valid() && context.clock.now() < end {
+                context.check_can_wait(names)?;
+            }
             let ended = async {
                 rt::select! {
                     biased;
@@ -67,7 +81,7 @@ impl Queue {
                 drop(self.0.update(|previous, _| previous.0.take()));
             }
         }
-        place
+        Ok(place)
     }
 }
 

@@ -99,7 +99,7 @@ fn only_rt_modules_use_the_runtime() {
         for (path, text) in sources(folder) {
             let tests_only =
                 ["tests", "conformance", "sync/model.rs"].iter().any(|part| path.contains(part));
-            if path.ends_with("rt.rs") || tests_only {
+            if path.ends_with("rt.rs") || path.contains("/rt/") || tests_only {
                 continue;
             }
             let code = text.split("#[cfg(test)]").next().unwrap_or_default();

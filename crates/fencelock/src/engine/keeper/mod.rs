@@ -12,19 +12,22 @@
 //! ```
 //!
 //! Each tick handles only entries that are due or new. The thread starts on first use and exits
-//! when no clients or work remain.
+//! when no clients or work remain. Under a test's paused clock, a task runs the ticks instead; see
+//! [`paused`].
 
 mod class;
 mod exit;
 mod job;
 mod jobs;
 mod leases;
+mod paused;
 mod renewals;
 mod shutdown;
 mod slab;
 mod sys;
 mod thread;
 mod timers;
+mod work;
 
 use std::{
     fmt,
@@ -35,17 +38,13 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Moment, RenewalSchedule};
+use fencelock_core::Moment;
 use fencelock_store::rt;
 
 pub(crate) use self::job::Job;
-use self::{
-    jobs::Jobs,
-    leases::{Due, Leases},
-    timers::Timer,
-};
+use self::{jobs::Jobs, leases::Leases, timers::Timer, work::Work};
 use crate::{
-    engine::context::Context,
+    engine::{context::Context, stalls},
     lease::{LeaseCell, Timing},
     types::{
         Error, ErrorKind,
@@ -78,15 +77,39 @@ struct State {
     awaited_by_close: u64,
     /// Whether the thread must close the store once every release has been attempted.
     closes_store: bool,
+    /// When to look for stalled tasks, if any gate is monitored.
+    stall_check: Option<Moment>,
+    task: Option<paused::Task>,
+}
+
+impl State {
+    /// Lets the thread exit if no clients or work remain, and returns `true` in that case.
+    fn stop_if_idle(&mut self) -> bool {
+        let is_idle = self.clients_gone && self.leases.is_empty() && self.jobs.is_empty();
+        self.running = !is_idle;
+        is_idle
+    }
+
+    /// Moves the next tick to an earlier time. The caller must wake the thread.
+    fn tick_at(&mut self, due: Moment) {
+        self.next = due;
+        self.task.iter().for_each(paused::Task::wake);
+    }
+}
+
+/// What runs a tick: the task while the clock is paused, and otherwise the thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Runner {
+    Thread,
+    Task,
 }
 
 /// The work for one iteration of the event loop.
 struct Tick {
-    jobs: Vec<(u64, Job)>,
-    due: Vec<Due>,
+    work: Work,
     next: Moment,
     close_store: bool,
-    /// Whether no clients or work remain.
+    /// Whether the thread must exit.
     over: bool,
 }
 
@@ -119,7 +142,7 @@ impl Keeper {
             Error::new(ErrorKind::Internal, what)
         })?;
         state.running = true;
-        state.next = Moment::START;
+        state.tick_at(Moment::START);
         Ok(())
     }
 
@@ -150,11 +173,19 @@ impl Keeper {
         self.wake_by(state, Moment::START);
     }
 
+    /// Makes a later tick look for stalled tasks.
+    pub(crate) fn schedule_stall_check(&self, now: Moment) {
+        let due = now.saturating_add(stalls::INTERVAL);
+        let mut state = self.state();
+        state.stall_check = Some(due);
+        self.wake_by(state, due);
+    }
+
     /// Wakes the thread if its next tick is later than `due`.
     fn wake_by(&self, mut state: MutexGuard<'_, State>, due: Moment) {
         let earlier = due < state.next;
         if earlier {
-            state.next = due;
+            state.tick_at(due);
         }
         drop(state);
         if earlier {
@@ -214,21 +245,29 @@ impl Keeper {
         self.state().leases.cells().map(Arc::clone).collect()
     }
 
-    /// Collects the work that is due at `now`.
-    fn tick(&self, schedule: RenewalSchedule, now: Moment) -> Tick {
-        let chance = rt::chance();
+    /// Collects the work that is due. Returns `None` if it is the other runner's turn.
+    fn tick(&self, context: &Context, runner: Runner) -> Option<Tick> {
+        let (now, chance) = (context.clock.now(), rt::chance());
         let mut state = self.state();
-        let jobs = state.jobs.start(now);
-        let due = state.leases.take(schedule, now, chance);
-        let next = state.jobs.next().min(state.leases.next());
-        let over = state.clients_gone && state.leases.is_empty() && state.jobs.is_empty();
-        state.running = !over;
+        // Check under the lock, so that the thread never takes work that was added after a pause.
+        let is_paused = context.tokio_clock().is_some_and(rt::TokioClock::is_paused);
+        if is_paused != (runner == Runner::Task) {
+            return None;
+        }
+        let work = Work {
+            jobs: state.jobs.start(now),
+            due: state.leases.take(context.schedule(), now, chance),
+            checks_stalls: state.stall_check.take_if(|due| *due <= now).is_some(),
+        };
+        let stall_check = state.stall_check.unwrap_or(Moment::NEVER);
+        let next = state.jobs.next().min(state.leases.next()).min(stall_check);
+        let over = runner == Runner::Thread && state.stop_if_idle();
         state.next = next;
         let close_store = state.closes_store && !state.jobs.any_untried();
         if close_store {
             (state.closes_store, state.awaited_by_close) = (false, u64::MAX);
         }
-        Tick { jobs, due, next, close_store, over }
+        Some(Tick { work, next, close_store, over })
     }
 
     /// Reschedules the leases of a finished batch and frees its slot.

@@ -1,16 +1,22 @@
 //! Ends the keeper's work when its client is closed or dropped.
 
-use std::{collections::HashSet, sync::PoisonError, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use fencelock_core::{LeaseState, LossReason, Moment};
 use fencelock_store::rt;
 
-use super::Keeper;
+use super::{Keeper, paused};
 use crate::{engine::context::Context, types::Error};
 
 impl Keeper {
     /// Waits up to `limit` for pending releases, and lets the thread exit after the last guard.
-    pub(crate) fn clients_gone(&self, limit: Duration) {
+    pub(crate) fn clients_gone(&self, context: &Arc<Context>, limit: Duration) {
+        // While the clock is paused, no retry can become due.
+        let limit = if paused::run_due(context).is_some() { Duration::ZERO } else { limit };
         let end = rt::monotonic_now().saturating_add(limit);
         let mut state = self.state();
         state.clients_gone = true;
@@ -28,7 +34,7 @@ impl Keeper {
     }
 
     /// Waits up to `limit` for pending releases.
-    pub(crate) async fn drain(&self, limit: Duration) {
+    pub(crate) async fn drain(&self, context: &Context, limit: Duration) {
         let drained = async {
             loop {
                 let notified = self.drained_async.notified();
@@ -40,7 +46,7 @@ impl Keeper {
                 notified.await;
             }
         };
-        let _in_time = rt::timeout(limit, drained).await;
+        let _in_time = context.timeout(limit, drained).await;
     }
 
     /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
@@ -49,7 +55,7 @@ impl Keeper {
     /// If a release has not been attempted by then, the thread closes the store after that attempt.
     pub(crate) async fn close(&self, context: &Context, limit: Duration) -> Vec<Error> {
         self.end_leases(context);
-        self.drain(limit).await;
+        self.drain(context, limit).await;
         let mut unconfirmed = self.state().jobs.unconfirmed();
         if !self.takes_over_closing() {
             context.store.close().await;

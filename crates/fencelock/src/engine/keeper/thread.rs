@@ -15,7 +15,7 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::rt;
 
-use super::renewals::Batch;
+use super::Runner;
 use crate::{engine::context::Context, types::sync::try_spawn};
 
 pub(super) type Run = Pin<Box<dyn Future<Output = ()>>>;
@@ -25,8 +25,7 @@ pub(super) type Run = Pin<Box<dyn Future<Output = ()>>>;
 pub(super) async fn run(context: Arc<Context>) {
     try_spawn(confirm_after_failovers(Arc::clone(&context)));
     loop {
-        let mut event_loop =
-            pin!(rt::first(event_loop(&context), context.stalls.run(&context.clock)));
+        let mut event_loop = pin!(event_loop(&context));
         let ended = poll_fn(|cx| {
             let poll = AssertUnwindSafe(|| event_loop.as_mut().poll(cx));
             match panic::catch_unwind(poll) {
@@ -44,25 +43,29 @@ pub(super) async fn run(context: Arc<Context>) {
 
 /// Stops a recurring panic from using a whole core. It is well below the minimum TTL.
 const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(1);
+/// How often the thread checks whether a paused clock has resumed, or its runtime has shut down.
+const STANDBY_INTERVAL: Duration = Duration::from_millis(10);
 
 async fn event_loop(context: &Arc<Context>) {
     loop {
-        let tick = context.keeper.tick(context.schedule(), context.clock.now());
+        let Some(tick) = context.keeper.tick(context, Runner::Thread) else {
+            if context.keeper.state().stop_if_idle() {
+                return;
+            }
+            // Another client of the store may have made the clock follow a new runtime.
+            context.tokio_clock().inspect(|clock| context.keeper.ensure_task(clock));
+            rt::sleep(STANDBY_INTERVAL).await;
+            continue;
+        };
         if tick.close_store {
             context.store.close().await;
         }
         if tick.over {
             return;
         }
-        // Renewals go first, so that they do not queue behind releases on the connection.
-        for due in tick.due {
-            if let Some(batch) = Batch::new(context, due) {
-                try_spawn(batch.run());
-            }
-        }
-        for (id, job) in tick.jobs {
-            try_spawn(job.run(id, Arc::clone(context)));
-        }
+        tick.work.start(context, |future| {
+            try_spawn(future);
+        });
         let woken = context.keeper.wake.notified();
         rt::first(woken, context.clock.sleep_until(tick.next)).await;
     }

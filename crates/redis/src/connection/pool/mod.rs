@@ -232,6 +232,13 @@ impl Pool {
         if let Some((_, manager)) = managers.iter().find(|(known, _)| *known == id) {
             return Ok(Arc::clone(manager));
         }
+        if !rt::has_io() {
+            let message = format!(
+                "{} was used on a tokio runtime without I/O; build the runtime with `enable_all`",
+                self.at()
+            );
+            return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
+        }
         // New runtimes are rare, so this is a cheap time to remove those that have ended.
         managers.retain(|(_, manager)| manager.is_alive());
         if managers.len() >= Self::RUNTIMES_MAX {

@@ -56,7 +56,7 @@ fn check(scenario: fn(&Fixture)) {
 
 /// Waits for background releases, which dropping the client would wait for in real time.
 fn drain(client: &Client) {
-    block_on(client.context().keeper.drain(Duration::MAX));
+    block_on(client.context().keeper.drain(client.context(), Duration::MAX));
 }
 
 /// Polls a waiter once, so that it joins the queue.

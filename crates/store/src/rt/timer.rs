@@ -1,0 +1,109 @@
+//! Timers that count real time on any executor.
+//!
+//! A timer normally belongs to the caller's Tokio runtime. If there is none, or if its timers are
+//! disabled or paused, a helper thread drives the timer instead.
+
+use std::{
+    cell::{Cell, RefCell},
+    panic::catch_unwind,
+    time::{Duration, Instant},
+};
+
+use tokio::runtime::Builder;
+
+use super::{Driver, RuntimeId, runtime_id};
+
+/// Whether Tokio was built with its `test-util` feature, without which no clock can be paused.
+///
+/// A crate cannot query another's features. Instead, this relies on method resolution: the
+/// feature adds an inherent `Builder::start_paused`, which takes precedence over the trait's.
+pub(crate) const CAN_PAUSE: bool = {
+    #[allow(dead_code)] // Unused with the feature.
+    trait WithoutTestUtil {
+        fn start_paused(&mut self, _: bool) {}
+    }
+    impl WithoutTestUtil for Builder {}
+
+    const fn returns_value<T>(_: fn(&'static mut Builder) -> T) -> bool {
+        size_of::<T>() > 0
+    }
+    returns_value(|builder| builder.start_paused(true))
+};
+
+/// Sleeps for `span` of real time.
+///
+/// # Panics
+///
+/// Panics if the helper thread is needed and cannot be started.
+pub async fn sleep(span: Duration) {
+    let helper = helper();
+    create(helper.as_ref(), || tokio::time::sleep(span)).await;
+}
+
+/// Runs a future for up to `span` of real time, returning `None` if that expires.
+///
+/// # Panics
+///
+/// Same as [`sleep`].
+pub async fn timeout<F: Future>(span: Duration, future: F) -> Option<F::Output> {
+    let helper = helper();
+    create(helper.as_ref(), || tokio::time::timeout(span, future)).await.ok()
+}
+
+/// Returns `true` inside a Tokio runtime whose timers are enabled.
+///
+/// Tokio offers no way to ask, so this creates a timer and catches the panic. That happens once
+/// for each thread and runtime.
+#[must_use]
+pub fn has_timers() -> bool {
+    thread_local! {
+        static KNOWN: Cell<Option<(RuntimeId, bool)>> = const { Cell::new(None) };
+    }
+    let Some(runtime) = runtime_id() else { return false };
+    match KNOWN.get() {
+        Some((known, has_timers)) if known == runtime => has_timers,
+        _ => {
+            let has_timers = catch_unwind(|| drop(tokio::time::sleep(Duration::ZERO))).is_ok();
+            KNOWN.set(Some((runtime, has_timers)));
+            has_timers
+        }
+    }
+}
+
+/// Returns `true` if the current runtime's clock stands still while the system's advances.
+pub(super) fn is_paused() -> bool {
+    if !CAN_PAUSE {
+        return false;
+    }
+    let before = tokio::time::Instant::now();
+    let real = Instant::now();
+    while Instant::now() == real {
+        std::hint::spin_loop();
+    }
+    tokio::time::Instant::now() == before
+}
+
+/// Returns this thread's helper, unless the current runtime's timers count real time.
+fn helper() -> Option<Driver> {
+    thread_local! {
+        static HELPER: RefCell<Option<Driver>> = const { RefCell::new(None) };
+    }
+    if has_timers() && !is_paused() {
+        return None;
+    }
+    let start = || Driver::start("fencelock-timer").ok();
+    let cached = HELPER.try_with(|helper| {
+        let mut helper = helper.borrow_mut();
+        if helper.as_ref().is_none_or(Driver::is_forked) {
+            *helper = start();
+        }
+        helper.clone()
+    });
+    cached.unwrap_or_else(|_destroyed| start())
+}
+
+/// Creates a timer on the helper's runtime, or else on the current one.
+fn create<T>(helper: Option<&Driver>, timer: impl FnOnce() -> T) -> T {
+    let _entered = helper.map(|helper| helper.0.handle.enter());
+    timer()
+}
