@@ -161,7 +161,7 @@
 
 // Layers, from the bottom up. Each imports only from those before it:
 // types, telemetry, fenced, lease, engine, guard, acquire, client, primitives, registry, tower,
-// doctor, blocking, compat.
+// doctor, blocking, test_store, compat.
 mod acquire;
 #[cfg(feature = "blocking")]
 pub mod blocking;
@@ -175,6 +175,7 @@ mod lease;
 mod primitives;
 pub mod registry;
 mod telemetry;
+mod test_store;
 #[cfg(feature = "tower")]
 pub mod tower;
 mod types;
@@ -263,10 +264,15 @@ pub mod sync {
     };
 }
 
-/// Helpers for testing code that uses locks: an in-memory store, a manual clock and fault
-/// injection.
+/// Helpers for testing code that uses locks, without a server or real sleeping.
+///
+/// `memory:` follows Tokio's paused clock, as in `#[tokio::test(start_paused = true)]`. Start with
+/// [`TestStore`](testing::TestStore) for contention, a lost lock or an outage. The other types
+/// inject faults into single requests, and control time without Tokio.
 pub mod testing {
     pub use fencelock_store::{Fault, FaultyStore, ManualClock, MemoryStore, Operation};
+
+    pub use crate::test_store::TestStore;
 }
 
 /// Values that identify a lease or its owner, for example to pass it to another process.

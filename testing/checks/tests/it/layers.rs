@@ -42,6 +42,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "tower",
             "doctor",
             "blocking",
+            "test_store",
             "compat",
         ],
     ),
