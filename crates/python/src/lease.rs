@@ -31,7 +31,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub(crate) async fn acquire(self) -> Result<(View, Run), Error> {
+    pub(crate) async fn acquire(self) -> Result<Unclaimed, Error> {
         let granted = Arc::new(OnceLock::new());
         let slot = Arc::clone(&granted);
         // The work ends at its second poll.
@@ -57,7 +57,24 @@ impl Request {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             _ => granted.get().map_or(Poll::Pending, |view| Poll::Ready(Ok(view.clone()))),
         });
-        Ok((view.await?, run))
+        Ok(Unclaimed { view: view.await?, run: Some(run) })
+    }
+}
+
+/// A grant that has not reached Python. If its caller is cancelled now, no work was done, so
+/// `min_hold` must not keep the lock.
+pub(crate) struct Unclaimed {
+    view: View,
+    run: Option<Run>,
+}
+
+impl Drop for Unclaimed {
+    fn drop(&mut self) {
+        match &self.view {
+            _ if self.run.is_none() => {}
+            View::Mutex(held) => held.waive_min_hold(),
+            View::Permits(held) => held.waive_min_hold(),
+        }
     }
 }
 
@@ -94,12 +111,13 @@ pub(crate) enum Holding {
 }
 
 impl Lease {
-    pub(crate) fn new(process: &'static Process, key: Key, view: View, run: Run) -> Self {
-        let fencing_token = match &view {
+    pub(crate) fn new(process: &'static Process, key: Key, mut grant: Unclaimed) -> Self {
+        let fencing_token = match &grant.view {
             View::Mutex(held) => held.fencing_token().map(u64::from),
             View::Permits(_) => None,
         };
-        let (view, run) = (Local::new(process, view), Mutex::new(Holding::Held(run)));
+        let view = Local::new(process, grant.view.clone());
+        let run = Mutex::new(grant.run.take().map_or(Holding::Released, Holding::Held));
         Self { key, fencing_token, owner: OnceLock::new(), view, run: Local::new(process, run) }
     }
 

@@ -122,8 +122,8 @@ impl Lock {
         let request = self.options.request(session.client.mutex(self.key.name.clone()), once);
         let key = self.key.clone();
         Operation::new(py, request.acquire(), move |py, granted| match granted {
-            Ok((view, run)) => {
-                let lease = Arc::new(Lease::new(Process::current(py), key, view, run));
+            Ok(grant) => {
+                let lease = Arc::new(Lease::new(Process::current(py), key, grant));
                 session.register(&lease);
                 Guard::create(py, lease)
             }

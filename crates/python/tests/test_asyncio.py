@@ -168,6 +168,27 @@ def test_cancelling_at_each_await_leaks_nothing(
     assert len(kept) == 6
 
 
+@only_redis
+@pytest.mark.parametrize("limit", [1, 2])
+def test_cancelled_grant_ignores_min_hold(
+    server: Redis, locks: Client, name: str, limit: int
+) -> None:
+    options = {"min_hold": LONG_TTL}
+    lock = locks.lock(name, **options) if limit == 1 else locks.semaphore(name, limit, **options)
+
+    async def main() -> None:
+        acquire = lock.acquire_async()
+        with server.paused():
+            complete = acquire.send(None)
+        await asyncio.wait([complete])
+        assert locks.inspect(name)
+        with pytest.raises(asyncio.CancelledError):
+            acquire.throw(asyncio.CancelledError())
+
+    asyncio.run(main())
+    eventually(lambda: locks.inspect(name) is None)
+
+
 def test_random_cancellations_under_contention(locks: Client, other: Client, name: str) -> None:
     inside, chance = [], random.Random(1)
 

@@ -92,6 +92,12 @@ impl Held {
         }
     }
 
+    /// Makes the release ignore `min_hold`, for a binding whose caller never received the grant.
+    #[doc(hidden)]
+    pub fn waive_min_hold(&self) {
+        self.cell.limits.set_min_hold_enabled(false);
+    }
+
     /// Returns `true` if a client has [requested a release](crate::Client::revoke). The lock stays
     /// held until the work ends.
     #[must_use]

@@ -379,4 +379,10 @@ impl PermitHeld {
     pub fn number(&self) -> Option<u64> {
         self.held.fencing_token().map(u64::from)
     }
+
+    /// See [`Held::waive_min_hold`].
+    #[doc(hidden)]
+    pub fn waive_min_hold(&self) {
+        self.held.waive_min_hold();
+    }
 }

@@ -83,7 +83,11 @@ class Lock(_native.Lock):
 
     async def __aenter__(self) -> Guard:
         guard = await self.acquire_async()
-        self._push(await guard.__aenter__())
+        try:
+            self._push(await guard.__aenter__())
+        except BaseException:
+            guard._abandon()
+            raise
         return guard
 
     async def __aexit__(
