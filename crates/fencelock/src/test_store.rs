@@ -64,7 +64,7 @@ impl TestStore {
     /// Creates a client that competes with the store's other clients, as another process would.
     #[must_use]
     pub fn client(&self) -> Client {
-        let faults = FaultyStore::new(self.memory.another_client());
+        let faults = FaultyStore::new(self.memory.new_client());
         let client = Client::with_store(Arc::new(faults.clone()));
         let mut connections = self.connections();
         connections.retain(|connection| connection.context.strong_count() > 0);

@@ -388,7 +388,7 @@ impl Context {
     pub(crate) async fn timeout<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
         match self.clock {
             Clock::Manual(_) => rt::first(future, rt::sleep(span)).await,
-            _ => self.clock.until(self.clock.now().saturating_add(span), future).await,
+            _ => self.clock.timeout_at(self.clock.now().saturating_add(span), future).await,
         }
     }
 

@@ -99,7 +99,7 @@ async fn only_waiting_fails(executor: Executor, first: &Client, second: &Client)
 async fn other_calls_work(locks: Client) {
     locks.connect_now().await.unwrap();
     locks.warm_up().await;
-    let mut changes = locks.election("leader").observe().every(millis(50));
+    let mut changes = locks.election("leader").observe().poll_interval(millis(50));
     assert_eq!(changes.next().await.unwrap().unwrap(), Observed::Vacant);
     let leadership = locks.election("leader").campaign("me").await.unwrap();
     assert!(matches!(changes.next().await, Some(Ok(Observed::Leader(_)))));

@@ -103,7 +103,7 @@ async fn max_hold_cancels_the_work_on_time() {
     for limit in [secs(5), secs(3_600)] {
         let (result, took) =
             timed(locks.mutex(NAME).max_hold(limit).run(|_| pending::<()>())).await;
-        assert_eq!((result.unwrap_err().loss(), took), (Some(LossReason::MaxHold), limit));
+        assert_eq!((result.unwrap_err().loss_reason(), took), (Some(LossReason::MaxHold), limit));
     }
 }
 
@@ -176,7 +176,7 @@ async fn latch_and_barrier_open_at_the_last_arrival() {
 #[tokio::test(start_paused = true)]
 async fn observer_sees_a_new_leader_within_its_interval() {
     let (first, second) = replicas();
-    let mut changes = second.election(NAME).observe().every(secs(60));
+    let mut changes = second.election(NAME).observe().poll_interval(secs(60));
     assert_eq!(changes.next().await.unwrap().unwrap(), Observed::Vacant);
     let _leadership = first.election(NAME).campaign("first").await.unwrap();
     let (change, took) = timed(changes.next()).await;
