@@ -289,7 +289,7 @@ mod tests {
                     },
                     RetryStrategy::Exponential { initial: millis(initial), max, jitter },
                 ] {
-                    let delay = strategy.delay(n, chance).expect("it never gives up");
+                    let delay = strategy.delay(n, chance).expect("the strategy has no attempt limit");
                     prop_assert!(delay >= RetryStrategy::MIN_DELAY);
                     prop_assert!(delay <= max.max(RetryStrategy::MIN_DELAY));
                 }

@@ -112,7 +112,8 @@ mod tests {
         for seconds in [18_446, 18_447, 86_400] {
             let left = Duration::from_secs(seconds);
             let exact = left.as_nanos() * 1_000_000 / 1_010_000;
-            let exact = Duration::from_nanos(u64::try_from(exact).expect("it fits"));
+            let exact =
+                Duration::from_nanos(u64::try_from(exact).expect("the duration fits in a u64"));
             let validity = Drift::DEFAULT.rate_ppm(10_000).validity(left);
             assert_eq!(validity, exact - Drift::GRANULARITY, "{seconds}");
         }

@@ -262,7 +262,7 @@ mod tests {
             let previous = previous.map(token);
             let floor = floor.map(token);
             let minted = FencingToken::mint(previous, floor, StoreTime::from_micros(wall))
-                .expect("the range is not used up");
+                .expect("the range is not exhausted");
             prop_assert!(Some(minted) > previous);
             prop_assert!(Some(minted) > floor);
             prop_assert!(minted.as_u64() >= wall);

@@ -468,7 +468,7 @@ mod tests {
                     prop_assert_eq!(lease.poll_state(at(now)), before);
                 }
                 let valid = lease.is_valid(at(now));
-                prop_assert!(!(was_invalid && valid), "validity came back");
+                prop_assert!(!(was_invalid && valid), "the lease became valid again");
                 was_invalid |= !valid;
                 prop_assert_eq!(valid, !lease.poll_state(at(now)).is_final());
             }

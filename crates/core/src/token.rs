@@ -169,7 +169,7 @@ mod tests {
             let token = Token::from_bytes(bytes);
             prop_assert_eq!(token.reveal().parse::<Token>(), Ok(token));
             let shown = format!("{token:?}{token}");
-            prop_assert!(!shown.contains(&token.reveal()), "it shows itself: {}", shown);
+            prop_assert!(!shown.contains(&token.reveal()), "the token was displayed: {}", shown);
         }
 
         #[test]

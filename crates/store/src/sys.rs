@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn the_id_is_kept() {
         process_id();
-        let slot = kept::slot().expect("this kernel has such pages");
+        let slot = kept::slot().expect("the kernel supports wipe-on-fork pages");
         assert_eq!(slot.load(std::sync::atomic::Ordering::Relaxed), std::process::id());
     }
 }

@@ -16,8 +16,8 @@ fn no_thread_draws_a_token_that_another_drew() {
         .collect();
     let mut seen = HashSet::new();
     for thread in threads {
-        for token in thread.join().expect("it drew") {
-            assert!(seen.insert(token), "a token was drawn twice");
+        for token in thread.join().expect("the thread does not panic") {
+            assert!(seen.insert(token), "a token was generated twice");
         }
     }
 }
@@ -38,26 +38,26 @@ fn every_bit_of_a_token_is_random() {
 #[test]
 fn a_forked_copy_draws_other_tokens() {
     let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
-    // The generator of this thread is seeded before the fork, so that both sides have a copy.
+    // Seed this thread's generator before the fork, so that both processes have a copy.
     let before = rt::fresh_token();
-    // SAFETY: the child draws one token, writes it and leaves without unwinding; it takes no lock
-    // that another thread of the parent may hold.
+    // SAFETY: the child generates one token, writes it and exits without unwinding. It takes no
+    // lock that another thread of the parent may hold.
     let child = unsafe { libc::fork() };
-    assert!(child >= 0, "the system forks");
+    assert!(child >= 0, "fork failed");
     if child == 0 {
         let token = rt::fresh_token();
         let written = writer.write_all(token.as_bytes()).is_ok();
-        // SAFETY: ends the process at once, as a forked copy must.
+        // SAFETY: `_exit` ends the child without running the parent's exit handlers.
         unsafe { libc::_exit(i32::from(!written)) };
     }
     let ours = rt::fresh_token();
     drop(writer);
     let mut theirs = Vec::new();
-    reader.read_to_end(&mut theirs).expect("the child wrote");
+    reader.read_to_end(&mut theirs).expect("the pipe is readable");
     let mut status = 0;
-    // SAFETY: waits for the child that was made above.
+    // SAFETY: `child` is the process forked above, and `status` is a valid pointer.
     let waited = unsafe { libc::waitpid(child, &raw mut status, 0) };
-    assert_eq!((waited, status), (child, 0), "the child ended well");
-    let theirs = Token::from_bytes(theirs.try_into().expect("the child drew one token"));
+    assert_eq!((waited, status), (child, 0), "the child failed");
+    let theirs = Token::from_bytes(theirs.try_into().expect("the child wrote one token"));
     assert!(theirs != ours && theirs != before);
 }

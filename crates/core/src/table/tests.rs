@@ -52,7 +52,7 @@ fn token(number: u8) -> Token {
 }
 
 fn fencing_token(number: u64) -> FencingToken {
-    FencingToken::new(number).expect("within the range")
+    FencingToken::new(number).expect("a fencing token within the range")
 }
 
 fn table() -> LockTable {

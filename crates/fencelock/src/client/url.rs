@@ -114,11 +114,11 @@ mod tests {
             "sqlite://a/b",
             "memory:x",
         ] {
-            let error = Address::parse(url).expect_err("it is not a store");
+            let error = Address::parse(url).expect_err("the URL is invalid");
             assert!(error.is_config(), "{error}");
             assert!(!error.to_string().contains("secret"), "{error}");
         }
-        let error = Address::parse("etcd://h").expect_err("it is not a store").to_string();
+        let error = Address::parse("etcd://h").expect_err("the URL is invalid").to_string();
         assert!(error.contains("sqlite:") && error.contains("redis:") && error.contains("etcd:"));
     }
 }

@@ -173,7 +173,7 @@ mod tests {
         let policy = Policy { progress_within: Some(millis(50)), ..Policy::default() };
         let limits = HoldLimits::new(policy, at(0), at(10));
         assert!(!limits.check_stalled(at(59)));
-        assert!(!limits.report(at(20)), "nobody has to be woken");
+        assert!(!limits.report(at(20)), "renewal was not paused");
         assert!(!limits.check_stalled(at(69)));
         assert!(limits.check_stalled(at(70)));
         assert!(limits.report(at(75)));

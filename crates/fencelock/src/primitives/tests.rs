@@ -27,7 +27,8 @@ async fn a_late_copy_of_an_acquire_is_released_without_retention() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         clock.advance(Duration::from_millis(20));
     }
-    let guard = waiter.await.expect("it ends").expect("the second copy is granted");
+    let guard =
+        waiter.await.expect("the waiter does not panic").expect("the second copy is granted");
     let (names, token) = (guard.names().clone(), guard.token());
     assert_eq!(guard.release().await, Released::Held);
 
@@ -47,5 +48,5 @@ async fn a_late_copy_of_an_acquire_is_released_without_retention() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         clock.advance(Duration::from_millis(100));
     }
-    panic!("the late copy was not given back");
+    panic!("the late copy was not released");
 }

@@ -95,10 +95,10 @@ mod tests {
         assert!(objects.evict(at(29), IDLE).is_empty());
         assert_eq!(*objects.evict(at(30), IDLE)[0], 1);
         assert_eq!(objects.len(), 1);
-        // It was referenced until now.
+        // The entry was referenced until now.
         drop(had);
         assert!(objects.evict(at(59), IDLE).is_empty());
-        assert_eq!(*objects.entry(b"b", at(59), || 3), 2, "the same as before");
+        assert_eq!(*objects.entry(b"b", at(59), || 3), 2, "the existing entry is reused");
         assert!(objects.evict(at(88), IDLE).is_empty());
         assert_eq!(objects.evict(at(89), IDLE).len(), 1);
         assert_eq!(*objects.entry(b"b", at(90), || 3), 3);
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn a_sweeper_starts_on_first_use_and_after_missed_sweeps() {
         let mut objects = Idle::<u8>::default();
-        let first = objects.start_sweeper(at(0), IDLE).expect("nobody did");
+        let first = objects.start_sweeper(at(0), IDLE).expect("no sweeper is running");
         assert_eq!(objects.start_sweeper(at(59), IDLE), None);
         objects.evict(at(60), IDLE);
         assert_eq!(objects.start_sweeper(at(119), IDLE), None);

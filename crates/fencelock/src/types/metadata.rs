@@ -197,7 +197,7 @@ mod tests {
 
         #[test]
         fn any_bytes_can_be_read(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _fields = read(&Metadata::new(bytes).expect("it is short"));
+            let _fields = read(&Metadata::new(bytes).expect("the metadata is within the limit"));
         }
     }
 
@@ -205,7 +205,7 @@ mod tests {
     fn keys_of_the_library_are_refused() {
         for key in ["", "!host", "!x"] {
             let user = BTreeMap::from([(key.to_owned(), String::new())]);
-            let error = write("", None, &user).expect_err("the key is not for users");
+            let error = write("", None, &user).expect_err("the key is reserved");
             assert!(error.is_config(), "{key:?}: {error}");
         }
     }

@@ -163,7 +163,7 @@ mod tests {
                 Ttl::from_millis(ttl).expect("a ttl"),
                 fencing.map(|number| FencingToken::new(number).expect("a fencing token")),
             );
-            let read: Ticket = ticket.to_text().parse().expect("it reads back");
+            let read: Ticket = ticket.to_text().parse().expect("the ticket parses");
             prop_assert_eq!(&read, &ticket);
             let shown = format!("{ticket} {ticket:?}");
             prop_assert!(!shown.contains(&ticket.token().reveal()));

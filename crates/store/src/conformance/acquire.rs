@@ -31,7 +31,7 @@ pub async fn a_free_name_is_granted_for_its_whole_ttl(harness: &impl Harness) {
 pub async fn a_held_name_is_busy_and_says_for_how_long_and_by_whom(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut first = request(name("k"), token());
-    first.metadata = metadata("who=first");
+    first.metadata = metadata("holder=first");
     let grant = store.take_as(&first).await;
     harness.advance(&store, secs(10)).await;
     let busy = busy(store.try_take(name("k"), token()).await);
@@ -40,7 +40,7 @@ pub async fn a_held_name_is_busy_and_says_for_how_long_and_by_whom(harness: &imp
     assert_eq!(busy.holder.fencing_token, grant.fence.token());
     let left = busy.holder.remaining.expect("the lease must have an expiry");
     assert!(harness.timing().agrees(left, secs(50)), "{left:?}");
-    let kept = if store.capabilities().metadata { &b"who=first"[..] } else { b"" };
+    let kept = if store.capabilities().metadata { &b"holder=first"[..] } else { b"" };
     assert_eq!(busy.holder.metadata.as_bytes(), kept);
 }
 

@@ -12,7 +12,7 @@
 //! ```text
 //! proptest! {
 //!     #[test]
-//!     fn the_store_answers_as_the_table(operations in differential::operations()) {
+//!     fn store_matches_the_table(operations in differential::operations()) {
 //!         let result = rt::block_on(async {
 //!             let store = harness.fresh().await;
 //!             differential::run(&harness, &store, &operations).await

@@ -94,12 +94,12 @@ pub async fn a_released_lease_is_not_exchanged(harness: &impl Harness) {
 pub async fn the_new_holder_says_of_itself_what_it_likes(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut first = request(name("k"), token());
-    first.metadata = metadata("who=first");
+    first.metadata = metadata("holder=first");
     let _ = store.take_as(&first).await;
     let mut req = ExchangeRequest::new(name("k"), first.token, token(), ttl(MINUTE));
-    req.metadata = metadata("who=second");
+    req.metadata = metadata("holder=second");
     let _ = granted(store.send_exchange(&req).await);
-    let kept = if store.capabilities().metadata { &b"who=second"[..] } else { b"" };
+    let kept = if store.capabilities().metadata { &b"holder=second"[..] } else { b"" };
     assert_eq!(store.holder(&name("k")).await.metadata.as_bytes(), kept);
 }
 

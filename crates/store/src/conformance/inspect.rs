@@ -16,14 +16,14 @@ pub async fn a_name_that_nobody_took_is_free(harness: &impl Harness) {
 pub async fn a_held_name_shows_its_holder(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
-    req.metadata = metadata("who=me");
+    req.metadata = metadata("holder=me");
     let grant = store.take_as(&req).await;
     harness.advance(&store, secs(15)).await;
     let left = store.assert_held_by(&name("k"), req.token).await;
     assert!(harness.timing().agrees(left, secs(45)), "{left:?}");
     let holder = store.holder(&name("k")).await;
     assert_eq!(holder.fencing_token, grant.fence.token());
-    let kept = if store.capabilities().metadata { &b"who=me"[..] } else { b"" };
+    let kept = if store.capabilities().metadata { &b"holder=me"[..] } else { b"" };
     assert_eq!(holder.metadata.as_bytes(), kept);
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn has_queue(store: &impl Store) -> bool {
     if store.capabilities().queue {
         return true;
     }
-    let (at, holder) = (name("no-line"), token());
+    let (at, holder) = (name("no-queue"), token());
     let _ = store.take(at.clone(), holder).await;
     let waiter = queued_request(at.clone(), token());
     let busy = busy(store.send_acquire(&waiter).await);
@@ -498,13 +498,13 @@ pub async fn the_new_holder_is_shown_as_the_waiter_described_itself_last(harness
         return;
     }
     let mut holder = request(name("k"), token());
-    holder.metadata = metadata("who=holder");
+    holder.metadata = metadata("role=holder");
     let _ = store.take_as(&holder).await;
     let mut waiter = queued_request(name("k"), token());
-    waiter.metadata = metadata("who=waiter");
+    waiter.metadata = metadata("role=waiter");
     store.queue(&waiter, 1).await;
     assert_eq!(store.holder(&name("k")).await.metadata, holder.metadata);
-    waiter.metadata = metadata("who=waiter, later");
+    waiter.metadata = metadata("role=waiter, later");
     store.queue(&waiter, 1).await;
     assert_eq!(store.unlock(name("k"), holder.token).await, Released::Held);
     assert_eq!(store.holder(&name("k")).await.metadata, waiter.metadata);

@@ -24,7 +24,7 @@ pub async fn the_same_acquire_again_has_the_same_fencing_token_and_prolongs_noth
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let mut req = request(name("k"), token());
-    req.metadata = metadata("who=first");
+    req.metadata = metadata("holder=first");
     let first = store.take_as(&req).await;
     for (client, left) in [(&store, 50), (&other, 40), (&store, 30)] {
         harness.advance(&store, secs(10)).await;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::Store;
 
-/// Returns whether sets can enqueue. `sets` and `line` test stores without sets or wait queues.
+/// Returns whether sets can enqueue. `sets` and `queue` test stores without sets or wait queues.
 async fn sets_wait(store: &impl Store) -> bool {
     store.capabilities().max_names >= 3 && has_queue(store).await
 }

@@ -51,7 +51,7 @@ pub(super) fn queued_request(mode: &Mode, token: Token) -> AcquireRequest {
     req
 }
 
-/// Returns whether the store has every mode. The cases that ask also rely on a queue, fencing
+/// Returns whether the store has every mode. The cases that need this also rely on a queue, fencing
 /// tokens, metadata or remembered tokens.
 async fn has_all_modes(store: &impl Store) -> bool {
     supports(store, |can| can.modes == Modes::ALL).await

@@ -161,12 +161,12 @@ pub(super) trait StoreExt: Store {
                 assert_eq!(
                     grant.novelty,
                     Novelty::Repeated,
-                    "{} was not handed over",
+                    "{} was not handed off",
                     request.names
                 );
                 grant
             }
-            other => panic!("{} was not handed over: {other:?}", request.names),
+            other => panic!("{} was not handed off: {other:?}", request.names),
         }
     }
 
@@ -177,7 +177,7 @@ pub(super) trait StoreExt: Store {
         }
     }
 
-    /// Checks who holds a name, and returns how long the lease has left.
+    /// Checks the holder of a name, and returns how long the lease has left.
     async fn assert_held_by(&self, at: &LockName, token: Token) -> Duration {
         let holder = self.holder(at).await;
         assert_eq!(holder.proof, Some(Proof::from(token)), "{at} is held by another token");

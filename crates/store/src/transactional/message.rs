@@ -156,6 +156,6 @@ mod tests {
             }
         }
         let beyond = [&[VERSION, GRANTED][..], &[0; 16], &[0xff; 44]].concat();
-        assert_eq!(decode(&beyond), None, "no fencing token is that large");
+        assert_eq!(decode(&beyond), None, "the fencing token is out of range");
     }
 }

@@ -18,15 +18,15 @@ use fencelock_store::{
     rt,
 };
 
-/// The in-memory store without memory of what is over, fencing tokens, metadata and time.
+/// A memory store without retired tokens, fencing tokens, metadata or store time.
 #[derive(Clone, Debug)]
 struct Bare(MemoryStore);
 
 impl Bare {
-    /// Refuses what it has no capability for, and forgets what is over.
+    /// Refuses requests that need a missing capability, and deletes ended leases.
     fn prepare(&self, names: &Names, number: bool, instant: bool) -> Result<(), StoreError> {
         if number || instant || names.len() > self.capabilities().max_names {
-            return Err(StoreError::unsupported("a bare store can't do this"));
+            return Err(StoreError::unsupported("a bare store does not support this request"));
         }
         let now = self.0.store_now();
         self.0.with_table(|table| {
@@ -89,7 +89,7 @@ impl Store for Bare {
             let number =
                 request.floor.or(request.proposed).is_some() || !request.mode.is_exclusive();
             self.prepare(&request.names, number, request.deadline.is_some())?;
-            // What is for people and for comfort has no effect.
+            // A store without wait queues ignores these fields.
             let mut request = request.clone();
             (request.place, request.listener, request.reserve) = (None, None, 0);
             (request.barging, request.unattended) = (false, false);
@@ -251,7 +251,7 @@ impl Store for Bare {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Revoked>> {
         let _ = (request, by);
-        Box::pin(async { Err(StoreError::unsupported("a bare store can't revoke")) })
+        Box::pin(async { Err(StoreError::unsupported("a bare store cannot revoke")) })
     }
 
     fn listen(
@@ -285,7 +285,7 @@ impl Harness for BareHarness {
     }
 
     async fn advance(&self, store: &Bare, by: Duration) {
-        let Clock::Manual(clock) = store.clock() else { panic!("it is on a manual clock") };
+        let Clock::Manual(clock) = store.clock() else { panic!("expected a manual clock") };
         clock.advance(by);
     }
 
@@ -293,7 +293,7 @@ impl Harness for BareHarness {
         store.0.store_now()
     }
 
-    // Nothing but tokens can be here, so the suite also sees a store without foreign values.
+    // The store holds only records, so the suite also runs without foreign values.
     async fn plant_foreign(&self, _: &Bare, _: &LockName) -> bool {
         false
     }
@@ -375,7 +375,7 @@ impl Harness for StallingHarness {
     }
 }
 
-/// A harness under which the store breaks rules.
+/// A harness that makes the store appear to violate its contract.
 struct BrokenHarness;
 
 impl Harness for BrokenHarness {
@@ -393,7 +393,7 @@ impl Harness for BrokenHarness {
         BareHarness.another(store).await
     }
 
-    // Time that only half passes is a store whose leases last too long.
+    // Advancing by half the requested time makes leases appear to last too long.
     async fn advance(&self, store: &Bare, by: Duration) {
         BareHarness.advance(store, by / 2).await;
     }

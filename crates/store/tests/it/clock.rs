@@ -18,7 +18,7 @@ fn is_ready<F: Future>(future: &mut std::pin::Pin<&mut F>) -> bool {
 fn a_manual_clock_stands_still_and_its_clones_move_with_it() {
     let clock = ManualClock::new();
     let start = clock.now();
-    assert!(start > Moment::START, "moments before the present exist");
+    assert!(start > Moment::START, "the clock must leave room for earlier moments");
     assert_eq!(clock.now(), start);
     clock.clone().advance(SECOND);
     assert_eq!(clock.now(), start.saturating_add(SECOND));
@@ -43,9 +43,9 @@ fn a_move_wakes_a_sleeper_of_another_thread() {
     let clock = Clock::Manual(manual.clone());
     let moment = manual.now().saturating_add(SECOND);
     let sleeper = std::thread::spawn(move || rt::block_on(clock.sleep_until(moment)));
-    // Whether it sleeps already or not, it must not miss this.
+    // The thread must wake whether or not it is already asleep.
     manual.advance(SECOND);
-    sleeper.join().expect("it woke");
+    sleeper.join().expect("the sleeper does not panic");
 }
 
 #[test]

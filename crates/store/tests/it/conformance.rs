@@ -106,9 +106,9 @@ mod without_lacks {
 #[test]
 fn every_case_of_the_suite_is_run() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conformance");
-    let listed = std::fs::read_to_string(folder.join("macros.rs")).expect("the list is there");
+    let listed = std::fs::read_to_string(folder.join("macros.rs")).expect("macros.rs is readable");
     let mut groups = 0;
-    for entry in std::fs::read_dir(&folder).expect("the suite is there") {
+    for entry in std::fs::read_dir(&folder).expect("the suite's folder is readable") {
         let path = entry.expect("a file").path();
         if path.is_dir() {
             continue;
@@ -116,7 +116,7 @@ fn every_case_of_the_suite_is_run() {
         let text = std::fs::read_to_string(&path).expect("a source file");
         let cases = text.lines().filter_map(|line| line.strip_prefix("pub async fn "));
         let cases = cases.filter_map(|rest| rest.split('(').next());
-        // What is generic over more than a harness is no case.
+        // A function with type parameters is a helper, not a case.
         let cases: Vec<_> = cases.filter(|case| !case.contains('<')).collect();
         if cases.is_empty() {
             continue;
@@ -132,7 +132,7 @@ fn every_case_of_the_suite_is_run() {
 }
 
 proptest::proptest! {
-    // A quarter of the usual number, for each case is a sequence; PROPTEST_CASES raises it.
+    // Run a quarter of the usual cases, because each is a sequence. `PROPTEST_CASES` raises the count.
     #![proptest_config(proptest::prelude::ProptestConfig {
         cases: proptest::prelude::ProptestConfig::default().cases.div_ceil(4),
         ..Default::default()

@@ -53,7 +53,7 @@ fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
 #[test]
 fn without_a_fault_calls_go_through_and_are_counted() {
     let (store, clock) = faulty();
-    let reply = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect("an answer");
+    let reply = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect("a reply");
     assert!(matches!(reply.answer, Acquired::Granted(_)));
     assert_eq!((store.calls(Operation::Acquire), store.calls(Operation::Release)), (1, 0));
     assert_eq!(store.clone().calls(Operation::Acquire), 1);
@@ -63,7 +63,8 @@ fn without_a_fault_calls_go_through_and_are_counted() {
 fn a_failed_call_never_reaches_the_store_and_says_so() {
     let (store, clock) = faulty();
     store.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
-    let error = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect_err("planned");
+    let error = rt::block_on(store.acquire(&request(), in_a_second(&clock)))
+        .expect_err("the fault fails the call");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Full, Outcome::NotDone));
     assert!(!is_held(&store));
 }
@@ -80,7 +81,9 @@ fn a_lost_request_and_a_lost_reply_look_the_same_and_end_at_the_last_moment() {
         clock.advance(SECOND - Duration::from_nanos(1));
         assert!(poll(&mut call).is_none());
         clock.advance(Duration::from_nanos(1));
-        let error = poll(&mut call).expect("its moment has come").expect_err("planned");
+        let error = poll(&mut call)
+            .expect("the deadline has passed")
+            .expect_err("the fault fails the call");
         let seen = (error.kind(), error.outcome());
         assert_eq!(seen, (StoreErrorKind::Unavailable, Outcome::Unknown));
     }
@@ -96,7 +99,7 @@ fn a_held_call_goes_on_when_it_is_let_go() {
         assert!(poll(&mut call).is_none());
         assert_eq!(is_held(&store), before);
         store.clone().resume();
-        let reply = poll(&mut call).expect("it was let go").expect("an answer");
+        let reply = poll(&mut call).expect("the call was resumed").expect("a reply");
         assert!(matches!(reply.answer, Acquired::Granted(_)));
         assert!(is_held(&store));
     }
@@ -112,7 +115,9 @@ fn a_call_that_is_held_past_its_last_moment_is_unknown() {
         let mut call = store.acquire(&asked, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
         clock.advance(SECOND);
-        let error = poll(&mut call).expect("its moment has come").expect_err("planned");
+        let error = poll(&mut call)
+            .expect("the deadline has passed")
+            .expect_err("the fault fails the call");
         assert_eq!(error.outcome(), Outcome::Unknown);
         store.resume();
         assert_eq!(is_held(&store), carried_out);
@@ -137,7 +142,7 @@ fn faults_are_used_up_in_order_and_those_for_all_come_after() {
         .collect();
     assert_eq!(kinds, [Some(StoreErrorKind::Full), None, Some(StoreErrorKind::Denied), None]);
     let one_verb = rt::block_on(store.connect(in_a_second(&clock)));
-    assert!(one_verb.is_ok(), "a plan for one verb is not for another");
+    assert!(one_verb.is_ok(), "a fault applies only to its own operation");
 }
 
 #[test]
@@ -146,13 +151,14 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
     let by = in_a_second(&clock);
     store.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
     let subscriber = Arc::new(Subscriber::default());
-    let error = rt::block_on(store.listen(Arc::clone(&subscriber) as _, by)).expect_err("planned");
+    let error = rt::block_on(store.listen(Arc::clone(&subscriber) as _, by))
+        .expect_err("the fault fails the call");
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     let subscription =
-        rt::block_on(store.listen(Arc::clone(&subscriber) as _, by)).expect("it listens");
+        rt::block_on(store.listen(Arc::clone(&subscriber) as _, by)).expect("a subscription");
     let mut asked = request();
     asked.listener = Some(subscription.listener);
-    let _ = rt::block_on(store.acquire(&asked, by)).expect("an answer");
+    let _ = rt::block_on(store.acquire(&asked, by)).expect("a reply");
     let revoke = RevokeRequest::new(name());
     store.inject(Operation::Revoke, Fault::LostRequest);
     store.inject(Operation::Revoke, Fault::LostReply);
@@ -162,15 +168,15 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
         assert_eq!(subscriber.received(), vec![Wakeup::Revoked(asked.token); count]);
         drop(call);
     }
-    let reply = rt::block_on(store.revoke(&revoke, in_a_second(&clock))).expect("an answer");
+    let reply = rt::block_on(store.revoke(&revoke, in_a_second(&clock))).expect("a reply");
     assert!(matches!(reply.answer, Revoked::Requested(_)), "{reply:?}");
     assert_eq!((store.calls(Operation::Listen), store.calls(Operation::Revoke)), (2, 3));
-    // A lost answer to a listen is a subscription that nobody has: it ends.
+    // A subscription whose reply is lost fails at its deadline.
     store.inject(Operation::Listen, Fault::LostReply);
     let mut call = store.listen(Arc::clone(&subscriber) as _, in_a_second(&clock));
     assert!(poll(&mut call).is_none());
     clock.advance(SECOND);
-    assert!(poll(&mut call).expect("its moment has come").is_err());
+    assert!(poll(&mut call).expect("the deadline has passed").is_err());
 }
 
 #[test]
@@ -180,6 +186,6 @@ fn it_is_otherwise_the_store_inside() {
     assert!(matches!(store.clock(), Clock::Manual(_)));
     assert_eq!(store.to_string(), "faulty(memory:)");
     rt::block_on(store.close());
-    let error = rt::block_on(store.connect(Moment::NEVER)).expect_err("it is closed");
+    let error = rt::block_on(store.connect(Moment::NEVER)).expect_err("the store is closed");
     assert_eq!(error.kind(), StoreErrorKind::Closed);
 }

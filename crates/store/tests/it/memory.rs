@@ -24,7 +24,7 @@ fn take(store: &MemoryStore, list: &[&str]) -> Token {
     let token = rt::fresh_token();
     let ttl = Ttl::new(Duration::from_secs(60)).expect("a ttl");
     let request = AcquireRequest::new(names(list), token, ttl);
-    let reply = rt::block_on(store.acquire(&request, Moment::NEVER)).expect("an answer");
+    let reply = rt::block_on(store.acquire(&request, Moment::NEVER)).expect("a reply");
     assert!(matches!(reply.answer, Acquired::Granted(_)), "{reply:?}");
     token
 }
@@ -39,7 +39,7 @@ fn two_memory_stores_are_two_worlds_and_two_clients_one() {
         let request = AcquireRequest::new(name("a"), rt::fresh_token(), ttl);
         one.new_client().acquire(&request, Moment::NEVER).await
     });
-    assert!(matches!(reply.expect("an answer").answer, Acquired::Busy(_)));
+    assert!(matches!(reply.expect("a reply").answer, Acquired::Busy(_)));
 }
 
 #[test]
@@ -47,13 +47,13 @@ fn on_the_clock_of_the_system_leases_and_fencing_tokens_have_clocks_of_their_own
     let store = MemoryStore::new();
     let token = rt::fresh_token();
     let request = AcquireRequest::new(name("a"), token, Ttl::MAX);
-    let reply = rt::block_on(store.acquire(&request, Moment::NEVER)).expect("an answer");
-    let Acquired::Granted(grant) = reply.answer else { panic!("it was free") };
+    let reply = rt::block_on(store.acquire(&request, Moment::NEVER)).expect("a reply");
+    let Acquired::Granted(grant) = reply.answer else { panic!("expected a grant") };
     let wall = rt::wall_now().as_micros();
-    let number = grant.fence.token().expect("it is fenced").as_u64();
+    let number = grant.fence.token().expect("the grant has a fencing token").as_u64();
     assert!(number <= wall && wall - number < 60_000_000, "{number} is not near {wall}");
     let lease = rt::monotonic_now().as_nanos() / 1_000;
-    let at = reply.at.expect("it says its time").as_micros();
+    let at = reply.at.expect("the reply includes the store's time").as_micros();
     assert!(at <= lease && lease - at < 60_000_000, "{at} is not near {lease}");
 }
 

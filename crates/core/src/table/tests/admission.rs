@@ -1,4 +1,4 @@
-//! Which request is admitted when sets, barging waiters and several kinds of lock meet.
+//! Tests which request is admitted when sets, barging waiters and several kinds of lock compete.
 
 use super::{sharing::*, *};
 use crate::{EnqueueRequest, Mode, ReleaseRequest, Released, Wakeup};

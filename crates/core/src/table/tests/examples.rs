@@ -102,7 +102,7 @@ fn a_record_is_remembered_until_the_clock_has_passed_its_fencing_token() {
     let mut back = ReleaseRequest::new(name("k"), token(1));
     back.retain = Retain::NOTHING;
     assert_eq!(table.release(&back, ms(1)), Released::Held);
-    let highest = grant.fence.token().expect("it is fenced");
+    let highest = grant.fence.token().expect("the grant has a fencing token");
     let kept = Inspection::Free { fencing_token: Some(highest) };
     assert_eq!(look(&table, "k", at(highest.as_u64())), kept);
     assert_eq!(table.sweep(at(highest.as_u64())), 1);
@@ -129,7 +129,7 @@ fn a_proposed_fencing_token_may_be_ten_seconds_ahead_and_not_a_microsecond_more(
 fn a_proposed_fencing_token_is_taken_only_above_the_record_and_the_floor() {
     let mut table = table();
     let grant = take(&mut table, &["k"], 1, ms(0));
-    let last = grant.fence.token().expect("it is fenced").as_u64();
+    let last = grant.fence.token().expect("the grant has a fencing token").as_u64();
     let _ = release(&mut table, &["k"], 1, ms(0));
     for (proposed, floor, fence) in [
         (last - 1, None, Fence::Behind(fencing_token(last))),
@@ -169,7 +169,10 @@ fn a_record_is_remembered_until_the_clock_has_passed_a_raised_fencing_token() {
 fn a_set_whose_members_were_raised_apart_needs_a_larger_fencing_token() {
     let mut table = table();
     let asked = request(&["a", "b"], 1);
-    let first = granted(&table.acquire(&asked, ms(0))).fence.token().expect("it is fenced");
+    let first = granted(&table.acquire(&asked, ms(0)))
+        .fence
+        .token()
+        .expect("the grant has a fencing token");
     let ahead = first.as_u64() + 10;
     assert_eq!(raise(&mut table, &["a"], 1, ahead, ms(1)), Raised::Raised);
     let answer = table.acquire(&asked, ms(2));
@@ -223,7 +226,7 @@ fn an_exchange_takes_the_lease_from_the_old_token_at_once() {
     let before = take(&mut table, &["k"], 1, ms(0));
     let asked = ExchangeRequest::new(name("k"), token(1), token(2), ttl(100));
     let Exchanged::Granted(grant) = table.exchange_token(&asked, ms(999)) else {
-        panic!("it is live until 1000");
+        panic!("expected a grant before the lease expires");
     };
     assert!(grant.fence.token() > before.fence.token());
     assert_eq!(grant.remaining, millis(100));
@@ -236,7 +239,7 @@ fn an_exchange_takes_the_lease_from_the_old_token_at_once() {
 fn a_heal_of_an_ended_lease_keeps_the_mark_of_who_wrote_the_fencing_token() {
     let mut table = table();
     let grant = take(&mut table, &["k"], 1, ms(0));
-    let written = grant.fence.token().expect("it is fenced");
+    let written = grant.fence.token().expect("the grant has a fencing token");
     let mut asked = HealRequest::new(name("k"), token(1), ttl(1_000));
     asked.fencing_token = Some(written);
     assert_eq!(table.heal(&asked, ms(1_000)), Healed::Healed);

@@ -1,4 +1,4 @@
-//! Which fencing tokens a holder owns after reserving, raising and healing.
+//! Tests how fencing tokens are issued, proposed, reserved and raised.
 
 use super::{sharing::*, *};
 use crate::{Fence, HealRequest, Healed, RaiseFenceRequest, Raised, RenewRequest, Renewed, Wakeup};

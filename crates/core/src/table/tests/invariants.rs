@@ -121,10 +121,18 @@ impl Witness {
     fn check_writers(&mut self, records: &BTreeMap<LockName, Record>) -> Checked {
         for (at, record) in records.iter().filter(|(_, record)| record.fence_by_token) {
             let (Some(number), Some(token)) = (record.fencing_token, record.token) else {
-                return Err(TestCaseError::fail("nothing was written by nobody"));
+                return Err(TestCaseError::fail(
+                    "`fence_by_token` is set without a token or a fencing token",
+                ));
             };
             let writer = *self.writers.entry((at.clone(), number)).or_insert(token);
-            prop_assert_eq!(writer, token, "two tokens succeeded with {} at {}", number, at);
+            prop_assert_eq!(
+                writer,
+                token,
+                "two leases wrote the fencing token {} at {}",
+                number,
+                at
+            );
             let highest = self.highest.entry(at.clone()).or_insert(number);
             *highest = number.max(*highest);
         }
@@ -165,10 +173,15 @@ struct Seen<'a> {
 
 fn refusals_change_nothing(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
     if says_unchanged(reply) {
-        prop_assert_eq!(seen.before, seen.after, "refused, and changed all the same");
+        prop_assert_eq!(seen.before, seen.after, "a refused request changed the state");
     }
     for at in NAMES.map(name).iter().filter(|at| !step.touches(at)) {
-        prop_assert_eq!(seen.before.get(at), seen.after.get(at), "{} was not asked for", at);
+        prop_assert_eq!(
+            seen.before.get(at),
+            seen.after.get(at),
+            "{} changed but was not requested",
+            at
+        );
     }
     Ok(())
 }
@@ -276,7 +289,7 @@ fn copies_are_harmless(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
             Reply::Acquired(Acquired::Granted(first)) | Reply::Exchanged(Exchanged::Granted(first)),
             _,
         ) => {
-            prop_assert!(first.remaining <= MOMENT, "a copy was answered {:?}", again);
+            prop_assert!(first.remaining <= MOMENT, "a resent request got {:?}", again);
         }
         (Reply::Released(first), Reply::Released(second)) => prop_assert_eq!(first, second),
         (Reply::Healed(Healed::Healed), second) => {
@@ -286,7 +299,7 @@ fn copies_are_harmless(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
         // A raise's fencing token follows the test clock, so the second request is not a copy.
         _ => return Ok(()),
     }
-    prop_assert_eq!(before, visible(&table, later), "a copy changed something");
+    prop_assert_eq!(before, visible(&table, later), "a resent request changed the state");
     Ok(())
 }
 

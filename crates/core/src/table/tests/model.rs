@@ -112,7 +112,7 @@ impl History {
                 }
                 let end = self.after(span);
                 for at in names {
-                    let list = self.leases.get_mut(at).expect("it is live");
+                    let list = self.leases.get_mut(at).expect("the lease is live");
                     let end = list.last().map_or(end, |past| past.end.max(end));
                     list.push(Past { token: *to, end, released: false });
                 }

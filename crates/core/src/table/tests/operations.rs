@@ -74,7 +74,7 @@ impl Step {
         let (names, token) = (self.names.clone(), self.token);
         match self.operation {
             Operation::Acquire { .. } => {
-                let request = self.acquire_request(now).expect("it is an acquire");
+                let request = self.acquire_request(now).expect("the step is an acquire");
                 Reply::Acquired(table.acquire(&request, now))
             }
             Operation::Renew => {

@@ -27,7 +27,7 @@ fn subscribed_waiter(number: u8, listener: u64) -> AcquireRequest {
 fn queued(answer: Acquired) -> Queued {
     match answer {
         Acquired::Queued(queued) => queued,
-        other => panic!("there was no place: {other:?}"),
+        other => panic!("expected `Queued`, not {other:?}"),
     }
 }
 
@@ -203,7 +203,7 @@ fn the_holder_is_told_of_the_first_in_an_empty_line_and_of_no_other() {
 fn a_range_grows_up_to_the_limit_of_the_clock_and_not_beyond() {
     let mut table = table();
     let grant = take(&mut table, &["k"], 1, ms(0));
-    let Fence::Token(first) = grant.fence else { panic!("it is fenced: {grant:?}") };
+    let Fence::Token(first) = grant.fence else { panic!("expected a fencing token: {grant:?}") };
     let mut asked = RenewRequest::new(name("k"), token(1), ttl(1_000));
     asked.reserve = AcquireRequest::MAX_RESERVE;
     let limit = ms(0).wall.as_micros() + 10_000_000;
@@ -212,7 +212,7 @@ fn a_range_grows_up_to_the_limit_of_the_clock_and_not_beyond() {
     for _ in 0..steps + 3 {
         match table.renew(&[asked.clone()], ms(0)).remove(0) {
             Renewed::Extended { last_fence, .. } => last = last_fence.unwrap_or(first),
-            other => panic!("it is held: {other:?}"),
+            other => panic!("expected a renewal, not {other:?}"),
         }
         assert!(last.as_u64() <= limit, "{last} is more than ten seconds ahead");
     }

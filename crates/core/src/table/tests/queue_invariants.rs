@@ -277,10 +277,15 @@ impl Seen<'_> {
         for (at, line) in &self.after.lines {
             let now: Vec<_> = line.iter().map(|place| place.token).collect();
             for token in &now {
-                prop_assert!(everywhere.insert(*token), "{} has two places", token);
+                prop_assert!(everywhere.insert(*token), "{} has two queue entries", token);
                 prop_assert!(!self.world.withdrawn.contains(token), "{} was withdrawn", token);
                 let held = self.after.live(at, self.world.now);
-                prop_assert_ne!(held.and_then(|r| r.token), Some(*token), "it holds {}", at);
+                prop_assert_ne!(
+                    held.and_then(|r| r.token),
+                    Some(*token),
+                    "the holder of {} is also queued",
+                    at
+                );
             }
             // A caller whose entry expired may have been removed and enqueued again at the tail.
             let lapsed = |place: &&QueueEntry| {
@@ -290,10 +295,14 @@ impl Seen<'_> {
             let old: Vec<_> = old.map(|place| place.token).collect();
             let stayed: Vec<_> = old.iter().copied().filter(|t| now.contains(t)).collect();
             let kept: Vec<_> = now.iter().copied().filter(|t| stayed.contains(t)).collect();
-            prop_assert_eq!(&kept, &stayed, "the line of {} was mixed", at);
+            prop_assert_eq!(&kept, &stayed, "the queue of {} was reordered", at);
             // A caller whose entry expired counts as new, at any position.
             let new: Vec<_> = now.iter().filter(|t| !stayed.contains(t)).collect();
-            prop_assert!(new.iter().all(|t| **t == self.token), "{:?} did not ask", new);
+            prop_assert!(
+                new.iter().all(|t| **t == self.token),
+                "{:?} joined the queue without a request",
+                new
+            );
             let fresh = new
                 .first()
                 .filter(|_| !self.before.lines[at].iter().any(|p| p.token == self.token));
@@ -342,7 +351,7 @@ impl Seen<'_> {
                 continue;
             }
             let ended = old.is_none() || self.may_end(&at);
-            prop_assert!(ended, "the live lease of {} was given away", at);
+            prop_assert!(ended, "the live lease of {} was reassigned", at);
             // The caller may have left the queue in this step.
             let mut alive = line.iter().filter(|place| !self.world.is_dead(place));
             let first = alive.find(|place| {
@@ -350,10 +359,12 @@ impl Seen<'_> {
                 place.token != self.token || !left || place.token == token
             });
             let Some(place) = first else {
-                return Err(TestCaseError::fail("it was handed to nobody in the line"));
+                return Err(TestCaseError::fail(
+                    "the lease was handed to a token that was not queued",
+                ));
             };
             prop_assert_eq!(place.token, token, "at {}", at);
-            prop_assert!(!place.barging, "it did not insist");
+            prop_assert!(!place.barging, "a barging waiter got a hand-off");
             let state = if place.is_set { RecordState::Reserved } else { RecordState::Held };
             prop_assert_eq!(new.state, state);
             prop_assert_eq!(new.end, now.lease.saturating_add(place.claim.as_duration()));
@@ -373,7 +384,7 @@ impl Seen<'_> {
             .is_some_and(|r| r.is_reserved_for(self.token, self.world.now));
         if let Some(first) = first.filter(|_| !barges && !reserved) {
             let fair = first.token == self.token || first.barging;
-            prop_assert!(fair, "{} was before {} at {}", first.token, self.token, at);
+            prop_assert!(fair, "{} was overtaken by {} at {}", first.token, self.token, at);
         }
         Ok(())
     }
@@ -454,7 +465,7 @@ impl Seen<'_> {
             _ => false,
         };
         if unchanged {
-            prop_assert_eq!(self.before, self.after, "refused, and changed all the same");
+            prop_assert_eq!(self.before, self.after, "a refused request changed the state");
             prop_assert!(
                 self.outbox.is_empty(),
                 "a refused request sent wakeups: {:?}",
@@ -475,7 +486,7 @@ impl Seen<'_> {
                 // A sweep removes queues that have no live entries.
                 prop_assert!(
                     same || matches!(self.step.operation, Operation::Sweep),
-                    "the line of {}",
+                    "the queue of {} changed",
                     at
                 );
             }

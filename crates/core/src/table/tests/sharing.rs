@@ -49,7 +49,7 @@ pub(super) fn grant(table: &mut LockTable, mode: Mode, number: u8, now: StoreNow
 pub(super) fn queue(table: &mut LockTable, mode: Mode, number: u8, now: StoreNow) -> Queued {
     match table.acquire(&waits(mode, number), now) {
         Acquired::Queued(queued) => queued,
-        other => panic!("expected a place, not {other:?}"),
+        other => panic!("expected `Queued`, not {other:?}"),
     }
 }
 
@@ -262,7 +262,7 @@ fn a_latch_opens_with_its_last_step_and_stays_open() {
     assert!(table.take_wakeups().is_empty());
     let _ = grant(&mut table, step.clone(), 3, ms(500));
     assert_eq!(table.take_wakeups(), [(listener(1), Wakeup::Turn(token(1)))]);
-    // The last step prolonged the first.
+    // The last step extended the first.
     let _ = grant(&mut table, open.clone(), 1, ms(1_499));
     let _ = grant(&mut table, step, 4, ms(1_499));
     assert_eq!(holders(&table, ms(1_499)), [2, 3]);
@@ -372,15 +372,15 @@ fn an_inspection_tells_who_they_are_and_a_contender_only_how_many() {
         let _ = grant(&mut table, permits(2, 9), number, ms(0));
     }
     let Inspection::Held(holder) = table.inspect(&InspectRequest::new(name("k")), ms(1)) else {
-        panic!("it is held");
+        panic!("expected the name to be held");
     };
-    let sharing = holder.sharing.expect("it is shared");
+    let sharing = holder.sharing.expect("the lock is shared");
     assert_eq!((sharing.holders, sharing.used, sharing.limit), (3, 6, Some(9)));
     assert_eq!((sharing.others.len(), holder.kind), (2, Kind::Semaphore));
     let Acquired::Busy(busy) = table.acquire(&ask(permits(4, 9), 5), ms(1)) else {
-        panic!("it is busy");
+        panic!("expected the name to be busy");
     };
-    let sharing = busy.holder.sharing.expect("it is shared");
+    let sharing = busy.holder.sharing.expect("the lock is shared");
     assert!(sharing.others.is_empty() && busy.holder.proof.is_none());
 }
 
@@ -411,7 +411,7 @@ fn a_share_can_be_adopted_once() {
     let _ = grant(&mut table, READ, 2, ms(0));
     let adopt = |to| ExchangeRequest::new(names(&["k"]), token(1), token(to), ttl(1_000));
     let Exchanged::Granted(grant) = table.exchange_token(&adopt(5), ms(1)) else {
-        panic!("it is held");
+        panic!("expected the name to be held");
     };
     assert!(grant.fence.token() > first.fence.token());
     assert_eq!(table.exchange_token(&adopt(6), ms(2)), Exchanged::NotHeld(NotHeld::Expired));

@@ -65,7 +65,7 @@ struct History {
 
 impl History {
     fn granted(&mut self, token: Token, number: Option<FencingToken>) {
-        let number = number.expect("each grant has a number");
+        let number = number.expect("each grant has a fencing token");
         let again = matches!(self.modes.get(&token), Some(Mode::Owned(_)))
             && self.numbers.values().any(|known| *known == number);
         assert!(again || Some(number) > self.highest, "{number} after {:?}", self.highest);
@@ -80,7 +80,7 @@ fn observe(table: &LockTable, history: &History, now: StoreNow, moved: bool) {
     };
     let shares: Vec<_> = record.live_shares(now).collect();
     if record.state == RecordState::Held {
-        assert!(shares.is_empty(), "somebody is beside one who is alone");
+        assert!(shares.is_empty(), "an exclusive lock has shares");
     }
     let modes: Vec<_> = shares.iter().filter_map(|share| history.modes.get(&share.token)).collect();
     let crowd = record.crowd.as_ref();
@@ -140,7 +140,7 @@ fn check(steps: Vec<Step>) {
                     reply => !matches!(reply, Acquired::Refused(_) | Acquired::Foreign(_)),
                 };
                 if let Acquired::Granted(grant) = reply {
-                    let record = table.record(&name("k")).expect("it is held");
+                    let record = table.record(&name("k")).expect("a granted name has a record");
                     if let (Mode::Permits { .. }, Novelty::Fresh) = (&mode, grant.novelty) {
                         let crowd = record.crowd.as_ref().expect("permits are shares");
                         assert!(crowd.limit.is_some_and(|limit| crowd.used() <= limit));

@@ -219,7 +219,10 @@ mod tests {
         assert!(job.is_final(&answered(Released::Held, 100)));
         let copies = Copies::Some { count: 2, deadline: Some(deadline) };
         let job = Job { copies, ..job };
-        assert!(!job.is_final(&answered(Released::Held, 100)), "the next is remembered instead");
+        assert!(
+            !job.is_final(&answered(Released::Held, 100)),
+            "only the deadline rules out several copies"
+        );
         assert!(job.is_final(&answered(Released::Taken, 101)));
     }
 }

@@ -122,14 +122,18 @@ mod tests {
 
     #[test]
     fn what_version_1_wrote_is_read_for_ever() {
-        assert_eq!(serde_json::to_string(&ticket()).expect("it is written"), WRITTEN);
-        assert_eq!(serde_json::from_str::<Ticket>(WRITTEN).expect("it is read"), ticket());
+        assert_eq!(serde_json::to_string(&ticket()).expect("the ticket serialises"), WRITTEN);
+        assert_eq!(
+            serde_json::from_str::<Ticket>(WRITTEN).expect("the ticket deserialises"),
+            ticket()
+        );
     }
 
     #[test]
     fn another_version_is_refused_and_says_which() {
         let later = WRITTEN.replace("\"version\":1", "\"version\":3");
-        let error = serde_json::from_str::<Ticket>(&later).expect_err("it is unknown").to_string();
+        let error =
+            serde_json::from_str::<Ticket>(&later).expect_err("the version is unknown").to_string();
         assert!(error.contains("version 3") && error.contains("version 1"), "{error}");
         for wrong in [
             "\"version\":2",
@@ -166,12 +170,15 @@ mod tests {
 
     #[test]
     fn a_format_that_is_not_for_people_has_the_text() {
-        let bytes = postcard::to_allocvec(&ticket()).expect("it is written");
+        let bytes = postcard::to_allocvec(&ticket()).expect("the ticket serialises");
         assert!(bytes.ends_with(ticket().to_text().as_bytes()));
-        assert_eq!(postcard::from_bytes::<Ticket>(&bytes).expect("it is read"), ticket());
+        assert_eq!(
+            postcard::from_bytes::<Ticket>(&bytes).expect("the ticket deserialises"),
+            ticket()
+        );
         let later = ticket().to_text().replace("ticket-1", "ticket-2");
-        let bytes = postcard::to_allocvec(&later).expect("it is written");
-        assert!(postcard::from_bytes::<Ticket>(&bytes).is_err(), "another version");
+        let bytes = postcard::to_allocvec(&later).expect("the ticket serialises");
+        assert!(postcard::from_bytes::<Ticket>(&bytes).is_err(), "another version was accepted");
     }
 
     proptest! {
@@ -189,12 +196,12 @@ mod tests {
                 Ttl::from_millis(ttl).expect("a ttl"),
                 fencing.map(|number| FencingToken::new(number).expect("a fencing token")),
             );
-            let json = serde_json::to_string(&ticket).expect("it is written");
-            prop_assert_eq!(&serde_json::from_str::<Ticket>(&json).expect("it is read"), &ticket);
-            let toml = toml::to_string(&ticket).expect("it is written");
-            prop_assert_eq!(&toml::from_str::<Ticket>(&toml).expect("it is read"), &ticket);
-            let bytes = postcard::to_allocvec(&ticket).expect("it is written");
-            prop_assert_eq!(&postcard::from_bytes::<Ticket>(&bytes).expect("it is read"), &ticket);
+            let json = serde_json::to_string(&ticket).expect("the ticket serialises");
+            prop_assert_eq!(&serde_json::from_str::<Ticket>(&json).expect("the ticket deserialises"), &ticket);
+            let toml = toml::to_string(&ticket).expect("the ticket serialises");
+            prop_assert_eq!(&toml::from_str::<Ticket>(&toml).expect("the ticket deserialises"), &ticket);
+            let bytes = postcard::to_allocvec(&ticket).expect("the ticket serialises");
+            prop_assert_eq!(&postcard::from_bytes::<Ticket>(&bytes).expect("the ticket deserialises"), &ticket);
         }
     }
 }
