@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn each_strategy_spaces_as_it_says() {
+    fn strategies_produce_their_documented_delays() {
         assert_eq!(delays(&RetryStrategy::None, 3), []);
         assert_eq!(delays(&RetryStrategy::fixed(millis(7)), 2), [millis(7); 2]);
         let linear = RetryStrategy::linear(millis(10), millis(25));
@@ -274,7 +274,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_pause_spins_passes_its_clamp_or_overflows(
+        fn delays_stay_within_bounds_without_overflow(
             initial in 0u64..u64::MAX,
             step in 0u64..u64::MAX,
             max in 1u64..u64::MAX,

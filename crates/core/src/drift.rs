@@ -100,14 +100,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_about_99_per_cent_less_2_ms() {
+    fn default_validity_is_about_99_per_cent_minus_2_ms() {
         let left = Drift::DEFAULT.validity(Duration::from_secs(30));
         assert!(left > Duration::from_millis(29_698) && left < Duration::from_millis(29_702));
         assert_eq!(Drift::DEFAULT.validity(Duration::from_millis(1)), Duration::ZERO);
     }
 
     #[test]
-    fn the_longest_ttl_is_shortened_by_the_same_rule_as_a_short_one() {
+    fn long_ttl_does_not_overflow() {
         // Test both sides of the point where the product overflows 64 bits.
         for seconds in [18_446, 18_447, 86_400] {
             let left = Duration::from_secs(seconds);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_validity_is_a_tenth_up_to_100_ms() {
+    fn minimum_validity_is_a_tenth_up_to_100_ms() {
         assert_eq!(min_validity(Ttl::MIN), Duration::from_millis(1));
         assert_eq!(min_validity(Ttl::MAX), Duration::from_millis(100));
     }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stores_clock_may_gain_the_rate_and_one_step() {
+    fn longest_duration_adds_the_rate_and_one_step() {
         let drift = Drift::DEFAULT.rate_ppm(250_000).step(Duration::from_secs(3));
         assert_eq!(drift.longest(Duration::from_secs(8)), Duration::from_secs(13));
     }
@@ -142,7 +142,7 @@ mod tests {
         /// Invariant 5: validity ends before the store's expiry, for any drift within the allowance
         /// and any execution time between request and reply.
         #[test]
-        fn validity_ends_before_the_store_does(
+        fn validity_ends_before_the_lease_expires(
             ttl_ms in 10u64..86_400_000,
             allowed_ppm in 0u32..100_000,
             true_share in 0.0f64..=1.0,

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_is_kept_at_both_ends() {
+    fn range_is_enforced_at_both_ends() {
         assert!(FencingToken::new(0).is_err());
         assert_eq!(token(1).as_u64(), 1);
         assert_eq!(u64::from(FencingToken::MAX), (1 << 53) - 1);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_float_is_not_a_token() {
+    fn parsing_accepts_only_integers_in_range() {
         for text in ["", "1.7540000001235e+15", "-1", "+1", " 1", "1 ", "9007199254740992", "0"] {
             assert!(text.parse::<FencingToken>().is_err(), "{text}");
         }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_an_instant() {
+    fn limit_is_exact_to_the_microsecond() {
         let limit = FenceLimit::for_max_ttl(Duration::from_secs(60));
         let wall = StoreTime::from_micros(1_000_000);
         assert!(limit.allows(token(11_000_000), wall));
@@ -254,7 +254,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_minted_token_is_above_all_it_knew(
+        fn minted_token_exceeds_the_previous_token_and_the_floor(
             previous in prop::option::of(1u64..1 << 52),
             floor in prop::option::of(1u64..1 << 52),
             wall in 0u64..1 << 52,

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_valid_until_the_instant_before_the_deadline() {
+    fn validity_ends_exactly_at_the_deadline() {
         let mut lease = lease();
         assert_eq!(lease.deadline(), at(998));
         assert!(lease.is_valid(Moment::from_nanos(998_000_000 - 1)));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_is_answered_too_late_does_not_revive_it() {
+    fn late_renewal_reply_does_not_revive_the_lease() {
         let mut lease = lease();
         let state = lease.handle_renewed(millis(1_000), at(900), at(998));
         assert_eq!(state, LeaseState::Lost(LossReason::Expired));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_counts_from_its_sending_and_never_moves_the_end_back() {
+    fn renewal_counts_from_the_request_and_never_shortens() {
         let mut lease = lease();
         assert_eq!(lease.handle_renewed(millis(1_000), at(300), at(500)), LeaseState::Held);
         assert_eq!(lease.deadline(), at(1_298));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_renewal_leaves_the_rest_of_the_lease() {
+    fn failed_renewal_keeps_the_remaining_validity() {
         let mut lease = lease();
         assert_eq!(lease.handle_renewal_failed(at(400)), LeaseState::Suspect);
         assert!(lease.is_valid(at(997)));
@@ -345,14 +345,14 @@ mod tests {
     }
 
     #[test]
-    fn shortening_counts_before_it_is_sent() {
+    fn shortening_applies_before_the_request_is_sent() {
         let mut lease = lease();
         lease.handle_shortening(Ttl::from_millis(100).expect("a ttl"), at(10));
         assert_eq!(lease.deadline(), at(108));
     }
 
     #[test]
-    fn no_renewal_goes_beyond_the_limit_and_its_end_has_its_own_reason() {
+    fn renewals_stop_at_max_hold() {
         let mut lease = lease().limited(at(1_500));
         assert!(!lease.is_at_limit());
         lease.handle_renewed(millis(1_000), at(400), at(410));
@@ -364,13 +364,13 @@ mod tests {
     }
 
     #[test]
-    fn before_the_limit_the_end_of_validity_is_no_hold_limit() {
+    fn expiry_before_max_hold_is_reported_as_expired() {
         let mut lease = lease().limited(at(1_500));
         assert_eq!(lease.poll_state(at(998)), LeaseState::Lost(LossReason::Expired));
     }
 
     #[test]
-    fn a_lease_that_ends_for_want_of_progress_says_so() {
+    fn stalled_lease_is_lost_with_no_progress() {
         let mut lease = lease();
         lease.set_stalled(true);
         assert_eq!(
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_cuts_the_first_term() {
+    fn max_hold_caps_the_initial_validity() {
         assert_eq!(lease().limited(at(500)).deadline(), at(500));
     }
 
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_below_half_the_ttl_is_a_claim_until_a_renewal_leaves_it_short() {
+    fn short_hand_off_is_a_claim_until_it_is_renewed() {
         let handed = |claim| {
             Lease::handed_off(
                 lease().ttl(),
@@ -435,7 +435,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn final_states_stay_and_validity_never_comes_back(
+        fn final_states_and_invalidity_are_permanent(
             events in prop::collection::vec(
                 (0u64..400, prop_oneof![
                     (0u64..500).prop_map(Event::Renewed),

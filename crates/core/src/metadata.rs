@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_at_the_byte() {
+    fn size_is_limited_to_1024_bytes() {
         assert!(Metadata::new(vec![0; 1024]).is_ok());
         assert!(Metadata::new(vec![0; 1025]).is_err());
     }

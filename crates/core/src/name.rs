@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_refused_at_the_byte() {
+    fn length_must_be_1_to_512_bytes() {
         assert_eq!(LockName::new([]), Err(ParseNameError::Empty));
         assert!(LockName::new([0]).is_ok());
         assert!(LockName::new(vec![7; 512]).is_ok());
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_forge_a_line() {
+    fn display_escapes_control_characters() {
         let name = LockName::new("a\n\x1b[31mb").expect("a name");
         assert_eq!(name.to_string(), "a\\n\\u{1b}[31mb");
         assert_eq!(LockName::new([0xff, b'a', 0]).expect("a name").to_string(), "\\xffa\\x00");
@@ -313,14 +313,14 @@ mod tests {
     }
 
     #[test]
-    fn a_set_has_limits() {
+    fn set_must_have_1_to_64_names() {
         assert_eq!(Names::new([]), Err(NamesError::Empty));
         let many = (0..65).map(|n| LockName::new(format!("{n}")).expect("a name"));
         assert_eq!(Names::new(many), Err(NamesError::TooMany { count: 65 }));
     }
 
     #[test]
-    fn no_name_is_left_out_however_many_duplicates_come_before_it() {
+    fn duplicates_never_hide_a_later_name() {
         let name = |text: &str| LockName::new(text).expect("a name");
         let set =
             |duplicates| Names::new(core::iter::repeat_n(name("a"), duplicates).chain([name("b")]));

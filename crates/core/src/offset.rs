@@ -114,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_known_before_the_first_answer() {
+    fn offset_is_unknown_before_the_first_reply() {
         assert_eq!(StoreOffset::new().latest_at(at(5)), None);
     }
 
     #[test]
-    fn a_step_is_seen_in_either_direction() {
+    fn steps_are_detected_in_both_directions() {
         let mut offset = StoreOffset::new();
         assert_eq!(offset.handle_reply(store(1_000), at(10), at(12)), None);
         assert_eq!(offset.handle_reply(store(1_010), at(20), at(22)), None);
@@ -145,20 +145,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn slow_answers_and_slewing_are_no_step_and_the_bound_holds(
+        fn slow_replies_are_not_steps_and_the_bound_holds(
             true_offset_ms in 0u64..1_000_000,
-            answers in prop::collection::vec((0u64..5_000, 0u64..2_000, 0u64..2_000), 1..20),
+            replies in prop::collection::vec((0u64..5_000, 0u64..2_000, 0u64..2_000), 1..20),
         ) {
             let mut offset = StoreOffset::new();
             let mut now = 0;
-            for (pause, out, back) in answers {
+            for (pause, out, back) in replies {
                 let sent = now + pause;
                 let executed = sent + out;
                 now = executed + back;
-                let answer = offset.handle_reply(
+                let reply = offset.handle_reply(
                     store(executed + true_offset_ms), at(sent), at(now),
                 );
-                prop_assert_eq!(answer, None);
+                prop_assert_eq!(reply, None);
                 let latest = offset.latest_at(at(now)).expect("known");
                 prop_assert!(latest >= store(now + true_offset_ms));
             }

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_due_after_a_third() {
+    fn first_renewal_is_due_after_a_third_of_the_ttl() {
         let schedule = RenewalSchedule::new(Duration::from_secs(1));
         let due = schedule.next(&lease(30_000), None, 0);
         assert_eq!(due, Some(Moment::from_nanos(10_000_000_000)));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_that_the_store_keeps_short_is_renewed_after_a_third() {
+    fn lease_capped_by_the_store_is_renewed_after_a_third() {
         let schedule = RenewalSchedule::new(Duration::from_secs(1));
         let (term, start) = (Duration::from_secs(30), Moment::START);
         let mut lease = Lease::granted(Ttl::MAX, term, Drift::DEFAULT, start);
@@ -131,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn at_least_three_tries_fit_and_none_starts_too_late(
+        fn at_least_three_attempts_fit_before_the_deadline(
             ttl_ms in 10u64..86_400_000,
             chance in any::<u32>(),
         ) {

@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_written_form_reads_back(bytes in any::<[u8; 16]>()) {
+        fn text_round_trips_and_is_never_displayed(bytes in any::<[u8; 16]>()) {
             let token = Token::from_bytes(bytes);
             prop_assert_eq!(token.reveal().parse::<Token>(), Ok(token));
             let shown = format!("{token:?}{token}");
@@ -173,7 +173,7 @@ mod tests {
         }
 
         #[test]
-        fn anything_else_is_refused(text in "[0-9a-gA-F]{0,40}") {
+        fn only_32_lowercase_hex_digits_are_parsed(text in "[0-9a-gA-F]{0,40}") {
             let ours = text.len() == 32
                 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
             prop_assert_eq!(text.parse::<Token>().is_ok(), ours);
@@ -181,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn it_shows_four_characters() {
+    fn display_shows_only_four_characters() {
         let token = Token::from_bytes([0xab; 16]);
         assert_eq!(token.to_string(), "abab…");
         assert_eq!(format!("{token:?}"), "Token(abab…)");
     }
 
     #[test]
-    fn the_form_of_redislock_reads_back_and_nothing_else_does() {
+    fn base64url_round_trips_and_invalid_input_is_rejected() {
         let token = Token::from_bytes(*b"\xff\xfe\xfd\x00lease of our");
         assert_eq!(token.reveal_base64url(), "__79AGxlYXNlIG9mIG91cg");
         assert_eq!(Token::from_base64url("__79AGxlYXNlIG9mIG91cg"), Ok(token));

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limits_are_refused_just_outside() {
+    fn out_of_range_durations_are_rejected() {
         for span in [
             Duration::ZERO,
             Duration::from_nanos(1),
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_never_shorter_than_asked_and_by_less_than_a_millisecond_longer(
+        fn duration_is_rounded_up_to_a_millisecond(
             nanos in 10_000_000u64..86_400_000_000_000
         ) {
             let span = Duration::from_nanos(nanos);

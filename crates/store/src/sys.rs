@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_the_kernel_says() {
+    fn process_id_matches_the_kernel() {
         for _ in 0..3 {
             assert_eq!(process_id(), std::process::id());
         }
@@ -101,7 +101,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_id_is_kept() {
+    fn process_id_is_cached() {
         process_id();
         let slot = kept::slot().expect("the kernel supports wipe-on-fork pages");
         assert_eq!(slot.load(std::sync::atomic::Ordering::Relaxed), std::process::id());

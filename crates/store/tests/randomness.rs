@@ -10,7 +10,7 @@ use std::{
 use fencelock_store::{core::Token, rt};
 
 #[test]
-fn no_thread_draws_a_token_that_another_drew() {
+fn tokens_are_unique_across_threads() {
     let threads: Vec<_> = (0..8)
         .map(|_| std::thread::spawn(|| (0..2_000).map(|_| rt::fresh_token()).collect::<Vec<_>>()))
         .collect();
@@ -36,7 +36,7 @@ fn every_bit_of_a_token_is_random() {
 }
 
 #[test]
-fn a_forked_copy_draws_other_tokens() {
+fn forked_child_generates_different_tokens() {
     let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
     // Seed this thread's generator before the fork, so that both processes have a copy.
     let before = rt::fresh_token();

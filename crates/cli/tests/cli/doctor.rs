@@ -96,7 +96,7 @@ fn faults_of_the_embedded_file_are_found() {
 }
 
 #[test]
-fn a_sound_server_passes_in_every_dialect() {
+fn a_healthy_server_passes_in_every_dialect() {
     let server = durable().start();
     for dialect in fencelock::config::dialects() {
         let fixture = Fixture::on(&server).set("FENCELOCK_DIALECT", dialect);

@@ -161,25 +161,25 @@ async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_0_open_whole() {
+async fn redis_records_of_0_1_0_are_fully_read() {
     let server = V0_1_0.redis();
     check(V0_1_0, "redis", &server.url(), &["ticket"]).await;
 }
 
 #[tokio::test]
-async fn redis_records_of_0_1_1_open_whole() {
+async fn redis_records_of_0_1_1_are_fully_read() {
     let server = V0_1_1.redis();
     check(V0_1_1, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_0_opens_whole() {
+async fn sqlite_file_of_0_1_0_is_fully_read() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_0, "sqlite", &V0_1_0.sqlite(folder.path()), &["ticket"]).await;
 }
 
 #[tokio::test]
-async fn sqlite_file_of_0_1_1_opens_whole() {
+async fn sqlite_file_of_0_1_1_is_fully_read() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_1, "sqlite", &V0_1_1.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
 }

@@ -64,16 +64,16 @@ fn request(list: &[&str], number: u8) -> AcquireRequest {
     AcquireRequest::new(names(list), token(number), ttl(1_000))
 }
 
-fn granted(answer: &Acquired) -> &Grant {
-    match answer {
+fn granted(reply: &Acquired) -> &Grant {
+    match reply {
         Acquired::Granted(grant) => grant,
         other => panic!("expected a grant, not {other:?}"),
     }
 }
 
 fn take(table: &mut LockTable, list: &[&str], number: u8, now: StoreNow) -> Grant {
-    let answer = table.acquire(&request(list, number), now);
-    granted(&answer).clone()
+    let reply = table.acquire(&request(list, number), now);
+    granted(&reply).clone()
 }
 
 fn describe(step: usize, what: &impl core::fmt::Debug) -> std::string::String {

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_scheme_is_known_in_any_case() {
+    fn schemes_are_parsed_case_insensitively() {
         assert_eq!(Address::parse("memory:").ok(), Some(Address::Memory));
         assert_eq!(Address::parse("sqlite:a.db").ok(), Some(Address::Sqlite("a.db")));
         assert_eq!(Address::parse("sqlite:///a/b").ok(), Some(Address::Sqlite("/a/b")));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_the_list_and_without_the_text() {
+    fn invalid_url_error_lists_the_schemes_and_omits_the_password() {
         for url in [
             "",
             "localhost",

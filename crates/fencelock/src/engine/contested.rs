@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_wanted_until_it_is_granted_with_nobody_behind() {
+    fn name_is_contested_until_a_grant_without_waiters() {
         let contested = Contested::default();
         contested.note(&names("a"), None);
         assert_eq!(contested.wanted(&names("a")), None);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn names_without_end_are_not_kept() {
+    fn number_of_names_is_bounded() {
         let contested = Contested::default();
         for number in 0..3 * Contested::<Duration>::MOST {
             contested.note(&names(&number.to_string()), Some(TRIP));

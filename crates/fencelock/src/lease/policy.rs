@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rest_is_over_at_its_very_end() {
+    fn remaining_hold_is_none_at_its_end() {
         assert_eq!(rest(at(100), at(100)), None);
         assert_eq!(rest(at(100), at(99)), Some(Ttl::MIN));
         assert_eq!(rest(at(100), at(80)).map(Ttl::as_duration), Some(millis(20)));
@@ -185,7 +185,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_ttl_is_cut_to_what_reaches_the_limit_and_to_little_more(
+        fn ttl_is_capped_just_above_max_hold(
             ttl in 10u64..100_000,
             most in 10u64..200_000,
             rate in 0u32..=1_000_000,

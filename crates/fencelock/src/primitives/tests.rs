@@ -36,8 +36,8 @@ async fn a_late_copy_of_an_acquire_is_released_without_retention() {
     let mut late = AcquireRequest::new(names, token, Ttl::MAX);
     late.retain = Retain::NOTHING;
     let now = memory.store_now();
-    let answer = memory.with_table(|table| table.acquire(&late, now));
-    assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
+    let reply = memory.with_table(|table| table.acquire(&late, now));
+    assert!(matches!(reply, Acquired::Granted(_)), "{reply:?}");
     let request = InspectRequest::new(Names::first(&late.names).clone());
     for _ in 0..5_000 {
         let now = memory.store_now();

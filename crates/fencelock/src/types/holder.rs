@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_is_not_taken_for_a_time() {
+    fn small_fencing_token_is_not_read_as_a_time() {
         let token = |n| FencingToken::new(n).expect("a fencing token");
         assert_eq!(since(token(17)), None);
         assert!(since(token(1_754_000_000_000_000)).is_some());

@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back(
+        fn fields_round_trip(
             host in prop::option::of(any::<String>()),
             label in prop::option::of(any::<String>()),
             user in prop::collection::btree_map("[^!].{0,8}", any::<String>(), 0..4),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_the_library_are_refused() {
+    fn reserved_keys_are_rejected() {
         for key in ["", "!host", "!x"] {
             let user = BTreeMap::from([(key.to_owned(), String::new())]);
             let error = write("", None, &user).expect_err("the key is reserved");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn one_byte_too_many_is_refused() {
+    fn oversized_metadata_is_rejected() {
         let user = |length| BTreeMap::from([("k".to_owned(), "v".repeat(length))]);
         assert!(write("", None, &user(1022)).is_ok());
         assert!(write("", None, &user(1023)).expect_err("too large").is_config());

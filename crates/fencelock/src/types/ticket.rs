@@ -150,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_text_reads_back_and_the_rest_hides_the_secret(
+        fn text_round_trips_and_display_hides_the_token(
             names in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..20), 1..4),
             token: [u8; 16],
             ttl in 10u64..86_400_000,
@@ -170,7 +170,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in any::<String>()) {
+        fn parsing_never_panics(text in any::<String>()) {
             let _read = text.parse::<Ticket>();
         }
     }

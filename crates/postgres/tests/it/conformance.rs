@@ -106,5 +106,5 @@ fn random_sequences_match_the_lock_table_needs_postgres() {
     };
     let config = Config { cases: 24, source_file: Some(file!()), ..Config::default() };
     TestRunner::new(config.clone()).run(&differential::operations(), run).unwrap();
-    TestRunner::new(config).run(&differential::operations_together(), run).unwrap();
+    TestRunner::new(config).run(&differential::shared_operations(), run).unwrap();
 }

@@ -236,7 +236,7 @@ async fn stale_holder_cannot_affect_its_successor_in_any_dialect() {
 #[tokio::test]
 async fn redisson_permits_refuses_another_limit() {
     let harness = Server::new(Dialect::RedissonPermits);
-    sharing::another_limit_is_answered_with_the_one_that_is_kept(&harness).await;
+    sharing::limit_mismatch_reports_the_stored_limit(&harness).await;
 }
 
 /// A slow machine cuts sequences short, so rounds repeat until enough operations were compared.

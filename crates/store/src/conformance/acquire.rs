@@ -4,6 +4,8 @@ use fencelock_core::{
     AcquireRequest, Acquired, Busy, Fence, Inspection, Novelty, Refusal, StoreTime,
 };
 
+#[doc(hidden)]
+pub use super::compat::acquire::*;
 use super::{
     Harness,
     support::{
@@ -13,14 +15,14 @@ use super::{
 };
 use crate::Store;
 
-fn busy(answer: Acquired) -> Busy {
-    match answer {
+fn busy(reply: Acquired) -> Busy {
+    match reply {
         Acquired::Busy(busy) => busy,
         other => panic!("expected busy, not {other:?}"),
     }
 }
 
-pub async fn a_free_name_is_granted_for_its_whole_ttl(harness: &impl Harness) {
+pub async fn free_name_is_granted_for_the_full_ttl(harness: &impl Harness) {
     let store = harness.fresh().await;
     let grant = store.take(name("k"), token()).await;
     assert!(harness.timing().agrees(grant.remaining, MINUTE), "{grant:?}");
@@ -28,7 +30,7 @@ pub async fn a_free_name_is_granted_for_its_whole_ttl(harness: &impl Harness) {
     assert!(matches!(grant.fence, Fence::Token(_) | Fence::None), "{grant:?}");
 }
 
-pub async fn a_held_name_is_busy_and_says_for_how_long_and_by_whom(harness: &impl Harness) {
+pub async fn busy_reply_describes_the_holder(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut first = request(name("k"), token());
     first.metadata = metadata("holder=first");
@@ -44,7 +46,7 @@ pub async fn a_held_name_is_busy_and_says_for_how_long_and_by_whom(harness: &imp
     assert_eq!(busy.holder.metadata.as_bytes(), kept);
 }
 
-pub async fn a_busy_answer_changes_nothing(harness: &impl Harness) {
+pub async fn busy_attempt_changes_nothing(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let grant = store.take(name("k"), holder).await;
@@ -55,7 +57,7 @@ pub async fn a_busy_answer_changes_nothing(harness: &impl Harness) {
     assert_eq!(store.holder(&name("k")).await.fencing_token, grant.fence.token());
 }
 
-pub async fn a_lease_runs_until_the_instant_before_its_end_and_not_at_it(harness: &impl Harness) {
+pub async fn lease_expires_exactly_at_its_end(harness: &impl Harness) {
     let store = harness.fresh().await;
     let timing = harness.timing();
     let first = token();
@@ -70,7 +72,7 @@ pub async fn a_lease_runs_until_the_instant_before_its_end_and_not_at_it(harness
     store.assert_held_by(&name("k"), second).await;
 }
 
-pub async fn another_client_sees_the_grant_and_its_end(harness: &impl Harness) {
+pub async fn other_clients_see_the_grant_and_its_expiry(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let first = token();
@@ -83,11 +85,11 @@ pub async fn another_client_sees_the_grant_and_its_end(harness: &impl Harness) {
     let _ = busy(store.try_take(name("k"), token()).await);
 }
 
-pub async fn of_many_at_once_exactly_one_is_granted(harness: &impl Harness) {
+pub async fn exactly_one_concurrent_request_is_granted(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let requests: Vec<AcquireRequest> = (0..32).map(|_| request(name("k"), token())).collect();
-    let answers = join_all(requests.iter().enumerate().map(|(index, request)| {
+    let replies = join_all(requests.iter().enumerate().map(|(index, request)| {
         if index % 2 == 0 {
             store.acquire(request, store.by())
         } else {
@@ -96,20 +98,20 @@ pub async fn of_many_at_once_exactly_one_is_granted(harness: &impl Harness) {
     }))
     .await;
     let mut winner = None;
-    for (request, answer) in requests.iter().zip(answers) {
-        match answer.expect("acquire failed").answer {
+    for (request, reply) in requests.iter().zip(replies) {
+        match reply.expect("acquire failed").answer {
             Acquired::Granted(_) => {
                 assert_eq!(winner.replace(request.token), None, "granted to two contenders");
             }
-            answer => {
-                let _ = busy(answer);
+            reply => {
+                let _ = busy(reply);
             }
         }
     }
     store.assert_held_by(&name("k"), winner.expect("one contender must get the lock")).await;
 }
 
-pub async fn names_do_not_disturb_each_other(harness: &impl Harness) {
+pub async fn names_are_independent(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (a, b) = (token(), token());
     let _ = store.take(name("a"), a).await;
@@ -119,7 +121,7 @@ pub async fn names_do_not_disturb_each_other(harness: &impl Harness) {
     store.assert_held_by(&name("b"), b).await;
 }
 
-pub async fn fencing_tokens_grow_from_grant_to_grant(harness: &impl Harness) {
+pub async fn fencing_tokens_increase(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut highest = None;
     for round in 0..12 {
@@ -141,7 +143,7 @@ pub async fn fencing_tokens_grow_from_grant_to_grant(harness: &impl Harness) {
     }
 }
 
-pub async fn fencing_tokens_grow_though_the_record_was_forgotten(harness: &impl Harness) {
+pub async fn fencing_tokens_increase_after_the_record_is_deleted(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut highest = None;
     for _ in 0..4 {
@@ -155,7 +157,7 @@ pub async fn fencing_tokens_grow_though_the_record_was_forgotten(harness: &impl 
     }
 }
 
-pub async fn the_fencing_token_is_above_the_callers_floor(harness: &impl Harness) {
+pub async fn fencing_token_exceeds_the_floor(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     if !store.capabilities().fencing {
@@ -172,7 +174,7 @@ pub async fn the_fencing_token_is_above_the_callers_floor(harness: &impl Harness
     assert!(grant.fence.token() > req.floor, "{grant:?}");
 }
 
-pub async fn a_floor_too_far_ahead_is_refused_and_changes_nothing(harness: &impl Harness) {
+pub async fn excessive_floor_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     req.floor = Some(fencelock_core::FencingToken::MAX);
@@ -183,7 +185,7 @@ pub async fn a_floor_too_far_ahead_is_refused_and_changes_nothing(harness: &impl
     assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
 }
 
-pub async fn a_proposed_fencing_token_is_taken_where_it_is_above(harness: &impl Harness) {
+pub async fn larger_proposed_token_is_accepted(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     if !store.capabilities().writes_fences {
@@ -200,9 +202,7 @@ pub async fn a_proposed_fencing_token_is_taken_where_it_is_above(harness: &impl 
     assert_eq!(store.holder(&name("k")).await.fencing_token, Some(proposed));
 }
 
-pub async fn a_proposed_fencing_token_that_is_not_above_is_answered_with_the_record(
-    harness: &impl Harness,
-) {
+pub async fn stale_proposal_reports_the_stored_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !store.capabilities().writes_fences {
         let mut req = request(name("k"), token());
@@ -224,9 +224,7 @@ pub async fn a_proposed_fencing_token_that_is_not_above_is_answered_with_the_rec
     assert_eq!((again.fence, again.novelty), (Fence::Behind(seen), Novelty::Repeated));
 }
 
-pub async fn a_proposed_fencing_token_below_the_floor_is_answered_with_the_floor(
-    harness: &impl Harness,
-) {
+pub async fn proposal_below_the_floor_reports_the_floor(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     if !store.capabilities().writes_fences {
@@ -245,7 +243,7 @@ pub async fn a_proposed_fencing_token_below_the_floor_is_answered_with_the_floor
     assert_eq!((again.fence, again.novelty), (Fence::Behind(above(seen, 9)), Novelty::Repeated));
 }
 
-pub async fn a_proposed_fencing_token_too_far_ahead_is_refused(harness: &impl Harness) {
+pub async fn excessive_proposal_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     req.proposed = Some(fencelock_core::FencingToken::MAX);
@@ -256,7 +254,7 @@ pub async fn a_proposed_fencing_token_too_far_ahead_is_refused(harness: &impl Ha
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_request_is_carried_out_at_its_deadline_and_refused_after_it(harness: &impl Harness) {
+pub async fn request_is_refused_only_after_its_deadline(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = request(name("k"), token());
     if !store.capabilities().store_time {

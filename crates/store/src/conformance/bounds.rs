@@ -5,6 +5,8 @@ use fencelock_core::{
     RaiseFenceRequest, ReleaseRequest, RenewRequest, RevokeRequest, ShortenRequest, Token,
 };
 
+#[doc(hidden)]
+pub use super::compat::bounds::*;
 use super::{
     Harness,
     support::{
@@ -48,7 +50,7 @@ async fn assert_each_operation_fails(
     }
 }
 
-pub async fn a_call_whose_last_moment_has_passed_fails_and_is_not_done(harness: &impl Harness) {
+pub async fn expired_deadline_fails_without_executing(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -61,7 +63,7 @@ pub async fn a_call_whose_last_moment_has_passed_fails_and_is_not_done(harness: 
     store.assert_free(&name("free")).await;
 }
 
-pub async fn a_call_without_a_last_moment_is_answered(harness: &impl Harness) {
+pub async fn call_without_a_deadline_succeeds(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let reply = store.acquire(&req, Moment::NEVER).await.expect("acquire failed");
@@ -69,7 +71,7 @@ pub async fn a_call_without_a_last_moment_is_answered(harness: &impl Harness) {
     store.assert_held_by(&name("k"), req.token).await;
 }
 
-pub async fn a_batch_of_too_many_is_refused_whole(harness: &impl Harness) {
+pub async fn oversized_batch_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -80,7 +82,7 @@ pub async fn a_batch_of_too_many_is_refused_whole(harness: &impl Harness) {
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_closed_client_says_so_to_each_verb(harness: &impl Harness) {
+pub async fn closed_client_fails_every_operation(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let holder = token();
@@ -94,7 +96,7 @@ pub async fn a_closed_client_says_so_to_each_verb(harness: &impl Harness) {
     store.assert_free(&name("free")).await;
 }
 
-pub async fn a_store_says_what_it_is(harness: &impl Harness) {
+pub async fn store_reports_its_name_and_capabilities(harness: &impl Harness) {
     let store = harness.fresh().await;
     assert!(!store.to_string().is_empty());
     assert!(!format!("{store:?}").is_empty());

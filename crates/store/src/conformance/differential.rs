@@ -35,7 +35,9 @@ use fencelock_core::{
     StoreNow, StoreTime, Wakeup,
 };
 
-pub use self::operation::{Operation, operations, operations_together};
+#[doc(hidden)]
+pub use self::operation::shared_operations as operations_together;
+pub use self::operation::{Operation, operations, shared_operations};
 use self::{
     call::Fixture,
     operation::{LISTENERS, NAMES, Request, TOKENS, drain},
@@ -188,13 +190,13 @@ impl<'a, H: Harness> Pair<'a, H> {
             return Response::Failed(failure);
         }
         self.forget(now);
-        let answer = request.effective(&self.can).apply_to(&mut self.table, now);
+        let reply = request.effective(&self.can).apply_to(&mut self.table, now);
         for (listener, wakeup) in self.table.take_wakeups() {
             if let Some(index) = self.fixture.listeners.iter().position(|own| *own == listener) {
                 self.expected[index].push(wakeup);
             }
         }
-        answer
+        reply
     }
 
     /// Compares the final state of each name, its wait queue, and the wakeups delivered.

@@ -5,6 +5,8 @@ use fencelock_core::{
     StoreTime,
 };
 
+#[doc(hidden)]
+pub use super::compat::exchange::*;
 use super::{
     Harness,
     support::{
@@ -13,16 +15,14 @@ use super::{
 };
 use crate::Store;
 
-fn granted(answer: Exchanged) -> Grant {
-    match answer {
+fn granted(reply: Exchanged) -> Grant {
+    match reply {
         Exchanged::Granted(grant) => grant,
         other => panic!("expected a grant, not {other:?}"),
     }
 }
 
-pub async fn the_lease_belongs_to_the_new_token_with_a_larger_fencing_token(
-    harness: &impl Harness,
-) {
+pub async fn new_token_gets_the_lease_and_a_larger_fencing_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let before = store.take(name("k"), old).await;
@@ -36,13 +36,13 @@ pub async fn the_lease_belongs_to_the_new_token_with_a_larger_fencing_token(
     assert_eq!(store.holder(&name("k")).await.fencing_token, grant.fence.token());
 }
 
-pub async fn the_old_token_can_do_nothing_any_more(harness: &impl Harness) {
+pub async fn old_token_is_invalidated(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
     let _ = granted(store.exchange(name("k"), old, new).await);
-    let answer = store.renew_for(name("k"), old, secs(600)).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(name("k"), old, secs(600)).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
     assert_eq!(store.unlock(name("k"), old).await, Released::Taken);
     let left = store.assert_held_by(&name("k"), new).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
@@ -53,12 +53,12 @@ pub async fn a_second_exchange_of_the_same_token_is_refused(harness: &impl Harne
     let (old, first, second) = (token(), token(), token());
     let _ = store.take(name("k"), old).await;
     let _ = granted(store.exchange(name("k"), old, first).await);
-    let answer = store.exchange(name("k"), old, second).await;
-    assert_eq!(answer, Exchanged::NotHeld(NotHeld::Taken));
+    let reply = store.exchange(name("k"), old, second).await;
+    assert_eq!(reply, Exchanged::NotHeld(NotHeld::Taken));
     store.assert_held_by(&name("k"), first).await;
 }
 
-pub async fn an_exchange_never_moves_the_end_back(harness: &impl Harness) {
+pub async fn exchange_never_shortens_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
@@ -69,7 +69,7 @@ pub async fn an_exchange_never_moves_the_end_back(harness: &impl Harness) {
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn an_ended_lease_is_not_exchanged(harness: &impl Harness) {
+pub async fn expired_lease_is_not_exchanged(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
@@ -91,7 +91,7 @@ pub async fn a_released_lease_is_not_exchanged(harness: &impl Harness) {
     store.assert_free(&name("k")).await;
 }
 
-pub async fn the_new_holder_says_of_itself_what_it_likes(harness: &impl Harness) {
+pub async fn metadata_is_replaced(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut first = request(name("k"), token());
     first.metadata = metadata("holder=first");
@@ -110,23 +110,23 @@ pub async fn an_exchange_after_its_deadline_is_refused(harness: &impl Harness) {
     let mut req = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
     req.deadline = Some(StoreTime::from_micros(1));
     if store.capabilities().store_time {
-        let answer = store.send_exchange(&req).await;
-        assert_eq!(answer, Exchanged::Refused(Refusal::DeadlinePassed));
+        let reply = store.send_exchange(&req).await;
+        assert_eq!(reply, Exchanged::Refused(Refusal::DeadlinePassed));
     } else {
         assert_unsupported(store.exchange_token(&req, store.by()).await);
     }
     store.assert_held_by(&name("k"), old).await;
 }
 
-pub async fn an_exchange_with_a_floor_too_far_ahead_is_refused(harness: &impl Harness) {
+pub async fn excessive_floor_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
     let mut req = ExchangeRequest::new(name("k"), old, new, ttl(MINUTE));
     req.floor = Some(FencingToken::MAX);
     if store.capabilities().fencing {
-        let answer = store.send_exchange(&req).await;
-        assert_eq!(answer, Exchanged::Refused(Refusal::FenceAhead));
+        let reply = store.send_exchange(&req).await;
+        assert_eq!(reply, Exchanged::Refused(Refusal::FenceAhead));
     } else {
         assert_unsupported(store.exchange_token(&req, store.by()).await);
     }

@@ -4,13 +4,15 @@ use fencelock_core::{
     Acquired, Forced, Mode, NotHeld, Proof, Refusal, Released, Renewed, Retain, Token,
 };
 
+#[doc(hidden)]
+pub use super::compat::force::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, assert_unsupported, name, request, token, unwrap_reply},
 };
 use crate::{Action, Conditional, ConditionalRequest, Store};
 
-pub async fn a_held_name_is_freed_and_the_answer_says_from_whom(harness: &impl Harness) {
+pub async fn held_name_is_freed_and_its_holder_reported(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let grant = store.take(name("k"), holder).await;
@@ -36,30 +38,30 @@ pub async fn a_free_name_stays_free(harness: &impl Harness) {
     assert_eq!(store.force(&name("k")).await, Forced::WasFree);
 }
 
-pub async fn the_old_holder_learns_that_it_lost_the_lock(harness: &impl Harness) {
+pub async fn former_holder_sees_the_loss(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
     let _ = store.force(&name("k")).await;
     let why =
         if store.capabilities().remembers_tokens { NotHeld::Expired } else { NotHeld::Absent };
-    let answer = store.renew_for(name("k"), holder, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(why));
+    let reply = store.renew_for(name("k"), holder, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(why));
     assert_eq!(store.unlock(name("k"), holder).await, Released::Expired);
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_late_copy_of_the_acquire_does_not_take_it_back(harness: &impl Harness) {
+pub async fn delayed_acquire_does_not_restore_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let _ = store.take_as(&req).await;
     let _ = store.force(&name("k")).await;
-    let answer = store.send_acquire(&req).await;
+    let reply = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
-        assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
+        assert_eq!(reply, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
     } else {
-        assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
+        assert!(matches!(reply, Acquired::Granted(_)), "{reply:?}");
     }
 }
 

@@ -7,6 +7,8 @@ use fencelock_core::{
     NotHeld, Raised, Released, Renewed, Shortened,
 };
 
+#[doc(hidden)]
+pub use super::compat::foreign::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, names, secs, token, ttl},
@@ -30,69 +32,69 @@ async fn assert_unchanged<H: Harness>(harness: &H, store: &H::Store, value: &[u8
     assert_eq!(now.as_deref(), Some(value), "a foreign value was changed");
 }
 
-pub async fn an_acquire_is_told_so(harness: &impl Harness) {
+pub async fn acquire_reports_the_value(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
-    let answer = store.try_take(name("k"), token()).await;
-    let Acquired::Foreign(foreign) = answer else { panic!("expected foreign, not {answer:?}") };
+    let reply = store.try_take(name("k"), token()).await;
+    let Acquired::Foreign(foreign) = reply else { panic!("expected foreign, not {reply:?}") };
     assert_eq!(foreign.name, name("k"));
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn a_set_with_a_foreign_value_is_not_taken(harness: &impl Harness) {
+pub async fn set_with_a_foreign_value_is_not_acquired(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
     if store.capabilities().max_names < 2 {
         // `sets` tests that such a store refuses sets.
         return;
     }
-    let answer = store.try_take(names(&["a", "k", "z"][..2]), token()).await;
-    assert!(matches!(answer, Acquired::Foreign(_)), "{answer:?}");
+    let reply = store.try_take(names(&["a", "k", "z"][..2]), token()).await;
+    assert!(matches!(reply, Acquired::Foreign(_)), "{reply:?}");
     store.assert_free(&name("a")).await;
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn renewals_and_shortenings_are_told_so(harness: &impl Harness) {
+pub async fn renew_and_shorten_report_the_value(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
-    let answer = store.renew_for(name("k"), token(), MINUTE).await;
-    assert!(matches!(answer, Renewed::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
-    let answer = store.shorten_to(name("k"), token(), secs(1)).await;
-    assert!(matches!(answer, Shortened::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
+    let reply = store.renew_for(name("k"), token(), MINUTE).await;
+    assert!(matches!(reply, Renewed::NotHeld(NotHeld::Foreign(_))), "{reply:?}");
+    let reply = store.shorten_to(name("k"), token(), secs(1)).await;
+    assert!(matches!(reply, Shortened::NotHeld(NotHeld::Foreign(_))), "{reply:?}");
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn a_release_says_taken(harness: &impl Harness) {
+pub async fn release_returns_taken(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
     assert_eq!(store.unlock(name("k"), token()).await, Released::Taken);
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn an_exchange_and_a_heal_are_told_so(harness: &impl Harness) {
+pub async fn exchange_and_heal_report_the_value(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
     let req = ExchangeRequest::new(name("k"), token(), token(), ttl(MINUTE));
-    let answer = store.send_exchange(&req).await;
-    assert!(matches!(answer, Exchanged::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
-    let answer = store.send_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
-    assert!(matches!(answer, Healed::Foreign(_)), "{answer:?}");
+    let reply = store.send_exchange(&req).await;
+    assert!(matches!(reply, Exchanged::NotHeld(NotHeld::Foreign(_))), "{reply:?}");
+    let reply = store.send_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
+    assert!(matches!(reply, Healed::Foreign(_)), "{reply:?}");
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn a_raise_is_told_so(harness: &impl Harness) {
+pub async fn raise_reports_the_value(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
     if store.capabilities().writes_fences {
         let small = fencelock_core::FencingToken::new(1).expect("invalid fencing token");
-        let answer = store.raise(name("k"), token(), small).await;
-        assert!(matches!(answer, Raised::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
+        let reply = store.raise(name("k"), token(), small).await;
+        assert!(matches!(reply, Raised::NotHeld(NotHeld::Foreign(_))), "{reply:?}");
     }
     // `fence` tests raises on stores that cannot write fencing tokens.
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn an_inspection_shows_it_and_force_does_not_help(harness: &impl Harness) {
+pub async fn inspect_and_force_release_report_the_value(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some(value) = planted(harness, &store).await else { return };
     let seen = store.inspection(&name("k")).await;
@@ -101,7 +103,7 @@ pub async fn an_inspection_shows_it_and_force_does_not_help(harness: &impl Harne
     assert_unchanged(harness, &store, &value).await;
 }
 
-pub async fn a_foreign_value_over_a_lease_is_a_loss(harness: &impl Harness) {
+pub async fn overwritten_lease_is_lost(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -112,8 +114,8 @@ pub async fn a_foreign_value_over_a_lease_is_a_loss(harness: &impl Harness) {
     }
     let value =
         harness.read_foreign(&store, &at).await.expect("the planted value must be readable");
-    let answer = store.renew_for(name("k"), holder, MINUTE).await;
-    assert!(matches!(answer, Renewed::NotHeld(NotHeld::Foreign(_))), "{answer:?}");
+    let reply = store.renew_for(name("k"), holder, MINUTE).await;
+    assert!(matches!(reply, Renewed::NotHeld(NotHeld::Foreign(_))), "{reply:?}");
     assert_eq!(store.unlock(name("k"), holder).await, Released::Taken);
     assert_unchanged(harness, &store, &value).await;
 }

@@ -2,13 +2,15 @@
 
 use fencelock_core::{FencingToken, HealRequest, Healed, Inspection, Raised, Refusal, StoreTime};
 
+#[doc(hidden)]
+pub use super::compat::heal::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, above, assert_unsupported, name, secs, token, ttl},
 };
 use crate::Store;
 
-pub async fn a_free_name_is_taken(harness: &impl Harness) {
+pub async fn missing_lease_is_restored(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let req = HealRequest::new(name("k"), holder, ttl(MINUTE));
@@ -17,7 +19,7 @@ pub async fn a_free_name_is_taken(harness: &impl Harness) {
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_lease_that_is_there_stays_as_it_is(harness: &impl Harness) {
+pub async fn existing_lease_is_unchanged(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let grant = store.take(name("k"), holder).await;
@@ -29,12 +31,12 @@ pub async fn a_lease_that_is_there_stays_as_it_is(harness: &impl Harness) {
     assert_eq!(store.holder(&name("k")).await.fencing_token, grant.fence.token());
 }
 
-pub async fn a_name_that_somebody_else_holds_is_busy(harness: &impl Harness) {
+pub async fn name_with_another_holder_is_busy(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let answer = store.send_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
-    let Healed::Busy(busy) = answer else { panic!("expected busy, not {answer:?}") };
+    let reply = store.send_heal(&HealRequest::new(name("k"), token(), ttl(MINUTE))).await;
+    let Healed::Busy(busy) = reply else { panic!("expected busy, not {reply:?}") };
     assert_eq!((busy.name, busy.holder.proof), (name("k"), None));
     store.assert_held_by(&name("k"), holder).await;
 }
@@ -44,16 +46,16 @@ pub async fn a_released_lease_is_not_healed(harness: &impl Harness) {
     let holder = token();
     let _ = store.take(name("k"), holder).await;
     let _ = store.unlock(name("k"), holder).await;
-    let answer = store.send_heal(&HealRequest::new(name("k"), holder, ttl(MINUTE))).await;
+    let reply = store.send_heal(&HealRequest::new(name("k"), holder, ttl(MINUTE))).await;
     if store.capabilities().remembers_tokens {
-        assert_eq!(answer, Healed::Refused(Refusal::TokenRetired));
+        assert_eq!(reply, Healed::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
     } else {
-        assert_eq!(answer, Healed::Healed);
+        assert_eq!(reply, Healed::Healed);
     }
 }
 
-pub async fn a_lease_that_ended_here_is_taken_again(harness: &impl Harness) {
+pub async fn expired_lease_is_restored(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let grant = store.take(name("k"), holder).await;
@@ -69,7 +71,7 @@ pub async fn a_lease_that_ended_here_is_taken_again(harness: &impl Harness) {
     assert_eq!(store.raise(name("k"), holder, written).await, Raised::Raised);
 }
 
-pub async fn the_fencing_token_comes_along_and_never_goes_back(harness: &impl Harness) {
+pub async fn fencing_token_is_restored_and_never_decreases(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = HealRequest::new(name("k"), token(), ttl(MINUTE));
     if !store.capabilities().writes_fences {
@@ -92,7 +94,7 @@ pub async fn the_fencing_token_comes_along_and_never_goes_back(harness: &impl Ha
     assert_eq!(store.holder(&name("k")).await.fencing_token, Some(larger));
 }
 
-pub async fn a_healed_fencing_token_too_far_ahead_is_refused(harness: &impl Harness) {
+pub async fn excessive_fencing_token_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut req = HealRequest::new(name("k"), token(), ttl(MINUTE));
     req.fencing_token = Some(FencingToken::MAX);

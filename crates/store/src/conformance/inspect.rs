@@ -2,13 +2,15 @@
 
 use fencelock_core::Inspection;
 
+#[doc(hidden)]
+pub use super::compat::inspect::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, metadata, name, request, secs, token},
 };
 use crate::Store;
 
-pub async fn a_name_that_nobody_took_is_free(harness: &impl Harness) {
+pub async fn unused_name_is_free(harness: &impl Harness) {
     let store = harness.fresh().await;
     assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
 }
@@ -27,7 +29,7 @@ pub async fn a_held_name_shows_its_holder(harness: &impl Harness) {
     assert_eq!(holder.metadata.as_bytes(), kept);
 }
 
-pub async fn an_ended_lease_shows_as_free(harness: &impl Harness) {
+pub async fn expired_lease_is_shown_as_free(harness: &impl Harness) {
     let store = harness.fresh().await;
     let grant = store.take(name("k"), token()).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
@@ -35,7 +37,7 @@ pub async fn an_ended_lease_shows_as_free(harness: &impl Harness) {
     assert_eq!(store.inspection(&name("k")).await, free);
 }
 
-pub async fn looking_changes_nothing(harness: &impl Harness) {
+pub async fn inspection_changes_nothing(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;

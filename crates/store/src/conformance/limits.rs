@@ -6,6 +6,8 @@ use fencelock_core::{
     AcquireRequest, Acquired, LockName, Metadata, Released, Renewed, Retain, Ttl,
 };
 
+#[doc(hidden)]
+pub use super::compat::limits::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, metadata, name, request, secs, token, ttl},
@@ -13,7 +15,7 @@ use super::{
 use crate::Store;
 
 /// Returns names that tend to break keys, queries, protocols or hash slots.
-fn awkward_names() -> Vec<LockName> {
+fn special_names() -> Vec<LockName> {
     let mut names: Vec<LockName> = [
         "job:{1}",
         "{job}:1",
@@ -77,10 +79,10 @@ fn awkward_names() -> Vec<LockName> {
     names
 }
 
-pub async fn awkward_names_live_a_whole_life_and_are_different_locks(harness: &impl Harness) {
+pub async fn special_names_work_and_do_not_collide(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut held = Vec::new();
-    for at in awkward_names() {
+    for at in special_names() {
         let holder = token();
         // A grant proves that this name does not collide with an earlier one.
         let _ = store.take(at.clone(), holder).await;
@@ -88,8 +90,8 @@ pub async fn awkward_names_live_a_whole_life_and_are_different_locks(harness: &i
     }
     for (at, holder) in &held {
         store.assert_held_by(at, *holder).await;
-        let answer = store.renew_for(at.clone(), *holder, secs(90)).await;
-        assert!(matches!(answer, Renewed::Extended { .. }), "{at}: {answer:?}");
+        let reply = store.renew_for(at.clone(), *holder, secs(90)).await;
+        assert!(matches!(reply, Renewed::Extended { .. }), "{at}: {reply:?}");
     }
     for (at, holder) in &held {
         assert_eq!(store.unlock(at.clone(), *holder).await, Released::Held, "{at}");
@@ -97,7 +99,7 @@ pub async fn awkward_names_live_a_whole_life_and_are_different_locks(harness: &i
     }
 }
 
-pub async fn every_byte_of_metadata_comes_back(harness: &impl Harness) {
+pub async fn binary_metadata_round_trips(harness: &impl Harness) {
     let store = harness.fresh().await;
     let every_byte: Vec<u8> = (0..Metadata::MAX_BYTES).map(|n| n.to_le_bytes()[0]).collect();
     let all = [every_byte, Vec::new(), vec![0], b"|\n\r\0;".to_vec(), vec![0xff; 1024]];
@@ -115,7 +117,7 @@ pub async fn every_byte_of_metadata_comes_back(harness: &impl Harness) {
     }
 }
 
-pub async fn the_shortest_ttl_ends_when_it_should(harness: &impl Harness) {
+pub async fn shortest_ttl_expires_on_time(harness: &impl Harness) {
     let store = harness.fresh().await;
     let first = token();
     let grant = store.take_as(&AcquireRequest::new(name("k"), first, Ttl::MIN)).await;
@@ -124,7 +126,7 @@ pub async fn the_shortest_ttl_ends_when_it_should(harness: &impl Harness) {
     let _ = store.take(name("k"), token()).await;
 }
 
-pub async fn the_longest_ttl_lasts(harness: &impl Harness) {
+pub async fn longest_ttl_expires_on_time(harness: &impl Harness) {
     let store = harness.fresh().await;
     let timing = harness.timing();
     let longest = Ttl::MAX.as_duration();
@@ -132,13 +134,13 @@ pub async fn the_longest_ttl_lasts(harness: &impl Harness) {
     let grant = store.take_as(&AcquireRequest::new(name("k"), first, Ttl::MAX)).await;
     assert!(timing.agrees(grant.remaining, longest), "{grant:?}");
     harness.advance(&store, longest - timing.before_end()).await;
-    let answer = store.try_take(name("k"), token()).await;
-    assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
+    let reply = store.try_take(name("k"), token()).await;
+    assert!(matches!(reply, Acquired::Busy(_)), "{reply:?}");
     harness.advance(&store, timing.before_end() + timing.grain).await;
     let _ = store.take(name("k"), token()).await;
 }
 
-pub async fn a_ttl_of_an_odd_number_of_milliseconds_is_kept_exactly(harness: &impl Harness) {
+pub async fn ttl_is_exact_to_the_millisecond(harness: &impl Harness) {
     let store = harness.fresh().await;
     for millis in [86_399_999, 1_234_567, 60_001] {
         let at = name(format!("k{millis}"));
@@ -148,7 +150,7 @@ pub async fn a_ttl_of_an_odd_number_of_milliseconds_is_kept_exactly(harness: &im
     }
 }
 
-pub async fn every_retain_is_accepted(harness: &impl Harness) {
+pub async fn any_retention_period_is_accepted(harness: &impl Harness) {
     let store = harness.fresh().await;
     for (index, retain) in [Retain::NOTHING, Retain::DEFAULT, Retain::MAX].into_iter().enumerate() {
         let at = name(format!("k{index}"));
@@ -162,8 +164,8 @@ pub async fn every_retain_is_accepted(harness: &impl Harness) {
         );
         let mut release = fencelock_core::ReleaseRequest::new(at.clone(), req.token);
         release.retain = retain;
-        let answer = super::support::unwrap_reply(store.release(&release, store.by()).await);
-        assert_eq!(answer, Released::Held);
+        let reply = super::support::unwrap_reply(store.release(&release, store.by()).await);
+        assert_eq!(reply, Released::Held);
         store.assert_free(&at).await;
         let _ = store.take(at, token()).await;
     }

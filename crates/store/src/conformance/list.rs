@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use fencelock_core::{Inspection, ListRequest, LockName, Proof};
 
+#[doc(hidden)]
+pub use super::compat::list::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, secs, token, unwrap_reply},
@@ -33,9 +35,7 @@ pub async fn an_empty_store_lists_nothing(harness: &impl Harness) {
     assert!(list(&store, b"", 100).await.is_empty());
 }
 
-pub async fn held_names_are_listed_with_their_holders_and_free_ones_are_not(
-    harness: &impl Harness,
-) {
+pub async fn only_held_names_are_listed(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (held, released) = (token(), token());
     let grant = store.take(name("held"), held).await;
@@ -53,14 +53,14 @@ pub async fn held_names_are_listed_with_their_holders_and_free_ones_are_not(
     assert!(harness.timing().agrees(left, secs(50)), "{left:?}");
 }
 
-pub async fn an_ended_lease_is_not_listed(harness: &impl Harness) {
+pub async fn expired_lease_is_not_listed(harness: &impl Harness) {
     let store = harness.fresh().await;
     let _ = store.take(name("k"), token()).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
     assert!(list(&store, b"", 100).await.is_empty());
 }
 
-pub async fn pages_together_are_complete(harness: &impl Harness) {
+pub async fn pages_cover_every_name(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut expected = Vec::new();
     for index in 0..25 {
@@ -74,7 +74,7 @@ pub async fn pages_together_are_complete(harness: &impl Harness) {
     }
 }
 
-pub async fn a_prefix_is_bytes_and_no_pattern(harness: &impl Harness) {
+pub async fn prefix_is_matched_literally(harness: &impl Harness) {
     let store = harness.fresh().await;
     let all: [&[u8]; 9] =
         [b"a*1", b"ab1", b"a?", b"a[b]", b"a\\*", b"a%", b"A*", b"\xffx", b"\xff\xffy"];
@@ -91,7 +91,7 @@ pub async fn a_prefix_is_bytes_and_no_pattern(harness: &impl Harness) {
     }
 }
 
-pub async fn foreign_values_are_listed_as_what_they_are(harness: &impl Harness) {
+pub async fn foreign_values_are_listed_as_foreign(harness: &impl Harness) {
     let store = harness.fresh().await;
     let _ = store.take(name("held"), token()).await;
     let planted = harness.plant_foreign(&store, &name("foreign")).await;

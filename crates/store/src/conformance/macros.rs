@@ -27,253 +27,253 @@ macro_rules! conformance_suite {
         // The brackets after a case list the capabilities that it needs.
         $crate::conformance_cases! { ($harness) $([$($lack)*])? $((ignored $suffix))?
             acquire {
-                a_free_name_is_granted_for_its_whole_ttl
-                a_held_name_is_busy_and_says_for_how_long_and_by_whom
-                a_busy_answer_changes_nothing
-                a_lease_runs_until_the_instant_before_its_end_and_not_at_it
-                another_client_sees_the_grant_and_its_end
-                of_many_at_once_exactly_one_is_granted
-                names_do_not_disturb_each_other
-                fencing_tokens_grow_from_grant_to_grant [fencing]
-                fencing_tokens_grow_though_the_record_was_forgotten [fencing]
-                the_fencing_token_is_above_the_callers_floor [fencing]
-                a_floor_too_far_ahead_is_refused_and_changes_nothing [fencing]
-                a_proposed_fencing_token_is_taken_where_it_is_above [writes_fences]
-                a_proposed_fencing_token_that_is_not_above_is_answered_with_the_record [writes_fences]
-                a_proposed_fencing_token_below_the_floor_is_answered_with_the_floor [writes_fences]
-                a_proposed_fencing_token_too_far_ahead_is_refused [writes_fences]
-                a_request_is_carried_out_at_its_deadline_and_refused_after_it [store_time]
+                free_name_is_granted_for_the_full_ttl
+                busy_reply_describes_the_holder
+                busy_attempt_changes_nothing
+                lease_expires_exactly_at_its_end
+                other_clients_see_the_grant_and_its_expiry
+                exactly_one_concurrent_request_is_granted
+                names_are_independent
+                fencing_tokens_increase [fencing]
+                fencing_tokens_increase_after_the_record_is_deleted [fencing]
+                fencing_token_exceeds_the_floor [fencing]
+                excessive_floor_is_refused [fencing]
+                larger_proposed_token_is_accepted [writes_fences]
+                stale_proposal_reports_the_stored_token [writes_fences]
+                proposal_below_the_floor_reports_the_floor [writes_fences]
+                excessive_proposal_is_refused [writes_fences]
+                request_is_refused_only_after_its_deadline [store_time]
             }
             renew {
-                a_renewal_prolongs_the_lease_from_now
-                a_renewal_never_moves_the_end_back
-                a_renewal_in_the_instant_before_the_end_succeeds
-                a_renewal_at_the_end_is_refused_and_brings_nothing_back
+                renewal_extends_the_lease_from_now
+                renewal_never_shortens_the_lease
+                renewal_just_before_expiry_succeeds
+                renewal_does_not_revive_an_expired_lease
                 a_renewal_by_another_token_changes_nothing
                 a_renewal_of_a_released_lease_is_refused
-                a_renewal_of_a_name_nobody_ever_took_is_refused
-                a_renewal_after_somebody_else_took_it_is_refused
-                a_batch_is_answered_in_order_and_a_lost_lease_harms_no_other
-                an_empty_batch_has_no_answers
-                the_largest_batch_is_renewed_whole
+                renewal_of_an_unused_name_is_refused
+                renewal_after_a_takeover_is_refused
+                batch_results_are_ordered_and_independent
+                empty_batch_has_no_results
+                largest_batch_is_fully_renewed
             }
             release {
-                a_release_frees_the_name_for_everybody
+                release_frees_the_name_for_all_clients
                 a_release_by_another_token_changes_nothing
-                a_release_of_a_name_nobody_ever_took_says_expired
-                a_release_in_the_instant_before_the_end_says_held
-                a_release_at_the_end_says_expired_however_often
-                a_release_after_somebody_else_took_it_says_so_and_harms_nobody
-                a_late_release_of_one_attempt_never_frees_the_next
+                unused_name_returns_expired
+                release_just_before_expiry_returns_held
+                release_after_expiry_always_returns_expired
+                release_after_a_takeover_returns_taken
+                delayed_release_does_not_free_the_next_lease
                 the_fencing_token_outlives_the_lease [fencing]
             }
             shorten {
                 a_shortened_lease_ends_at_its_new_end
-                shortening_never_prolongs
+                shortening_never_extends_the_lease
                 shortening_by_another_token_changes_nothing
-                shortening_an_ended_lease_is_refused
-                a_shortened_lease_can_be_prolonged_again
+                shortening_an_expired_lease_is_refused
+                shortened_lease_can_be_renewed
             }
             exchange {
-                the_lease_belongs_to_the_new_token_with_a_larger_fencing_token
-                the_old_token_can_do_nothing_any_more
+                new_token_gets_the_lease_and_a_larger_fencing_token
+                old_token_is_invalidated
                 a_second_exchange_of_the_same_token_is_refused
-                an_exchange_never_moves_the_end_back
-                an_ended_lease_is_not_exchanged
+                exchange_never_shortens_the_lease
+                expired_lease_is_not_exchanged
                 a_released_lease_is_not_exchanged
-                the_new_holder_says_of_itself_what_it_likes [metadata]
+                metadata_is_replaced [metadata]
                 an_exchange_after_its_deadline_is_refused [store_time]
-                an_exchange_with_a_floor_too_far_ahead_is_refused [fencing]
+                excessive_floor_is_refused [fencing]
             }
             fence {
-                a_larger_fencing_token_is_written_by_the_holder [writes_fences]
-                the_same_number_again_is_accepted_from_the_token_that_wrote_it [writes_fences]
-                the_same_number_is_refused_to_a_token_that_did_not_write_it [writes_fences]
-                a_smaller_number_is_refused_and_changes_nothing [writes_fences]
+                holder_can_raise_its_fencing_token [writes_fences]
+                resent_raise_succeeds [writes_fences]
+                raise_to_another_leases_token_is_refused [writes_fences]
+                raise_to_a_smaller_token_is_refused [writes_fences]
                 a_raise_by_another_token_changes_nothing [writes_fences]
-                a_raise_of_an_ended_lease_is_refused [writes_fences]
-                a_raise_too_far_ahead_is_refused [writes_fences]
-                the_next_grant_is_above_a_raised_fencing_token [writes_fences]
+                raise_of_an_expired_lease_is_refused [writes_fences]
+                excessive_raise_is_refused [writes_fences]
+                next_grant_exceeds_the_raised_token [writes_fences]
             }
             heal {
-                a_free_name_is_taken
-                a_lease_that_is_there_stays_as_it_is
-                a_name_that_somebody_else_holds_is_busy
+                missing_lease_is_restored
+                existing_lease_is_unchanged
+                name_with_another_holder_is_busy
                 a_released_lease_is_not_healed [remembers_tokens]
-                a_lease_that_ended_here_is_taken_again
-                the_fencing_token_comes_along_and_never_goes_back [writes_fences]
-                a_healed_fencing_token_too_far_ahead_is_refused [writes_fences]
+                expired_lease_is_restored
+                fencing_token_is_restored_and_never_decreases [writes_fences]
+                excessive_fencing_token_is_refused [writes_fences]
                 a_heal_after_its_deadline_is_refused [store_time]
             }
             force {
-                a_held_name_is_freed_and_the_answer_says_from_whom
+                held_name_is_freed_and_its_holder_reported
                 a_free_name_stays_free
-                the_old_holder_learns_that_it_lost_the_lock
-                a_late_copy_of_the_acquire_does_not_take_it_back [remembers_tokens]
+                former_holder_sees_the_loss
+                delayed_acquire_does_not_restore_the_lease [remembers_tokens]
                 a_conditional_action_affects_only_the_expected_holder [conditional]
             }
             inspect {
-                a_name_that_nobody_took_is_free
+                unused_name_is_free
                 a_held_name_shows_its_holder
-                an_ended_lease_shows_as_free
-                looking_changes_nothing
+                expired_lease_is_shown_as_free
+                inspection_changes_nothing
             }
             list {
                 an_empty_store_lists_nothing
-                held_names_are_listed_with_their_holders_and_free_ones_are_not
-                an_ended_lease_is_not_listed
-                pages_together_are_complete
-                a_prefix_is_bytes_and_no_pattern
-                foreign_values_are_listed_as_what_they_are [foreign]
+                only_held_names_are_listed
+                expired_lease_is_not_listed
+                pages_cover_every_name
+                prefix_is_matched_literally
+                foreign_values_are_listed_as_foreign [foreign]
             }
             sets {
-                a_set_is_granted_whole_with_one_fencing_token [sets]
-                one_busy_name_keeps_the_whole_set_free [sets]
+                set_is_granted_with_one_fencing_token [sets]
+                busy_name_leaves_the_other_names_free [sets]
                 a_release_frees_the_whole_set [sets]
-                a_set_with_a_lost_member_is_lost_and_nothing_of_it_is_prolonged [sets]
-                a_release_of_a_set_with_a_lost_member_frees_the_rest [sets]
-                a_set_is_renewed_shortened_and_exchanged_whole [sets]
+                partly_lost_set_cannot_be_renewed_or_shortened [sets]
+                release_of_a_partly_lost_set_frees_the_rest [sets]
+                renew_shorten_and_exchange_apply_to_every_name [sets]
                 a_raise_writes_to_all_members_or_to_none [sets writes_fences]
-                the_largest_set_is_taken_and_a_larger_one_refused
+                set_size_is_limited
                 overlapping_sets_exclude_each_other [sets]
             }
             repeat {
-                the_same_acquire_again_has_the_same_fencing_token_and_prolongs_nothing
-                a_late_copy_of_an_acquire_whose_lease_was_released_is_refused [remembers_tokens]
-                a_late_copy_of_an_acquire_whose_lease_ended_is_refused [remembers_tokens]
-                a_late_copy_does_not_disturb_the_next_holder
-                the_same_release_again_says_the_same [remembers_tokens]
+                resent_acquire_keeps_the_fencing_token_and_expiry
+                delayed_acquire_is_refused_after_the_release [remembers_tokens]
+                delayed_acquire_is_refused_after_expiry [remembers_tokens]
+                delayed_acquire_does_not_affect_the_next_holder
+                resent_release_gets_the_same_result [remembers_tokens]
                 a_released_token_is_forgotten_with_its_record [remembers_tokens]
-                the_same_renewal_again_changes_nothing_more
-                the_same_shorten_again_changes_nothing_more
-                the_same_exchange_again_has_the_same_fencing_token_and_prolongs_nothing
-                a_late_copy_of_an_exchange_brings_no_lease_back
-                a_copy_of_part_of_a_set_never_takes_the_rest_again [sets]
+                resent_renewal_has_no_further_effect
+                resent_shorten_has_no_further_effect
+                resent_exchange_keeps_the_fencing_token_and_expiry
+                delayed_exchange_does_not_revive_the_lease
+                resent_acquire_does_not_restore_a_partly_lost_set [sets]
             }
             foreign {
-                an_acquire_is_told_so [foreign]
-                a_set_with_a_foreign_value_is_not_taken [foreign sets]
-                renewals_and_shortenings_are_told_so [foreign]
-                a_release_says_taken [foreign]
-                an_exchange_and_a_heal_are_told_so [foreign]
-                a_raise_is_told_so [foreign writes_fences]
-                an_inspection_shows_it_and_force_does_not_help [foreign]
-                a_foreign_value_over_a_lease_is_a_loss [foreign]
+                acquire_reports_the_value [foreign]
+                set_with_a_foreign_value_is_not_acquired [foreign sets]
+                renew_and_shorten_report_the_value [foreign]
+                release_returns_taken [foreign]
+                exchange_and_heal_report_the_value [foreign]
+                raise_reports_the_value [foreign writes_fences]
+                inspect_and_force_release_report_the_value [foreign]
+                overwritten_lease_is_lost [foreign]
             }
             limits {
-                awkward_names_live_a_whole_life_and_are_different_locks
-                every_byte_of_metadata_comes_back [metadata]
-                the_shortest_ttl_ends_when_it_should
-                the_longest_ttl_lasts
-                a_ttl_of_an_odd_number_of_milliseconds_is_kept_exactly
-                every_retain_is_accepted
+                special_names_work_and_do_not_collide
+                binary_metadata_round_trips [metadata]
+                shortest_ttl_expires_on_time
+                longest_ttl_expires_on_time
+                ttl_is_exact_to_the_millisecond
+                any_retention_period_is_accepted
             }
             time {
-                replies_carry_a_time_that_moves_with_the_store [store_time]
-                the_time_of_a_reply_explains_its_answer [store_time]
-                one_life_of_a_store_has_one_name
-                a_lease_of_which_nothing_is_retained_still_lasts
+                reply_time_follows_the_store_clock [store_time]
+                reply_time_matches_the_remaining_lease [store_time]
+                all_replies_report_the_same_incarnation
+                lease_without_retention_lasts_its_full_ttl
             }
             runtimes {
-                a_dropped_acquire_and_then_a_release_leave_the_name_free
-                requests_reach_the_store_in_the_order_of_their_first_polls
-                the_end_of_one_runtime_does_not_harm_another
-                a_runtime_that_ends_in_the_middle_of_a_call_harms_nobody
+                release_cleans_up_a_dropped_acquire
+                requests_execute_in_first_poll_order
+                store_outlives_a_runtime
+                store_survives_a_runtime_shutdown_during_a_call
                 threads_with_their_own_runtimes_exclude_each_other
             }
             bounds {
-                a_call_whose_last_moment_has_passed_fails_and_is_not_done
-                a_call_without_a_last_moment_is_answered
-                a_batch_of_too_many_is_refused_whole
-                a_closed_client_says_so_to_each_verb
-                a_store_says_what_it_is
+                expired_deadline_fails_without_executing
+                call_without_a_deadline_succeeds
+                oversized_batch_is_refused
+                closed_client_fails_every_operation
+                store_reports_its_name_and_capabilities
             }
             queue {
-                places_are_served_in_the_order_of_their_arrival [queue]
-                asking_again_keeps_the_place_and_never_doubles_it [queue]
-                a_try_leaves_no_place_and_hears_how_many_wait [queue]
-                a_withdrawn_place_is_gone_and_the_next_moves_up [queue]
-                a_handed_lease_runs_for_its_claim_and_a_renewal_makes_it_the_ttl [queue]
+                waiters_are_served_in_arrival_order [queue]
+                polling_keeps_one_entry_and_its_position [queue]
+                try_reports_the_queue_length_without_joining [queue]
+                withdrawal_advances_the_later_waiters [queue]
+                hand_off_lasts_one_claim_until_renewed [queue]
                 a_claim_is_never_longer_than_the_ttl [queue]
-                asking_after_the_hand_over_is_answered_with_the_same_grant_and_prolongs_nothing [queue]
-                a_name_that_is_free_goes_to_the_first_in_line_and_not_to_a_newcomer [queue]
-                an_ended_lease_goes_to_the_first_in_line_whoever_asks [queue]
-                the_release_of_an_ended_lease_passes_it_on [queue]
-                the_first_in_line_takes_an_ended_lease_for_its_whole_ttl [queue]
-                a_claim_that_ran_out_goes_to_the_next_and_its_waiter_is_refused [queue]
-                a_barging_newcomer_takes_a_free_name_before_the_line [queue]
-                a_barging_place_is_not_handed_the_lease_but_finds_it_free [queue]
-                a_place_whose_waiter_was_not_heard_of_is_passed_over [queue]
-                a_place_lasts_as_long_as_its_waiter_asks [queue]
-                a_forced_release_passes_the_lease_on [queue]
-                a_retired_token_gets_no_place [queue remembers_tokens]
-                a_request_for_a_place_after_its_deadline_is_refused [queue store_time]
-                the_floor_of_a_place_counts_at_the_hand_over [queue fencing]
-                a_floor_too_far_ahead_gets_no_place [queue fencing]
-                the_new_holder_is_shown_as_the_waiter_described_itself_last [queue metadata]
-                a_line_outlives_a_record_of_which_nothing_is_retained [queue]
-                an_exchange_keeps_the_line [queue]
-                a_release_gives_up_the_lease_and_the_place_of_one_token [queue]
-                whoever_has_no_part_in_a_lease_leaves_its_line_alone [queue]
-                of_many_waiters_at_once_each_is_served_once [queue]
-                a_renewal_of_many_says_how_many_wait_for_each [queue]
+                poll_after_a_hand_off_repeats_the_grant [queue]
+                newcomer_does_not_overtake_the_first_waiter [queue]
+                poll_by_a_later_waiter_triggers_the_hand_off [queue]
+                release_of_an_expired_lease_triggers_the_hand_off [queue]
+                first_waiter_acquires_an_expired_lock_for_the_full_ttl [queue]
+                expired_claim_passes_to_the_next_waiter [queue]
+                barging_request_overtakes_the_queue [queue]
+                barging_waiter_gets_no_hand_off [queue]
+                expired_entry_is_skipped [queue]
+                polling_extends_an_entry [queue]
+                forced_release_triggers_the_hand_off [queue]
+                retired_token_is_not_queued [queue remembers_tokens]
+                enqueue_after_the_deadline_is_refused [queue store_time]
+                hand_off_respects_the_waiters_floor [queue fencing]
+                excessive_floor_is_not_queued [queue fencing]
+                hand_off_uses_the_waiters_latest_metadata [queue metadata]
+                queue_outlives_a_record_without_retention [queue]
+                exchange_keeps_the_queue [queue]
+                release_removes_the_tokens_lease_and_entry [queue]
+                non_holders_cannot_change_the_lease_or_the_queue [queue]
+                concurrent_waiters_are_each_served_once [queue]
+                batch_renewal_reports_each_queue_length [queue]
             }
-            sets_wait {
+            waiting_sets {
                 a_set_waits_at_its_first_busy_name_and_holds_nothing [queue sets]
-                at_its_turn_the_name_is_kept_for_the_set_and_then_all_are_granted [queue sets]
-                a_set_moves_on_to_its_next_busy_name_and_passes_on_what_was_kept [queue sets]
-                a_set_that_moves_on_leaves_a_free_name_to_those_behind_it [queue sets]
-                a_set_that_moves_on_leaves_a_name_free_that_nobody_else_waits_for [queue sets]
-                what_is_kept_for_a_set_that_does_not_come_goes_to_the_next [queue sets]
-                a_set_whose_turn_ran_out_unseen_is_refused [queue sets remembers_tokens]
-                a_set_that_gives_up_passes_on_what_was_kept_for_it [queue sets]
-                a_try_for_a_set_at_its_turn_keeps_the_turn [queue sets]
-                a_waiting_set_is_told_its_turn_and_not_that_it_holds [queue sets wakeups]
+                reserved_name_is_granted_with_the_rest_of_the_set [queue sets]
+                requeued_set_gives_up_its_reservation [queue sets]
+                requeued_set_passes_a_free_name_to_the_next_waiter [queue sets]
+                requeued_set_frees_a_name_without_waiters [queue sets]
+                expired_reservation_passes_to_the_next_waiter [queue sets]
+                set_is_refused_after_its_reservation_expires [queue sets remembers_tokens]
+                withdrawal_passes_the_reservation_to_the_next_waiter [queue sets]
+                failed_try_keeps_the_reservation [queue sets]
+                set_is_notified_of_its_turn_instead_of_a_grant [queue sets wakeups]
             }
             ranges {
-                a_grant_has_as_many_fencing_tokens_more_as_it_asked_for [queue fencing]
-                the_same_acquire_again_tells_the_same_range [queue fencing]
-                a_renewal_widens_the_range_without_a_gap [queue fencing]
-                a_grant_without_a_range_can_have_one_later [queue fencing]
-                a_range_has_a_largest_length [queue fencing]
-                a_hand_over_has_the_range_of_its_place [queue fencing]
+                grant_reserves_the_requested_range [queue fencing]
+                resent_acquire_reports_the_same_range [queue fencing]
+                renewal_extends_the_range_without_a_gap [queue fencing]
+                renewal_can_reserve_the_first_range [queue fencing]
+                range_length_is_limited [queue fencing]
+                hand_off_reserves_the_waiters_range [queue fencing]
                 an_exchange_ends_the_range [queue fencing]
                 a_set_has_no_range [queue fencing sets]
             }
             revoke {
-                a_request_for_a_lease_stands_until_its_end_and_ends_nothing [revoke]
-                the_holder_is_told_that_its_lease_is_wanted [revoke wakeups]
+                revocation_persists_without_ending_the_lease [revoke]
+                holder_is_notified [revoke wakeups]
                 the_next_grant_is_not_revoked [queue revoke]
-                nobody_is_asked_for_a_free_name [revoke]
-                a_lease_that_nobody_renews_is_not_asked_for [revoke]
-                a_renewal_says_whether_the_lease_is_attended_from_then_on [revoke]
-                an_exchange_does_not_make_a_request_undone [revoke]
-                a_request_says_how_many_wait [queue revoke]
-                what_is_not_a_record_is_left_alone [foreign revoke]
+                free_name_returns_was_free [revoke]
+                unattended_lease_is_not_revoked [revoke]
+                renewal_updates_the_unattended_flag [revoke]
+                exchange_keeps_the_revocation [revoke]
+                reply_reports_the_queue_length [queue revoke]
+                foreign_value_is_left_unchanged [foreign revoke]
             }
             sharing {
-                readers_share_a_name_and_a_writer_is_alone [shared]
-                a_share_that_ends_unrenewed_keeps_nobody_out [shared]
-                a_writer_is_before_readers_that_came_later_and_they_come_in_one_batch [shared queue]
-                a_share_is_renewed_shortened_and_released_by_itself [shared]
-                a_copy_of_a_share_is_repeated_and_a_late_one_is_refused [all_modes]
-                the_release_of_a_share_says_the_same_again [shared remembers_tokens]
-                a_writer_becomes_a_reader_under_the_same_number [all_modes]
-                permits_are_as_many_as_the_limit_and_large_requests_keep_their_place [all_modes]
-                another_limit_is_answered_with_the_one_that_is_kept [permits]
-                the_limit_is_changed_for_those_who_come_and_those_who_hold [all_modes]
-                holds_of_one_owner_have_one_number_and_mind_no_line [all_modes]
+                readers_share_and_writers_exclude [shared]
+                expired_share_does_not_block_a_writer [shared]
+                waiting_writer_precedes_later_readers [shared queue]
+                shares_are_renewed_shortened_and_released_independently [shared]
+                resent_acquire_is_granted_only_until_the_release [all_modes]
+                resent_release_gets_the_same_result [shared remembers_tokens]
+                downgrade_keeps_the_fencing_token [all_modes]
+                permits_are_limited_and_a_large_request_is_not_overtaken [all_modes]
+                limit_mismatch_reports_the_stored_limit [permits]
+                limit_change_applies_to_later_requests [all_modes]
+                reentry_keeps_the_fencing_token_and_bypasses_the_queue [all_modes]
                 a_latch_opens_with_its_last_step [all_modes]
-                a_barrier_lets_all_parties_go_at_once [all_modes]
+                barrier_opens_when_the_last_party_arrives [all_modes]
                 a_party_that_gave_up_is_not_counted [all_modes]
-                another_kind_of_lock_is_foreign_until_the_name_is_free [all_modes]
-                an_inspection_shows_the_holders_and_a_contender_hears_how_many [all_modes]
-                everybody_is_asked_back_and_forced_out [shared queue revoke]
-                a_share_is_adopted_with_a_larger_number [shared]
+                name_is_foreign_to_other_kinds_while_in_use [all_modes]
+                inspection_lists_holders_and_a_contender_sees_only_counts [all_modes]
+                revocation_and_forced_release_reach_every_reader [shared queue revoke]
+                exchanged_share_gets_a_larger_fencing_token [shared]
                 metadata_and_listeners_belong_to_each_share [all_modes]
-                many_shares_come_and_go [shared]
-                a_handed_share_runs_for_its_claim [shared queue]
-                what_is_left_of_a_crowd_is_a_free_name_with_its_number [shared]
+                hundred_readers_are_counted_and_released [shared]
+                handed_off_share_lasts_one_claim [shared queue]
+                last_release_frees_the_name_and_keeps_the_fencing_token [shared]
                 a_downgrade_admits_readers_but_no_writer [downgrade]
                 each_hold_of_an_owner_counts_once [owned]
                 a_readers_resent_requests_count_once [shared]
@@ -288,16 +288,16 @@ macro_rules! conformance_suite {
                 a_stale_party_cannot_affect_the_next_barrier [barrier]
             }
             wakeups {
-                a_release_hands_the_lease_to_the_next_and_tells_it [queue wakeups]
-                a_hand_over_says_which_question_of_the_waiter_it_answers [queue wakeups]
-                only_the_one_whose_turn_it_is_hears_of_a_release [queue wakeups]
-                the_holder_is_told_once_that_somebody_waits [queue wakeups]
-                a_renewal_says_where_the_holder_listens_from_then_on [queue wakeups]
-                whoever_is_first_in_line_is_told_of_a_nearer_end [queue wakeups]
-                a_forced_release_tells_the_next [queue wakeups]
-                a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask [wakeups]
-                a_place_whose_listener_is_gone_is_passed_over_by_the_same_release [queue wakeups]
-                listeners_of_one_client_hear_what_is_theirs_and_nothing_after_their_end [queue wakeups]
+                release_notifies_the_waiter_of_its_hand_off [queue wakeups]
+                hand_off_refers_to_the_waiters_last_poll [queue wakeups]
+                only_the_first_waiter_is_notified_of_a_grant [queue wakeups]
+                holder_is_notified_only_of_the_first_waiter [queue wakeups]
+                renewal_updates_the_holders_listener [queue wakeups]
+                shortening_notifies_the_first_waiter [queue wakeups]
+                forced_release_notifies_the_first_waiter [queue wakeups]
+                barging_waiter_is_notified_to_retry [wakeups]
+                release_skips_disconnected_waiters [queue wakeups]
+                listener_receives_only_its_own_wakeups_until_dropped [queue wakeups]
             }
         }
     };

@@ -34,6 +34,7 @@ use crate::Store;
 
 pub mod acquire;
 pub mod bounds;
+mod compat;
 pub mod differential;
 pub mod exchange;
 pub mod fence;
@@ -53,18 +54,19 @@ pub mod repeat;
 pub mod revoke;
 pub mod runtimes;
 pub mod sets;
-pub mod sets_wait;
 pub mod sharing;
 pub mod shorten;
 pub mod stale;
 mod subscriber;
 mod support;
 pub mod time;
+pub mod waiting_sets;
 pub mod wakeups;
 
 #[doc(hidden)]
 pub use self::{
     lacks::check as check_lacks, queue as line, sharing as together, subscriber::Subscriber,
+    waiting_sets as sets_wait,
 };
 
 /// Connects the suite to a store implementation.

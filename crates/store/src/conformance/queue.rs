@@ -10,6 +10,8 @@ use fencelock_core::{
     Token,
 };
 
+#[doc(hidden)]
+pub use super::compat::queue::*;
 use super::{
     Harness,
     support::{
@@ -46,8 +48,8 @@ pub(super) async fn has_queue(store: &impl Store) -> bool {
     false
 }
 
-pub(super) fn busy(answer: Acquired) -> Busy {
-    match answer {
+pub(super) fn busy(reply: Acquired) -> Busy {
+    match reply {
         Acquired::Busy(busy) => busy,
         other => panic!("expected busy, not {other:?}"),
     }
@@ -60,7 +62,7 @@ async fn hold(store: &impl Store) -> (Token, fencelock_core::Grant) {
     (req.token, store.take_as(&req).await)
 }
 
-pub async fn places_are_served_in_the_order_of_their_arrival(harness: &impl Harness) {
+pub async fn waiters_are_served_in_arrival_order(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -94,7 +96,7 @@ pub async fn places_are_served_in_the_order_of_their_arrival(harness: &impl Harn
     store.assert_free(&name("k")).await;
 }
 
-pub async fn asking_again_keeps_the_place_and_never_doubles_it(harness: &impl Harness) {
+pub async fn polling_keeps_one_entry_and_its_position(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -112,7 +114,7 @@ pub async fn asking_again_keeps_the_place_and_never_doubles_it(harness: &impl Ha
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_try_leaves_no_place_and_hears_how_many_wait(harness: &impl Harness) {
+pub async fn try_reports_the_queue_length_without_joining(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -132,7 +134,7 @@ pub async fn a_try_leaves_no_place_and_hears_how_many_wait(harness: &impl Harnes
     }
 }
 
-pub async fn a_withdrawn_place_is_gone_and_the_next_moves_up(harness: &impl Harness) {
+pub async fn withdrawal_advances_the_later_waiters(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -157,9 +159,7 @@ pub async fn a_withdrawn_place_is_gone_and_the_next_moves_up(harness: &impl Harn
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_handed_lease_runs_for_its_claim_and_a_renewal_makes_it_the_ttl(
-    harness: &impl Harness,
-) {
+pub async fn hand_off_lasts_one_claim_until_renewed(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -171,8 +171,8 @@ pub async fn a_handed_lease_runs_for_its_claim_and_a_renewal_makes_it_the_ttl(
     assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
     let left = store.assert_held_by(&name("k"), waiter.token).await;
     assert!(timing.agrees(left, CLAIM), "{left:?}");
-    let answer = store.renew_for(name("k"), waiter.token, MINUTE).await;
-    let left = answer.remaining().expect("the renewal must succeed");
+    let reply = store.renew_for(name("k"), waiter.token, MINUTE).await;
+    let left = reply.remaining().expect("the renewal must succeed");
     assert!(timing.agrees(left, MINUTE), "{left:?}");
     harness.advance(&store, MINUTE - timing.before_end()).await;
     store.assert_held_by(&name("k"), waiter.token).await;
@@ -192,9 +192,7 @@ pub async fn a_claim_is_never_longer_than_the_ttl(harness: &impl Harness) {
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn asking_after_the_hand_over_is_answered_with_the_same_grant_and_prolongs_nothing(
-    harness: &impl Harness,
-) {
+pub async fn poll_after_a_hand_off_repeats_the_grant(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -216,15 +214,13 @@ pub async fn asking_after_the_hand_over_is_answered_with_the_same_grant_and_prol
         assert_eq!(store.holder(&name("k")).await.fencing_token, first.fence.token());
     }
     // The previous holder has lost the lock to the waiter.
-    let answer = store.renew_for(name("k"), holder, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(name("k"), holder, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
     assert_eq!(store.unlock(name("k"), holder).await, Released::Taken);
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn a_name_that_is_free_goes_to_the_first_in_line_and_not_to_a_newcomer(
-    harness: &impl Harness,
-) {
+pub async fn newcomer_does_not_overtake_the_first_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -244,7 +240,7 @@ pub async fn a_name_that_is_free_goes_to_the_first_in_line_and_not_to_a_newcomer
     assert!(timing.agrees(left, CLAIM), "{left:?}");
 }
 
-pub async fn an_ended_lease_goes_to_the_first_in_line_whoever_asks(harness: &impl Harness) {
+pub async fn poll_by_a_later_waiter_triggers_the_hand_off(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -263,7 +259,7 @@ pub async fn an_ended_lease_goes_to_the_first_in_line_whoever_asks(harness: &imp
     store.assert_held_by(&name("k"), first.token).await;
 }
 
-pub async fn the_release_of_an_ended_lease_passes_it_on(harness: &impl Harness) {
+pub async fn release_of_an_expired_lease_triggers_the_hand_off(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -278,7 +274,7 @@ pub async fn the_release_of_an_ended_lease_passes_it_on(harness: &impl Harness) 
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn the_first_in_line_takes_an_ended_lease_for_its_whole_ttl(harness: &impl Harness) {
+pub async fn first_waiter_acquires_an_expired_lock_for_the_full_ttl(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -296,9 +292,7 @@ pub async fn the_first_in_line_takes_an_ended_lease_for_its_whole_ttl(harness: &
     store.queue(&second, 1).await;
 }
 
-pub async fn a_claim_that_ran_out_goes_to_the_next_and_its_waiter_is_refused(
-    harness: &impl Harness,
-) {
+pub async fn expired_claim_passes_to_the_next_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -313,8 +307,8 @@ pub async fn a_claim_that_ran_out_goes_to_the_next_and_its_waiter_is_refused(
     store.assert_held_by(&name("k"), first.token).await;
     harness.advance(&store, timing.before_end() + timing.grain).await;
     assert_eq!(store.send_acquire(&first).await, Acquired::Refused(Refusal::TokenRetired));
-    let answer = store.renew_for(name("k"), first.token, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Expired));
+    let reply = store.renew_for(name("k"), first.token, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Expired));
     let _ = store.take_as(&second).await;
     store.assert_held_by(&name("k"), second.token).await;
     assert_eq!(store.unlock(name("k"), first.token).await, Released::Taken);
@@ -322,7 +316,7 @@ pub async fn a_claim_that_ran_out_goes_to_the_next_and_its_waiter_is_refused(
     assert!(timing.agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_barging_newcomer_takes_a_free_name_before_the_line(harness: &impl Harness) {
+pub async fn barging_request_overtakes_the_queue(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -343,7 +337,7 @@ pub async fn a_barging_newcomer_takes_a_free_name_before_the_line(harness: &impl
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn a_barging_place_is_not_handed_the_lease_but_finds_it_free(harness: &impl Harness) {
+pub async fn barging_waiter_gets_no_hand_off(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -366,7 +360,7 @@ pub async fn a_barging_place_is_not_handed_the_lease_but_finds_it_free(harness: 
     assert_eq!(grant.waiting, 0);
 }
 
-pub async fn a_place_whose_waiter_was_not_heard_of_is_passed_over(harness: &impl Harness) {
+pub async fn expired_entry_is_skipped(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -382,7 +376,7 @@ pub async fn a_place_whose_waiter_was_not_heard_of_is_passed_over(harness: &impl
     assert_eq!(grant.waiting, 0);
 }
 
-pub async fn a_place_lasts_as_long_as_its_waiter_asks(harness: &impl Harness) {
+pub async fn polling_extends_an_entry(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -400,7 +394,7 @@ pub async fn a_place_lasts_as_long_as_its_waiter_asks(harness: &impl Harness) {
     store.assert_held_by(&name("k"), first.token).await;
 }
 
-pub async fn a_forced_release_passes_the_lease_on(harness: &impl Harness) {
+pub async fn forced_release_triggers_the_hand_off(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -413,11 +407,11 @@ pub async fn a_forced_release_passes_the_lease_on(harness: &impl Harness) {
         other => panic!("expected `Removed`, not {other:?}"),
     }
     store.assert_held_by(&name("k"), waiter.token).await;
-    let answer = store.renew_for(name("k"), holder, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(name("k"), holder, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
 }
 
-pub async fn a_retired_token_gets_no_place(harness: &impl Harness) {
+pub async fn retired_token_is_not_queued(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await || !store.capabilities().remembers_tokens {
         return;
@@ -435,7 +429,7 @@ pub async fn a_retired_token_gets_no_place(harness: &impl Harness) {
     store.assert_free(&name("b")).await;
 }
 
-pub async fn a_request_for_a_place_after_its_deadline_is_refused(harness: &impl Harness) {
+pub async fn enqueue_after_the_deadline_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await || !store.capabilities().store_time {
         return;
@@ -457,7 +451,7 @@ pub async fn a_request_for_a_place_after_its_deadline_is_refused(harness: &impl 
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn the_floor_of_a_place_counts_at_the_hand_over(harness: &impl Harness) {
+pub async fn hand_off_respects_the_waiters_floor(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await || !store.capabilities().fencing {
         return;
@@ -473,7 +467,7 @@ pub async fn the_floor_of_a_place_counts_at_the_hand_over(harness: &impl Harness
     assert!(grant.fence.token() > waiter.floor, "{grant:?}");
 }
 
-pub async fn a_floor_too_far_ahead_gets_no_place(harness: &impl Harness) {
+pub async fn excessive_floor_is_not_queued(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await || !store.capabilities().fencing {
         return;
@@ -492,7 +486,7 @@ pub async fn a_floor_too_far_ahead_gets_no_place(harness: &impl Harness) {
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn the_new_holder_is_shown_as_the_waiter_described_itself_last(harness: &impl Harness) {
+pub async fn hand_off_uses_the_waiters_latest_metadata(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await || !store.capabilities().metadata {
         return;
@@ -510,7 +504,7 @@ pub async fn the_new_holder_is_shown_as_the_waiter_described_itself_last(harness
     assert_eq!(store.holder(&name("k")).await.metadata, waiter.metadata);
 }
 
-pub async fn a_line_outlives_a_record_of_which_nothing_is_retained(harness: &impl Harness) {
+pub async fn queue_outlives_a_record_without_retention(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -529,15 +523,15 @@ pub async fn a_line_outlives_a_record_of_which_nothing_is_retained(harness: &imp
     store.queue(&second, 1).await;
     let handed = store.fetch(&first).await;
     assert!(!store.capabilities().fencing || fenced(&handed) > fenced(&grant));
-    let mut back = ReleaseRequest::new(name("k"), first.token);
-    back.retain = Retain::NOTHING;
-    let reply = store.release(&back, store.by()).await.expect("release failed");
+    let mut release = ReleaseRequest::new(name("k"), first.token);
+    release.retain = Retain::NOTHING;
+    let reply = store.release(&release, store.by()).await.expect("release failed");
     assert_eq!(reply.answer, Released::Held);
     let last = store.fetch(&second).await;
     assert!(!store.capabilities().fencing || fenced(&last) > fenced(&handed));
 }
 
-pub async fn an_exchange_keeps_the_line(harness: &impl Harness) {
+pub async fn exchange_keeps_the_queue(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -560,7 +554,7 @@ pub async fn an_exchange_keeps_the_line(harness: &impl Harness) {
     store.assert_held_by(&name("k"), waiter.token).await;
 }
 
-pub async fn a_release_gives_up_the_lease_and_the_place_of_one_token(harness: &impl Harness) {
+pub async fn release_removes_the_tokens_lease_and_entry(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -576,7 +570,7 @@ pub async fn a_release_gives_up_the_lease_and_the_place_of_one_token(harness: &i
     store.assert_held_by(&name("k"), behind.token).await;
 }
 
-pub async fn whoever_has_no_part_in_a_lease_leaves_its_line_alone(harness: &impl Harness) {
+pub async fn non_holders_cannot_change_the_lease_or_the_queue(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -601,7 +595,7 @@ pub async fn whoever_has_no_part_in_a_lease_leaves_its_line_alone(harness: &impl
     }
 }
 
-pub async fn of_many_waiters_at_once_each_is_served_once(harness: &impl Harness) {
+pub async fn concurrent_waiters_are_each_served_once(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -609,7 +603,7 @@ pub async fn of_many_waiters_at_once_each_is_served_once(harness: &impl Harness)
     let other = harness.another(&store).await;
     let (mut holder, _) = hold(&store).await;
     let waiters: Vec<_> = (0..24).map(|_| queued_request(name("k"), token())).collect();
-    let answers = join_all(waiters.iter().enumerate().map(|(index, waiter)| {
+    let replies = join_all(waiters.iter().enumerate().map(|(index, waiter)| {
         if index % 2 == 0 {
             store.acquire(waiter, store.by())
         } else {
@@ -618,8 +612,8 @@ pub async fn of_many_waiters_at_once_each_is_served_once(harness: &impl Harness)
     }))
     .await;
     let mut order = vec![None; waiters.len()];
-    for (waiter, answer) in waiters.iter().zip(answers) {
-        match answer.expect("acquire failed").answer {
+    for (waiter, reply) in waiters.iter().zip(replies) {
+        match reply.expect("acquire failed").answer {
             Acquired::Queued(queued) => {
                 let index = usize::try_from(queued.position - 1).expect("position out of range");
                 assert_eq!(order[index].replace(waiter.token), None, "duplicate queue position");
@@ -636,7 +630,7 @@ pub async fn of_many_waiters_at_once_each_is_served_once(harness: &impl Harness)
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_renewal_of_many_says_how_many_wait_for_each(harness: &impl Harness) {
+pub async fn batch_renewal_reports_each_queue_length(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_queue(&store).await {
         return;
@@ -650,10 +644,10 @@ pub async fn a_renewal_of_many_says_how_many_wait_for_each(harness: &impl Harnes
         }
         batch.push(RenewRequest::new(name(text), holder, ttl(MINUTE)));
     }
-    let waiting = |answer: &Renewed| match answer {
+    let waiting = |reply: &Renewed| match reply {
         Renewed::Extended { waiting, revoked: false, .. } => *waiting,
         other => panic!("expected a renewal without revocation, not {other:?}"),
     };
-    let answers = store.send_renew(&batch).await;
-    assert_eq!(answers.iter().map(waiting).collect::<Vec<_>>(), [0, 1, 2]);
+    let replies = store.send_renew(&batch).await;
+    assert_eq!(replies.iter().map(waiting).collect::<Vec<_>>(), [0, 1, 2]);
 }

@@ -2,6 +2,8 @@
 
 use fencelock_core::{AcquireRequest, FencingToken, Grant, Names, Released, RenewRequest, Renewed};
 
+#[doc(hidden)]
+pub use super::compat::ranges::*;
 use super::{
     Harness,
     queue::queued_request,
@@ -34,12 +36,16 @@ async fn has_ranges(store: &impl Store) -> bool {
 }
 
 /// Returns the first and last fencing tokens of a grant's range.
-fn ends(grant: &Grant) -> (FencingToken, FencingToken) {
+fn range_bounds(grant: &Grant) -> (FencingToken, FencingToken) {
     let first = fenced(grant);
     (first, grant.last_fence.unwrap_or(first))
 }
 
-async fn widen(store: &impl Store, holder: &AcquireRequest, reserve: u32) -> Option<FencingToken> {
+async fn extend_range(
+    store: &impl Store,
+    holder: &AcquireRequest,
+    reserve: u32,
+) -> Option<FencingToken> {
     let mut renewal = RenewRequest::new(holder.names.clone(), holder.token, ttl(MINUTE));
     renewal.reserve = reserve;
     match store.send_renew(&[renewal]).await.remove(0) {
@@ -48,13 +54,13 @@ async fn widen(store: &impl Store, holder: &AcquireRequest, reserve: u32) -> Opt
     }
 }
 
-pub async fn a_grant_has_as_many_fencing_tokens_more_as_it_asked_for(harness: &impl Harness) {
+pub async fn grant_reserves_the_requested_range(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
     }
     let req = reserving(name("k"), 63);
-    let (first, last) = ends(&store.take_as(&req).await);
+    let (first, last) = range_bounds(&store.take_as(&req).await);
     assert_eq!(last, above(first, 63));
     let holder = store.holder(&name("k")).await;
     assert_eq!((holder.fencing_token, holder.last_fence), (Some(first), Some(last)));
@@ -64,7 +70,7 @@ pub async fn a_grant_has_as_many_fencing_tokens_more_as_it_asked_for(harness: &i
     assert!(fenced(&next) > last, "{next:?} after {last}");
 }
 
-pub async fn the_same_acquire_again_tells_the_same_range(harness: &impl Harness) {
+pub async fn resent_acquire_reports_the_same_range(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
@@ -72,26 +78,26 @@ pub async fn the_same_acquire_again_tells_the_same_range(harness: &impl Harness)
     let req = reserving(name("k"), 5);
     let grant = store.take_as(&req).await;
     let again = store.fetch(&req).await;
-    assert_eq!(ends(&again), ends(&grant));
+    assert_eq!(range_bounds(&again), range_bounds(&grant));
 }
 
-pub async fn a_renewal_widens_the_range_without_a_gap(harness: &impl Harness) {
+pub async fn renewal_extends_the_range_without_a_gap(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
     }
     let req = reserving(name("k"), 3);
-    let (first, last) = ends(&store.take_as(&req).await);
-    assert_eq!(widen(&store, &req, 0).await, Some(last));
-    assert_eq!(widen(&store, &req, 10).await, Some(above(last, 10)));
-    assert_eq!(widen(&store, &req, 20).await, Some(above(last, 30)));
-    assert_eq!(ends(&store.fetch(&req).await), (first, above(last, 30)));
+    let (first, last) = range_bounds(&store.take_as(&req).await);
+    assert_eq!(extend_range(&store, &req, 0).await, Some(last));
+    assert_eq!(extend_range(&store, &req, 10).await, Some(above(last, 10)));
+    assert_eq!(extend_range(&store, &req, 20).await, Some(above(last, 30)));
+    assert_eq!(range_bounds(&store.fetch(&req).await), (first, above(last, 30)));
     assert_eq!(store.unlock(name("k"), req.token).await, Released::Held);
     let next = store.take(name("k"), token()).await;
     assert!(fenced(&next) > above(last, 30), "{next:?}");
 }
 
-pub async fn a_grant_without_a_range_can_have_one_later(harness: &impl Harness) {
+pub async fn renewal_can_reserve_the_first_range(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
@@ -100,37 +106,37 @@ pub async fn a_grant_without_a_range_can_have_one_later(harness: &impl Harness) 
     let grant = store.take_as(&req).await;
     assert_eq!(grant.last_fence, None);
     let first = fenced(&grant);
-    assert_eq!(widen(&store, &req, 0).await, None);
-    assert_eq!(widen(&store, &req, 7).await, Some(above(first, 7)));
+    assert_eq!(extend_range(&store, &req, 0).await, None);
+    assert_eq!(extend_range(&store, &req, 7).await, Some(above(first, 7)));
     assert_eq!(fenced(&store.fetch(&req).await), first);
 }
 
-pub async fn a_range_has_a_largest_length(harness: &impl Harness) {
+pub async fn range_length_is_limited(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
     }
     let most = u64::from(AcquireRequest::MAX_RESERVE);
     let req = reserving(name("k"), u32::MAX);
-    let (first, last) = ends(&store.take_as(&req).await);
+    let (first, last) = range_bounds(&store.take_as(&req).await);
     assert_eq!(last, above(first, most));
-    assert_eq!(widen(&store, &req, u32::MAX).await, Some(above(last, most)));
+    assert_eq!(extend_range(&store, &req, u32::MAX).await, Some(above(last, most)));
 }
 
-pub async fn a_hand_over_has_the_range_of_its_place(harness: &impl Harness) {
+pub async fn hand_off_reserves_the_waiters_range(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_ranges(&store).await {
         return;
     }
     let holder = reserving(name("k"), 100);
-    let (_, last) = ends(&store.take_as(&holder).await);
+    let (_, last) = range_bounds(&store.take_as(&holder).await);
     let mut waiter = queued_request(name("k"), token());
     waiter.reserve = 7;
     store.queue(&waiter, 1).await;
     // Fencing tokens reserved after the waiter enqueued must also be below those of the hand-off.
-    let last = widen(&store, &holder, 50).await.max(Some(last));
+    let last = extend_range(&store, &holder, 50).await.max(Some(last));
     assert_eq!(store.unlock(name("k"), holder.token).await, Released::Held);
-    let (first, end) = ends(&store.fetch(&waiter).await);
+    let (first, end) = range_bounds(&store.fetch(&waiter).await);
     assert!(Some(first) > last, "{first} after {last:?}");
     assert_eq!(end, above(first, 7));
     let seen = store.holder(&name("k")).await;
@@ -143,7 +149,7 @@ pub async fn an_exchange_ends_the_range(harness: &impl Harness) {
         return;
     }
     let req = reserving(name("k"), 9);
-    let (_, last) = ends(&store.take_as(&req).await);
+    let (_, last) = range_bounds(&store.take_as(&req).await);
     match store.exchange(name("k"), req.token, token()).await {
         fencelock_core::Exchanged::Granted(grant) => {
             assert_eq!(grant.last_fence, None);
@@ -154,8 +160,8 @@ pub async fn an_exchange_ends_the_range(harness: &impl Harness) {
     // The old token can no longer extend the range.
     let mut renewal = RenewRequest::new(name("k"), req.token, ttl(MINUTE));
     renewal.reserve = 5;
-    let answer = store.send_renew(&[renewal]).await.remove(0);
-    assert_eq!(answer, Renewed::NotHeld(fencelock_core::NotHeld::Taken));
+    let reply = store.send_renew(&[renewal]).await.remove(0);
+    assert_eq!(reply, Renewed::NotHeld(fencelock_core::NotHeld::Taken));
 }
 
 pub async fn a_set_has_no_range(harness: &impl Harness) {
@@ -165,7 +171,7 @@ pub async fn a_set_has_no_range(harness: &impl Harness) {
     }
     let req = reserving(names(&["a", "b"]), 63);
     assert_eq!(store.take_as(&req).await.last_fence, None);
-    assert_eq!(widen(&store, &req, 63).await, None);
+    assert_eq!(extend_range(&store, &req, 63).await, None);
     for at in ["a", "b"] {
         let holder = store.holder(&name(at)).await;
         assert_eq!(holder.last_fence, holder.fencing_token);

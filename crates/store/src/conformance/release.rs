@@ -2,12 +2,14 @@
 
 use fencelock_core::{Inspection, Released};
 
+#[doc(hidden)]
+pub use super::compat::release::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, secs, token},
 };
 
-pub async fn a_release_frees_the_name_for_everybody(harness: &impl Harness) {
+pub async fn release_frees_the_name_for_all_clients(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let holder = token();
@@ -27,13 +29,13 @@ pub async fn a_release_by_another_token_changes_nothing(harness: &impl Harness) 
     assert!(harness.timing().agrees(left, secs(50)), "{left:?}");
 }
 
-pub async fn a_release_of_a_name_nobody_ever_took_says_expired(harness: &impl Harness) {
+pub async fn unused_name_returns_expired(harness: &impl Harness) {
     let store = harness.fresh().await;
     assert_eq!(store.unlock(name("k"), token()).await, Released::Expired);
     assert_eq!(store.inspection(&name("k")).await, Inspection::Free { fencing_token: None });
 }
 
-pub async fn a_release_in_the_instant_before_the_end_says_held(harness: &impl Harness) {
+pub async fn release_just_before_expiry_returns_held(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -41,7 +43,7 @@ pub async fn a_release_in_the_instant_before_the_end_says_held(harness: &impl Ha
     assert_eq!(store.unlock(name("k"), holder).await, Released::Held);
 }
 
-pub async fn a_release_at_the_end_says_expired_however_often(harness: &impl Harness) {
+pub async fn release_after_expiry_always_returns_expired(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -51,9 +53,7 @@ pub async fn a_release_at_the_end_says_expired_however_often(harness: &impl Harn
     let _ = store.take(name("k"), token()).await;
 }
 
-pub async fn a_release_after_somebody_else_took_it_says_so_and_harms_nobody(
-    harness: &impl Harness,
-) {
+pub async fn release_after_a_takeover_returns_taken(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (first, second) = (token(), token());
     let _ = store.take(name("k"), first).await;
@@ -63,7 +63,7 @@ pub async fn a_release_after_somebody_else_took_it_says_so_and_harms_nobody(
     store.assert_held_by(&name("k"), second).await;
 }
 
-pub async fn a_late_release_of_one_attempt_never_frees_the_next(harness: &impl Harness) {
+pub async fn delayed_release_does_not_free_the_next_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (first, second) = (token(), token());
     let _ = store.take(name("k"), first).await;

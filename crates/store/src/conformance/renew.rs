@@ -2,20 +2,22 @@
 
 use fencelock_core::{NotHeld, RenewRequest, Renewed};
 
+#[doc(hidden)]
+pub use super::compat::renew::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, secs, token, ttl, unwrap_reply},
 };
 use crate::Store;
 
-fn remaining(answer: &Renewed) -> std::time::Duration {
-    match answer {
+fn remaining(reply: &Renewed) -> std::time::Duration {
+    match reply {
         Renewed::Extended { remaining, .. } => *remaining,
         other => panic!("expected a renewal, not {other:?}"),
     }
 }
 
-pub async fn a_renewal_prolongs_the_lease_from_now(harness: &impl Harness) {
+pub async fn renewal_extends_the_lease_from_now(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let grant = store.take(name("k"), holder).await;
@@ -28,7 +30,7 @@ pub async fn a_renewal_prolongs_the_lease_from_now(harness: &impl Harness) {
     assert_eq!(store.holder(&name("k")).await.fencing_token, grant.fence.token());
 }
 
-pub async fn a_renewal_never_moves_the_end_back(harness: &impl Harness) {
+pub async fn renewal_never_shortens_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -38,7 +40,7 @@ pub async fn a_renewal_never_moves_the_end_back(harness: &impl Harness) {
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_renewal_in_the_instant_before_the_end_succeeds(harness: &impl Harness) {
+pub async fn renewal_just_before_expiry_succeeds(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -47,7 +49,7 @@ pub async fn a_renewal_in_the_instant_before_the_end_succeeds(harness: &impl Har
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_renewal_at_the_end_is_refused_and_brings_nothing_back(harness: &impl Harness) {
+pub async fn renewal_does_not_revive_an_expired_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -55,8 +57,8 @@ pub async fn a_renewal_at_the_end_is_refused_and_brings_nothing_back(harness: &i
     let why =
         if store.capabilities().remembers_tokens { NotHeld::Expired } else { NotHeld::Absent };
     for _ in 0..2 {
-        let answer = store.renew_for(name("k"), holder, MINUTE).await;
-        assert_eq!(answer, Renewed::NotHeld(why.clone()));
+        let reply = store.renew_for(name("k"), holder, MINUTE).await;
+        assert_eq!(reply, Renewed::NotHeld(why.clone()));
         store.assert_free(&name("k")).await;
     }
     let _ = store.take(name("k"), token()).await;
@@ -67,8 +69,8 @@ pub async fn a_renewal_by_another_token_changes_nothing(harness: &impl Harness) 
     let holder = token();
     let _ = store.take(name("k"), holder).await;
     harness.advance(&store, secs(30)).await;
-    let answer = store.renew_for(name("k"), token(), MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(name("k"), token(), MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
     let left = store.assert_held_by(&name("k"), holder).await;
     assert!(harness.timing().agrees(left, secs(30)), "{left:?}");
 }
@@ -80,30 +82,30 @@ pub async fn a_renewal_of_a_released_lease_is_refused(harness: &impl Harness) {
     let _ = store.unlock(name("k"), holder).await;
     let remembers = store.capabilities().remembers_tokens;
     let why = if remembers { NotHeld::Released } else { NotHeld::Absent };
-    let answer = store.renew_for(name("k"), holder, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(why));
+    let reply = store.renew_for(name("k"), holder, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(why));
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_renewal_of_a_name_nobody_ever_took_is_refused(harness: &impl Harness) {
+pub async fn renewal_of_an_unused_name_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
-    let answer = store.renew_for(name("k"), token(), MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Absent));
+    let reply = store.renew_for(name("k"), token(), MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Absent));
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_renewal_after_somebody_else_took_it_is_refused(harness: &impl Harness) {
+pub async fn renewal_after_a_takeover_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (first, second) = (token(), token());
     let _ = store.take(name("k"), first).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
     let _ = store.take(name("k"), second).await;
-    let answer = store.renew_for(name("k"), first, MINUTE).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(name("k"), first, MINUTE).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
     store.assert_held_by(&name("k"), second).await;
 }
 
-pub async fn a_batch_is_answered_in_order_and_a_lost_lease_harms_no_other(harness: &impl Harness) {
+pub async fn batch_results_are_ordered_and_independent(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (first, second, stranger) = (token(), token(), token());
     let _ = store.take(name("a"), first).await;
@@ -115,20 +117,20 @@ pub async fn a_batch_is_answered_in_order_and_a_lost_lease_harms_no_other(harnes
         lease("a", first, secs(180)),
         lease("a", stranger, MINUTE),
     ];
-    let answers = store.send_renew(&batch).await;
-    assert_eq!(answers.len(), batch.len());
-    assert!(harness.timing().agrees(remaining(&answers[0]), secs(120)), "{answers:?}");
-    assert_eq!(answers[1], Renewed::NotHeld(NotHeld::Absent));
-    assert!(harness.timing().agrees(remaining(&answers[2]), secs(180)), "{answers:?}");
-    assert_eq!(answers[3], Renewed::NotHeld(NotHeld::Taken));
+    let replies = store.send_renew(&batch).await;
+    assert_eq!(replies.len(), batch.len());
+    assert!(harness.timing().agrees(remaining(&replies[0]), secs(120)), "{replies:?}");
+    assert_eq!(replies[1], Renewed::NotHeld(NotHeld::Absent));
+    assert!(harness.timing().agrees(remaining(&replies[2]), secs(180)), "{replies:?}");
+    assert_eq!(replies[3], Renewed::NotHeld(NotHeld::Taken));
 }
 
-pub async fn an_empty_batch_has_no_answers(harness: &impl Harness) {
+pub async fn empty_batch_has_no_results(harness: &impl Harness) {
     let store = harness.fresh().await;
     assert_eq!(unwrap_reply(store.renew(&[], store.by()).await), []);
 }
 
-pub async fn the_largest_batch_is_renewed_whole(harness: &impl Harness) {
+pub async fn largest_batch_is_fully_renewed(harness: &impl Harness) {
     let store = harness.fresh().await;
     let mut batch = Vec::new();
     for index in 0..RenewRequest::MAX_BATCH {
@@ -136,9 +138,9 @@ pub async fn the_largest_batch_is_renewed_whole(harness: &impl Harness) {
         let _ = store.take(request.names.clone(), request.token).await;
         batch.push(request);
     }
-    let answers = store.send_renew(&batch).await;
-    assert_eq!(answers.len(), batch.len());
-    for answer in &answers {
-        assert!(harness.timing().agrees(remaining(answer), secs(120)), "{answer:?}");
+    let replies = store.send_renew(&batch).await;
+    assert_eq!(replies.len(), batch.len());
+    for reply in &replies {
+        assert!(harness.timing().agrees(remaining(reply), secs(120)), "{reply:?}");
     }
 }

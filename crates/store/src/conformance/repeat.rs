@@ -5,22 +5,22 @@ use fencelock_core::{
     Shortened,
 };
 
+#[doc(hidden)]
+pub use super::compat::repeat::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, metadata, name, request, secs, token, unwrap_reply},
 };
 use crate::Store;
 
-fn granted(answer: Acquired) -> Grant {
-    match answer {
+fn granted(reply: Acquired) -> Grant {
+    match reply {
         Acquired::Granted(grant) => grant,
         other => panic!("expected a grant, not {other:?}"),
     }
 }
 
-pub async fn the_same_acquire_again_has_the_same_fencing_token_and_prolongs_nothing(
-    harness: &impl Harness,
-) {
+pub async fn resent_acquire_keeps_the_fencing_token_and_expiry(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let mut req = request(name("k"), token());
@@ -36,51 +36,51 @@ pub async fn the_same_acquire_again_has_the_same_fencing_token_and_prolongs_noth
     }
 }
 
-pub async fn a_late_copy_of_an_acquire_whose_lease_was_released_is_refused(harness: &impl Harness) {
+pub async fn delayed_acquire_is_refused_after_the_release(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let _ = store.take_as(&req).await;
     let _ = store.unlock(name("k"), req.token).await;
-    let answer = store.send_acquire(&req).await;
+    let reply = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
-        assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
+        assert_eq!(reply, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
         // The token stays retired for the retention period, which starts at the release.
         harness.advance(&store, secs(500)).await;
-        let answer = store.send_acquire(&req).await;
-        assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
+        let reply = store.send_acquire(&req).await;
+        assert_eq!(reply, Acquired::Refused(Refusal::TokenRetired));
     } else {
-        assert_eq!(granted(answer).novelty, Novelty::Fresh);
+        assert_eq!(granted(reply).novelty, Novelty::Fresh);
     }
 }
 
-pub async fn a_late_copy_of_an_acquire_whose_lease_ended_is_refused(harness: &impl Harness) {
+pub async fn delayed_acquire_is_refused_after_expiry(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let _ = store.take_as(&req).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
-    let answer = store.send_acquire(&req).await;
+    let reply = store.send_acquire(&req).await;
     if store.capabilities().remembers_tokens {
-        assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
+        assert_eq!(reply, Acquired::Refused(Refusal::TokenRetired));
         store.assert_free(&name("k")).await;
     } else {
-        assert_eq!(granted(answer).novelty, Novelty::Fresh);
+        assert_eq!(granted(reply).novelty, Novelty::Fresh);
     }
 }
 
-pub async fn a_late_copy_does_not_disturb_the_next_holder(harness: &impl Harness) {
+pub async fn delayed_acquire_does_not_affect_the_next_holder(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let _ = store.take_as(&req).await;
     let _ = store.unlock(name("k"), req.token).await;
     let next = token();
     let _ = store.take(name("k"), next).await;
-    let answer = store.send_acquire(&req).await;
-    assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
+    let reply = store.send_acquire(&req).await;
+    assert!(matches!(reply, Acquired::Busy(_)), "{reply:?}");
     store.assert_held_by(&name("k"), next).await;
 }
 
-pub async fn the_same_release_again_says_the_same(harness: &impl Harness) {
+pub async fn resent_release_gets_the_same_result(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -109,7 +109,7 @@ pub async fn a_released_token_is_forgotten_with_its_record(harness: &impl Harnes
     assert_eq!(store.unlock(name("k"), holder).await, Released::Expired);
 }
 
-pub async fn the_same_renewal_again_changes_nothing_more(harness: &impl Harness) {
+pub async fn resent_renewal_has_no_further_effect(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -123,21 +123,19 @@ pub async fn the_same_renewal_again_changes_nothing_more(harness: &impl Harness)
     }
 }
 
-pub async fn the_same_shorten_again_changes_nothing_more(harness: &impl Harness) {
+pub async fn resent_shorten_has_no_further_effect(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
     for left in [30, 20] {
-        let answer = store.shorten_to(name("k"), holder, secs(30)).await;
-        let Shortened::Shortened { remaining } = answer else { panic!("shorten must succeed") };
+        let reply = store.shorten_to(name("k"), holder, secs(30)).await;
+        let Shortened::Shortened { remaining } = reply else { panic!("shorten must succeed") };
         assert!(harness.timing().agrees(remaining, secs(left)), "{remaining:?}");
         harness.advance(&store, secs(10)).await;
     }
 }
 
-pub async fn the_same_exchange_again_has_the_same_fencing_token_and_prolongs_nothing(
-    harness: &impl Harness,
-) {
+pub async fn resent_exchange_keeps_the_fencing_token_and_expiry(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
@@ -152,22 +150,22 @@ pub async fn the_same_exchange_again_has_the_same_fencing_token_and_prolongs_not
     assert!(harness.timing().agrees(again.remaining, secs(50)), "{again:?}");
 }
 
-pub async fn a_late_copy_of_an_exchange_brings_no_lease_back(harness: &impl Harness) {
+pub async fn delayed_exchange_does_not_revive_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
     let _ = store.exchange(name("k"), old, new).await;
     let _ = store.unlock(name("k"), new).await;
-    let answer = store.exchange(name("k"), old, new).await;
+    let reply = store.exchange(name("k"), old, new).await;
     if store.capabilities().remembers_tokens {
-        assert_eq!(answer, Exchanged::Refused(Refusal::TokenRetired));
+        assert_eq!(reply, Exchanged::Refused(Refusal::TokenRetired));
     } else {
-        assert!(matches!(answer, Exchanged::NotHeld(_)), "{answer:?}");
+        assert!(matches!(reply, Exchanged::NotHeld(_)), "{reply:?}");
     }
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_copy_of_part_of_a_set_never_takes_the_rest_again(harness: &impl Harness) {
+pub async fn resent_acquire_does_not_restore_a_partly_lost_set(harness: &impl Harness) {
     let store = harness.fresh().await;
     if store.capabilities().max_names < 2 {
         // `sets` tests that such a store refuses sets.
@@ -177,8 +175,8 @@ pub async fn a_copy_of_part_of_a_set_never_takes_the_rest_again(harness: &impl H
     let _ = store.take_as(&req).await;
     let _ = store.force(&name("a")).await;
     // This does not need `remembers_tokens`, because the token still holds the other name.
-    let answer = store.send_acquire(&req).await;
-    assert_eq!(answer, Acquired::Refused(Refusal::TokenRetired));
+    let reply = store.send_acquire(&req).await;
+    assert_eq!(reply, Acquired::Refused(Refusal::TokenRetired));
     store.assert_free(&name("a")).await;
     store.assert_held_by(&name("b"), req.token).await;
 }

@@ -5,6 +5,8 @@ use fencelock_core::{
     Token, Wakeup,
 };
 
+#[doc(hidden)]
+pub use super::compat::revoke::*;
 use super::{
     Harness,
     queue::{has_queue, queued_request},
@@ -28,8 +30,8 @@ async fn can_revoke(store: &impl Store) -> bool {
     false
 }
 
-fn requested(answer: Revoked) -> Holder {
-    match answer {
+fn requested(reply: Revoked) -> Holder {
+    match reply {
         Revoked::Requested(holder) => holder,
         other => panic!("expected `Requested`, not {other:?}"),
     }
@@ -43,7 +45,7 @@ async fn renewal_is_revoked(store: &impl Store, holder: Token) -> bool {
     }
 }
 
-pub async fn a_request_for_a_lease_stands_until_its_end_and_ends_nothing(harness: &impl Harness) {
+pub async fn revocation_persists_without_ending_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await {
         return;
@@ -75,7 +77,7 @@ pub async fn a_request_for_a_lease_stands_until_its_end_and_ends_nothing(harness
     }
 }
 
-pub async fn the_holder_is_told_that_its_lease_is_wanted(harness: &impl Harness) {
+pub async fn holder_is_notified(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe(&other).await else { return };
@@ -119,7 +121,7 @@ pub async fn the_next_grant_is_not_revoked(harness: &impl Harness) {
     assert!(!renewal_is_revoked(&store, next).await);
 }
 
-pub async fn nobody_is_asked_for_a_free_name(harness: &impl Harness) {
+pub async fn free_name_returns_was_free(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await {
         return;
@@ -137,7 +139,7 @@ pub async fn nobody_is_asked_for_a_free_name(harness: &impl Harness) {
     assert_eq!(store.send_revoke(&name("k")).await, Revoked::WasFree);
 }
 
-pub async fn a_lease_that_nobody_renews_is_not_asked_for(harness: &impl Harness) {
+pub async fn unattended_lease_is_not_revoked(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await {
         return;
@@ -146,8 +148,8 @@ pub async fn a_lease_that_nobody_renews_is_not_asked_for(harness: &impl Harness)
     req.unattended = true;
     let _ = store.take_as(&req).await;
     assert!(store.holder(&name("k")).await.unattended);
-    let answer = store.send_revoke(&name("k")).await;
-    let Revoked::Unattended(holder) = answer else { panic!("expected `Unattended`: {answer:?}") };
+    let reply = store.send_revoke(&name("k")).await;
+    let Revoked::Unattended(holder) = reply else { panic!("expected `Unattended`: {reply:?}") };
     assert!(holder.unattended && !holder.revoked, "{holder:?}");
     let seen = store.holder(&name("k")).await;
     assert!(!seen.revoked, "{seen:?}");
@@ -155,7 +157,7 @@ pub async fn a_lease_that_nobody_renews_is_not_asked_for(harness: &impl Harness)
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn a_renewal_says_whether_the_lease_is_attended_from_then_on(harness: &impl Harness) {
+pub async fn renewal_updates_the_unattended_flag(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await {
         return;
@@ -165,8 +167,8 @@ pub async fn a_renewal_says_whether_the_lease_is_attended_from_then_on(harness: 
     let mut last = RenewRequest::new(name("k"), holder, ttl(MINUTE));
     last.unattended = true;
     let _ = store.send_renew(std::slice::from_ref(&last)).await;
-    let answer = store.send_revoke(&name("k")).await;
-    assert!(matches!(answer, Revoked::Unattended(_)), "{answer:?}");
+    let reply = store.send_revoke(&name("k")).await;
+    assert!(matches!(reply, Revoked::Unattended(_)), "{reply:?}");
     assert!(
         !renewal_is_revoked(&store, holder).await,
         "revoking an unattended lease must have no effect"
@@ -174,7 +176,7 @@ pub async fn a_renewal_says_whether_the_lease_is_attended_from_then_on(harness: 
     let _ = requested(store.send_revoke(&name("k")).await);
 }
 
-pub async fn an_exchange_does_not_make_a_request_undone(harness: &impl Harness) {
+pub async fn exchange_keeps_the_revocation(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await {
         return;
@@ -182,12 +184,12 @@ pub async fn an_exchange_does_not_make_a_request_undone(harness: &impl Harness) 
     let (old, new) = (token(), token());
     let _ = store.take(name("k"), old).await;
     let _ = requested(store.send_revoke(&name("k")).await);
-    let answer = store.exchange(name("k"), old, new).await;
-    assert!(matches!(answer, Exchanged::Granted(_)), "{answer:?}");
+    let reply = store.exchange(name("k"), old, new).await;
+    assert!(matches!(reply, Exchanged::Granted(_)), "{reply:?}");
     assert!(renewal_is_revoked(&store, new).await);
 }
 
-pub async fn a_request_says_how_many_wait(harness: &impl Harness) {
+pub async fn reply_reports_the_queue_length(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await || !has_queue(&store).await {
         return;
@@ -198,13 +200,13 @@ pub async fn a_request_says_how_many_wait(harness: &impl Harness) {
     assert_eq!(requested(store.send_revoke(&name("k")).await).waiting, 2);
 }
 
-pub async fn what_is_not_a_record_is_left_alone(harness: &impl Harness) {
+pub async fn foreign_value_is_left_unchanged(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !can_revoke(&store).await || !harness.plant_foreign(&store, &name("k")).await {
         return;
     }
     let before = harness.read_foreign(&store, &name("k")).await;
-    let answer = store.send_revoke(&name("k")).await;
-    assert!(matches!(answer, Revoked::Foreign(_)), "{answer:?}");
+    let reply = store.send_revoke(&name("k")).await;
+    assert!(matches!(reply, Revoked::Foreign(_)), "{reply:?}");
     assert_eq!(harness.read_foreign(&store, &name("k")).await, before);
 }

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use fencelock_core::{Acquired, ReleaseRequest, Released};
 
+#[doc(hidden)]
+pub use super::compat::runtimes::*;
 use super::{
     Harness,
     support::{StoreExt as _, name, on_another_runtime, poll_once, request, token},
 };
 use crate::{Store, rt};
 
-pub async fn a_dropped_acquire_and_then_a_release_leave_the_name_free(harness: &impl Harness) {
+pub async fn release_cleans_up_a_dropped_acquire(harness: &impl Harness) {
     let store = harness.fresh().await;
     let _ = store.connect(store.by()).await.expect("connect failed");
     for round in 0..20 {
@@ -29,7 +31,7 @@ pub async fn a_dropped_acquire_and_then_a_release_leave_the_name_free(harness: &
     }
 }
 
-pub async fn requests_reach_the_store_in_the_order_of_their_first_polls(harness: &impl Harness) {
+pub async fn requests_execute_in_first_poll_order(harness: &impl Harness) {
     let store = harness.fresh().await;
     let _ = store.connect(store.by()).await.expect("connect failed");
     for _ in 0..20 {
@@ -55,7 +57,7 @@ pub async fn requests_reach_the_store_in_the_order_of_their_first_polls(harness:
     }
 }
 
-pub async fn the_end_of_one_runtime_does_not_harm_another(harness: &impl Harness) {
+pub async fn store_outlives_a_runtime(harness: &impl Harness) {
     let store = Arc::new(harness.fresh().await);
     // The store is first used, and may connect, on a runtime that then shuts down.
     for at in ["first", "second"] {
@@ -73,7 +75,7 @@ pub async fn the_end_of_one_runtime_does_not_harm_another(harness: &impl Harness
     }
 }
 
-pub async fn a_runtime_that_ends_in_the_middle_of_a_call_harms_nobody(harness: &impl Harness) {
+pub async fn store_survives_a_runtime_shutdown_during_a_call(harness: &impl Harness) {
     let store = Arc::new(harness.fresh().await);
     for _ in 0..5 {
         let theirs = Arc::clone(&store);
@@ -85,8 +87,8 @@ pub async fn a_runtime_that_ends_in_the_middle_of_a_call_harms_nobody(harness: &
         .await;
         // The first acquire may have run, may run late, or may never run. A resent copy must be
         // granted in every case.
-        let answer = store.send_acquire(&req).await;
-        assert!(matches!(answer, Acquired::Granted(_)), "{answer:?}");
+        let reply = store.send_acquire(&req).await;
+        assert!(matches!(reply, Acquired::Granted(_)), "{reply:?}");
         assert_eq!(store.unlock(name("k"), req.token).await, Released::Held);
     }
 }
@@ -121,8 +123,8 @@ async fn take_turns(store: Arc<impl Store>, inside: Arc<std::sync::atomic::Atomi
             break;
         }
         let req = request(name("k"), token());
-        let answer = store.acquire(&req, store.by()).await.expect("acquire failed").answer;
-        if !matches!(answer, Acquired::Granted(_)) {
+        let reply = store.acquire(&req, store.by()).await.expect("acquire failed").answer;
+        if !matches!(reply, Acquired::Granted(_)) {
             rt::yield_now().await;
             continue;
         }

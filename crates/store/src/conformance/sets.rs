@@ -2,6 +2,8 @@
 
 use fencelock_core::{Acquired, Names, NotHeld, Released, Renewed, Shortened};
 
+#[doc(hidden)]
+pub use super::compat::sets::*;
 use super::{
     Harness,
     support::{
@@ -26,7 +28,7 @@ async fn has_sets(store: &impl Store) -> bool {
     false
 }
 
-pub async fn a_set_is_granted_whole_with_one_fencing_token(harness: &impl Harness) {
+pub async fn set_is_granted_with_one_fencing_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_sets(&store).await {
         return;
@@ -45,7 +47,7 @@ pub async fn a_set_is_granted_whole_with_one_fencing_token(harness: &impl Harnes
     }
 }
 
-pub async fn one_busy_name_keeps_the_whole_set_free(harness: &impl Harness) {
+pub async fn busy_name_leaves_the_other_names_free(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_sets(&store).await {
         return;
@@ -53,8 +55,8 @@ pub async fn one_busy_name_keeps_the_whole_set_free(harness: &impl Harness) {
     for busy_name in THREE {
         let holder = token();
         let _ = store.take(name(busy_name), holder).await;
-        let answer = store.try_take(names(&THREE), token()).await;
-        let Acquired::Busy(busy) = answer else { panic!("expected busy, not {answer:?}") };
+        let reply = store.try_take(names(&THREE), token()).await;
+        let Acquired::Busy(busy) = reply else { panic!("expected busy, not {reply:?}") };
         assert_eq!(busy.name, name(busy_name));
         for at in THREE.into_iter().filter(|at| *at != busy_name) {
             store.assert_free(&name(at)).await;
@@ -78,9 +80,7 @@ pub async fn a_release_frees_the_whole_set(harness: &impl Harness) {
     let _ = store.take(names(&THREE), token()).await;
 }
 
-pub async fn a_set_with_a_lost_member_is_lost_and_nothing_of_it_is_prolonged(
-    harness: &impl Harness,
-) {
+pub async fn partly_lost_set_cannot_be_renewed_or_shortened(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_sets(&store).await {
         return;
@@ -89,17 +89,17 @@ pub async fn a_set_with_a_lost_member_is_lost_and_nothing_of_it_is_prolonged(
     let _ = store.take(names(&THREE), holder).await;
     let _ = store.force(&name("b")).await;
     let _ = store.take(name("b"), thief).await;
-    let answer = store.renew_for(names(&THREE), holder, secs(600)).await;
-    assert_eq!(answer, Renewed::NotHeld(NotHeld::Taken));
-    let answer = store.shorten_to(names(&THREE), holder, secs(1)).await;
-    assert_eq!(answer, Shortened::NotHeld(NotHeld::Taken));
+    let reply = store.renew_for(names(&THREE), holder, secs(600)).await;
+    assert_eq!(reply, Renewed::NotHeld(NotHeld::Taken));
+    let reply = store.shorten_to(names(&THREE), holder, secs(1)).await;
+    assert_eq!(reply, Shortened::NotHeld(NotHeld::Taken));
     for at in ["a", "c"] {
         let left = store.assert_held_by(&name(at), holder).await;
         assert!(harness.timing().agrees(left, MINUTE), "{at}: {left:?}");
     }
 }
 
-pub async fn a_release_of_a_set_with_a_lost_member_frees_the_rest(harness: &impl Harness) {
+pub async fn release_of_a_partly_lost_set_frees_the_rest(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_sets(&store).await {
         return;
@@ -114,20 +114,20 @@ pub async fn a_release_of_a_set_with_a_lost_member_frees_the_rest(harness: &impl
     store.assert_held_by(&name("b"), thief).await;
 }
 
-pub async fn a_set_is_renewed_shortened_and_exchanged_whole(harness: &impl Harness) {
+pub async fn renew_shorten_and_exchange_apply_to_every_name(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_sets(&store).await {
         return;
     }
     let (old, new) = (token(), token());
     let _ = store.take(names(&THREE), old).await;
-    let answer = store.renew_for(names(&THREE), old, secs(100)).await;
-    assert!(matches!(answer, Renewed::Extended { .. }), "{answer:?}");
-    let answer = store.shorten_to(names(&THREE), old, secs(80)).await;
-    assert!(matches!(answer, Shortened::Shortened { .. }), "{answer:?}");
-    let answer = store.exchange(names(&THREE), old, new).await;
-    let fencelock_core::Exchanged::Granted(grant) = answer else {
-        panic!("expected a grant, not {answer:?}")
+    let reply = store.renew_for(names(&THREE), old, secs(100)).await;
+    assert!(matches!(reply, Renewed::Extended { .. }), "{reply:?}");
+    let reply = store.shorten_to(names(&THREE), old, secs(80)).await;
+    assert!(matches!(reply, Shortened::Shortened { .. }), "{reply:?}");
+    let reply = store.exchange(names(&THREE), old, new).await;
+    let fencelock_core::Exchanged::Granted(grant) = reply else {
+        panic!("expected a grant, not {reply:?}")
     };
     for at in THREE {
         let left = store.assert_held_by(&name(at), new).await;
@@ -149,17 +149,17 @@ pub async fn a_raise_writes_to_all_members_or_to_none(harness: &impl Harness) {
     // One member is ahead of the others.
     let ahead = above(first, 20);
     let _ = store.raise(name("c"), holder, ahead).await;
-    let answer = store.raise(names(&THREE), holder, above(first, 10)).await;
-    assert_eq!(answer, fencelock_core::Raised::Behind(ahead));
+    let reply = store.raise(names(&THREE), holder, above(first, 10)).await;
+    assert_eq!(reply, fencelock_core::Raised::Behind(ahead));
     assert_eq!(store.holder(&name("a")).await.fencing_token, Some(first));
-    let answer = store.raise(names(&THREE), holder, above(first, 30)).await;
-    assert_eq!(answer, fencelock_core::Raised::Raised);
+    let reply = store.raise(names(&THREE), holder, above(first, 30)).await;
+    assert_eq!(reply, fencelock_core::Raised::Raised);
     for at in THREE {
         assert_eq!(store.holder(&name(at)).await.fencing_token, Some(above(first, 30)));
     }
 }
 
-pub async fn the_largest_set_is_taken_and_a_larger_one_refused(harness: &impl Harness) {
+pub async fn set_size_is_limited(harness: &impl Harness) {
     let store = harness.fresh().await;
     let most = store.capabilities().max_names;
     assert!((1..=Names::MAX).contains(&most), "`max_names` is out of range: {most}");
@@ -183,8 +183,8 @@ pub async fn overlapping_sets_exclude_each_other(harness: &impl Harness) {
     }
     let holder = token();
     let _ = store.take(names(&["b", "a"]), holder).await;
-    let answer = store.try_take(names(&["c", "b"]), token()).await;
-    assert!(matches!(answer, Acquired::Busy(_)), "{answer:?}");
+    let reply = store.try_take(names(&["c", "b"]), token()).await;
+    assert!(matches!(reply, Acquired::Busy(_)), "{reply:?}");
     store.assert_free(&name("c")).await;
     assert_eq!(store.unlock(names(&["a", "b"]), holder).await, Released::Held);
     let _ = store.take(names(&["c", "b"]), token()).await;

@@ -11,6 +11,8 @@ use fencelock_core::{
     Wakeup,
 };
 
+#[doc(hidden)]
+pub use super::compat::sharing::*;
 use super::{
     Harness,
     queue::{CLAIM, busy},
@@ -139,7 +141,7 @@ async fn limit(store: &impl Store, limit: u32) -> LimitSet {
     unwrap_reply(store.set_limit(&SetLimitRequest::new(k(), limit), store.by()).await)
 }
 
-pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) {
+pub async fn readers_share_and_writers_exclude(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;
@@ -161,7 +163,7 @@ pub async fn readers_share_a_name_and_a_writer_is_alone(harness: &impl Harness) 
     acquire_new(&store, &READ).await;
 }
 
-pub async fn a_share_that_ends_unrenewed_keeps_nobody_out(harness: &impl Harness) {
+pub async fn expired_share_does_not_block_a_writer(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;
@@ -182,9 +184,7 @@ pub async fn a_share_that_ends_unrenewed_keeps_nobody_out(harness: &impl Harness
     let _ = store.take_as(&writer).await;
 }
 
-pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_batch(
-    harness: &impl Harness,
-) {
+pub async fn waiting_writer_precedes_later_readers(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
@@ -210,7 +210,7 @@ pub async fn a_writer_is_before_readers_that_came_later_and_they_come_in_one_bat
     let _ = store.fetch(&last).await;
 }
 
-pub async fn a_share_is_renewed_shortened_and_released_by_itself(harness: &impl Harness) {
+pub async fn shares_are_renewed_shortened_and_released_independently(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;
@@ -236,7 +236,7 @@ pub async fn a_share_is_renewed_shortened_and_released_by_itself(harness: &impl 
     store.assert_free(&k()).await;
 }
 
-pub async fn a_copy_of_a_share_is_repeated_and_a_late_one_is_refused(harness: &impl Harness) {
+pub async fn resent_acquire_is_granted_only_until_the_release(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -256,7 +256,7 @@ pub async fn a_copy_of_a_share_is_repeated_and_a_late_one_is_refused(harness: &i
     store.assert_free(&k()).await;
 }
 
-pub async fn the_release_of_a_share_says_the_same_again(harness: &impl Harness) {
+pub async fn resent_release_gets_the_same_result(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared && can.remembers_tokens).await {
         return;
@@ -273,7 +273,7 @@ pub async fn the_release_of_a_share_says_the_same_again(harness: &impl Harness) 
     release(&store, writer).await;
 }
 
-pub async fn a_writer_becomes_a_reader_under_the_same_number(harness: &impl Harness) {
+pub async fn downgrade_keeps_the_fencing_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -282,9 +282,9 @@ pub async fn a_writer_becomes_a_reader_under_the_same_number(harness: &impl Harn
     let number = fenced(&share(&store, &WRITE, writer).await);
     let reader = queue(&store, &READ, 1).await;
     let next = queue(&store, &WRITE, 2).await;
-    let ask = DowngradeRequest::new(k(), writer);
+    let downgrade = DowngradeRequest::new(k(), writer);
     for _ in 0..2 {
-        match unwrap_reply(store.downgrade(&ask, store.by()).await) {
+        match unwrap_reply(store.downgrade(&downgrade, store.by()).await) {
             Downgraded::Shared { remaining } => assert!(remaining <= MINUTE),
             other @ Downgraded::NotHeld(_) => panic!("the downgrade must succeed: {other:?}"),
             other => panic!("{other:?}"),
@@ -295,18 +295,16 @@ pub async fn a_writer_becomes_a_reader_under_the_same_number(harness: &impl Harn
     assert_eq!(fenced(&again), number);
     assert_queued(&store, &next).await;
     let stranger = DowngradeRequest::new(k(), token());
-    let answer = unwrap_reply(store.downgrade(&stranger, store.by()).await);
-    assert_eq!(answer, Downgraded::NotHeld(NotHeld::Expired));
+    let reply = unwrap_reply(store.downgrade(&stranger, store.by()).await);
+    assert_eq!(reply, Downgraded::NotHeld(NotHeld::Expired));
     release(&store, writer).await;
     release(&store, reader.token).await;
     assert!(fenced(&store.fetch(&next).await) > number);
-    let late = unwrap_reply(store.downgrade(&ask, store.by()).await);
+    let late = unwrap_reply(store.downgrade(&downgrade, store.by()).await);
     assert_eq!(late, Downgraded::NotHeld(NotHeld::Taken));
 }
 
-pub async fn permits_are_as_many_as_the_limit_and_large_requests_keep_their_place(
-    harness: &impl Harness,
-) {
+pub async fn permits_are_limited_and_a_large_request_is_not_overtaken(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -326,7 +324,7 @@ pub async fn permits_are_as_many_as_the_limit_and_large_requests_keep_their_plac
     let _ = store.fetch(&small).await;
 }
 
-pub async fn another_limit_is_answered_with_the_one_that_is_kept(harness: &impl Harness) {
+pub async fn limit_mismatch_reports_the_stored_limit(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.permits).await {
         return;
@@ -340,7 +338,7 @@ pub async fn another_limit_is_answered_with_the_one_that_is_kept(harness: &impl 
     acquire_new(&store, &permits(4, 4)).await;
 }
 
-pub async fn the_limit_is_changed_for_those_who_come_and_those_who_hold(harness: &impl Harness) {
+pub async fn limit_change_applies_to_later_requests(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -367,7 +365,7 @@ pub async fn the_limit_is_changed_for_those_who_come_and_those_who_hold(harness:
     assert_eq!(writer, LimitSet::Set { before: Some(2), used: 2 });
 }
 
-pub async fn holds_of_one_owner_have_one_number_and_mind_no_line(harness: &impl Harness) {
+pub async fn reentry_keeps_the_fencing_token_and_bypasses_the_queue(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -415,27 +413,27 @@ pub async fn a_latch_opens_with_its_last_step(harness: &impl Harness) {
     assert!(is_busy(&store, &open).await, "latch steps must expire with their TTL");
 }
 
-pub async fn a_barrier_lets_all_parties_go_at_once(harness: &impl Harness) {
+pub async fn barrier_opens_when_the_last_party_arrives(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
     }
-    let meet = Mode::Meeting { parties: 3 };
-    let first = queue(&store, &meet, 1).await;
-    let second = queue(&store, &meet, 2).await;
+    let party = Mode::Meeting { parties: 3 };
+    let first = queue(&store, &party, 1).await;
+    let second = queue(&store, &party, 2).await;
     assert_queued(&store, &first).await;
-    let last = queued_request(&meet, token());
+    let last = queued_request(&party, token());
     let number = store.take_as(&last).await.fence;
     for waiter in [&first, &second] {
         assert_eq!(store.fetch(waiter).await.fence, number);
     }
-    let next = queue(&store, &meet, 1).await;
+    let next = queue(&store, &party, 1).await;
     for waiter in [&last, &second, &first] {
         release(&store, waiter.token).await;
     }
     assert_queued(&store, &next).await;
-    let _ = queue(&store, &meet, 2).await;
-    assert!(store.take_as(&queued_request(&meet, token())).await.fence.token() > number.token());
+    let _ = queue(&store, &party, 2).await;
+    assert!(store.take_as(&queued_request(&party, token())).await.fence.token() > number.token());
 }
 
 pub async fn a_party_that_gave_up_is_not_counted(harness: &impl Harness) {
@@ -443,25 +441,25 @@ pub async fn a_party_that_gave_up_is_not_counted(harness: &impl Harness) {
     if !has_all_modes(&store).await {
         return;
     }
-    let meet = Mode::Meeting { parties: 2 };
-    let first = queue(&store, &meet, 1).await;
+    let party = Mode::Meeting { parties: 2 };
+    let first = queue(&store, &party, 1).await;
     assert_eq!(store.unlock(k(), first.token).await, Released::Withdrawn);
-    let mut silent = queued_request(&meet, token());
+    let mut silent = queued_request(&party, token());
     silent.place = Some(EnqueueRequest::new(ttl(CLAIM), secs(1)));
     store.queue(&silent, 1).await;
     harness.advance(&store, secs(2)).await;
-    let third = queued_request(&meet, token());
+    let third = queued_request(&party, token());
     assert_queued(&store, &third).await;
-    let _ = store.take_as(&queued_request(&meet, token())).await;
+    let _ = store.take_as(&queued_request(&party, token())).await;
     let _ = store.fetch(&third).await;
 }
 
-pub async fn another_kind_of_lock_is_foreign_until_the_name_is_free(harness: &impl Harness) {
+pub async fn name_is_foreign_to_other_kinds_while_in_use(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
     }
-    let is_foreign = |answer: Acquired, kind: Kind| match answer {
+    let is_foreign = |reply: Acquired, kind: Kind| match reply {
         Acquired::Foreign(foreign) => {
             foreign.name == k() && foreign.kind == ForeignKind::Kind(kind.as_str().into())
         }
@@ -487,9 +485,7 @@ pub async fn another_kind_of_lock_is_foreign_until_the_name_is_free(harness: &im
     let _ = store.take(k(), token()).await;
 }
 
-pub async fn an_inspection_shows_the_holders_and_a_contender_hears_how_many(
-    harness: &impl Harness,
-) {
+pub async fn inspection_lists_holders_and_a_contender_sees_only_counts(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !has_all_modes(&store).await {
         return;
@@ -510,7 +506,7 @@ pub async fn an_inspection_shows_the_holders_and_a_contender_hears_how_many(
     assert_eq!((sharing.holders, sharing.used, sharing.others.len()), (3, 6, 0));
 }
 
-pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
+pub async fn revocation_and_forced_release_reach_every_reader(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared && can.queue && can.revoke).await {
         return;
@@ -533,15 +529,15 @@ pub async fn everybody_is_asked_back_and_forced_out(harness: &impl Harness) {
     release(&store, waiter.token).await;
 }
 
-pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
+pub async fn exchanged_share_gets_a_larger_fencing_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;
     }
-    let (first, heir) = (token(), token());
+    let (first, successor) = (token(), token());
     let before = share(&store, &READ, first).await;
-    let beside = acquire_new(&store, &READ).await;
-    match store.exchange(k(), first, heir).await {
+    let other_reader = acquire_new(&store, &READ).await;
+    match store.exchange(k(), first, successor).await {
         Exchanged::Granted(grant) => assert_later(&store, &grant, &before),
         other => panic!("the exchange must succeed: {other:?}"),
     }
@@ -550,8 +546,8 @@ pub async fn a_share_is_adopted_with_a_larger_number(harness: &impl Harness) {
         other => panic!("a token must not be exchanged twice: {other:?}"),
     }
     release_expired(&store, first).await;
-    release(&store, heir).await;
-    release(&store, beside).await;
+    release(&store, successor).await;
+    release(&store, other_reader).await;
     store.assert_free(&k()).await;
 }
 
@@ -561,10 +557,10 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
         return;
     }
     let every_byte: Vec<u8> = (0..=255).chain(0..=255).chain([b'\r', b'\n']).collect();
-    let said = [metadata("first"), metadata(every_byte), Metadata::default()];
+    let stored = [metadata("first"), metadata(every_byte), Metadata::default()];
     let subscribers = [subscribe(&store).await, subscribe(&store).await, None];
     let mut tokens = Vec::new();
-    for (metadata, subscriber) in said.iter().zip(&subscribers) {
+    for (metadata, subscriber) in stored.iter().zip(&subscribers) {
         let mut req = mode_request(&READ, token());
         req.metadata = metadata.clone();
         req.listener = subscriber.as_ref().map(|(_, subscription)| subscription.listener);
@@ -574,7 +570,7 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
     let holder = store.holder(&k()).await;
     let sharing = holder.sharing.expect("`sharing` must be set");
     let shown: Vec<_> = sharing.others.iter().rev().map(|other| other.metadata.clone()).collect();
-    assert_eq!((shown, holder.metadata), (said[..2].to_vec(), said[2].clone()));
+    assert_eq!((shown, holder.metadata), (stored[..2].to_vec(), stored[2].clone()));
     let _ = store.send_revoke(&k()).await;
     for (subscriber, token) in subscribers.iter().zip(&tokens) {
         if let Some((subscriber, _)) = subscriber {
@@ -583,7 +579,7 @@ pub async fn metadata_and_listeners_belong_to_each_share(harness: &impl Harness)
     }
 }
 
-pub async fn many_shares_come_and_go(harness: &impl Harness) {
+pub async fn hundred_readers_are_counted_and_released(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;
@@ -612,7 +608,7 @@ pub async fn many_shares_come_and_go(harness: &impl Harness) {
     };
 }
 
-pub async fn a_handed_share_runs_for_its_claim(harness: &impl Harness) {
+pub async fn handed_off_share_lasts_one_claim(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared && can.queue).await {
         return;
@@ -628,7 +624,7 @@ pub async fn a_handed_share_runs_for_its_claim(harness: &impl Harness) {
     let _ = store.fetch(&quick).await;
 }
 
-pub async fn what_is_left_of_a_crowd_is_a_free_name_with_its_number(harness: &impl Harness) {
+pub async fn last_release_frees_the_name_and_keeps_the_fencing_token(harness: &impl Harness) {
     let store = harness.fresh().await;
     if !supports(&store, |can| can.modes.shared).await {
         return;

@@ -2,14 +2,16 @@
 
 use fencelock_core::{NotHeld, Shortened};
 
+#[doc(hidden)]
+pub use super::compat::shorten::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, secs, token},
 };
 use crate::Store;
 
-fn remaining(answer: &Shortened) -> std::time::Duration {
-    match answer {
+fn remaining(reply: &Shortened) -> std::time::Duration {
+    match reply {
         Shortened::Shortened { remaining } => *remaining,
         other => panic!("expected a shortened lease, not {other:?}"),
     }
@@ -29,7 +31,7 @@ pub async fn a_shortened_lease_ends_at_its_new_end(harness: &impl Harness) {
     let _ = store.take(name("k"), token()).await;
 }
 
-pub async fn shortening_never_prolongs(harness: &impl Harness) {
+pub async fn shortening_never_extends_the_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
@@ -43,25 +45,25 @@ pub async fn shortening_by_another_token_changes_nothing(harness: &impl Harness)
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
-    let answer = store.shorten_to(name("k"), token(), secs(1)).await;
-    assert_eq!(answer, Shortened::NotHeld(NotHeld::Taken));
+    let reply = store.shorten_to(name("k"), token(), secs(1)).await;
+    assert_eq!(reply, Shortened::NotHeld(NotHeld::Taken));
     let left = store.assert_held_by(&name("k"), holder).await;
     assert!(harness.timing().agrees(left, MINUTE), "{left:?}");
 }
 
-pub async fn shortening_an_ended_lease_is_refused(harness: &impl Harness) {
+pub async fn shortening_an_expired_lease_is_refused(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;
     harness.advance(&store, MINUTE + harness.timing().grain).await;
     let why =
         if store.capabilities().remembers_tokens { NotHeld::Expired } else { NotHeld::Absent };
-    let answer = store.shorten_to(name("k"), holder, secs(1)).await;
-    assert_eq!(answer, Shortened::NotHeld(why));
+    let reply = store.shorten_to(name("k"), holder, secs(1)).await;
+    assert_eq!(reply, Shortened::NotHeld(why));
     store.assert_free(&name("k")).await;
 }
 
-pub async fn a_shortened_lease_can_be_prolonged_again(harness: &impl Harness) {
+pub async fn shortened_lease_can_be_renewed(harness: &impl Harness) {
     let store = harness.fresh().await;
     let holder = token();
     let _ = store.take(name("k"), holder).await;

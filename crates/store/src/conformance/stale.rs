@@ -110,12 +110,12 @@ pub async fn a_stale_party_cannot_affect_the_next_barrier(harness: &impl Harness
     if !supports(&store, |can| can.modes.barrier).await {
         return;
     }
-    let meet = Mode::Meeting { parties: 2 };
-    let stale = queue(&store, &meet, 1).await;
-    let _ = store.take_as(&queued_request(&meet, token())).await;
+    let party = Mode::Meeting { parties: 2 };
+    let stale = queue(&store, &party, 1).await;
+    let _ = store.take_as(&queued_request(&party, token())).await;
     assert!(matches!(store.force(&k()).await, Forced::Removed(_)));
-    let successor = queue(&store, &meet, 1).await;
+    let successor = queue(&store, &party, 1).await;
     assert_ne!(store.unlock(k(), stale.token).await, Released::Withdrawn);
-    let _ = store.take_as(&queued_request(&meet, token())).await;
+    let _ = store.take_as(&queued_request(&party, token())).await;
     let _ = store.fetch(&successor).await;
 }

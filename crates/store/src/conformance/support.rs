@@ -87,9 +87,9 @@ pub(super) trait StoreExt: Store {
         duration: Duration,
     ) -> Renewed {
         let batch = [RenewRequest::new(names, token, ttl(duration))];
-        let mut answers = self.send_renew(&batch).await;
-        assert_eq!(answers.len(), 1, "a batch of one renewal must get one reply");
-        answers.remove(0)
+        let mut replies = self.send_renew(&batch).await;
+        assert_eq!(replies.len(), 1, "a batch of one renewal must get one reply");
+        replies.remove(0)
     }
 
     async fn send_renew(&self, batch: &[RenewRequest]) -> Vec<Renewed> {
@@ -214,7 +214,7 @@ pub(super) fn assert_error<A: std::fmt::Debug>(
     kind: StoreErrorKind,
 ) {
     match result {
-        Ok(answer) => panic!("expected an error of the kind {kind:?}, not {answer:?}"),
+        Ok(reply) => panic!("expected an error of the kind {kind:?}, not {reply:?}"),
         Err(error) => {
             assert_eq!((error.kind(), error.outcome()), (kind, Outcome::NotDone), "{error}");
             assert!(!error.to_string().is_empty(), "an error must have a message");

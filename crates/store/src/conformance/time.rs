@@ -2,19 +2,21 @@
 
 use fencelock_core::{InspectRequest, Retain};
 
+#[doc(hidden)]
+pub use super::compat::time::*;
 use super::{
     Harness,
     support::{MINUTE, StoreExt as _, name, request, secs, token},
 };
 use crate::Store;
 
-pub async fn replies_carry_a_time_that_moves_with_the_store(harness: &impl Harness) {
+pub async fn reply_time_follows_the_store_clock(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let first = store.acquire(&req, store.by()).await.expect("acquire failed");
     harness.advance(&store, secs(7)).await;
-    let look = InspectRequest::new(name("k"));
-    let second = store.inspect(&look, store.by()).await.expect("inspect failed");
+    let inspect = InspectRequest::new(name("k"));
+    let second = store.inspect(&inspect, store.by()).await.expect("inspect failed");
     assert_eq!(first.at.is_some(), store.capabilities().store_time);
     assert_eq!(second.at.is_some(), store.capabilities().store_time);
     let (Some(first), Some(second)) = (first.at, second.at) else { return };
@@ -23,7 +25,7 @@ pub async fn replies_carry_a_time_that_moves_with_the_store(harness: &impl Harne
     assert!(passed >= secs(7) && passed <= secs(7) + slack, "store time advanced by {passed:?}");
 }
 
-pub async fn the_time_of_a_reply_explains_its_answer(harness: &impl Harness) {
+pub async fn reply_time_matches_the_remaining_lease(harness: &impl Harness) {
     let store = harness.fresh().await;
     let req = request(name("k"), token());
     let grant = store.acquire(&req, store.by()).await.expect("acquire failed");
@@ -36,7 +38,7 @@ pub async fn the_time_of_a_reply_explains_its_answer(harness: &impl Harness) {
     assert_eq!(again_at.saturating_add(again.remaining), end, "the expiry must match exactly");
 }
 
-pub async fn one_life_of_a_store_has_one_name(harness: &impl Harness) {
+pub async fn all_replies_report_the_same_incarnation(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let first = store.connect(store.by()).await.expect("connect failed").incarnation;
@@ -44,11 +46,11 @@ pub async fn one_life_of_a_store_has_one_name(harness: &impl Harness) {
     let second = store.acquire(&req, store.by()).await.expect("acquire failed").incarnation;
     let third = other.acquire(&req, other.by()).await.expect("acquire failed").incarnation;
     // A reply may omit the incarnation, but all reported values must be equal.
-    let said: Vec<_> = [first, second, third].into_iter().flatten().collect();
-    assert!(said.windows(2).all(|pair| pair[0] == pair[1]), "{said:?}");
+    let reported: Vec<_> = [first, second, third].into_iter().flatten().collect();
+    assert!(reported.windows(2).all(|pair| pair[0] == pair[1]), "{reported:?}");
 }
 
-pub async fn a_lease_of_which_nothing_is_retained_still_lasts(harness: &impl Harness) {
+pub async fn lease_without_retention_lasts_its_full_ttl(harness: &impl Harness) {
     let store = harness.fresh().await;
     let timing = harness.timing();
     let mut req = request(name("k"), token());

@@ -7,6 +7,8 @@ use fencelock_core::{
     Released, RenewRequest, Token, Wakeup,
 };
 
+#[doc(hidden)]
+pub use super::compat::wakeups::*;
 use super::{
     Harness,
     subscriber::{Subscriber, TIMEOUT},
@@ -74,7 +76,7 @@ fn turn(wakeup: &Wakeup) -> Option<Token> {
     }
 }
 
-pub async fn a_release_hands_the_lease_to_the_next_and_tells_it(harness: &impl Harness) {
+pub async fn release_notifies_the_waiter_of_its_hand_off(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let (first, second) = (token(), token());
@@ -94,7 +96,7 @@ pub async fn a_release_hands_the_lease_to_the_next_and_tells_it(harness: &impl H
     assert!(grant.remaining <= hand_off.claim, "{grant:?}");
 }
 
-pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &impl Harness) {
+pub async fn hand_off_refers_to_the_waiters_last_poll(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
@@ -119,7 +121,7 @@ pub async fn a_hand_over_says_which_question_of_the_waiter_it_answers(harness: &
     assert_eq!(hand_off.last_fence, last);
 }
 
-pub async fn only_the_one_whose_turn_it_is_hears_of_a_release(harness: &impl Harness) {
+pub async fn only_the_first_waiter_is_notified_of_a_grant(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
@@ -143,7 +145,7 @@ pub async fn only_the_one_whose_turn_it_is_hears_of_a_release(harness: &impl Har
     assert_eq!(first_subscriber.received().iter().filter_map(granted).count(), 1);
 }
 
-pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness) {
+pub async fn holder_is_notified_only_of_the_first_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe_with_queue(&store).await else { return };
@@ -161,7 +163,7 @@ pub async fn the_holder_is_told_once_that_somebody_waits(harness: &impl Harness)
     assert_eq!(subscriber.received(), [Wakeup::Waiting(req.token), Wakeup::Revoked(req.token)]);
 }
 
-pub async fn a_renewal_says_where_the_holder_listens_from_then_on(harness: &impl Harness) {
+pub async fn renewal_updates_the_holders_listener(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
     let Some((second_subscriber, second)) = subscribe_with_queue(&store).await else { return };
@@ -180,7 +182,7 @@ pub async fn a_renewal_says_where_the_holder_listens_from_then_on(harness: &impl
     assert_eq!(first_subscriber.received().len(), 1);
 }
 
-pub async fn whoever_is_first_in_line_is_told_of_a_nearer_end(harness: &impl Harness) {
+pub async fn shortening_notifies_the_first_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
@@ -192,7 +194,7 @@ pub async fn whoever_is_first_in_line_is_told_of_a_nearer_end(harness: &impl Har
     assert_eq!(subscriber.wait_for(next).await, (req.token, secs(7)));
 }
 
-pub async fn a_forced_release_tells_the_next(harness: &impl Harness) {
+pub async fn forced_release_notifies_the_first_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe_with_queue(&other).await else { return };
@@ -203,9 +205,7 @@ pub async fn a_forced_release_tells_the_next(harness: &impl Harness) {
     assert_eq!(subscriber.wait_for(granted).await.token, req.token);
 }
 
-pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
-    harness: &impl Harness,
-) {
+pub async fn barging_waiter_is_notified_to_retry(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe(&other).await else { return };
@@ -223,9 +223,7 @@ pub async fn a_place_that_does_not_insist_is_told_that_it_makes_sense_to_ask(
 }
 
 /// The store detects this asynchronously, when the subscriber's connection closes.
-pub async fn a_place_whose_listener_is_gone_is_passed_over_by_the_same_release(
-    harness: &impl Harness,
-) {
+pub async fn release_skips_disconnected_waiters(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((_subscriber, gone)) = subscribe_with_queue(&other).await else { return };
@@ -257,9 +255,7 @@ pub async fn a_place_whose_listener_is_gone_is_passed_over_by_the_same_release(
     assert_eq!(store.fetch(&req).await.waiting, 0);
 }
 
-pub async fn listeners_of_one_client_hear_what_is_theirs_and_nothing_after_their_end(
-    harness: &impl Harness,
-) {
+pub async fn listener_receives_only_its_own_wakeups_until_dropped(harness: &impl Harness) {
     let store = harness.fresh().await;
     let Some((first_subscriber, first)) = subscribe_with_queue(&store).await else { return };
     let Some((second_subscriber, second)) = subscribe_with_queue(&store).await else { return };

@@ -24,8 +24,8 @@ struct Bare(MemoryStore);
 
 impl Bare {
     /// Refuses requests that need a missing capability, and deletes ended leases.
-    fn prepare(&self, names: &Names, number: bool, instant: bool) -> Result<(), StoreError> {
-        if number || instant || names.len() > self.capabilities().max_names {
+    fn prepare(&self, names: &Names, fencing: bool, deadline: bool) -> Result<(), StoreError> {
+        if fencing || deadline || names.len() > self.capabilities().max_names {
             return Err(StoreError::unsupported("a bare store does not support this request"));
         }
         let now = self.0.store_now();
@@ -86,15 +86,15 @@ impl Store for Bare {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
         Box::pin(async move {
-            let number =
+            let fencing =
                 request.floor.or(request.proposed).is_some() || !request.mode.is_exclusive();
-            self.prepare(&request.names, number, request.deadline.is_some())?;
+            self.prepare(&request.names, fencing, request.deadline.is_some())?;
             // A store without wait queues ignores these fields.
             let mut request = request.clone();
             (request.place, request.listener, request.reserve) = (None, None, 0);
             (request.barging, request.unattended) = (false, false);
             let reply = self.0.acquire(&request, by).await?;
-            Ok(bare(reply, |answer| match answer {
+            Ok(bare(reply, |response| match response {
                 Acquired::Granted(grant) => grant.fence = Fence::None,
                 Acquired::Busy(busy) => strip_holder(&mut busy.holder),
                 _ => {}
@@ -113,9 +113,9 @@ impl Store for Bare {
                 self.prepare(&request.names, false, false)?;
                 (request.listener, request.reserve, request.unattended) = (None, 0, false);
             }
-            Ok(bare(self.0.renew(&batch, by).await?, |answers| {
-                for answer in answers {
-                    if let Renewed::Extended { last_fence, .. } = answer {
+            Ok(bare(self.0.renew(&batch, by).await?, |replies| {
+                for reply in replies {
+                    if let Renewed::Extended { last_fence, .. } = reply {
                         *last_fence = None;
                     }
                 }
@@ -151,11 +151,11 @@ impl Store for Bare {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Exchanged>> {
         Box::pin(async move {
-            let (number, instant) = (request.floor.is_some(), request.deadline.is_some());
-            self.prepare(&request.names, number, instant)?;
+            let (fencing, deadline) = (request.floor.is_some(), request.deadline.is_some());
+            self.prepare(&request.names, fencing, deadline)?;
             let reply = self.0.exchange_token(request, by).await?;
-            Ok(bare(reply, |answer| {
-                if let Exchanged::Granted(grant) = answer {
+            Ok(bare(reply, |response| {
+                if let Exchanged::Granted(grant) = response {
                     grant.fence = Fence::None;
                 }
             }))
@@ -197,11 +197,11 @@ impl Store for Bare {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
         Box::pin(async move {
-            let (number, instant) = (request.fencing_token.is_some(), request.deadline.is_some());
-            self.prepare(&request.names, number, instant)?;
+            let (fencing, deadline) = (request.fencing_token.is_some(), request.deadline.is_some());
+            self.prepare(&request.names, fencing, deadline)?;
             let reply = self.0.heal(request, by).await?;
-            Ok(bare(reply, |answer| {
-                if let Healed::Busy(busy) = answer {
+            Ok(bare(reply, |response| {
+                if let Healed::Busy(busy) = response {
                     strip_holder(&mut busy.holder);
                 }
             }))
@@ -237,8 +237,8 @@ impl Store for Bare {
         Box::pin(async move {
             self.prepare(&Names::one(request.name.clone()), false, false)?;
             let reply = self.0.force_release(request, by).await?;
-            Ok(bare(reply, |answer| {
-                if let Forced::Removed(holder) = answer {
+            Ok(bare(reply, |response| {
+                if let Forced::Removed(holder) = response {
                     strip_holder(holder);
                 }
             }))
@@ -312,9 +312,9 @@ proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(64))]
 
     #[test]
-    fn the_bare_store_answers_as_a_table_without_memory(
+    fn bare_store_matches_the_table(
         operations in proptest::prop_oneof![
-            differential::operations(), differential::operations_together()
+            differential::operations(), differential::shared_operations()
         ]
     ) {
         let result = rt::block_on(async {
@@ -414,15 +414,13 @@ impl Harness for BrokenHarness {
 
 #[test]
 #[should_panic(expected = "is not free")]
-fn a_store_whose_leases_last_too_long_is_found_out() {
+fn suite_detects_leases_that_last_too_long() {
     use fencelock_store::conformance::acquire as cases;
-    rt::block_on(cases::a_lease_runs_until_the_instant_before_its_end_and_not_at_it(
-        &BrokenHarness,
-    ));
+    rt::block_on(cases::lease_expires_exactly_at_its_end(&BrokenHarness));
 }
 
 #[test]
 #[should_panic(expected = "a foreign value was changed")]
-fn a_store_that_changes_foreign_values_is_found_out() {
-    rt::block_on(fencelock_store::conformance::foreign::a_release_says_taken(&BrokenHarness));
+fn suite_detects_a_changed_foreign_value() {
+    rt::block_on(fencelock_store::conformance::foreign::release_returns_taken(&BrokenHarness));
 }

@@ -15,7 +15,7 @@ fn is_ready<F: Future>(future: &mut std::pin::Pin<&mut F>) -> bool {
 }
 
 #[test]
-fn a_manual_clock_stands_still_and_its_clones_move_with_it() {
+fn manual_clock_moves_only_when_advanced() {
     let clock = ManualClock::new();
     let start = clock.now();
     assert!(start > Moment::START, "the clock must leave room for earlier moments");
@@ -26,7 +26,7 @@ fn a_manual_clock_stands_still_and_its_clones_move_with_it() {
 }
 
 #[test]
-fn a_sleeper_wakes_at_its_moment_and_not_the_instant_before() {
+fn sleep_ends_exactly_at_its_deadline() {
     let manual = ManualClock::new();
     let clock = Clock::Manual(manual.clone());
     let mut sleep = pin!(clock.sleep_until(manual.now().saturating_add(SECOND)));
@@ -38,7 +38,7 @@ fn a_sleeper_wakes_at_its_moment_and_not_the_instant_before() {
 }
 
 #[test]
-fn a_move_wakes_a_sleeper_of_another_thread() {
+fn advance_wakes_a_sleeper_on_another_thread() {
     let manual = ManualClock::new();
     let clock = Clock::Manual(manual.clone());
     let moment = manual.now().saturating_add(SECOND);
@@ -49,7 +49,7 @@ fn a_move_wakes_a_sleeper_of_another_thread() {
 }
 
 #[test]
-fn a_moment_that_has_come_does_not_wait_on_any_clock() {
+fn past_deadline_does_not_wait() {
     let manual = Clock::Manual(ManualClock::new());
     for clock in [manual, Clock::Monotonic, Clock::Boottime] {
         rt::block_on(clock.sleep_until(clock.now()));
@@ -58,7 +58,7 @@ fn a_moment_that_has_come_does_not_wait_on_any_clock() {
 }
 
 #[test]
-fn a_future_is_run_until_a_moment_and_no_longer() {
+fn until_cancels_a_future_at_its_deadline() {
     let manual = ManualClock::new();
     let clock = Clock::Manual(manual.clone());
     let later = manual.now().saturating_add(SECOND);
@@ -75,7 +75,7 @@ fn a_future_is_run_until_a_moment_and_no_longer() {
 }
 
 #[test]
-fn the_clocks_of_the_system_never_go_back() {
+fn system_clocks_are_monotonic() {
     for clock in [Clock::Monotonic, Clock::Boottime] {
         let mut last = clock.now();
         for _ in 0..1_000 {

@@ -104,7 +104,7 @@ mod without_lacks {
 }
 
 #[test]
-fn every_case_of_the_suite_is_run() {
+fn suite_lists_every_case() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conformance");
     let listed = std::fs::read_to_string(folder.join("macros.rs")).expect("macros.rs is readable");
     let mut groups = 0;
@@ -139,8 +139,8 @@ proptest::proptest! {
     })]
 
     #[test]
-    fn the_memory_store_answers_as_the_table_where_names_are_held_together(
-        operations in differential::operations_together()
+    fn shared_operations_match_the_table(
+        operations in differential::shared_operations()
     ) {
         let result = rt::block_on(async {
             let store = Memory.fresh().await;
@@ -150,7 +150,7 @@ proptest::proptest! {
     }
 
     #[test]
-    fn the_memory_store_answers_as_the_table(operations in differential::operations()) {
+    fn operations_match_the_table(operations in differential::operations()) {
         let result = rt::block_on(async {
             let store = Memory.fresh().await;
             differential::run(&Memory, &store, &operations).await

@@ -51,7 +51,7 @@ fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
 }
 
 #[test]
-fn without_a_fault_calls_go_through_and_are_counted() {
+fn calls_without_a_fault_succeed_and_are_counted() {
     let (store, clock) = faulty();
     let reply = rt::block_on(store.acquire(&request(), in_a_second(&clock))).expect("a reply");
     assert!(matches!(reply.answer, Acquired::Granted(_)));
@@ -60,7 +60,7 @@ fn without_a_fault_calls_go_through_and_are_counted() {
 }
 
 #[test]
-fn a_failed_call_never_reaches_the_store_and_says_so() {
+fn failed_call_is_not_executed() {
     let (store, clock) = faulty();
     store.inject(Operation::Acquire, Fault::Fail(StoreErrorKind::Full));
     let error = rt::block_on(store.acquire(&request(), in_a_second(&clock)))
@@ -70,14 +70,14 @@ fn a_failed_call_never_reaches_the_store_and_says_so() {
 }
 
 #[test]
-fn a_lost_request_and_a_lost_reply_look_the_same_and_end_at_the_last_moment() {
-    for (fault, carried_out) in [(Fault::LostRequest, false), (Fault::LostReply, true)] {
+fn lost_request_and_lost_reply_time_out_as_unknown() {
+    for (fault, executed) in [(Fault::LostRequest, false), (Fault::LostReply, true)] {
         let (store, clock) = faulty();
         store.inject(Operation::Acquire, fault);
         let request = request();
         let mut call = store.acquire(&request, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
-        assert_eq!(is_held(&store), carried_out);
+        assert_eq!(is_held(&store), executed);
         clock.advance(SECOND - Duration::from_nanos(1));
         assert!(poll(&mut call).is_none());
         clock.advance(Duration::from_nanos(1));
@@ -90,7 +90,7 @@ fn a_lost_request_and_a_lost_reply_look_the_same_and_end_at_the_last_moment() {
 }
 
 #[test]
-fn a_held_call_goes_on_when_it_is_let_go() {
+fn held_call_continues_when_resumed() {
     for (fault, before) in [(Fault::HoldRequest, false), (Fault::HoldReply, true)] {
         let (store, clock) = faulty();
         store.inject(Operation::Acquire, fault);
@@ -106,13 +106,13 @@ fn a_held_call_goes_on_when_it_is_let_go() {
 }
 
 #[test]
-fn a_call_that_is_held_past_its_last_moment_is_unknown() {
-    for (fault, carried_out) in [(Fault::HoldRequest, false), (Fault::HoldReply, true)] {
+fn call_held_past_its_deadline_is_unknown() {
+    for (fault, executed) in [(Fault::HoldRequest, false), (Fault::HoldReply, true)] {
         let (store, clock) = faulty();
         store.inject(Operation::Acquire, fault);
-        let mut asked = request();
-        asked.ttl = Ttl::MAX;
-        let mut call = store.acquire(&asked, in_a_second(&clock));
+        let mut req = request();
+        req.ttl = Ttl::MAX;
+        let mut call = store.acquire(&req, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
         clock.advance(SECOND);
         let error = poll(&mut call)
@@ -120,33 +120,33 @@ fn a_call_that_is_held_past_its_last_moment_is_unknown() {
             .expect_err("the fault fails the call");
         assert_eq!(error.outcome(), Outcome::Unknown);
         store.resume();
-        assert_eq!(is_held(&store), carried_out);
+        assert_eq!(is_held(&store), executed);
     }
 }
 
 #[test]
-fn faults_are_used_up_in_order_and_those_for_all_come_after() {
+fn planned_faults_apply_in_order_before_the_default() {
     let (store, clock) = faulty();
     store.inject_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     store.inject(Operation::Inspect, Fault::Fail(StoreErrorKind::Full));
     store.inject(Operation::Inspect, Fault::Pass);
-    let look = InspectRequest::new(name());
+    let inspect = InspectRequest::new(name());
     let kinds: Vec<_> = (0..4)
         .map(|round| {
             if round == 3 {
                 store.inject_all(None);
             }
-            let result = rt::block_on(store.inspect(&look, in_a_second(&clock)));
+            let result = rt::block_on(store.inspect(&inspect, in_a_second(&clock)));
             result.err().map(|error| error.kind())
         })
         .collect();
     assert_eq!(kinds, [Some(StoreErrorKind::Full), None, Some(StoreErrorKind::Denied), None]);
-    let one_verb = rt::block_on(store.connect(in_a_second(&clock)));
-    assert!(one_verb.is_ok(), "a fault applies only to its own operation");
+    let connected = rt::block_on(store.connect(in_a_second(&clock)));
+    assert!(connected.is_ok(), "a fault applies only to its own operation");
 }
 
 #[test]
-fn to_listen_and_to_revoke_go_through_and_can_fail() {
+fn faults_apply_to_listen_and_revoke() {
     let (store, clock) = faulty();
     let by = in_a_second(&clock);
     store.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
@@ -156,16 +156,16 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
     assert_eq!((error.kind(), error.outcome()), (StoreErrorKind::Denied, Outcome::NotDone));
     let subscription =
         rt::block_on(store.listen(Arc::clone(&subscriber) as _, by)).expect("a subscription");
-    let mut asked = request();
-    asked.listener = Some(subscription.listener);
-    let _ = rt::block_on(store.acquire(&asked, by)).expect("a reply");
+    let mut req = request();
+    req.listener = Some(subscription.listener);
+    let _ = rt::block_on(store.acquire(&req, by)).expect("a reply");
     let revoke = RevokeRequest::new(name());
     store.inject(Operation::Revoke, Fault::LostRequest);
     store.inject(Operation::Revoke, Fault::LostReply);
     for count in [0, 1] {
         let mut call = store.revoke(&revoke, in_a_second(&clock));
         assert!(poll(&mut call).is_none());
-        assert_eq!(subscriber.received(), vec![Wakeup::Revoked(asked.token); count]);
+        assert_eq!(subscriber.received(), vec![Wakeup::Revoked(req.token); count]);
         drop(call);
     }
     let reply = rt::block_on(store.revoke(&revoke, in_a_second(&clock))).expect("a reply");
@@ -180,7 +180,7 @@ fn to_listen_and_to_revoke_go_through_and_can_fail() {
 }
 
 #[test]
-fn it_is_otherwise_the_store_inside() {
+fn other_methods_forward_to_the_inner_store() {
     let (store, _) = faulty();
     assert_eq!(store.capabilities(), store.inner().capabilities());
     assert!(matches!(store.clock(), Clock::Manual(_)));

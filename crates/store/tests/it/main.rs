@@ -5,3 +5,4 @@ mod clock;
 mod conformance;
 mod faulty;
 mod memory;
+mod released_paths;

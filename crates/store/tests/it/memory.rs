@@ -30,7 +30,7 @@ fn take(store: &MemoryStore, list: &[&str]) -> Token {
 }
 
 #[test]
-fn two_memory_stores_are_two_worlds_and_two_clients_one() {
+fn stores_are_independent_and_clients_share_locks() {
     let (one, other) = (store(), store());
     take(&one, &["a"]);
     take(&other, &["a"]);
@@ -43,7 +43,7 @@ fn two_memory_stores_are_two_worlds_and_two_clients_one() {
 }
 
 #[test]
-fn on_the_clock_of_the_system_leases_and_fencing_tokens_have_clocks_of_their_own() {
+fn leases_use_the_monotonic_clock_and_tokens_the_wall_clock() {
     let store = MemoryStore::new();
     let token = rt::fresh_token();
     let request = AcquireRequest::new(name("a"), token, Ttl::MAX);
@@ -58,7 +58,7 @@ fn on_the_clock_of_the_system_leases_and_fencing_tokens_have_clocks_of_their_own
 }
 
 #[test]
-fn a_store_is_an_object_and_can_be_sent_and_shared() {
+fn store_is_dyn_compatible_send_and_sync() {
     fn is_a_store(_: &(dyn Store + Send + Sync)) {}
     is_a_store(&store());
 }

@@ -236,7 +236,7 @@ fn counted_fault_skips_the_handshake() {
 }
 
 #[test]
-fn an_aimed_fault_hits_only_the_named_command() {
+fn targeted_fault_affects_only_the_named_command() {
     let (server, proxy) = server_and_proxy();
     proxy.aim(&["incr"]);
     proxy.swallow_next_replies(1);
@@ -331,7 +331,7 @@ fn cut_discards_held_requests() {
 }
 
 #[test]
-fn a_doubled_request_is_executed_twice_and_answered_once() {
+fn duplicated_request_is_executed_twice_with_one_reply() {
     let (server, proxy) = server_and_proxy();
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");

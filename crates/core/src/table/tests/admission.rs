@@ -4,7 +4,7 @@ use super::{sharing::*, *};
 use crate::{EnqueueRequest, Mode, ReleaseRequest, Released, Wakeup};
 
 fn set_waiter() -> AcquireRequest {
-    AcquireRequest { names: names(&["a", "k"]), ..waits(WRITE, 2) }
+    AcquireRequest { names: names(&["a", "k"]), ..queued_request(WRITE, 2) }
 }
 
 /// Returns a table in which `k` is reserved for [`set_waiter`].
@@ -12,7 +12,7 @@ fn reserved() -> LockTable {
     let mut table = table();
     let _ = grant(&mut table, WRITE, 1, ms(0));
     assert!(matches!(table.acquire(&set_waiter(), ms(0)), Acquired::Queued(_)));
-    let _ = give(&mut table, 1, ms(0));
+    let _ = release(&mut table, 1, ms(0));
     table
 }
 
@@ -26,8 +26,8 @@ fn a_reserved_name_is_granted_only_to_its_set() {
 #[test]
 fn a_set_that_withdraws_frees_its_reservation() {
     let mut table = reserved();
-    let release = ReleaseRequest::new(set_waiter().names, token(2));
-    assert_eq!(table.release(&release, ms(0)), Released::Withdrawn);
+    let withdrawal = ReleaseRequest::new(set_waiter().names, token(2));
+    assert_eq!(table.release(&withdrawal, ms(0)), Released::Withdrawn);
     let _ = grant(&mut table, WRITE, 3, ms(0));
 }
 
@@ -43,8 +43,8 @@ fn a_set_that_queues_for_another_name_frees_its_reservation() {
 fn a_barging_waiter_is_woken_but_reserves_nothing() {
     let mut table = table();
     let _ = grant(&mut table, WRITE, 1, ms(0));
-    let _ = table.acquire(&AcquireRequest { barging: true, ..waits(WRITE, 2) }, ms(0));
-    let _ = give(&mut table, 1, ms(0));
+    let _ = table.acquire(&AcquireRequest { barging: true, ..queued_request(WRITE, 2) }, ms(0));
+    let _ = release(&mut table, 1, ms(0));
     assert_eq!(table.take_wakeups().pop(), Some((listener(2), Wakeup::Turn(token(2)))));
     assert_eq!(grant(&mut table, READ, 3, ms(0)).waiting, 1);
 }
@@ -76,15 +76,15 @@ fn a_name_that_changes_its_kind_takes_the_new_limit() {
 }
 
 #[test]
-fn a_barrier_counts_neither_a_lapsed_party_nor_one_party_twice() {
+fn a_barrier_counts_neither_an_expired_party_nor_one_party_twice() {
     let (mut table, party) = (table(), || Mode::Meeting { parties: 3 });
     queue(&mut table, party(), 1, ms(0));
     let place = Some(EnqueueRequest::new(ttl(500), millis(1_000)));
-    let _ = table.acquire(&AcquireRequest { place, ..ask(party(), 2) }, ms(0));
+    let _ = table.acquire(&AcquireRequest { place, ..mode_request(party(), 2) }, ms(0));
     queue(&mut table, party(), 3, ms(2_000));
     queue(&mut table, party(), 3, ms(2_000));
     let _ = grant(&mut table, party(), 4, ms(2_000));
-    assert_eq!(handed(&mut table), [1, 3]);
+    assert_eq!(hand_offs(&mut table), [1, 3]);
 }
 
 #[test]
@@ -92,5 +92,5 @@ fn polling_a_latch_does_not_free_its_name() {
     let mut table = table();
     let _ = grant(&mut table, Mode::CountDown { count: 2 }, 1, ms(0));
     assert!(is_busy(&mut table, Mode::Opening { count: 2 }, 2, ms(0)));
-    assert!(matches!(table.acquire(&ask(WRITE, 3), ms(0)), Acquired::Foreign(_)));
+    assert!(matches!(table.acquire(&mode_request(WRITE, 3), ms(0)), Acquired::Foreign(_)));
 }

@@ -16,17 +16,17 @@ fn raise(table: &mut LockTable, number: u8, offset: u64) -> Raised {
 fn a_reserved_range_is_repeated_and_later_grants_exceed_it() {
     let mut table = table();
     for _ in 0..2 {
-        let reply = table.acquire(&AcquireRequest { reserve: 5, ..ask(WRITE, 1) }, ms(0));
+        let reply = table.acquire(&AcquireRequest { reserve: 5, ..mode_request(WRITE, 1) }, ms(0));
         assert_eq!(granted(&reply).fence, Fence::Token(fence(0)));
         assert_eq!(granted(&reply).last_fence, Some(fence(5)));
     }
-    let _ = table.acquire(&AcquireRequest { reserve: 3, ..waits(WRITE, 2) }, ms(0));
-    let _ = give(&mut table, 1, ms(0));
+    let _ = table.acquire(&AcquireRequest { reserve: 3, ..queued_request(WRITE, 2) }, ms(0));
+    let _ = release(&mut table, 1, ms(0));
     let Some((_, Wakeup::Granted(hand_off))) = table.take_wakeups().pop() else {
         panic!("no hand-off")
     };
     assert_eq!((hand_off.fencing_token, hand_off.last_fence), (Some(fence(6)), Some(fence(9))));
-    let _ = give(&mut table, 2, ms(0));
+    let _ = release(&mut table, 2, ms(0));
     for _ in 0..2 {
         let grant = grant(&mut table, WRITE, 3, ms(0));
         assert_eq!((grant.fence, grant.last_fence), (Fence::Token(fence(10)), None));
@@ -68,7 +68,7 @@ fn a_healed_lease_owns_only_a_token_above_the_previous_holders() {
     for (offset, expected) in [(0, Fence::Behind(fence(0))), (1, Fence::Token(fence(1)))] {
         let mut table = table();
         let _ = grant(&mut table, WRITE, 1, ms(0));
-        let _ = give(&mut table, 1, ms(0));
+        let _ = release(&mut table, 1, ms(0));
         let mut heal = HealRequest::new(name("k"), token(2), ttl(1_000));
         heal.fencing_token = Some(fence(offset));
         assert_eq!(table.heal(&heal, ms(0)), Healed::Healed);

@@ -18,7 +18,7 @@ fn a_heal_neither_displaces_a_holder_nor_revives_a_released_lease() {
         let _ = grant(&mut table, mode, 1, ms(0));
         assert_eq!(table.heal(&heal(1, None), ms(0)), Healed::Healed);
         assert!(matches!(table.heal(&heal(2, None), ms(0)), Healed::Busy(_)));
-        let _ = give(&mut table, 1, ms(0));
+        let _ = release(&mut table, 1, ms(0));
         assert_eq!(table.heal(&heal(1, None), ms(0)), Healed::Refused(Refusal::TokenRetired));
         assert_eq!(table.heal(&heal(2, None), ms(0)), Healed::Healed);
     }
@@ -44,10 +44,11 @@ fn a_heal_is_refused_after_its_deadline() {
 fn an_acquire_replaces_only_the_holder_that_it_names() {
     let mut table = table();
     let first = grant(&mut table, WRITE, 1, ms(0));
-    let replacing = |old| AcquireRequest { replaces: [token(old).into()].into(), ..ask(WRITE, 2) };
+    let replacing =
+        |old| AcquireRequest { replaces: [token(old).into()].into(), ..mode_request(WRITE, 2) };
     assert!(matches!(table.acquire(&replacing(9), ms(0)), Acquired::Busy(_)));
     assert!(granted(&table.acquire(&replacing(1), ms(0))).fence.token() > first.fence.token());
-    assert_eq!(give(&mut table, 1, ms(0)), Released::Taken);
+    assert_eq!(release(&mut table, 1, ms(0)), Released::Taken);
 }
 
 #[test]
@@ -79,7 +80,7 @@ fn a_revocation_skips_expired_and_unattended_shares() {
     let mut table = table();
     let _ = grant(&mut table, READ, 1, ms(0));
     let _ = grant(&mut table, READ, 2, ms(1));
-    granted(&table.acquire(&AcquireRequest { unattended: true, ..ask(READ, 3) }, ms(1)));
+    granted(&table.acquire(&AcquireRequest { unattended: true, ..mode_request(READ, 3) }, ms(1)));
     let _ = table.revoke(&RevokeRequest::new(name("k")), ms(1_000));
     assert_eq!(table.take_wakeups(), [(listener(2), Wakeup::Revoked(token(2)))]);
 }
@@ -89,9 +90,9 @@ fn a_forced_release_keeps_the_limit_and_the_released_tokens() {
     let mut table = table();
     let _ = grant(&mut table, permits(1, 2), 1, ms(0));
     let _ = grant(&mut table, permits(1, 2), 2, ms(0));
-    let _ = give(&mut table, 1, ms(0));
+    let _ = release(&mut table, 1, ms(0));
     let _ = table.force_release(&ForceReleaseRequest::new(name("k")), ms(0));
-    let mut reply = |limit, number| table.acquire(&ask(permits(1, limit), number), ms(0));
+    let mut reply = |limit, number| table.acquire(&mode_request(permits(1, limit), number), ms(0));
     assert_eq!(reply(2, 1), Acquired::Refused(Refusal::TokenRetired));
     assert_eq!(reply(3, 3), Acquired::Refused(Refusal::LimitDiffers { limit: 2 }));
 }
@@ -102,7 +103,10 @@ fn a_share_is_bound_to_its_process_but_a_latch_step_is_not() {
     for (mode, expected) in [(READ, &process), (Mode::CountDown { count: 2 }, &Binding::Unbound)] {
         let mut table = table();
         granted(
-            &table.acquire(&AcquireRequest { binding: process.clone(), ..ask(mode, 1) }, ms(0)),
+            &table.acquire(
+                &AcquireRequest { binding: process.clone(), ..mode_request(mode, 1) },
+                ms(0),
+            ),
         );
         let share = table.record(&name("k")).and_then(|it| it.live_share(token(1), ms(0)));
         assert_eq!(&share.expect("a share").binding, expected);
@@ -115,7 +119,7 @@ fn a_healed_lease_is_released_as_held_even_if_its_token_is_still_queued() {
     let _ = grant(&mut table, WRITE, 1, ms(0));
     queue(&mut table, WRITE, 2, ms(0));
     assert_eq!(table.heal(&heal(2, None), ms(1_000)), Healed::Healed);
-    assert_eq!(give(&mut table, 2, ms(1_000)), Released::Held);
+    assert_eq!(release(&mut table, 2, ms(1_000)), Released::Held);
     assert_eq!(table.waiting(&name("k")), 0);
 }
 
@@ -127,7 +131,7 @@ fn releasing_one_share_keeps_the_retention_and_wakes_no_writer() {
     queue(&mut table, WRITE, 3, ms(0));
     let forget_at = |table: &LockTable| table.record(&name("k")).expect("a record").forget_at;
     let before = forget_at(&table);
-    let _ = give(&mut table, 1, ms(0));
+    let _ = release(&mut table, 1, ms(0));
     assert_eq!(forget_at(&table), before);
     assert_eq!(table.take_wakeups(), []);
 }

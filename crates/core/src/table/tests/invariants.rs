@@ -11,7 +11,7 @@ use std::{
 use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{
-    operations::{NAMES, Operation, Reply, Step, cases, steps, story},
+    operations::{NAMES, Operation, Reply, Step, cases, format_steps, steps},
     *,
 };
 use crate::{
@@ -38,7 +38,7 @@ fn live(records: &BTreeMap<LockName, Record>, at: &LockName, now: StoreNow) -> O
 }
 
 /// Returns whether the reply implies that no state changed.
-fn says_unchanged(reply: &Reply) -> bool {
+fn implies_no_change(reply: &Reply) -> bool {
     match reply {
         Reply::Acquired(Acquired::Granted(grant)) | Reply::Exchanged(Exchanged::Granted(grant)) => {
             grant.novelty == Novelty::Repeated
@@ -143,7 +143,7 @@ impl Witness {
 /// Runs a sequence, calling `check` after each step.
 fn run(
     steps: &[Step],
-    check: impl Fn(&mut Witness, &Step, &Reply, &Seen<'_>) -> Checked,
+    check: impl Fn(&mut Witness, &Step, &Reply, &Transition<'_>) -> Checked,
 ) -> Checked {
     let mut table = table();
     let mut witness = Witness::default();
@@ -155,30 +155,30 @@ fn run(
         witness.handle_time(&before, now);
         let reply = step.apply(&mut table, now);
         let after = visible(&table, now);
-        let seen = Seen { table: &table, before: &before, after: &after, now };
-        check(&mut witness, step, &reply, &seen).map_err(|error| {
-            TestCaseError::fail(format!("{error}: {reply:?} after {}", story(steps, index)))
+        let change = Transition { table: &table, before: &before, after: &after, now };
+        check(&mut witness, step, &reply, &change).map_err(|error| {
+            TestCaseError::fail(format!("{error}: {reply:?} after {}", format_steps(steps, index)))
         })?;
         witness.handle_change(&before, &after, now);
     }
     Ok(())
 }
 
-struct Seen<'a> {
+struct Transition<'a> {
     table: &'a LockTable,
     before: &'a BTreeMap<LockName, Record>,
     after: &'a BTreeMap<LockName, Record>,
     now: StoreNow,
 }
 
-fn refusals_change_nothing(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
-    if says_unchanged(reply) {
-        prop_assert_eq!(seen.before, seen.after, "a refused request changed the state");
+fn refusals_change_nothing(step: &Step, reply: &Reply, change: &Transition<'_>) -> Checked {
+    if implies_no_change(reply) {
+        prop_assert_eq!(change.before, change.after, "a refused request changed the state");
     }
     for at in NAMES.map(name).iter().filter(|at| !step.touches(at)) {
         prop_assert_eq!(
-            seen.before.get(at),
-            seen.after.get(at),
+            change.before.get(at),
+            change.after.get(at),
             "{} changed but was not requested",
             at
         );
@@ -186,22 +186,23 @@ fn refusals_change_nothing(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Check
     Ok(())
 }
 
-fn only_its_holder_changes_a_live_lease(step: &Step, seen: &Seen<'_>) -> Checked {
-    let by_hand = matches!(step.operation, Operation::Force | Operation::Plant | Operation::Delete);
+fn only_its_holder_changes_a_live_lease(step: &Step, change: &Transition<'_>) -> Checked {
+    let by_operator =
+        matches!(step.operation, Operation::Force | Operation::Plant | Operation::Delete);
     for at in NAMES.map(name) {
-        let Some(lease) = live(seen.before, &at, seen.now) else { continue };
-        if lease.token == Some(step.token) || by_hand {
+        let Some(lease) = live(change.before, &at, change.now) else { continue };
+        if lease.token == Some(step.token) || by_operator {
             continue;
         }
-        prop_assert_eq!(Some(&lease), seen.after.get(&at), "{} is not the holder", step.token);
+        prop_assert_eq!(Some(&lease), change.after.get(&at), "{} is not the holder", step.token);
     }
     Ok(())
 }
 
-fn ends_move_only_as_the_verb_says(step: &Step, seen: &Seen<'_>) -> Checked {
+fn expiry_moves_only_as_requested(step: &Step, change: &Transition<'_>) -> Checked {
     for at in NAMES.map(name) {
-        let Some(old) = live(seen.before, &at, seen.now) else { continue };
-        let Some(new) = live(seen.after, &at, seen.now) else { continue };
+        let Some(old) = live(change.before, &at, change.now) else { continue };
+        let Some(new) = live(change.after, &at, change.now) else { continue };
         match step.operation {
             Operation::Renew | Operation::Exchange { .. } => prop_assert!(new.end >= old.end),
             Operation::Shorten => prop_assert!(new.end <= old.end),
@@ -211,7 +212,7 @@ fn ends_move_only_as_the_verb_says(step: &Step, seen: &Seen<'_>) -> Checked {
     Ok(())
 }
 
-fn success_means_all_names(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
+fn success_means_all_names(step: &Step, reply: &Reply, change: &Transition<'_>) -> Checked {
     let holder = match (reply, &step.operation) {
         (Reply::Exchanged(Exchanged::Granted(_)), Operation::Exchange { to }) => *to,
         (Reply::Acquired(Acquired::Granted(_)), _)
@@ -221,20 +222,25 @@ fn success_means_all_names(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Check
         | (Reply::Healed(Healed::Healed), _) => step.token,
         (Reply::Released(Released::Held), _) => {
             for at in &step.names {
-                prop_assert!(live(seen.after, at, seen.now).is_none(), "{} is not free", at);
+                prop_assert!(live(change.after, at, change.now).is_none(), "{} is not free", at);
             }
             return Ok(());
         }
         _ => return Ok(()),
     };
     for at in &step.names {
-        let lease = live(seen.after, at, seen.now);
+        let lease = live(change.after, at, change.now);
         prop_assert_eq!(lease.and_then(|record| record.token), Some(holder), "at {}", at);
     }
     Ok(())
 }
 
-fn nothing_comes_back(witness: &Witness, step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
+fn nothing_is_revived(
+    witness: &Witness,
+    step: &Step,
+    reply: &Reply,
+    change: &Transition<'_>,
+) -> Checked {
     let ended = |at: &LockName| witness.ended.contains(&(at.clone(), step.token));
     match reply {
         Reply::Renewed(Renewed::Extended { .. })
@@ -247,13 +253,13 @@ fn nothing_comes_back(witness: &Witness, step: &Step, reply: &Reply, seen: &Seen
         }
         Reply::Acquired(Acquired::Granted(Grant { novelty: Novelty::Fresh, .. })) => {
             for at in &step.names {
-                let remembered = seen.before.get(at).and_then(|record| record.token);
+                let remembered = change.before.get(at).and_then(|record| record.token);
                 prop_assert_ne!(remembered, Some(step.token), "a retired token at {}", at);
             }
         }
         Reply::Healed(Healed::Healed) => {
             for at in &step.names {
-                let released = seen.before.get(at).is_some_and(|record| {
+                let released = change.before.get(at).is_some_and(|record| {
                     record.state == RecordState::Free && record.token == Some(step.token)
                 });
                 prop_assert!(!released, "a released token was healed at {}", at);
@@ -265,12 +271,12 @@ fn nothing_comes_back(witness: &Witness, step: &Step, reply: &Reply, seen: &Seen
 }
 
 /// Checks that a request resent a moment later gets the same reply and has no effect.
-fn copies_are_harmless(step: &Step, reply: &Reply, seen: &Seen<'_>) -> Checked {
+fn resending_has_no_effect(step: &Step, reply: &Reply, change: &Transition<'_>) -> Checked {
     const MOMENT: Duration = Duration::from_micros(3);
-    let later = StoreNow::same(seen.now.lease.saturating_add(MOMENT));
-    let mut table = seen.table.clone();
+    let later = StoreNow::same(change.now.lease.saturating_add(MOMENT));
+    let mut table = change.table.clone();
     let before = visible(&table, later);
-    if before.len() < seen.after.len() {
+    if before.len() < change.after.len() {
         // A record was forgotten meanwhile, so only the request's deadline guards against a copy.
         return Ok(());
     }
@@ -328,57 +334,57 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn what_is_refused_changes_nothing(steps in steps(true)) {
-        run(&steps, |_, step, reply, seen| refusals_change_nothing(step, reply, seen))?;
+    fn refusal_changes_nothing(steps in steps(true)) {
+        run(&steps, |_, step, reply, change| refusals_change_nothing(step, reply, change))?;
     }
 
     #[test]
-    fn a_live_lease_is_changed_by_its_own_token_only(steps in steps(true)) {
-        run(&steps, |_, step, _, seen| {
-            only_its_holder_changes_a_live_lease(step, seen)?;
-            ends_move_only_as_the_verb_says(step, seen)
+    fn only_the_holder_changes_a_live_lease(steps in steps(true)) {
+        run(&steps, |_, step, _, change| {
+            only_its_holder_changes_a_live_lease(step, change)?;
+            expiry_moves_only_as_requested(step, change)
         })?;
     }
 
     #[test]
-    fn success_is_on_all_names(steps in steps(true)) {
-        run(&steps, |_, step, reply, seen| success_means_all_names(step, reply, seen))?;
+    fn success_applies_to_all_names(steps in steps(true)) {
+        run(&steps, |_, step, reply, change| success_means_all_names(step, reply, change))?;
     }
 
     #[test]
-    fn no_ended_or_released_lease_comes_back(steps in steps(true)) {
-        run(&steps, nothing_comes_back_with)?;
+    fn ended_lease_is_never_revived(steps in steps(true)) {
+        run(&steps, check_nothing_is_revived)?;
     }
 
     #[test]
-    fn a_request_that_is_sent_again_is_harmless(steps in steps(true)) {
-        run(&steps, |_, step, reply, seen| copies_are_harmless(step, reply, seen))?;
+    fn resent_request_has_no_effect(steps in steps(true)) {
+        run(&steps, |_, step, reply, change| resending_has_no_effect(step, reply, change))?;
     }
 
     #[test]
-    fn fencing_tokens_grow_and_are_unique(steps in steps(false).prop_map(records_are_kept)) {
-        run(&steps, |witness, step, reply, seen| {
+    fn fencing_tokens_increase_and_are_unique(steps in steps(false).prop_map(records_are_kept)) {
+        run(&steps, |witness, step, reply, change| {
             witness.check_fence(step, reply)?;
-            witness.check_writers(seen.after)
+            witness.check_writers(change.after)
         })?;
     }
 
     #[test]
-    fn fencing_tokens_grow_though_records_are_forgotten(
+    fn fencing_tokens_increase_after_records_are_deleted(
         steps in steps(false).prop_map(proposals_follow_the_clock)
     ) {
-        run(&steps, |witness, step, reply, seen| {
+        run(&steps, |witness, step, reply, change| {
             witness.check_fence(step, reply)?;
-            witness.check_writers(seen.after)
+            witness.check_writers(change.after)
         })?;
     }
 }
 
-fn nothing_comes_back_with(
+fn check_nothing_is_revived(
     witness: &mut Witness,
     step: &Step,
     reply: &Reply,
-    seen: &Seen<'_>,
+    change: &Transition<'_>,
 ) -> Checked {
-    nothing_comes_back(witness, step, reply, seen)
+    nothing_is_revived(witness, step, reply, change)
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, string::String, vec::Vec};
 use proptest::prelude::*;
 
 use super::{
-    operations::{Operation, Reply, Step, cases, steps, story},
+    operations::{Operation, Reply, Step, cases, format_steps, steps},
     *,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A lease that was granted at some time.
-struct Past {
+struct PastLease {
     token: Token,
     end: u64,
     released: bool,
@@ -23,33 +23,33 @@ struct Past {
 
 #[derive(Default)]
 struct History {
-    leases: BTreeMap<LockName, Vec<Past>>,
+    leases: BTreeMap<LockName, Vec<PastLease>>,
     now: u64,
 }
 
 impl History {
-    fn last(&self, at: &LockName) -> Option<&Past> {
+    fn last(&self, at: &LockName) -> Option<&PastLease> {
         self.leases.get(at)?.last()
     }
 
-    fn live(&self, at: &LockName) -> Option<&Past> {
-        self.last(at).filter(|past| !past.released && past.end > self.now)
+    fn live(&self, at: &LockName) -> Option<&PastLease> {
+        self.last(at).filter(|lease| !lease.released && lease.end > self.now)
     }
 
     fn all_live_for(&self, names: &Names, token: Token) -> bool {
-        names.iter().all(|at| self.live(at).is_some_and(|past| past.token == token))
+        names.iter().all(|at| self.live(at).is_some_and(|lease| lease.token == token))
     }
 
     fn any_known(&self, names: &Names, token: Token) -> bool {
-        names.iter().any(|at| self.last(at).is_some_and(|past| past.token == token))
+        names.iter().any(|at| self.last(at).is_some_and(|lease| lease.token == token))
     }
 
-    fn why_not(&self, names: &Names, token: Token) -> Option<NotHeld> {
-        let missing = |at: &&LockName| self.live(at).is_none_or(|past| past.token != token);
+    fn not_held_reason(&self, names: &Names, token: Token) -> Option<NotHeld> {
+        let missing = |at: &&LockName| self.live(at).is_none_or(|lease| lease.token != token);
         names.iter().find(missing).map(|at| match self.last(at) {
             None => NotHeld::Absent,
-            Some(past) if past.token != token => NotHeld::Taken,
-            Some(past) if past.released => NotHeld::Released,
+            Some(lease) if lease.token != token => NotHeld::Taken,
+            Some(lease) if lease.released => NotHeld::Released,
             Some(_) => NotHeld::Expired,
         })
     }
@@ -57,8 +57,8 @@ impl History {
     fn grant(&mut self, names: &Names, token: Token, span: Duration) {
         let end = self.after(span);
         for at in names {
-            let past = Past { token, end, released: false };
-            self.leases.entry(at.clone()).or_default().push(past);
+            let lease = PastLease { token, end, released: false };
+            self.leases.entry(at.clone()).or_default().push(lease);
         }
     }
 
@@ -66,10 +66,10 @@ impl History {
         self.now + u64::try_from(span.as_micros()).expect("a short ttl")
     }
 
-    fn each_last(&mut self, names: &Names, change: impl Fn(&mut Past)) {
+    fn each_last(&mut self, names: &Names, change: impl Fn(&mut PastLease)) {
         for at in names {
-            if let Some(past) = self.leases.get_mut(at).and_then(|list| list.last_mut()) {
-                change(past);
+            if let Some(lease) = self.leases.get_mut(at).and_then(|list| list.last_mut()) {
+                change(lease);
             }
         }
     }
@@ -97,8 +97,8 @@ impl History {
                     "granted".into()
                 }
             }
-            Operation::Renew => self.moved(names, token, span, u64::max),
-            Operation::Shorten => self.moved(names, token, span, u64::min),
+            Operation::Renew => self.move_expiry(names, token, span, u64::max),
+            Operation::Shorten => self.move_expiry(names, token, span, u64::min),
             Operation::Release => self.release(names, token),
             Operation::Exchange { to } => {
                 if self.all_live_for(names, *to) {
@@ -107,14 +107,14 @@ impl History {
                 if self.any_known(names, *to) {
                     return Some(format!("{:?}", Refusal::TokenRetired));
                 }
-                if let Some(why) = self.why_not(names, token) {
+                if let Some(why) = self.not_held_reason(names, token) {
                     return Some(format!("{why:?}"));
                 }
                 let end = self.after(span);
                 for at in names {
                     let list = self.leases.get_mut(at).expect("the lease is live");
-                    let end = list.last().map_or(end, |past| past.end.max(end));
-                    list.push(Past { token: *to, end, released: false });
+                    let end = list.last().map_or(end, |lease| lease.end.max(end));
+                    list.push(PastLease { token: *to, end, released: false });
                 }
                 "granted".into()
             }
@@ -124,14 +124,15 @@ impl History {
                     return Some("free".into());
                 }
                 let now = self.now;
-                self.each_last(&Names::one(at.clone()), |past| past.end = now);
+                self.each_last(&Names::one(at.clone()), |lease| lease.end = now);
                 "removed".into()
             }
             Operation::Heal(offset) => {
                 let released = |at: &LockName| {
-                    self.last(at).is_some_and(|past| past.released && past.token == token)
+                    self.last(at).is_some_and(|lease| lease.released && lease.token == token)
                 };
-                let others = |at: &&LockName| self.live(at).is_some_and(|past| past.token != token);
+                let others =
+                    |at: &&LockName| self.live(at).is_some_and(|lease| lease.token != token);
                 if names.iter().any(released) {
                     format!("{:?}", Refusal::TokenRetired)
                 } else if let Some(at) = names.iter().find(others) {
@@ -148,24 +149,26 @@ impl History {
                 }
             }
             // The invariant tests cover fencing tokens.
-            Operation::Raise(_) => return self.why_not(names, token).map(|why| format!("{why:?}")),
+            Operation::Raise(_) => {
+                return self.not_held_reason(names, token).map(|why| format!("{why:?}"));
+            }
             Operation::Plant | Operation::Delete => return None,
         })
     }
 
-    fn moved(
+    fn move_expiry(
         &mut self,
         names: &Names,
         token: Token,
         span: Duration,
         pick: impl Fn(u64, u64) -> u64,
     ) -> String {
-        if let Some(why) = self.why_not(names, token) {
+        if let Some(why) = self.not_held_reason(names, token) {
             return format!("{why:?}");
         }
         let end = self.after(span);
-        self.each_last(names, |past| past.end = pick(past.end, end));
-        let left = |at| self.last(at).map_or(0, |past| past.end - self.now);
+        self.each_last(names, |lease| lease.end = pick(lease.end, end));
+        let left = |at| self.last(at).map_or(0, |lease| lease.end - self.now);
         // For a set, a renewal reports the minimum remaining time and a shorten the maximum.
         let least = names.iter().map(left).min().unwrap_or(0);
         let most = names.iter().map(left).max().unwrap_or(0);
@@ -178,13 +181,13 @@ impl History {
         for at in names {
             let severity = match self.last(at) {
                 None => 1,
-                Some(past) if past.token != token => 2,
-                Some(past) if past.released || past.end > self.now => 0,
+                Some(lease) if lease.token != token => 2,
+                Some(lease) if lease.released || lease.end > self.now => 0,
                 Some(_) => 1,
             };
             worst = worst.max(severity);
-            if self.live(at).is_some_and(|past| past.token == token) {
-                self.each_last(&Names::one(at.clone()), |past| past.released = true);
+            if self.live(at).is_some_and(|lease| lease.token == token) {
+                self.each_last(&Names::one(at.clone()), |lease| lease.released = true);
             }
         }
         ["held", "expired", "taken"][worst].into()
@@ -192,7 +195,7 @@ impl History {
 }
 
 /// Converts the table's reply to the model's format.
-fn in_words(reply: &Reply) -> Option<String> {
+fn format_reply(reply: &Reply) -> Option<String> {
     let grant = |grant: &Grant| match grant.novelty {
         Novelty::Fresh => "granted",
         Novelty::Repeated => "again",
@@ -233,7 +236,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn the_table_answers_as_the_history_of_leases_says(mut steps in steps(false)) {
+    fn table_matches_the_model(mut steps in steps(false)) {
         let (mut table, mut history) = (table(), History::default());
         let mut micros = 1_000_000_000;
         for index in 0..steps.len() {
@@ -243,8 +246,8 @@ proptest! {
             let expected = history.apply(step, at(micros));
             let reply = step.apply(&mut table, at(micros));
             prop_assert_eq!(
-                in_words(&reply), expected, "{} after {}",
-                describe(index, &reply), story(&steps, index)
+                format_reply(&reply), expected, "{} after {}",
+                describe(index, &reply), format_steps(&steps, index)
             );
         }
     }

@@ -198,7 +198,7 @@ fn operation(tampering: bool) -> impl Strategy<Value = Operation> {
 }
 
 /// Formats the steps up to a failure.
-pub(super) fn story(steps: &[Step], upto: usize) -> String {
+pub(super) fn format_steps(steps: &[Step], upto: usize) -> String {
     format!("{:#?}", &steps[..=upto])
 }
 

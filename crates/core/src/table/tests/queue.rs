@@ -11,10 +11,10 @@ use crate::{
 
 /// Returns a request that waits for `k`, with a 1-second claim and a 20-second queue entry.
 fn waiter(number: u8) -> AcquireRequest {
-    let mut asked = request(&["k"], number);
-    asked.ttl = ttl(60_000);
-    asked.place = Some(EnqueueRequest::new(ttl(1_000), millis(20_000)));
-    asked
+    let mut req = request(&["k"], number);
+    req.ttl = ttl(60_000);
+    req.place = Some(EnqueueRequest::new(ttl(1_000), millis(20_000)));
+    req
 }
 
 /// Returns a [`waiter`] request whose wakeups go to `listener`.
@@ -24,8 +24,8 @@ fn subscribed_waiter(number: u8, listener: u64) -> AcquireRequest {
     request
 }
 
-fn queued(answer: Acquired) -> Queued {
-    match answer {
+fn queued(reply: Acquired) -> Queued {
+    match reply {
         Acquired::Queued(queued) => queued,
         other => panic!("expected `Queued`, not {other:?}"),
     }
@@ -34,9 +34,9 @@ fn queued(answer: Acquired) -> Queued {
 /// A table in which token 1 holds `k` for an hour.
 fn held() -> LockTable {
     let mut table = table();
-    let mut asked = request(&["k"], 1);
-    asked.ttl = ttl(3_600_000);
-    let _ = granted(&table.acquire(&asked, ms(0)));
+    let mut req = request(&["k"], 1);
+    req.ttl = ttl(3_600_000);
+    let _ = granted(&table.acquire(&req, ms(0)));
     table
 }
 
@@ -44,28 +44,28 @@ fn release(table: &mut LockTable, number: u8, now: StoreNow) -> Released {
     table.release(&ReleaseRequest::new(name("k"), token(number)), now)
 }
 
-fn owner(table: &LockTable, now: StoreNow) -> Option<Token> {
+fn holder(table: &LockTable, now: StoreNow) -> Option<Token> {
     table.record(&name("k")).filter(|record| record.is_live(now))?.token
 }
 
-fn line(table: &LockTable) -> Vec<Token> {
-    table.wait_queue(&name("k")).map(|place| place.token).collect()
+fn queued_tokens(table: &LockTable) -> Vec<Token> {
+    table.wait_queue(&name("k")).map(|entry| entry.token).collect()
 }
 
 #[test]
-fn a_place_is_served_in_the_last_microsecond_of_its_life_and_not_after_it() {
+fn entry_is_served_only_until_it_expires() {
     let end = ms(100).lease.as_micros() + 20_000_000;
     for (micros, served) in [(end, true), (end + 1, false)] {
         let mut table = held();
         let _ = queued(table.acquire(&waiter(2), ms(100)));
         assert_eq!(release(&mut table, 1, at(micros)), Released::Held);
-        assert_eq!(owner(&table, at(micros)), served.then_some(token(2)));
-        assert_eq!(line(&table), []);
+        assert_eq!(holder(&table, at(micros)), served.then_some(token(2)));
+        assert_eq!(queued_tokens(&table), []);
     }
 }
 
 #[test]
-fn each_question_begins_the_life_of_a_place_anew() {
+fn polling_extends_an_entry() {
     let mut table = held();
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     let _ = queued(table.acquire(&waiter(3), ms(0)));
@@ -73,11 +73,11 @@ fn each_question_begins_the_life_of_a_place_anew() {
     // An expired entry that has not been removed keeps its position when its waiter polls.
     assert_eq!(queued(table.acquire(&waiter(3), ms(30_000))).position, 2);
     assert_eq!(release(&mut table, 1, ms(40_000)), Released::Held);
-    assert_eq!(owner(&table, ms(40_000)), Some(token(2)));
+    assert_eq!(holder(&table, ms(40_000)), Some(token(2)));
 }
 
 #[test]
-fn a_claim_ends_at_its_instant_and_the_next_has_the_lease_at_it() {
+fn expired_claim_passes_to_the_next_waiter() {
     let mut table = held();
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     let _ = queued(table.acquire(&waiter(3), ms(0)));
@@ -94,14 +94,14 @@ fn a_claim_ends_at_its_instant_and_the_next_has_the_lease_at_it() {
 }
 
 #[test]
-fn a_full_line_refuses_and_changes_nothing_but_keeps_who_is_in_it() {
+fn full_queue_refuses_only_new_waiters() {
     let mut table = LockTable::new(Rules { max_waiting: 2, ..Rules::default() });
     let _ = take(&mut table, &["k"], 1, ms(0));
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     let _ = queued(table.acquire(&waiter(3), ms(0)));
     let full = table.acquire(&waiter(4), ms(0));
     assert_eq!(full, Acquired::Refused(Refusal::QueueFull));
-    assert_eq!(line(&table), [token(2), token(3)]);
+    assert_eq!(queued_tokens(&table), [token(2), token(3)]);
     assert!(matches!(table.acquire(&request(&["k"], 5), ms(0)), Acquired::Busy(_)));
     assert_eq!(queued(table.acquire(&waiter(3), ms(1))).position, 2);
     assert_eq!(release(&mut table, 2, ms(1)), Released::Withdrawn);
@@ -109,7 +109,7 @@ fn a_full_line_refuses_and_changes_nothing_but_keeps_who_is_in_it() {
 }
 
 #[test]
-fn a_place_that_nobody_hears_is_passed_over_in_the_same_step() {
+fn release_skips_disconnected_waiters() {
     let mut table = held();
     let gone = ListenerId::from_u64(7);
     let _ = queued(table.acquire(&subscribed_waiter(2, 7), ms(0)));
@@ -120,8 +120,8 @@ fn a_place_that_nobody_hears_is_passed_over_in_the_same_step() {
     table.set_gone(gone);
     let _ = table.take_wakeups();
     assert_eq!(release(&mut table, 1, ms(10)), Released::Held);
-    assert_eq!(owner(&table, ms(10)), Some(token(4)));
-    assert_eq!(line(&table), [token(5), token(6)]);
+    assert_eq!(holder(&table, ms(10)), Some(token(4)));
+    assert_eq!(queued_tokens(&table), [token(5), token(6)]);
     let mut hand_off = HandOff::new(token(4), ms(0).lease, ms(10).lease, millis(1_000));
     hand_off.fencing_token = table.record(&name("k")).and_then(|record| record.fencing_token);
     hand_off.waiting = 2;
@@ -132,7 +132,7 @@ fn a_place_that_nobody_hears_is_passed_over_in_the_same_step() {
 }
 
 #[test]
-fn one_step_passes_over_a_thousand_and_the_next_step_goes_on() {
+fn one_request_skips_at_most_a_thousand_waiters() {
     let mut table = held();
     let number = |index: u32| {
         let mut bytes = [9; Token::BYTES];
@@ -140,34 +140,34 @@ fn one_step_passes_over_a_thousand_and_the_next_step_goes_on() {
         Token::from_bytes(bytes)
     };
     for index in 0..1_500 {
-        let mut asked = subscribed_waiter(0, 7);
-        asked.token = number(index);
-        let _ = queued(table.acquire(&asked, ms(0)));
+        let mut req = subscribed_waiter(0, 7);
+        req.token = number(index);
+        let _ = queued(table.acquire(&req, ms(0)));
     }
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     table.set_gone(ListenerId::from_u64(7));
     assert_eq!(release(&mut table, 1, ms(1)), Released::Held);
-    assert_eq!(owner(&table, ms(1)), None);
+    assert_eq!(holder(&table, ms(1)), None);
     assert_eq!(table.waiting(&name("k")), 501);
     // The next request continues the skipping, and does not overtake the waiters.
     let busy = table.acquire(&request(&["k"], 3), ms(2));
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
-    assert_eq!(owner(&table, ms(2)), Some(token(2)));
+    assert_eq!(holder(&table, ms(2)), Some(token(2)));
 }
 
 #[test]
-fn a_line_of_lapsed_places_is_swept_and_a_line_with_one_that_is_not_stays() {
+fn sweep_removes_only_fully_expired_queues() {
     let mut table = held();
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     let _ = queued(table.acquire(&waiter(3), ms(10_000)));
     table.sweep(ms(30_000));
-    assert_eq!(line(&table), [token(2), token(3)]);
+    assert_eq!(queued_tokens(&table), [token(2), token(3)]);
     table.sweep(at(ms(30_000).lease.as_micros() + 1));
-    assert_eq!(line(&table), []);
+    assert_eq!(queued_tokens(&table), []);
 }
 
 #[test]
-fn a_shortened_lease_tells_the_first_in_line_its_end_and_goes_to_it_then() {
+fn shortening_notifies_the_first_waiter() {
     let mut table = held();
     let _ = queued(table.acquire(&subscribed_waiter(2, 7), ms(0)));
     let _ = table.take_wakeups();
@@ -180,11 +180,11 @@ fn a_shortened_lease_tells_the_first_in_line_its_end_and_goes_to_it_then() {
 }
 
 #[test]
-fn the_holder_is_told_of_the_first_in_an_empty_line_and_of_no_other() {
+fn holder_is_notified_only_of_the_first_waiter() {
     let mut table = table();
-    let mut asked = request(&["k"], 1);
-    asked.listener = Some(ListenerId::from_u64(5));
-    let _ = table.acquire(&asked, ms(0));
+    let mut req = request(&["k"], 1);
+    req.listener = Some(ListenerId::from_u64(5));
+    let _ = table.acquire(&req, ms(0));
     let waiting = [(ListenerId::from_u64(5), Wakeup::Waiting(token(1)))];
     let _ = queued(table.acquire(&waiter(2), ms(1)));
     assert_eq!(table.take_wakeups(), waiting);
@@ -200,31 +200,31 @@ fn the_holder_is_told_of_the_first_in_an_empty_line_and_of_no_other() {
 }
 
 #[test]
-fn a_range_grows_up_to_the_limit_of_the_clock_and_not_beyond() {
+fn token_range_grows_only_to_the_clock_limit() {
     let mut table = table();
     let grant = take(&mut table, &["k"], 1, ms(0));
     let Fence::Token(first) = grant.fence else { panic!("expected a fencing token: {grant:?}") };
-    let mut asked = RenewRequest::new(name("k"), token(1), ttl(1_000));
-    asked.reserve = AcquireRequest::MAX_RESERVE;
+    let mut req = RenewRequest::new(name("k"), token(1), ttl(1_000));
+    req.reserve = AcquireRequest::MAX_RESERVE;
     let limit = ms(0).wall.as_micros() + 10_000_000;
     let steps = (limit - first.as_u64()) / u64::from(AcquireRequest::MAX_RESERVE);
     let mut last = first;
     for _ in 0..steps + 3 {
-        match table.renew(&[asked.clone()], ms(0)).remove(0) {
+        match table.renew(&[req.clone()], ms(0)).remove(0) {
             Renewed::Extended { last_fence, .. } => last = last_fence.unwrap_or(first),
             other => panic!("expected a renewal, not {other:?}"),
         }
         assert!(last.as_u64() <= limit, "{last} is more than ten seconds ahead");
     }
     assert_eq!(last.as_u64(), first.as_u64() + steps * u64::from(AcquireRequest::MAX_RESERVE));
-    asked.reserve = u32::try_from(limit - last.as_u64()).expect("less than one range");
-    let _ = table.renew(&[asked], ms(0));
+    req.reserve = u32::try_from(limit - last.as_u64()).expect("less than one range");
+    let _ = table.renew(&[req], ms(0));
     let written = table.record(&name("k")).and_then(|record| record.fencing_token);
     assert_eq!(written.map(FencingToken::as_u64), Some(limit));
 }
 
 #[test]
-fn a_name_that_is_kept_for_a_set_is_taken_back_by_force_and_goes_to_the_next() {
+fn forced_release_passes_a_reservation_to_the_next_waiter() {
     let mut table = held();
     let mut set = waiter(2);
     set.names = names(&["k", "l"]);
@@ -234,11 +234,11 @@ fn a_name_that_is_kept_for_a_set_is_taken_back_by_force_and_goes_to_the_next() {
     assert_eq!(table.revoke(&RevokeRequest::new(name("k")), ms(1)), Revoked::WasFree);
     let forced = table.force_release(&ForceReleaseRequest::new(name("k")), ms(1));
     assert!(matches!(forced, Forced::Removed(_)), "{forced:?}");
-    assert_eq!(owner(&table, ms(1)), Some(token(3)));
+    assert_eq!(holder(&table, ms(1)), Some(token(3)));
 }
 
 #[test]
-fn a_line_waits_for_a_lease_that_was_healed() {
+fn waiter_queues_behind_a_healed_lease() {
     let mut table = held();
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     table.delete(&name("k"));
@@ -247,20 +247,20 @@ fn a_line_waits_for_a_lease_that_was_healed() {
     assert_eq!(table.heal(&heal, ms(1)), Healed::Healed);
     assert_eq!(queued(table.acquire(&waiter(2), ms(1))).position, 1);
     assert_eq!(release(&mut table, 1, ms(2)), Released::Held);
-    assert_eq!(owner(&table, ms(2)), Some(token(2)));
+    assert_eq!(holder(&table, ms(2)), Some(token(2)));
 }
 
 #[test]
-fn the_record_of_an_ended_lease_may_be_forgotten_before_its_line() {
+fn queue_outlives_an_expired_record() {
     let mut table = table();
-    let mut asked = request(&["k"], 1);
-    asked.retain = Retain::NOTHING;
-    let before = granted(&table.acquire(&asked, ms(0))).fence.token();
+    let mut req = request(&["k"], 1);
+    req.retain = Retain::NOTHING;
+    let before = granted(&table.acquire(&req, ms(0))).fence.token();
     let _ = queued(table.acquire(&waiter(2), ms(0)));
     let gone = Inspection::Free { fencing_token: None };
     assert_eq!(table.inspect(&InspectRequest::new(name("k")), ms(5_000)), gone);
     let _ = table.acquire(&request(&["k"], 3), ms(5_000));
-    assert_eq!(owner(&table, ms(5_000)), Some(token(2)));
+    assert_eq!(holder(&table, ms(5_000)), Some(token(2)));
     let written = table.record(&name("k")).and_then(|record| record.fencing_token);
     assert!(written > before, "{written:?} after {before:?}");
 }

@@ -39,7 +39,7 @@ struct Step {
 enum Operation {
     Acquire {
         /// The claim period and queue entry lifetime, in milliseconds.
-        place: Option<(u64, u64)>,
+        entry: Option<(u64, u64)>,
         listener: Option<u64>,
         reserve: u32,
         barging: bool,
@@ -72,17 +72,17 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
-    let place = prop_oneof![Just((10, 20)), Just((10, 1_000)), Just((500, 60_000))];
+    let entry = prop_oneof![Just((10, 20)), Just((10, 1_000)), Just((500, 60_000))];
     let acquire = (
-        prop::option::weighted(0.85, place),
+        prop::option::weighted(0.85, entry),
         prop::option::weighted(0.5, 0..LISTENERS),
         prop_oneof![3 => Just(0u32), 1 => 1u32..50],
         prop::bool::weighted(0.1),
         prop::option::weighted(0.2, prop_oneof![0u64..5_000, Just(10_000_001)]),
     );
     prop_oneof![
-        16 => acquire.prop_map(|(place, listener, reserve, barging, floor)| {
-            Operation::Acquire { place, listener, reserve, barging, floor }
+        16 => acquire.prop_map(|(entry, listener, reserve, barging, floor)| {
+            Operation::Acquire { entry, listener, reserve, barging, floor }
         }),
         3 => prop_oneof![Just(0u32), 1u32..50].prop_map(Operation::Renew),
         1 => Just(Operation::Shorten),
@@ -109,7 +109,7 @@ enum Reply {
 #[derive(Clone, Debug, PartialEq)]
 struct State {
     records: BTreeMap<LockName, Record>,
-    lines: BTreeMap<LockName, Vec<QueueEntry>>,
+    queues: BTreeMap<LockName, Vec<QueueEntry>>,
 }
 
 impl State {
@@ -118,7 +118,7 @@ impl State {
         let all = NAMES.map(name);
         Self {
             records: all.iter().filter_map(|at| Some((at.clone(), record(at)?))).collect(),
-            lines: all
+            queues: all
                 .iter()
                 .map(|at| (at.clone(), table.wait_queue(at).cloned().collect()))
                 .collect(),
@@ -130,7 +130,7 @@ impl State {
     }
 }
 
-struct World {
+struct Simulation {
     table: LockTable,
     now: StoreNow,
     tokens: [Token; CLIENTS.len()],
@@ -141,9 +141,9 @@ struct World {
     highest: BTreeMap<LockName, FencingToken>,
 }
 
-impl World {
+impl Simulation {
     fn new() -> Self {
-        let mut world = Self {
+        let mut sim = Self {
             table: table(),
             now: ms(0),
             tokens: [token(0); CLIENTS.len()],
@@ -152,8 +152,8 @@ impl World {
             withdrawn: BTreeSet::new(),
             highest: BTreeMap::new(),
         };
-        world.tokens = [(); CLIENTS.len()].map(|()| world.fresh_token());
-        world
+        sim.tokens = [(); CLIENTS.len()].map(|()| sim.fresh_token());
+        sim
     }
 
     fn fresh_token(&mut self) -> Token {
@@ -167,10 +167,10 @@ impl World {
         let (own, token, now) = (names(CLIENTS[step.client]), self.tokens[step.client], self.now);
         let (span, retain) = (ttl(step.ttl), Retain::new(millis(step.retain)));
         match step.operation {
-            Operation::Acquire { place, listener, reserve, barging, floor } => {
+            Operation::Acquire { entry, listener, reserve, barging, floor } => {
                 let mut request = AcquireRequest::new(own, token, span);
                 request.place =
-                    place.map(|(claim, live)| EnqueueRequest::new(ttl(claim), millis(live)));
+                    entry.map(|(claim, live)| EnqueueRequest::new(ttl(claim), millis(live)));
                 request.listener = listener.map(ListenerId::from_u64);
                 request.floor = floor.map(|ahead| fencing_token(now.wall.as_micros() + ahead));
                 (request.retain, request.reserve, request.barging) = (retain, reserve, barging);
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Starts a new attempt if the client's current one has ended.
-    fn go_on(&mut self, step: &Step, reply: &Reply) {
+    fn start_next_attempt(&mut self, step: &Step, reply: &Reply) {
         let over = match reply {
             Reply::Acquired(reply) => *reply == Acquired::Refused(Refusal::TokenRetired),
             Reply::Released(reply) => {
@@ -237,19 +237,19 @@ impl World {
         }
     }
 
-    fn is_gone(&self, place: &QueueEntry) -> bool {
-        place.listener.is_some_and(|listener| self.gone.contains(&listener))
+    fn is_gone(&self, entry: &QueueEntry) -> bool {
+        entry.listener.is_some_and(|listener| self.gone.contains(&listener))
     }
 
     /// Returns whether a hand-off would skip this entry.
-    fn is_dead(&self, place: &QueueEntry) -> bool {
-        place.is_expired(self.now.lease) || self.is_gone(place)
+    fn is_dead(&self, entry: &QueueEntry) -> bool {
+        entry.is_expired(self.now.lease) || self.is_gone(entry)
     }
 }
 
 /// The observable effects of one step.
-struct Seen<'a> {
-    world: &'a World,
+struct Transition<'a> {
+    sim: &'a Simulation,
     step: &'a Step,
     /// The caller's token.
     token: Token,
@@ -259,8 +259,8 @@ struct Seen<'a> {
     outbox: &'a [(ListenerId, Wakeup)],
 }
 
-impl Seen<'_> {
-    fn asks_for(&self, at: &LockName) -> bool {
+impl Transition<'_> {
+    fn requests(&self, at: &LockName) -> bool {
         CLIENTS[self.step.client].iter().any(|own| name(own) == *at)
     }
 
@@ -272,14 +272,14 @@ impl Seen<'_> {
         )
     }
 
-    fn lines_keep_the_order_of_arrival(&self) -> Checked {
+    fn queues_keep_arrival_order(&self) -> Checked {
         let mut everywhere = BTreeSet::new();
-        for (at, line) in &self.after.lines {
-            let now: Vec<_> = line.iter().map(|place| place.token).collect();
+        for (at, queue) in &self.after.queues {
+            let now: Vec<_> = queue.iter().map(|entry| entry.token).collect();
             for token in &now {
                 prop_assert!(everywhere.insert(*token), "{} has two queue entries", token);
-                prop_assert!(!self.world.withdrawn.contains(token), "{} was withdrawn", token);
-                let held = self.after.live(at, self.world.now);
+                prop_assert!(!self.sim.withdrawn.contains(token), "{} was withdrawn", token);
+                let held = self.after.live(at, self.sim.now);
                 prop_assert_ne!(
                     held.and_then(|r| r.token),
                     Some(*token),
@@ -288,11 +288,11 @@ impl Seen<'_> {
                 );
             }
             // A caller whose entry expired may have been removed and enqueued again at the tail.
-            let lapsed = |place: &&QueueEntry| {
-                place.token == self.token && place.is_expired(self.world.now.lease)
+            let expired = |entry: &&QueueEntry| {
+                entry.token == self.token && entry.is_expired(self.sim.now.lease)
             };
-            let old = self.before.lines[at].iter().filter(|place| !lapsed(place));
-            let old: Vec<_> = old.map(|place| place.token).collect();
+            let old = self.before.queues[at].iter().filter(|entry| !expired(entry));
+            let old: Vec<_> = old.map(|entry| entry.token).collect();
             let stayed: Vec<_> = old.iter().copied().filter(|t| now.contains(t)).collect();
             let kept: Vec<_> = now.iter().copied().filter(|t| stayed.contains(t)).collect();
             prop_assert_eq!(&kept, &stayed, "the queue of {} was reordered", at);
@@ -305,7 +305,7 @@ impl Seen<'_> {
             );
             let fresh = new
                 .first()
-                .filter(|_| !self.before.lines[at].iter().any(|p| p.token == self.token));
+                .filter(|_| !self.before.queues[at].iter().any(|p| p.token == self.token));
             prop_assert!(fresh.is_none() || now.last() == fresh.copied(), "{:?} is not last", new);
         }
         Ok(())
@@ -314,15 +314,15 @@ impl Seen<'_> {
     fn replies_match_the_queue(&self) -> Checked {
         match self.reply {
             Reply::Acquired(Acquired::Queued(queued)) => {
-                let line = &self.after.lines[&queued.busy.name];
-                let at = line.iter().position(|place| place.token == self.token);
+                let queue = &self.after.queues[&queued.busy.name];
+                let at = queue.iter().position(|entry| entry.token == self.token);
                 prop_assert_eq!(at.map(|index| index + 1), usize::try_from(queued.position).ok());
-                prop_assert_eq!(line.len(), queued.busy.holder.waiting as usize);
-                prop_assert!(self.after.live(&queued.busy.name, self.world.now).is_some());
+                prop_assert_eq!(queue.len(), queued.busy.holder.waiting as usize);
+                prop_assert!(self.after.live(&queued.busy.name, self.sim.now).is_some());
             }
             Reply::Acquired(Acquired::Busy(busy)) => {
-                let line = &self.after.lines[&busy.name];
-                prop_assert_eq!(line.len(), busy.holder.waiting as usize);
+                let queue = &self.after.queues[&busy.name];
+                prop_assert_eq!(queue.len(), busy.holder.waiting as usize);
             }
             _ => {}
         }
@@ -330,8 +330,8 @@ impl Seen<'_> {
     }
 
     /// Checks that a new holder is either the caller or the first live waiter.
-    fn leases_go_to_the_first_in_line(&self) -> Checked {
-        let now = self.world.now;
+    fn leases_go_to_the_first_waiter(&self) -> Checked {
+        let now = self.sim.now;
         for at in NAMES.map(name) {
             let old = self.before.live(&at, now).map(|record| (record.token, record.state));
             let Some(new) = self.after.live(&at, now) else { continue };
@@ -339,49 +339,49 @@ impl Seen<'_> {
                 continue;
             }
             let token = new.token.expect("a live record has a token");
-            prop_assert!(!self.world.withdrawn.contains(&token), "{} was withdrawn", token);
-            let line = &self.before.lines[&at];
+            prop_assert!(!self.sim.withdrawn.contains(&token), "{} was withdrawn", token);
+            let queue = &self.before.queues[&at];
             // The caller is alive, regardless of its listener's state.
-            let asks = |place: &QueueEntry| {
-                place.token == self.token && !place.is_expired(self.world.now.lease)
+            let is_caller = |entry: &QueueEntry| {
+                entry.token == self.token && !entry.is_expired(self.sim.now.lease)
             };
-            let first = line.iter().find(|place| asks(place) || !self.world.is_dead(place));
-            if self.is_fresh_grant() && new.state == RecordState::Held && self.asks_for(&at) {
-                self.nobody_was_overtaken(&at, first)?;
+            let first = queue.iter().find(|entry| is_caller(entry) || !self.sim.is_dead(entry));
+            if self.is_fresh_grant() && new.state == RecordState::Held && self.requests(&at) {
+                self.no_waiter_is_overtaken(&at, first)?;
                 continue;
             }
             let ended = old.is_none() || self.may_end(&at);
             prop_assert!(ended, "the live lease of {} was reassigned", at);
             // The caller may have left the queue in this step.
-            let mut alive = line.iter().filter(|place| !self.world.is_dead(place));
-            let first = alive.find(|place| {
-                let left = self.after.lines[&at].iter().all(|p| p.token != place.token);
-                place.token != self.token || !left || place.token == token
+            let mut alive = queue.iter().filter(|entry| !self.sim.is_dead(entry));
+            let first = alive.find(|entry| {
+                let left = self.after.queues[&at].iter().all(|p| p.token != entry.token);
+                entry.token != self.token || !left || entry.token == token
             });
-            let Some(place) = first else {
+            let Some(entry) = first else {
                 return Err(TestCaseError::fail(
                     "the lease was handed to a token that was not queued",
                 ));
             };
-            prop_assert_eq!(place.token, token, "at {}", at);
-            prop_assert!(!place.barging, "a barging waiter got a hand-off");
-            let state = if place.is_set { RecordState::Reserved } else { RecordState::Held };
+            prop_assert_eq!(entry.token, token, "at {}", at);
+            prop_assert!(!entry.barging, "a barging waiter got a hand-off");
+            let state = if entry.is_set { RecordState::Reserved } else { RecordState::Held };
             prop_assert_eq!(new.state, state);
-            prop_assert_eq!(new.end, now.lease.saturating_add(place.claim.as_duration()));
-            self.is_notified_once(place)?;
+            prop_assert_eq!(new.end, now.lease.saturating_add(entry.claim.as_duration()));
+            self.is_notified_once(entry)?;
         }
         Ok(())
     }
 
-    fn nobody_was_overtaken(&self, at: &LockName, first: Option<&QueueEntry>) -> Checked {
+    fn no_waiter_is_overtaken(&self, at: &LockName, first: Option<&QueueEntry>) -> Checked {
         let barges = matches!(
             self.step.operation,
             Operation::Acquire { barging: true, .. } | Operation::Exchange
         );
         let reserved = self
             .before
-            .live(at, self.world.now)
-            .is_some_and(|r| r.is_reserved_for(self.token, self.world.now));
+            .live(at, self.sim.now)
+            .is_some_and(|r| r.is_reserved_for(self.token, self.sim.now));
         if let Some(first) = first.filter(|_| !barges && !reserved) {
             let fair = first.token == self.token || first.barging;
             prop_assert!(fair, "{} was overtaken by {} at {}", first.token, self.token, at);
@@ -393,32 +393,32 @@ impl Seen<'_> {
     fn may_end(&self, at: &LockName) -> bool {
         let holds = self
             .before
-            .live(at, self.world.now)
+            .live(at, self.sim.now)
             .is_some_and(|record| record.token == Some(self.token));
         holds || matches!(self.step.operation, Operation::Force)
     }
 
     /// Checks that a waiter with a listener receives exactly one wakeup for its hand-off.
-    fn is_notified_once(&self, place: &QueueEntry) -> Checked {
+    fn is_notified_once(&self, entry: &QueueEntry) -> Checked {
         let is_hand_off = |wakeup: &Wakeup| match wakeup {
-            Wakeup::Granted(hand_off) => hand_off.seen == place.seen && !place.is_set,
-            Wakeup::Turn(_) => place.is_set,
+            Wakeup::Granted(hand_off) => hand_off.seen == entry.seen && !entry.is_set,
+            Wakeup::Turn(_) => entry.is_set,
             _ => false,
         };
         let count = self
             .outbox
             .iter()
-            .filter(|(to, wakeup)| Some(*to) == place.listener && wakeup.token() == place.token)
+            .filter(|(to, wakeup)| Some(*to) == entry.listener && wakeup.token() == entry.token)
             .filter(|(_, wakeup)| is_hand_off(wakeup))
             .count();
-        prop_assert_eq!(count, usize::from(place.listener.is_some()), "{:?}", self.outbox);
+        prop_assert_eq!(count, usize::from(entry.listener.is_some()), "{:?}", self.outbox);
         Ok(())
     }
 
     /// Checks that only its own token, a forced release or expiry changes a live lease.
-    fn a_live_lease_is_left_alone(&self) -> Checked {
+    fn live_leases_are_unchanged(&self) -> Checked {
         for at in NAMES.map(name) {
-            let Some(old) = self.before.live(&at, self.world.now) else { continue };
+            let Some(old) = self.before.live(&at, self.sim.now) else { continue };
             if self.may_end(&at) {
                 continue;
             }
@@ -433,7 +433,7 @@ impl Seen<'_> {
     }
 
     /// Checks that a step leaves its names free only if no waiter is due a hand-off.
-    fn nobody_is_forgotten(&self) -> Checked {
+    fn no_waiter_is_stranded(&self) -> Checked {
         let passes_on = match (&self.step.operation, self.reply) {
             (Operation::Acquire { barging: true, .. }, _)
             | (_, Reply::Acquired(Acquired::Refused(Refusal::TokenRetired))) => return Ok(()),
@@ -442,15 +442,14 @@ impl Seen<'_> {
             _ => return Ok(()),
         };
         for at in passes_on.iter().map(|own| name(own)) {
-            if self.after.live(&at, self.world.now).is_some() {
+            if self.after.live(&at, self.sim.now).is_some() {
                 continue;
             }
-            let line = &self.after.lines[&at];
+            let queue = &self.after.queues[&at];
             // The caller is alive, but may have been refused for another reason.
-            let alive =
-                |place: &QueueEntry| !self.world.is_dead(place) || place.token == self.token;
-            let first = line.iter().find(|place| alive(place));
-            let fine = first.is_none_or(|place| place.barging || place.token == self.token);
+            let alive = |entry: &QueueEntry| !self.sim.is_dead(entry) || entry.token == self.token;
+            let first = queue.iter().find(|entry| alive(entry));
+            let fine = first.is_none_or(|entry| entry.barging || entry.token == self.token);
             prop_assert!(fine, "{} is free, and {:?} waits", at, first);
         }
         Ok(())
@@ -479,10 +478,10 @@ impl Seen<'_> {
                 | Reply::Acquired(Acquired::Granted(Grant { novelty: Novelty::Repeated, .. }))
         );
         for at in NAMES.map(name) {
-            let held = self.before.live(&at, self.world.now).is_some();
-            if !self.asks_for(&at) || (tries && held) {
+            let held = self.before.live(&at, self.sim.now).is_some();
+            if !self.requests(&at) || (tries && held) {
                 prop_assert_eq!(self.before.records.get(&at), self.after.records.get(&at));
-                let same = self.before.lines[&at] == self.after.lines[&at];
+                let same = self.before.queues[&at] == self.after.queues[&at];
                 // A sweep removes queues that have no live entries.
                 prop_assert!(
                     same || matches!(self.step.operation, Operation::Sweep),
@@ -495,7 +494,7 @@ impl Seen<'_> {
     }
 }
 
-impl World {
+impl Simulation {
     /// Checks that each grant's fencing token exceeds all earlier tokens and ranges, and that
     /// ranges only grow.
     fn check_fences(&mut self, before: &State, after: &State) -> Checked {
@@ -520,31 +519,31 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn lines_are_in_order_and_nobody_in_them_is_forgotten(steps in steps()) {
-        let mut world = World::new();
+    fn waiters_are_served_in_order_and_never_stranded(steps in steps()) {
+        let mut sim = Simulation::new();
         for (index, step) in steps.iter().enumerate() {
-            world.now = StoreNow::same(world.now.lease.saturating_add(Duration::from_micros(step.pause)));
-            let before = State::of(&world.table, world.now);
-            let token = world.tokens[step.client];
-            let _ = world.table.take_wakeups();
-            let reply = world.apply(step);
-            let outbox = world.table.take_wakeups();
-            let after = State::of(&world.table, world.now);
-            let seen = Seen {
-                world: &world, step, token, reply: &reply, before: &before, after: &after, outbox: &outbox,
+            sim.now = StoreNow::same(sim.now.lease.saturating_add(Duration::from_micros(step.pause)));
+            let before = State::of(&sim.table, sim.now);
+            let token = sim.tokens[step.client];
+            let _ = sim.table.take_wakeups();
+            let reply = sim.apply(step);
+            let outbox = sim.table.take_wakeups();
+            let after = State::of(&sim.table, sim.now);
+            let change = Transition {
+                sim: &sim, step, token, reply: &reply, before: &before, after: &after, outbox: &outbox,
             };
-            let checked = seen
-                .lines_keep_the_order_of_arrival()
-                .and_then(|()| seen.replies_match_the_queue())
-                .and_then(|()| seen.leases_go_to_the_first_in_line())
-                .and_then(|()| seen.a_live_lease_is_left_alone())
-                .and_then(|()| seen.nobody_is_forgotten())
-                .and_then(|()| seen.refusals_change_nothing());
-            let checked = checked.and_then(|()| world.check_fences(&before, &after));
+            let checked = change
+                .queues_keep_arrival_order()
+                .and_then(|()| change.replies_match_the_queue())
+                .and_then(|()| change.leases_go_to_the_first_waiter())
+                .and_then(|()| change.live_leases_are_unchanged())
+                .and_then(|()| change.no_waiter_is_stranded())
+                .and_then(|()| change.refusals_change_nothing());
+            let checked = checked.and_then(|()| sim.check_fences(&before, &after));
             checked.map_err(|error| TestCaseError::fail(format!(
                 "{error}: {reply:?} after {:#?}", &steps[..=index]
             )))?;
-            world.go_on(step, &reply);
+            sim.start_next_attempt(step, &reply);
         }
     }
 }

@@ -83,36 +83,36 @@ fn observe(table: &LockTable, history: &History, now: StoreNow, moved: bool) {
         assert!(shares.is_empty(), "an exclusive lock has shares");
     }
     let modes: Vec<_> = shares.iter().filter_map(|share| history.modes.get(&share.token)).collect();
-    let crowd = record.crowd.as_ref();
-    if let Some(owner) = crowd.and_then(|crowd| crowd.owner.as_ref()) {
+    let shared = record.crowd.as_ref();
+    if let Some(owner) = shared.and_then(|shared| shared.owner.as_ref()) {
         assert!(modes.iter().all(|mode| **mode == Mode::Owned(owner.clone())), "{modes:?}");
     } else {
         // `Exclusive` is allowed here, because a writer may have downgraded.
         assert!(modes.iter().all(|mode| !matches!(mode, Mode::Owned(_))), "{modes:?}");
     }
     let tokens: Vec<_> = shares.iter().map(|share| share.token).collect();
-    let line: Vec<_> =
-        table.wait_queue(&name("k")).filter(|place| !place.is_expired(now.lease)).collect();
-    assert!(line.iter().all(|place| !tokens.contains(&place.token)), "a holder waits for itself");
+    let queue: Vec<_> =
+        table.wait_queue(&name("k")).filter(|entry| !entry.is_expired(now.lease)).collect();
+    assert!(queue.iter().all(|entry| !tokens.contains(&entry.token)), "a holder waits for itself");
     if !moved {
         return;
     }
     // Liveness: the first waiter must be incompatible with the current holders.
-    let Some(first) = line.first() else { return };
-    let alone = record.state == RecordState::Held && record.is_live(now);
+    let Some(first) = queue.first() else { return };
+    let exclusive = record.state == RecordState::Held && record.is_live(now);
     let has_room = match &first.mode {
         Mode::Exclusive => shares.is_empty(),
-        Mode::Shared => crowd.is_none_or(|crowd| crowd.owner.is_none()),
+        Mode::Shared => shared.is_none_or(|shared| shared.owner.is_none()),
         Mode::Owned(owner) => {
-            shares.is_empty() || crowd.is_some_and(|crowd| crowd.owner.as_ref() == Some(owner))
+            shares.is_empty() || shared.is_some_and(|shared| shared.owner.as_ref() == Some(owner))
         }
-        Mode::Permits { permits, .. } => crowd.is_none_or(|crowd| {
+        Mode::Permits { permits, .. } => shared.is_none_or(|shared| {
             let used: u32 = shares.iter().map(|share| share.weight).sum();
-            used + permits <= crowd.limit.unwrap_or(0)
+            used + permits <= shared.limit.unwrap_or(0)
         }),
         _ => false,
     };
-    assert!(alone || !has_room, "{first:?} waits for {record:?}");
+    assert!(exclusive || !has_room, "{first:?} waits for {record:?}");
 }
 
 fn check(steps: Vec<Step>) {
@@ -142,8 +142,8 @@ fn check(steps: Vec<Step>) {
                 if let Acquired::Granted(grant) = reply {
                     let record = table.record(&name("k")).expect("a granted name has a record");
                     if let (Mode::Permits { .. }, Novelty::Fresh) = (&mode, grant.novelty) {
-                        let crowd = record.crowd.as_ref().expect("permits are shares");
-                        assert!(crowd.limit.is_some_and(|limit| crowd.used() <= limit));
+                        let shared = record.crowd.as_ref().expect("permits are shares");
+                        assert!(shared.limit.is_some_and(|limit| shared.used() <= limit));
                     }
                     match grant.novelty {
                         Novelty::Fresh => grants.push((grant.fence.token(), token(by))),
@@ -185,14 +185,14 @@ fn check(steps: Vec<Step>) {
 
 proptest! {
     #[test]
-    fn readers_writers_and_owners_never_meet_and_nobody_waits_in_vain(
+    fn conflicting_modes_exclude_and_no_waiter_is_stranded(
         steps in steps(lock_mode().boxed())
     ) {
         check(steps);
     }
 
     #[test]
-    fn permits_are_never_more_than_the_limit_and_nobody_waits_in_vain(
+    fn permits_stay_within_the_limit_and_no_waiter_is_stranded(
         steps in steps(permits_mode().boxed())
     ) {
         check(steps);

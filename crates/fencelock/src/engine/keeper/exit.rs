@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_follows_the_round_trip_within_the_timeouts() {
+    fn exit_wait_follows_the_round_trip_within_the_timeouts() {
         let of = |millis| patience(&Settings::default(), Duration::from_millis(millis)).as_millis();
         assert_eq!([0, 1, 150, 60_000].map(of), [1_000, 1_000, 2_400, 3_000]);
     }

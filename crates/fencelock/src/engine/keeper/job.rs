@@ -213,16 +213,16 @@ mod tests {
         let deadline = StoreTime::from_micros(100);
         let copies = Copies::Some { count: 1, deadline: Some(deadline) };
         let job = Job::of_request(request, copies, Moment::NEVER);
-        let answered = |answer, at| Reply::new(answer).at(StoreTime::from_micros(at));
-        assert!(!job.is_final(&answered(Released::Withdrawn, 100)));
-        assert!(job.is_final(&answered(Released::Withdrawn, 101)));
-        assert!(job.is_final(&answered(Released::Held, 100)));
+        let reply_at = |reply, at| Reply::new(reply).at(StoreTime::from_micros(at));
+        assert!(!job.is_final(&reply_at(Released::Withdrawn, 100)));
+        assert!(job.is_final(&reply_at(Released::Withdrawn, 101)));
+        assert!(job.is_final(&reply_at(Released::Held, 100)));
         let copies = Copies::Some { count: 2, deadline: Some(deadline) };
         let job = Job { copies, ..job };
         assert!(
-            !job.is_final(&answered(Released::Held, 100)),
+            !job.is_final(&reply_at(Released::Held, 100)),
             "only the deadline rules out several copies"
         );
-        assert!(job.is_final(&answered(Released::Taken, 101)));
+        assert!(job.is_final(&reply_at(Released::Taken, 101)));
     }
 }

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_come_first_and_none_before_its_moment() {
+    fn timers_fire_in_order_and_never_early() {
         let mut timers = Timers::default();
         assert_eq!(timers.first(), Moment::NEVER);
         for slot in [7u32, 3, 9, 3] {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_that_is_filled_in_turns_with_others_is_one() {
+    fn interleaved_inserts_keep_their_due_times() {
         let mut timers = Timers::default();
         for slot in 0..9u32 {
             timers.insert(Moment::from_nanos(u64::from(slot % 3)), Timer { slot, stamp: 0 });

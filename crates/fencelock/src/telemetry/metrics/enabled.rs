@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_its_kind_and_a_store_of_ones_own_is_other() {
+    fn store_label_is_the_kind_or_other() {
         for (display, kind) in [
             ("redis://127.0.0.1:6379/0 (native)", "redis"),
             ("rediss://host/0 (plain)", "redis"),

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_version_1_wrote_is_read_for_ever() {
+    fn version_1_is_stable() {
         assert_eq!(serde_json::to_string(&ticket()).expect("the ticket serialises"), WRITTEN);
         assert_eq!(
             serde_json::from_str::<Ticket>(WRITTEN).expect("the ticket deserialises"),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused_and_says_which() {
+    fn unknown_version_is_rejected_by_number() {
         let later = WRITTEN.replace("\"version\":1", "\"version\":3");
         let error =
             serde_json::from_str::<Ticket>(&later).expect_err("the version is unknown").to_string();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_that_is_not_for_people_has_the_text() {
+    fn binary_formats_carry_the_text_form() {
         let bytes = postcard::to_allocvec(&ticket()).expect("the ticket serialises");
         assert!(bytes.ends_with(ticket().to_text().as_bytes()));
         assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_reads_back_from_json_toml_and_bytes(
+        fn ticket_round_trips_through_json_toml_and_postcard(
             names in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..20), 1..4),
             token: [u8; 16],
             ttl in 10u64..86_400_000,

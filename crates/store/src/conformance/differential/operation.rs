@@ -63,7 +63,7 @@ pub fn operations() -> impl Strategy<Value = Vec<Operation>> {
 }
 
 /// Generates sequences like [`operations`], but mostly with shared modes.
-pub fn operations_together() -> impl Strategy<Value = Vec<Operation>> {
+pub fn shared_operations() -> impl Strategy<Value = Vec<Operation>> {
     prop::collection::vec(operation(0.85), 1..40)
 }
 
@@ -98,13 +98,13 @@ fn operation(shared: f64) -> impl Strategy<Value = Operation> {
 fn enqueue_request(shared: f64) -> impl Strategy<Value = (Queue, Option<usize>)> {
     let mode = (prop::bool::weighted(shared), 0..MODES)
         .prop_map(|(shared, choice)| shared.then_some(choice));
-    let place = prop::option::weighted(0.7, 0..QUEUE_ENTRIES.len());
+    let entry = prop::option::weighted(0.7, 0..QUEUE_ENTRIES.len());
     let listener = prop::option::weighted(0.6, 0..LISTENERS);
     let reserve = prop_oneof![4 => Just(0), 2 => 1u32..100, 1 => Just(u32::MAX)];
     let flags = (prop::bool::weighted(0.15), prop::bool::weighted(0.1));
-    (place, listener, reserve, flags, mode).prop_map(
-        |(place, listener, reserve, (barging, unattended), mode)| {
-            let entry_ms = place.map(|index| QUEUE_ENTRIES[index]);
+    (entry, listener, reserve, flags, mode).prop_map(
+        |(entry, listener, reserve, (barging, unattended), mode)| {
+            let entry_ms = entry.map(|index| QUEUE_ENTRIES[index]);
             (Queue { entry_ms, listener, reserve, barging, unattended }, mode)
         },
     )
@@ -342,8 +342,8 @@ impl Request {
             | Self::Limit(_)
             | Self::Plant(_) => (1, false, false),
         };
-        let asks_more =
+        let needs_more =
             names > can.max_names || (number && !can.fencing) || (instant && !can.store_time);
-        asks_more.then_some(StoreErrorKind::Unsupported)
+        needs_more.then_some(StoreErrorKind::Unsupported)
     }
 }

@@ -40,9 +40,9 @@ impl Response {
             Self::Acquired(Acquired::Queued(queued)) => {
                 trim_holder(&mut queued.busy.holder, can);
             }
-            Self::Renewed(answers) => {
-                for answer in answers {
-                    if let Renewed::Extended { remaining, .. } = answer {
+            Self::Renewed(replies) => {
+                for reply in replies {
+                    if let Renewed::Extended { remaining, .. } = reply {
                         trim_duration(remaining, can);
                     }
                 }

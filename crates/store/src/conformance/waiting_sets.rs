@@ -5,6 +5,8 @@ use fencelock_core::{
     Token, Wakeup,
 };
 
+#[doc(hidden)]
+pub use super::compat::waiting_sets::*;
 use super::{
     Harness,
     queue::{CLAIM, busy, has_queue, queued_request},
@@ -14,7 +16,7 @@ use super::{
 use crate::Store;
 
 /// Returns whether sets can enqueue. `sets` and `queue` test stores without sets or wait queues.
-async fn sets_wait(store: &impl Store) -> bool {
+async fn sets_can_wait(store: &impl Store) -> bool {
     store.capabilities().max_names >= 3 && has_queue(store).await
 }
 
@@ -32,7 +34,7 @@ async fn queue_at(store: &impl Store, req: &AcquireRequest, at: &str, position: 
 
 pub async fn a_set_waits_at_its_first_busy_name_and_holds_nothing(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let _ = store.take(name("b"), token()).await;
@@ -46,11 +48,9 @@ pub async fn a_set_waits_at_its_first_busy_name_and_holds_nothing(harness: &impl
     let _ = store.take(name("a"), token()).await;
 }
 
-pub async fn at_its_turn_the_name_is_kept_for_the_set_and_then_all_are_granted(
-    harness: &impl Harness,
-) {
+pub async fn reserved_name_is_granted_with_the_rest_of_the_set(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let holder = token();
@@ -79,11 +79,9 @@ pub async fn at_its_turn_the_name_is_kept_for_the_set_and_then_all_are_granted(
     assert_eq!(store.unlock(names(&["a", "b", "c"]), waiter.token).await, Released::Held);
 }
 
-pub async fn a_set_moves_on_to_its_next_busy_name_and_passes_on_what_was_kept(
-    harness: &impl Harness,
-) {
+pub async fn requeued_set_gives_up_its_reservation(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let (first, second) = (token(), token());
@@ -105,9 +103,9 @@ pub async fn a_set_moves_on_to_its_next_busy_name_and_passes_on_what_was_kept(
     let _ = store.take_as(&waiter).await;
 }
 
-pub async fn a_set_that_moves_on_leaves_a_free_name_to_those_behind_it(harness: &impl Harness) {
+pub async fn requeued_set_passes_a_free_name_to_the_next_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let _ = store.take(name("a"), token()).await;
@@ -123,11 +121,9 @@ pub async fn a_set_that_moves_on_leaves_a_free_name_to_those_behind_it(harness: 
     assert_eq!(store.fetch(&behind).await.waiting, 0);
 }
 
-pub async fn a_set_that_moves_on_leaves_a_name_free_that_nobody_else_waits_for(
-    harness: &impl Harness,
-) {
+pub async fn requeued_set_frees_a_name_without_waiters(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let (first, second) = (token(), token());
@@ -142,9 +138,9 @@ pub async fn a_set_that_moves_on_leaves_a_name_free_that_nobody_else_waits_for(
     let _ = store.take(name("a"), token()).await;
 }
 
-pub async fn what_is_kept_for_a_set_that_does_not_come_goes_to_the_next(harness: &impl Harness) {
+pub async fn expired_reservation_passes_to_the_next_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let timing = harness.timing();
@@ -166,9 +162,9 @@ pub async fn what_is_kept_for_a_set_that_does_not_come_goes_to_the_next(harness:
     queue_at(&store, &waiter, "a", 1).await;
 }
 
-pub async fn a_set_whose_turn_ran_out_unseen_is_refused(harness: &impl Harness) {
+pub async fn set_is_refused_after_its_reservation_expires(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await || !store.capabilities().remembers_tokens {
+    if !sets_can_wait(&store).await || !store.capabilities().remembers_tokens {
         return;
     }
     let holder = token();
@@ -183,9 +179,9 @@ pub async fn a_set_whose_turn_ran_out_unseen_is_refused(harness: &impl Harness) 
     let _ = store.take(names(&["a", "b"]), token()).await;
 }
 
-pub async fn a_set_that_gives_up_passes_on_what_was_kept_for_it(harness: &impl Harness) {
+pub async fn withdrawal_passes_the_reservation_to_the_next_waiter(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let holder = token();
@@ -206,9 +202,9 @@ pub async fn a_set_that_gives_up_passes_on_what_was_kept_for_it(harness: &impl H
     store.assert_free(&name("a")).await;
 }
 
-pub async fn a_try_for_a_set_at_its_turn_keeps_the_turn(harness: &impl Harness) {
+pub async fn failed_try_keeps_the_reservation(harness: &impl Harness) {
     let store = harness.fresh().await;
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let (first, second) = (token(), token());
@@ -228,11 +224,11 @@ pub async fn a_try_for_a_set_at_its_turn_keeps_the_turn(harness: &impl Harness) 
     }
 }
 
-pub async fn a_waiting_set_is_told_its_turn_and_not_that_it_holds(harness: &impl Harness) {
+pub async fn set_is_notified_of_its_turn_instead_of_a_grant(harness: &impl Harness) {
     let store = harness.fresh().await;
     let other = harness.another(&store).await;
     let Some((subscriber, subscription)) = subscribe(&other).await else { return };
-    if !sets_wait(&store).await {
+    if !sets_can_wait(&store).await {
         return;
     }
     let holder = token();
