@@ -1,18 +1,10 @@
 //! Tests the manual and system clocks.
 
-use std::{
-    pin::pin,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
 use fencelock_store::{Clock, ManualClock, core::Moment, rt};
 
-const SECOND: Duration = Duration::from_secs(1);
-
-fn is_ready<F: Future>(future: &mut std::pin::Pin<&mut F>) -> bool {
-    matches!(future.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(_))
-}
+use crate::support::{SECOND, poll};
 
 #[test]
 fn manual_clock_moves_only_when_advanced() {
@@ -30,11 +22,11 @@ fn sleep_ends_exactly_at_its_deadline() {
     let manual = ManualClock::new();
     let clock = Clock::Manual(manual.clone());
     let mut sleep = pin!(clock.sleep_until(manual.now().saturating_add(SECOND)));
-    assert!(!is_ready(&mut sleep));
+    assert!(poll(&mut sleep).is_none());
     manual.advance(SECOND - Duration::from_nanos(1));
-    assert!(!is_ready(&mut sleep));
+    assert!(poll(&mut sleep).is_none());
     manual.advance(Duration::from_nanos(1));
-    assert!(is_ready(&mut sleep));
+    assert!(poll(&mut sleep).is_some());
 }
 
 #[test]
@@ -64,9 +56,9 @@ fn until_cancels_a_future_at_its_deadline() {
     let later = manual.now().saturating_add(SECOND);
     assert_eq!(rt::block_on(clock.timeout_at(later, async { 7 })), Some(7));
     let mut endless = pin!(clock.timeout_at(later, std::future::pending::<()>()));
-    assert!(!is_ready(&mut endless));
+    assert!(poll(&mut endless).is_none());
     manual.advance(SECOND);
-    assert!(is_ready(&mut endless));
+    assert!(poll(&mut endless).is_some());
     for clock in [Clock::Monotonic, Clock::Boottime] {
         let now = clock.now();
         assert_eq!(rt::block_on(clock.timeout_at(now, std::future::pending::<()>())), None);

@@ -1,36 +1,27 @@
 //! Tests fault injection with `FaultyStore`.
 
-use std::{
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use fencelock_store::{
     Clock, Fault, FaultyStore, ManualClock, MemoryStore, Operation, Outcome, Store as _,
     StoreErrorKind,
     conformance::Subscriber,
     core::{
-        AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Moment, RevokeRequest,
-        Revoked, Token, Ttl, Wakeup,
+        AcquireRequest, Acquired, InspectRequest, Inspection, Moment, RevokeRequest, Revoked,
+        Token, Ttl, Wakeup,
     },
     rt,
 };
 
-const SECOND: Duration = Duration::from_secs(1);
+use crate::support::{SECOND, name, poll};
 
 fn faulty() -> (FaultyStore<MemoryStore>, ManualClock) {
     let clock = ManualClock::new();
     (FaultyStore::new(MemoryStore::manual(clock.clone())), clock)
 }
 
-fn name() -> LockName {
-    LockName::new("k").expect("a name")
-}
-
 fn request() -> AcquireRequest {
-    AcquireRequest::new(name(), Token::from_bytes([1; 16]), Ttl::new(SECOND).expect("a ttl"))
+    AcquireRequest::new(name("k"), Token::from_bytes([1; 16]), Ttl::new(SECOND).expect("a ttl"))
 }
 
 fn in_a_second(clock: &ManualClock) -> Moment {
@@ -39,15 +30,9 @@ fn in_a_second(clock: &ManualClock) -> Moment {
 
 fn is_held(store: &FaultyStore<MemoryStore>) -> bool {
     let now = store.inner().store_now();
-    let seen = store.inner().with_table(|table| table.inspect(&InspectRequest::new(name()), now));
+    let seen =
+        store.inner().with_table(|table| table.inspect(&InspectRequest::new(name("k")), now));
     matches!(seen, Inspection::Held(_))
-}
-
-fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Option<F::Output> {
-    match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
 }
 
 #[test]
@@ -130,7 +115,7 @@ fn planned_faults_apply_in_order_before_the_default() {
     store.inject_all(Some(Fault::Fail(StoreErrorKind::Denied)));
     store.inject(Operation::Inspect, Fault::Fail(StoreErrorKind::Full));
     store.inject(Operation::Inspect, Fault::Pass);
-    let inspect = InspectRequest::new(name());
+    let inspect = InspectRequest::new(name("k"));
     let kinds: Vec<_> = (0..4)
         .map(|round| {
             if round == 3 {
@@ -159,7 +144,7 @@ fn faults_apply_to_listen_and_revoke() {
     let mut req = request();
     req.listener = Some(subscription.listener);
     let _ = rt::block_on(store.acquire(&req, by)).expect("a reply");
-    let revoke = RevokeRequest::new(name());
+    let revoke = RevokeRequest::new(name("k"));
     store.inject(Operation::Revoke, Fault::LostRequest);
     store.inject(Operation::Revoke, Fault::LostReply);
     for count in [0, 1] {

@@ -6,3 +6,4 @@ mod conformance;
 mod faulty;
 mod memory;
 mod released_paths;
+mod support;

@@ -4,17 +4,11 @@ use std::time::Duration;
 
 use fencelock_store::{
     ManualClock, MemoryStore, Store,
-    core::{AcquireRequest, Acquired, LockName, Moment, Names, Token, Ttl},
+    core::{AcquireRequest, Acquired, Moment, Token, Ttl},
     rt,
 };
 
-fn name(text: &str) -> LockName {
-    LockName::new(text).expect("a name")
-}
-
-fn names(list: &[&str]) -> Names {
-    Names::new(list.iter().map(|text| name(text))).expect("a set")
-}
+use crate::support::{name, names};
 
 fn store() -> MemoryStore {
     MemoryStore::manual(ManualClock::new())

@@ -1,6 +1,6 @@
 //! Tests which request is admitted when sets, barging waiters and several kinds of lock compete.
 
-use super::{sharing::*, *};
+use super::support::*;
 use crate::{EnqueueRequest, Mode, ReleaseRequest, Released, Wakeup};
 
 fn set_waiter() -> AcquireRequest {

@@ -1,7 +1,10 @@
 //! Tests how fencing tokens are issued, proposed, reserved and raised.
 
-use super::{sharing::*, *};
-use crate::{Fence, HealRequest, Healed, RaiseFenceRequest, Raised, RenewRequest, Renewed, Wakeup};
+use super::support::*;
+use crate::{
+    Fence, HealRequest, Healed, Inspection, RaiseFenceRequest, Raised, ReleaseRequest, Released,
+    RenewRequest, Renewed, Retain, Wakeup,
+};
 
 /// Returns the token that is `offset` above the first grant at `ms(0)`.
 fn fence(offset: u64) -> FencingToken {
@@ -74,4 +77,131 @@ fn a_healed_lease_owns_only_a_token_above_the_previous_holders() {
         assert_eq!(table.heal(&heal, ms(0)), Healed::Healed);
         assert_eq!(grant(&mut table, WRITE, 2, ms(0)).fence, expected);
     }
+}
+
+#[test]
+fn token_is_the_clock_or_the_previous_token_plus_one() {
+    let mut table = table();
+    let first = take(&mut table, &["k"], 1, ms(0));
+    assert_eq!(first.fence, Fence::Token(fencing_token(1_000_000_000)));
+    let _ = release_names(&mut table, &["k"], 1, ms(0));
+    let second = take(&mut table, &["k"], 2, ms(0));
+    assert_eq!(second.fence, Fence::Token(fencing_token(1_000_000_001)));
+    let _ = release_names(&mut table, &["k"], 2, ms(0));
+    // The fencing token still increases after the wall clock steps back.
+    let earlier = StoreNow { lease: ms(1).lease, wall: StoreTime::from_micros(5) };
+    let third = take(&mut table, &["k"], 3, earlier);
+    assert_eq!(third.fence, Fence::Token(fencing_token(1_000_000_002)));
+}
+
+#[test]
+fn record_is_kept_until_the_clock_passes_its_token() {
+    let mut table = table();
+    let mut req = request(&["k"], 1);
+    req.retain = Retain::NOTHING;
+    req.floor = Some(fencing_token(1_000_000_000 + 5_000_000));
+    let grant = granted(&table.acquire(&req, ms(0))).clone();
+    let mut release = ReleaseRequest::new(name("k"), token(1));
+    release.retain = Retain::NOTHING;
+    assert_eq!(table.release(&release, ms(1)), Released::Held);
+    let highest = grant.fence.token().expect("the grant has a fencing token");
+    let kept = Inspection::Free { fencing_token: Some(highest) };
+    assert_eq!(inspect(&table, "k", at(highest.as_u64())), kept);
+    assert_eq!(table.sweep(at(highest.as_u64())), 1);
+    let gone = Inspection::Free { fencing_token: None };
+    assert_eq!(inspect(&table, "k", at(highest.as_u64() + 1)), gone);
+    assert_eq!(table.sweep(at(highest.as_u64() + 1)), 0);
+    let next = take(&mut table, &["k"], 2, at(highest.as_u64() + 1));
+    assert!(next.fence.token() > Some(highest));
+}
+
+#[test]
+fn proposed_token_may_be_at_most_ten_seconds_ahead() {
+    for (ahead, allowed) in [(10_000_000, true), (10_000_001, false)] {
+        let mut req = request(&["k"], 1);
+        req.proposed = Some(fencing_token(1_000_000_000 + ahead));
+        let mut table = table();
+        let reply = table.acquire(&req, ms(0));
+        assert_eq!(matches!(reply, Acquired::Granted(_)), allowed, "{reply:?}");
+        assert_eq!(table.record(&name("k")).is_some(), allowed);
+    }
+}
+
+#[test]
+fn proposed_token_must_exceed_the_record_and_the_floor() {
+    let mut table = table();
+    let grant = take(&mut table, &["k"], 1, ms(0));
+    let last = grant.fence.token().expect("the grant has a fencing token").as_u64();
+    let _ = release_names(&mut table, &["k"], 1, ms(0));
+    for (proposed, floor, fence) in [
+        (last - 1, None, Fence::Behind(fencing_token(last))),
+        (last, None, Fence::Behind(fencing_token(last))),
+        (last + 1, None, Fence::Token(fencing_token(last + 1))),
+        (last + 1, Some(last + 1), Fence::Behind(fencing_token(last + 1))),
+        (last + 2, Some(last + 1), Fence::Token(fencing_token(last + 2))),
+    ] {
+        let mut req = request(&["k"], 2);
+        req.proposed = Some(fencing_token(proposed));
+        req.floor = floor.map(fencing_token);
+        let mut table = table.clone();
+        let reply = table.acquire(&req, ms(0));
+        assert_eq!(granted(&reply).fence, fence);
+        // A resent request gets the same reply.
+        let reply = table.acquire(&req, ms(1));
+        assert_eq!(granted(&reply).fence, fence);
+    }
+}
+
+#[test]
+fn record_is_kept_until_the_clock_passes_a_raised_token() {
+    let mut table = table();
+    let mut req = request(&["k"], 1);
+    req.retain = Retain::NOTHING;
+    let _ = table.acquire(&req, ms(0));
+    let raised = 1_000_000_000 + 5_000_000;
+    assert_eq!(raise_names(&mut table, &["k"], 1, raised, ms(1)), Raised::Raised);
+    // The fencing token is not reissued, although the lease expired long ago.
+    let next = take(&mut table.clone(), &["k"], 2, at(raised));
+    assert_eq!(next.fence, Fence::Token(fencing_token(raised + 1)));
+    let next = take(&mut table, &["k"], 2, at(raised + 1));
+    assert_eq!(next.fence, Fence::Token(fencing_token(raised + 1)));
+}
+
+#[test]
+fn set_with_unequal_tokens_needs_a_raise() {
+    let mut table = table();
+    let req = request(&["a", "b"], 1);
+    let first =
+        granted(&table.acquire(&req, ms(0))).fence.token().expect("the grant has a fencing token");
+    let ahead = first.as_u64() + 10;
+    assert_eq!(raise_names(&mut table, &["a"], 1, ahead, ms(1)), Raised::Raised);
+    let reply = table.acquire(&req, ms(2));
+    assert_eq!(granted(&reply).fence, Fence::Behind(fencing_token(ahead)));
+    assert_eq!(raise_names(&mut table, &["a", "b"], 1, ahead + 1, ms(3)), Raised::Raised);
+    let reply = table.acquire(&req, ms(4));
+    assert_eq!(granted(&reply).fence, Fence::Token(fencing_token(ahead + 1)));
+}
+
+#[test]
+fn token_range_grows_only_to_the_clock_limit() {
+    let mut table = table();
+    let grant = take(&mut table, &["k"], 1, ms(0));
+    let Fence::Token(first) = grant.fence else { panic!("expected a fencing token: {grant:?}") };
+    let mut req = RenewRequest::new(name("k"), token(1), ttl(1_000));
+    req.reserve = AcquireRequest::MAX_RESERVE;
+    let limit = ms(0).wall.as_micros() + 10_000_000;
+    let steps = (limit - first.as_u64()) / u64::from(AcquireRequest::MAX_RESERVE);
+    let mut last = first;
+    for _ in 0..steps + 3 {
+        match table.renew(&[req.clone()], ms(0)).remove(0) {
+            Renewed::Extended { last_fence, .. } => last = last_fence.unwrap_or(first),
+            other => panic!("expected a renewal, not {other:?}"),
+        }
+        assert!(last.as_u64() <= limit, "{last} is more than ten seconds ahead");
+    }
+    assert_eq!(last.as_u64(), first.as_u64() + steps * u64::from(AcquireRequest::MAX_RESERVE));
+    req.reserve = u32::try_from(limit - last.as_u64()).expect("less than one range");
+    let _ = table.renew(&[req], ms(0));
+    let written = table.record(&name("k")).and_then(|record| record.fencing_token);
+    assert_eq!(written.map(FencingToken::as_u64), Some(limit));
 }

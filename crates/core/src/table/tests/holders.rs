@@ -1,44 +1,10 @@
-//! Operations on a held lease: heal, replace, shorten, revoke and force-release.
+//! Tests operations on a held lease: replace, exchange, shorten, revoke and force-release.
 
-use super::{sharing::*, *};
+use super::support::*;
 use crate::{
-    Binding, ForceReleaseRequest, HealRequest, Healed, Mode, Owner, ProcessId, Refusal, Released,
-    Renewed, RevokeRequest, Revoked, ShortenRequest, Shortened, Wakeup,
+    Binding, ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, Mode, NotHeld, ProcessId,
+    Refusal, Released, Renewed, RevokeRequest, Revoked, ShortenRequest, Shortened, Wakeup,
 };
-
-fn heal(number: u8, owner: Option<&str>) -> HealRequest {
-    let owner = owner.map(|owner| Owner::new(owner).expect("an owner"));
-    HealRequest { owner, ..HealRequest::new(name("k"), token(number), ttl(1_000)) }
-}
-
-#[test]
-fn a_heal_neither_displaces_a_holder_nor_revives_a_released_lease() {
-    for mode in [WRITE, READ] {
-        let mut table = table();
-        let _ = grant(&mut table, mode, 1, ms(0));
-        assert_eq!(table.heal(&heal(1, None), ms(0)), Healed::Healed);
-        assert!(matches!(table.heal(&heal(2, None), ms(0)), Healed::Busy(_)));
-        let _ = release(&mut table, 1, ms(0));
-        assert_eq!(table.heal(&heal(1, None), ms(0)), Healed::Refused(Refusal::TokenRetired));
-        assert_eq!(table.heal(&heal(2, None), ms(0)), Healed::Healed);
-    }
-}
-
-#[test]
-fn a_heal_joins_only_the_holds_of_its_owner() {
-    let mut table = table();
-    let _ = grant(&mut table, owned("a"), 1, ms(0));
-    assert!(matches!(table.heal(&heal(2, Some("b")), ms(0)), Healed::Busy(_)));
-    assert_eq!(table.heal(&heal(3, Some("a")), ms(0)), Healed::Healed);
-    assert_eq!(holders(&table, ms(0)), [1, 3]);
-}
-
-#[test]
-fn a_heal_is_refused_after_its_deadline() {
-    let request = HealRequest { deadline: Some(ms(5).lease), ..heal(1, None) };
-    assert_eq!(table().heal(&request, ms(5)), Healed::Healed);
-    assert_eq!(table().heal(&request, ms(6)), Healed::Refused(Refusal::DeadlinePassed));
-}
 
 #[test]
 fn an_acquire_replaces_only_the_holder_that_it_names() {
@@ -114,16 +80,6 @@ fn a_share_is_bound_to_its_process_but_a_latch_step_is_not() {
 }
 
 #[test]
-fn a_healed_lease_is_released_as_held_even_if_its_token_is_still_queued() {
-    let mut table = table();
-    let _ = grant(&mut table, WRITE, 1, ms(0));
-    queue(&mut table, WRITE, 2, ms(0));
-    assert_eq!(table.heal(&heal(2, None), ms(1_000)), Healed::Healed);
-    assert_eq!(release(&mut table, 2, ms(1_000)), Released::Held);
-    assert_eq!(table.waiting(&name("k")), 0);
-}
-
-#[test]
 fn releasing_one_share_keeps_the_retention_and_wakes_no_writer() {
     let mut table = table();
     let _ = grant(&mut table, READ, 1, ms(0));
@@ -134,4 +90,46 @@ fn releasing_one_share_keeps_the_retention_and_wakes_no_writer() {
     let _ = release(&mut table, 1, ms(0));
     assert_eq!(forget_at(&table), before);
     assert_eq!(table.take_wakeups(), []);
+}
+
+#[test]
+fn forced_release_counts_as_an_expiry() {
+    let mut table = table();
+    let _ = take(&mut table, &["k"], 1, ms(0));
+    let forced = table.force_release(&ForceReleaseRequest::new(name("k")), ms(10));
+    assert!(matches!(forced, Forced::Removed(_)));
+    assert_eq!(renew_names(&mut table, &["k"], 1, 500, ms(10)), Renewed::NotHeld(NotHeld::Expired));
+    assert_eq!(release_names(&mut table, &["k"], 1, ms(10)), Released::Expired);
+    let late = table.acquire(&request(&["k"], 1), ms(10));
+    assert_eq!(late, Acquired::Refused(Refusal::TokenRetired));
+    let _ = take(&mut table, &["k"], 2, ms(10));
+    let again = table.force_release(&ForceReleaseRequest::new(name("k")), ms(1_010));
+    assert_eq!(again, Forced::WasFree);
+}
+
+#[test]
+fn shortened_lease_expires_exactly_at_its_new_end() {
+    let mut table = table();
+    let _ = take(&mut table, &["k"], 1, ms(0));
+    let req = ShortenRequest::new(name("k"), token(1), ttl(100));
+    let reply = table.shorten(&req, ms(50));
+    assert_eq!(reply, Shortened::Shortened { remaining: millis(100) });
+    assert!(!is_free(&table, "k", at(ms(150).lease.as_micros() - 1)));
+    assert!(is_free(&table, "k", ms(150)));
+    assert_eq!(table.shorten(&req, ms(150)), Shortened::NotHeld(NotHeld::Expired));
+}
+
+#[test]
+fn exchange_invalidates_the_old_token() {
+    let mut table = table();
+    let before = take(&mut table, &["k"], 1, ms(0));
+    let req = ExchangeRequest::new(name("k"), token(1), token(2), ttl(100));
+    let Exchanged::Granted(grant) = table.exchange_token(&req, ms(999)) else {
+        panic!("expected a grant before the lease expires");
+    };
+    assert!(grant.fence.token() > before.fence.token());
+    assert_eq!(grant.remaining, millis(100));
+    assert_eq!(renew_names(&mut table, &["k"], 1, 500, ms(999)), Renewed::NotHeld(NotHeld::Taken));
+    let second = ExchangeRequest::new(name("k"), token(1), token(3), ttl(100));
+    assert_eq!(table.exchange_token(&second, ms(999)), Exchanged::NotHeld(NotHeld::Taken));
 }

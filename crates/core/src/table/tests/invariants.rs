@@ -12,7 +12,7 @@ use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{
     operations::{NAMES, Operation, Reply, Step, cases, format_steps, steps},
-    *,
+    support::*,
 };
 use crate::{
     Exchanged, Fence, Forced, Healed, Novelty, Raised, Record, RecordState, Released, Renewed,

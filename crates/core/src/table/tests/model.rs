@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::{
     operations::{Operation, Reply, Step, cases, format_steps, steps},
-    *,
+    support::*,
 };
 use crate::{
     Exchanged, Forced, Healed, NotHeld, Novelty, Raised, Refusal, Released, Renewed, Retain,

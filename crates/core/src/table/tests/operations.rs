@@ -4,7 +4,7 @@ use std::{string::String, vec::Vec};
 
 use proptest::prelude::*;
 
-use super::*;
+use super::support::*;
 use crate::{
     ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, ForeignKind, HealRequest, Healed,
     RaiseFenceRequest, Raised, ReleaseRequest, Released, RenewRequest, Renewed, Retain,

@@ -2,11 +2,11 @@
 
 use std::vec::Vec;
 
-use super::*;
+use super::support::*;
 use crate::{
-    EnqueueRequest, Fence, ForceReleaseRequest, Forced, HandOff, HealRequest, Healed,
-    InspectRequest, Inspection, ListenerId, NotHeld, Novelty, Queued, Refusal, ReleaseRequest,
-    Released, RenewRequest, Renewed, Retain, RevokeRequest, Revoked, ShortenRequest, Wakeup,
+    EnqueueRequest, ForceReleaseRequest, Forced, HandOff, HealRequest, Healed, InspectRequest,
+    Inspection, ListenerId, NotHeld, Novelty, Queued, Refusal, Released, RenewRequest, Renewed,
+    Retain, RevokeRequest, Revoked, ShortenRequest, Wakeup,
 };
 
 /// Returns a request that waits for `k`, with a 1-second claim and a 20-second queue entry.
@@ -38,10 +38,6 @@ fn held() -> LockTable {
     req.ttl = ttl(3_600_000);
     let _ = granted(&table.acquire(&req, ms(0)));
     table
-}
-
-fn release(table: &mut LockTable, number: u8, now: StoreNow) -> Released {
-    table.release(&ReleaseRequest::new(name("k"), token(number)), now)
 }
 
 fn holder(table: &LockTable, now: StoreNow) -> Option<Token> {
@@ -197,30 +193,6 @@ fn holder_is_notified_only_of_the_first_waiter() {
     }
     let _ = queued(table.acquire(&waiter(4), ms(5)));
     assert_eq!(table.take_wakeups(), waiting);
-}
-
-#[test]
-fn token_range_grows_only_to_the_clock_limit() {
-    let mut table = table();
-    let grant = take(&mut table, &["k"], 1, ms(0));
-    let Fence::Token(first) = grant.fence else { panic!("expected a fencing token: {grant:?}") };
-    let mut req = RenewRequest::new(name("k"), token(1), ttl(1_000));
-    req.reserve = AcquireRequest::MAX_RESERVE;
-    let limit = ms(0).wall.as_micros() + 10_000_000;
-    let steps = (limit - first.as_u64()) / u64::from(AcquireRequest::MAX_RESERVE);
-    let mut last = first;
-    for _ in 0..steps + 3 {
-        match table.renew(&[req.clone()], ms(0)).remove(0) {
-            Renewed::Extended { last_fence, .. } => last = last_fence.unwrap_or(first),
-            other => panic!("expected a renewal, not {other:?}"),
-        }
-        assert!(last.as_u64() <= limit, "{last} is more than ten seconds ahead");
-    }
-    assert_eq!(last.as_u64(), first.as_u64() + steps * u64::from(AcquireRequest::MAX_RESERVE));
-    req.reserve = u32::try_from(limit - last.as_u64()).expect("less than one range");
-    let _ = table.renew(&[req], ms(0));
-    let written = table.record(&name("k")).and_then(|record| record.fencing_token);
-    assert_eq!(written.map(FencingToken::as_u64), Some(limit));
 }
 
 #[test]

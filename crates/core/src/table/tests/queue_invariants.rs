@@ -11,7 +11,7 @@ use std::{
 
 use proptest::{prelude::*, test_runner::TestCaseError};
 
-use super::{operations::cases, *};
+use super::{operations::cases, support::*};
 use crate::{
     EnqueueRequest, ExchangeRequest, Exchanged, ForceReleaseRequest, ListenerId, Novelty,
     QueueEntry, Record, RecordState, Refusal, ReleaseRequest, Released, RenewRequest, Renewed,

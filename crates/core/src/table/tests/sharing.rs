@@ -1,84 +1,12 @@
 //! Tests shared modes: readers, permits, re-entrant holds, latches and barriers.
 
-use std::vec::Vec;
-
-use super::*;
+use super::support::*;
 use crate::{
     DowngradeRequest, Downgraded, EnqueueRequest, ExchangeRequest, Exchanged, Fence,
-    ForceReleaseRequest, Forced, ForeignKind, InspectRequest, Inspection, Kind, LimitSet,
-    ListenerId, Mode, NotHeld, Novelty, Owner, Queued, Refusal, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, SharedHolders, Wakeup,
+    ForceReleaseRequest, Forced, ForeignKind, InspectRequest, Inspection, Kind, LimitSet, Mode,
+    NotHeld, Novelty, Refusal, Released, Renewed, RevokeRequest, Revoked, SetLimitRequest,
+    SharedHolders, Wakeup,
 };
-
-pub(super) const READ: Mode = Mode::Shared;
-pub(super) const WRITE: Mode = Mode::Exclusive;
-
-pub(super) fn permits(permits: u32, limit: u32) -> Mode {
-    Mode::Permits { permits, limit }
-}
-
-pub(super) fn owned(by: &str) -> Mode {
-    Mode::Owned(Owner::new(by).expect("a short owner"))
-}
-
-pub(super) fn listener(number: u8) -> ListenerId {
-    ListenerId::from_u64(number.into())
-}
-
-/// Returns a request for `k` with a listener, which does not enqueue.
-pub(super) fn mode_request(mode: Mode, number: u8) -> AcquireRequest {
-    let mut req = request(&["k"], number);
-    req.mode = mode;
-    req.listener = Some(listener(number));
-    req
-}
-
-pub(super) fn queued_request(mode: Mode, number: u8) -> AcquireRequest {
-    let mut req = mode_request(mode, number);
-    req.place = Some(EnqueueRequest::new(ttl(500), millis(60_000)));
-    req
-}
-
-pub(super) fn grant(table: &mut LockTable, mode: Mode, number: u8, now: StoreNow) -> Grant {
-    match table.acquire(&mode_request(mode, number), now) {
-        Acquired::Granted(grant) => grant,
-        other => panic!("expected a grant, not {other:?}"),
-    }
-}
-
-pub(super) fn queue(table: &mut LockTable, mode: Mode, number: u8, now: StoreNow) -> Queued {
-    match table.acquire(&queued_request(mode, number), now) {
-        Acquired::Queued(queued) => queued,
-        other => panic!("expected `Queued`, not {other:?}"),
-    }
-}
-
-pub(super) fn is_busy(table: &mut LockTable, mode: Mode, number: u8, now: StoreNow) -> bool {
-    matches!(table.acquire(&mode_request(mode, number), now), Acquired::Busy(_))
-}
-
-pub(super) fn release(table: &mut LockTable, number: u8, now: StoreNow) -> Released {
-    table.release(&ReleaseRequest::new(names(&["k"]), token(number)), now)
-}
-
-pub(super) fn renew(table: &mut LockTable, number: u8, span: u64, now: StoreNow) -> Renewed {
-    table.renew(&[RenewRequest::new(names(&["k"]), token(number), ttl(span))], now).remove(0)
-}
-
-/// Returns the holders in grant order.
-pub(super) fn holders(table: &LockTable, now: StoreNow) -> Vec<u8> {
-    let record = table.record(&name("k"));
-    record.iter().flat_map(|r| r.live_shares(now)).map(|s| s.token.as_bytes()[0]).collect()
-}
-
-/// Drains the outbox, and returns the recipients of hand-offs in order.
-pub(super) fn hand_offs(table: &mut LockTable) -> Vec<u8> {
-    let of = |(_, wakeup): (ListenerId, Wakeup)| match wakeup {
-        Wakeup::Granted(hand_off) => Some(hand_off.token.as_bytes()[0]),
-        _ => None,
-    };
-    table.take_wakeups().into_iter().filter_map(of).collect()
-}
 
 #[test]
 fn readers_share_and_writers_exclude() {

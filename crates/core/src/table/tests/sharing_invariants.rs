@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, vec::Vec};
 
 use proptest::prelude::*;
 
-use super::*;
+use super::support::*;
 use crate::{
     DowngradeRequest, EnqueueRequest, Fence, LimitSet, Mode, Novelty, Owner, RecordState,
     ReleaseRequest, RenewRequest, SetLimitRequest, Wakeup,
@@ -131,7 +131,8 @@ fn check(steps: Vec<Step>) {
                 let mode = history.modes.entry(token(by)).or_insert(mode).clone();
                 let mut request = AcquireRequest::new(names(&["k"]), token(by), ttl(span));
                 request.mode = mode.clone();
-                request.place = waits.then(|| EnqueueRequest::new(ttl(500), super::millis(5_000)));
+                request.place =
+                    waits.then(|| EnqueueRequest::new(ttl(500), super::support::millis(5_000)));
                 request.listener = Some(crate::ListenerId::from_u64(by.into()));
                 let reply = table.acquire(&request, now);
                 // Repeated grants and refusals do not advance the queue.
