@@ -26,6 +26,7 @@ mod mistakes;
 mod nested;
 mod outages;
 mod passwords;
+mod postgres;
 mod quorum;
 mod redis;
 mod released;

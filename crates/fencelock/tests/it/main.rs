@@ -21,6 +21,7 @@ mod loss;
 mod mutex;
 mod outages;
 mod ownership;
+mod postgres;
 mod quorum;
 mod redislock;
 mod refresh;

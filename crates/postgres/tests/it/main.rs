@@ -3,10 +3,13 @@
 
 mod batching;
 mod conformance;
+mod connecting;
 mod doctor;
 mod durability;
 mod growth;
+mod passwords;
 mod paused_client;
 mod support;
 mod table;
+mod tls;
 mod wakeups;

@@ -1,0 +1,171 @@
+//! The commands on a PostgreSQL store.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use fencelock_testkit::{Postgres, eventually};
+
+use crate::support::{Fixture, LIMIT, finish};
+
+const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
+const TABLES: &str = "SELECT schemaname FROM pg_tables WHERE tablename LIKE 'fencelock%'";
+
+/// Starts a server on which the role `app` has the password `s3?c#ret`, and returns its URL.
+fn with_password() -> (Postgres, String) {
+    // In an unoptimised build, SCRAM can take longer than the request timeout.
+    let server = Postgres::builder().hba("host all app samehost password").start();
+    server.sql("CREATE ROLE app LOGIN SUPERUSER PASSWORD 's3?c#ret'");
+    let url = format!("postgres://app@127.0.0.1:{}/postgres", server.port());
+    (server, url)
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn run_works_on_an_empty_database_needs_postgres() {
+    let (server, fixture) = (Postgres::start(), Fixture::new());
+    let script = "echo $FENCELOCK_FENCING_TOKEN";
+    let tokens = [server.url(), server.url().replace("postgres:", "postgresql:")].map(|url| {
+        let run =
+            fixture.run(["run", "job", "--distributed", "--store", &url, "--", "sh", "-c", script]);
+        assert_eq!((run.code, &*run.stderr), (0, ""));
+        run.stdout.trim().parse::<u64>().unwrap()
+    });
+    assert!(tokens[0] < tokens[1], "{tokens:?}");
+    assert!(!server.log().contains("ERROR"), "{}", server.log());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn read_only_commands_create_nothing_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&format!("{}?schema=locks", server.url()));
+    for (command, code) in [(&["ls"][..], 0), (&["show", "job"], 1)] {
+        let finished = fixture.run(command);
+        assert_eq!(finished.code, code, "{finished:?}");
+    }
+    let doctor = fixture.run(["doctor"]);
+    assert!(doctor.stdout.contains("fsync"), "{doctor:?}");
+    fixture.start(["watch", "job"]).wait_for_stdout(LIMIT, "free");
+    assert_eq!(server.sql(TABLES), "");
+    assert_eq!(server.sql("SELECT to_regnamespace('locks')"), "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn token_renews_and_releases_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&server.url());
+    let token = fixture.acquire(&["job", "--ttl", "10m"]);
+    assert_eq!(fixture.run(["run", "job", "--no-wait", "--", "true"]).code, 75);
+    assert!(fixture.run(["ls"]).stdout.contains("job"));
+    for (command, code) in [("renew", 0), ("release", 0), ("renew", 79)] {
+        let finished = fixture.run([command, "job", "--token", &token]);
+        assert_eq!(finished.code, code, "{command}: {finished:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn revoke_hands_leadership_to_the_next_candidate_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&server.url());
+    let script = "echo leading; exec sleep 600";
+    let elect = ["elect", "job", "--restart", "never", "--", "sh", "-c", script];
+    let mut first = fixture.start(elect);
+    first.wait_for_stdout(LIMIT, "leading");
+    let mut second = fixture.start(elect);
+    eventually(LIMIT, "the second candidate waits", || {
+        fixture.run(["show", "job", "--json"]).objects()[0]["queue"] == 1
+    });
+    let revoked = fixture.run(["revoke", "job"]);
+    assert_eq!(revoked.code, 0, "{revoked:?}");
+    second.wait_for_stdout(LIMIT, "leading");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn schemas_separate_locks_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&server.url());
+    let mut holder = fixture.hold(&["job"]);
+    fixture.write("other.toml", &format!("store = \"{}?schema=other\"", server.url()));
+    let other = fixture.path("other.toml").display().to_string();
+    let run = Fixture::new().run(["run", "job", "--no-wait", "--config", &other, "--", "true"]);
+    assert_eq!(run.code, 0, "{run:?}");
+    fixture.release_holders();
+    assert_eq!(finish(&mut holder).code, 0);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn init_creates_the_table_once_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE ROLE app LOGIN");
+    let url = format!("{}?schema=locks", server.url());
+    let denied = Fixture::at(&format!("{url}&user=app")).run(["init", "--json"]);
+    assert_eq!((denied.code, &denied.objects()[0]["state"]), (77, &"failed".into()));
+
+    let fixture = Fixture::at(&url);
+    assert_eq!(fixture.run(["init"]).stdout, format!("{url}: created the table\n"));
+    assert_eq!(fixture.run(["init", "--json"]).objects()[0]["state"], "unchanged");
+    assert_eq!(server.sql(TABLES), "locks");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn each_password_source_logs_in_needs_postgres() {
+    let (server, url) = with_password();
+    let fixture = Fixture::at(&url);
+    fixture.run(["ls"]).assert_refused(77, &["requires a password"]);
+    fixture.run_with(&[("PGPASSWORD", "wrong")], &["ls"]).assert_refused(77, &["rejected"]);
+
+    fixture.write("password", "s3?c#ret\n");
+    for variable in [
+        ("PGPASSWORD", "s3?c#ret"),
+        ("FENCELOCK_STORE_PASSWORD_FILE", "password"),
+        ("FENCELOCK_STORE_PASSWORD_COMMAND", "cat password"),
+    ] {
+        let run = fixture.run_with(&[variable], &["run", "job", "--", FENCELOCK, "show", "job"]);
+        assert_eq!((run.code, &*run.stderr), (0, ""), "{variable:?}");
+    }
+
+    let passfile = fixture.write("../.pgpass", "127.0.0.1:*:postgres:app:s3?c#ret\n");
+    fs::set_permissions(passfile, Permissions::from_mode(0o600)).unwrap();
+    let port = server.port().to_string();
+    let variables =
+        [("PGHOST", "127.0.0.1"), ("PGPORT", &port), ("PGUSER", "app"), ("PGDATABASE", "postgres")];
+    let run = fixture.run_with(&variables, &["run", "job", "--store", "postgres://", "--", "true"]);
+    assert_eq!((run.code, &*run.stderr), (0, ""));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn url_password_is_neither_printed_nor_exported_needs_postgres() {
+    let (_server, url) = with_password();
+    for secret in [url.replace("app@", "app:s3?c#ret@"), format!("{url}?password=s3?c#ret")] {
+        let fixture = Fixture::at(&secret);
+        let run = fixture.run(["run", "-v", "job", "--", "env"]);
+        assert!(run.stdout.contains(&format!("\nFENCELOCK_STORE={url}\n")), "{run:?}");
+        for finished in [run, fixture.run(["doctor"]), fixture.run(["init", "--json"])] {
+            let output = format!("{finished:?}");
+            assert!(output.contains(&url) && !output.contains("c#ret"), "{output}");
+        }
+    }
+}
+
+#[test]
+fn unsuitable_settings_are_refused_without_connecting() {
+    let (fixture, url) = (Fixture::new(), "postgres://app:s3cret@127.0.0.1:1/db");
+    let refuse = |store: &str, more: &[&str], expected: &str| {
+        let finished = fixture.run([&["acquire", "job", "--store", store], more].concat());
+        finished.assert_refused(64, &[expected]);
+        assert!(!finished.stderr.contains("s3cret"), "{finished:?}");
+    };
+    refuse(url, &["--dialect", "plain"], "requires a Redis store");
+    refuse(url, &["--key-prefix", "app:"], "?schema=NAME");
+    refuse(url, &["--store", "postgres://127.0.0.1:2/db"], "cannot be part of a quorum");
+    refuse(&format!("{url}?pool_size=3"), &[], "pool_size");
+    refuse("postgres://app:a/s3cret@127.0.0.1:1/db", &[], "percent-encode");
+    let finished = fixture.run_with(&[("PGREQUIRESSL", "1")], &["ls", "--store", url]);
+    finished.assert_refused(64, &["PGREQUIRESSL"]);
+}

@@ -1,0 +1,67 @@
+//! The client's settings on a PostgreSQL store.
+
+use std::{fs, time::Duration};
+
+use fencelock::{Client, ErrorKind, config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard}};
+use fencelock_testkit::{Authority, Postgres};
+
+use crate::support::LONG_TIMEOUT;
+
+fn builder(url: &str) -> ClientBuilder {
+    Client::builder(url).request_timeout(LONG_TIMEOUT).connect_timeout(LONG_TIMEOUT)
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn credentials_and_certificates_apply_needs_postgres() {
+    let authority = Authority::new();
+    let server = (Postgres::builder().tls(&authority.issue()))
+        .client_authority(&authority.file())
+        .hba("hostssl all postgres samehost scram-sha-256 clientcert=verify-ca")
+        .start();
+    server.sql("ALTER ROLE postgres PASSWORD 'pw'");
+    let (own, read) = (authority.issue_for("app"), |path| fs::read(path).unwrap());
+    let trusting = |authority: &Authority| {
+        builder(&format!("{}?connect_timeout=60", server.url()))
+            .certificate_authority_pem(fs::read(authority.file()).unwrap())
+            .client_certificate_pem(read(&own.certificate), read(&own.key))
+    };
+    let provider = CredentialsProvider::new(|| async { Ok::<_, String>(Credentials::new("pw")) });
+
+    assert!(trusting(&authority).password("pw").create_table().await.unwrap());
+    let client = trusting(&authority).credentials(provider).build().unwrap();
+    assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
+    for (builder, kind) in [
+        (trusting(&authority).password("wrong"), ErrorKind::Denied),
+        (trusting(&Authority::new()).password("pw"), ErrorKind::Config),
+    ] {
+        assert_eq!(builder.build().unwrap().connect_now().await.unwrap_err().kind(), kind);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn first_lock_outlasts_a_frozen_host_needs_postgres() {
+    let (frozen, primary) = (Postgres::start(), Postgres::start());
+    frozen.freeze();
+    let hosts = format!("127.0.0.1:{},127.0.0.1:{}", frozen.port(), primary.port());
+    let url = format!("postgres://postgres@{hosts}/postgres?connect_timeout=5");
+    let client = Client::builder(url).build().unwrap();
+    assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
+    assert_eq!(primary.sql("SELECT to_regclass('fencelock_locks') IS NOT NULL"), "t");
+}
+
+#[tokio::test]
+async fn redis_settings_are_refused() {
+    let url = "postgres://app@127.0.0.1:1/db";
+    for (builder, expected) in [
+        (builder(url).dialect("plain"), "no dialect"),
+        (builder(url).key_prefix("app:"), "?schema=NAME"),
+        (builder(url).restart_guard(RestartGuard::Uptime(Duration::from_secs(1))), "restart guard"),
+    ] {
+        let error = builder.build().unwrap_err();
+        assert!(error.is_config() && error.to_string().contains(expected), "{error}");
+    }
+    let error = builder("memory:").create_table().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unsupported);
+}
