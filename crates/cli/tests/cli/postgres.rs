@@ -154,6 +154,18 @@ fn url_password_is_neither_printed_nor_exported_needs_postgres() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
+fn run_outlasts_a_frozen_host_but_not_a_frozen_store_needs_postgres() {
+    let (frozen, primary) = (Postgres::start(), Postgres::start());
+    frozen.freeze();
+    let hosts = format!("127.0.0.1:{},127.0.0.1:{}", frozen.port(), primary.port());
+    for (url, code) in [(format!("postgres://postgres@{hosts}/postgres"), 0), (frozen.url(), 69)] {
+        let run = Fixture::at(&url).run(["run", "job", "--", "true"]);
+        assert_eq!(run.code, code, "{run:?}");
+    }
+}
+
+#[test]
 fn unsuitable_settings_are_refused_without_connecting() {
     let (fixture, url) = (Fixture::new(), "postgres://app:s3cret@127.0.0.1:1/db");
     let refuse = |store: &str, more: &[&str], expected: &str| {

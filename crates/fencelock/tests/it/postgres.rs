@@ -2,7 +2,10 @@
 
 use std::{fs, time::Duration};
 
-use fencelock::{Client, ErrorKind, config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard}};
+use fencelock::{
+    Client, ErrorKind,
+    config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard},
+};
 use fencelock_testkit::{Authority, Postgres};
 
 use crate::support::LONG_TIMEOUT;
@@ -45,7 +48,7 @@ async fn first_lock_outlasts_a_frozen_host_needs_postgres() {
     let (frozen, primary) = (Postgres::start(), Postgres::start());
     frozen.freeze();
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", frozen.port(), primary.port());
-    let url = format!("postgres://postgres@{hosts}/postgres?connect_timeout=5");
+    let url = format!("postgres://postgres@{hosts}/postgres");
     let client = Client::builder(url).build().unwrap();
     assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
     assert_eq!(primary.sql("SELECT to_regclass('fencelock_locks') IS NOT NULL"), "t");

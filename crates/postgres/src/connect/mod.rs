@@ -24,23 +24,37 @@ pub(crate) struct Connector {
     resolvers: Vec<Resolver>,
     /// The index of the host to try first.
     first: AtomicUsize,
+    /// How often a connection attempt has begun or ended.
+    events: AtomicUsize,
 }
 
 impl Connector {
     pub(crate) fn new(mut config: Config) -> Self {
         config.provider = config.provider.map(|provider| provider.for_store());
         let resolvers = config.hosts.iter().map(Resolver::new).collect();
-        Self { config, resolvers, first: AtomicUsize::new(0) }
+        Self { config, resolvers, first: AtomicUsize::new(0), events: AtomicUsize::new(0) }
     }
 
     pub(crate) fn config(&self) -> &Config {
         &self.config
     }
 
+    /// Returns whether the very first connection attempt has yet to end.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.events.load(Ordering::Relaxed) <= 1
+    }
+
     /// Connects to the first host that accepts writes, starting with the one that last did.
     ///
     /// As in libpq, a rejected login ends the search.
     pub(crate) async fn connect(&self) -> Result<Connection, StoreError> {
+        self.events.fetch_add(1, Ordering::Relaxed);
+        let result = self.search_with_credentials().await;
+        self.events.fetch_add(1, Ordering::Relaxed);
+        result
+    }
+
+    async fn search_with_credentials(&self) -> Result<Connection, StoreError> {
         let Some(provider) = &self.config.provider else { return self.search(None).await };
         let unavailable = |cause: String| {
             let message = format!("cannot get the credentials for {}", self.config);

@@ -60,7 +60,7 @@ impl Resolver {
         match rt::timeout(config.connect_timeout, lookup.get()).await {
             Some(Ok(Found::Fresh(addresses) | Found::Stale(addresses))) => Ok(addresses),
             Some(Err(cause)) => Err(error::unreachable(config, format!("DNS: {cause}"))),
-            None => Err(error::unreachable(config, "DNS: no reply yet").pending()),
+            None => Err(error::unreachable(config, "DNS: no reply yet")),
         }
     }
 }

@@ -88,7 +88,12 @@ impl Inbox {
         let message =
             format!("a request to {} timed out {cause}", self.settings.connector.config());
         let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
-        if activity == Activity::Connecting { error } else { error.reachable() }
+        match activity {
+            // The first attempt has its own limit for each host, which a waiter must not cut short.
+            Activity::Connecting if self.settings.connector.is_starting() => error.pending(),
+            Activity::Connecting => error,
+            Activity::Working | Activity::Blocked => error.reachable(),
+        }
     }
 
     /// Removes the job to run next.
