@@ -2,9 +2,7 @@
 #![allow(dead_code)] // The examples' `main` is not called.
 #![allow(clippy::duplicate_mod)] // They share a module.
 
-use fencelock_testkit::RedisServer;
-
-use crate::fenced::postgres_cluster::Cluster;
+use fencelock_testkit::{Postgres, RedisServer};
 
 #[path = "../../../examples/fenced_file.rs"]
 mod fenced_file;
@@ -42,9 +40,9 @@ async fn sqlite_row_rejects_a_paused_holder() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn postgres_transaction_rejects_a_paused_holder_needs_postgres() {
-    let cluster = Cluster::start();
+    let database = Postgres::start();
     let server = RedisServer::start();
-    fenced_postgres::example(&server.url(), &cluster.url()).await.expect("the example succeeds");
+    fenced_postgres::example(&server.url(), &database.url()).await.expect("the example succeeds");
 }
 
 #[tokio::test]

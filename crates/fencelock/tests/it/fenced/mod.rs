@@ -5,7 +5,7 @@
 mod examples;
 mod file;
 mod postgres;
-mod postgres_cluster;
+mod psql;
 mod readers;
 mod redis;
 mod serialisation;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use fencelock::fenced::sql;
-use fencelock_testkit::eventually;
+use fencelock_testkit::{Postgres, eventually};
 
-use crate::fenced::postgres_cluster::{Cluster, Session};
+use crate::fenced::psql::{self, Session};
 
 const ROW: &str = "
 CREATE TABLE invoices (id TEXT PRIMARY KEY, state TEXT NOT NULL, fence BIGINT NOT NULL DEFAULT 0);
@@ -35,7 +35,7 @@ fn counts(printed: &str) -> Vec<&str> {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn statements_reject_stale_tokens_needs_postgres() {
-    let cluster = Cluster::start();
+    let database = Postgres::start();
     let script = format!(
         "{};{}
          EXECUTE raise('x', 34); EXECUTE raise('x', 34); EXECUTE raise('x', 33);
@@ -45,7 +45,7 @@ fn statements_reject_stale_tokens_needs_postgres() {
         sql::CREATE,
         prepared()
     );
-    let printed = cluster.run(&script);
+    let printed = psql::run(&database, &script);
     let expected = [
         "INSERT 0 1",
         "INSERT 0 1",
@@ -66,7 +66,7 @@ fn statements_reject_stale_tokens_needs_postgres() {
          EXECUTE pay('late', 33, '42'); EXECUTE pay('sent', 34, '42'); EXECUTE pay('done', 34, '42');
          SELECT state FROM invoices;"
     );
-    let printed = cluster.run(&script);
+    let printed = psql::run(&database, &script);
     // The rows of RETURNING come before the count; a refused claim returns none.
     assert!(printed.contains("UPDATE 1\ndrafted\nUPDATE 1\nUPDATE 0\nUPDATE 0\n"), "{printed}");
     assert!(printed.ends_with("UPDATE 0\nUPDATE 1\nUPDATE 1\ndone\n"), "{printed}");
@@ -77,8 +77,8 @@ fn statements_reject_stale_tokens_needs_postgres() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn concurrent_writer_waits_and_sees_the_committed_token_needs_postgres() {
-    let cluster = Cluster::start();
-    cluster.run(&format!("{};CREATE TABLE postings (who TEXT);", sql::CREATE));
+    let database = Postgres::start();
+    psql::run(&database, &format!("{};CREATE TABLE postings (who TEXT);", sql::CREATE));
     let post = |who: &str, token: u64| {
         format!(
             "{} BEGIN; EXECUTE raise('x', {token}); SELECT :ROW_COUNT = 1 AS accepted \\gset
@@ -90,26 +90,26 @@ fn concurrent_writer_waits_and_sees_the_committed_token_needs_postgres() {
         )
     };
 
-    let mut next = Session::open(&cluster);
+    let mut next = Session::open(&database);
     next.send(&post("next", 34));
     next.wait_for_line("inside");
-    let mut before = Session::open(&cluster);
+    let mut before = Session::open(&database);
     before.send(&post("before", 33));
-    until_blocked(&cluster);
+    until_blocked(&database);
     next.send("COMMIT;");
     next.end();
     before.wait_for_line("inside");
     before.send("COMMIT;");
     assert_eq!(counts(&before.end()), ["INSERT 0 0"]);
-    assert_eq!(cluster.run("SELECT who FROM postings;"), "next\n");
+    assert_eq!(psql::run(&database, "SELECT who FROM postings;"), "next\n");
 
     // If the earlier holder starts first, the later one waits for its commit.
-    let mut earlier = Session::open(&cluster);
+    let mut earlier = Session::open(&database);
     earlier.send(&post("earlier", 40));
     earlier.wait_for_line("inside");
-    let mut later = Session::open(&cluster);
+    let mut later = Session::open(&database);
     later.send(&post("later", 41));
-    until_blocked(&cluster);
+    until_blocked(&database);
     earlier.send("COMMIT;");
     earlier.end();
     later.send("SELECT 'saw ' || count(*) FROM postings WHERE who = 'earlier'; COMMIT;");
@@ -118,28 +118,28 @@ fn concurrent_writer_waits_and_sees_the_committed_token_needs_postgres() {
         printed.contains("saw 1"),
         "the later transaction read before the earlier one committed: {printed}"
     );
-    assert_eq!(cluster.run("SELECT token FROM fences;"), "41\n");
+    assert_eq!(psql::run(&database, "SELECT token FROM fences;"), "41\n");
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn stale_serializable_transaction_fails_needs_postgres() {
-    let cluster = Cluster::start();
-    cluster.run(&format!("{}; INSERT INTO fences VALUES ('x', 30);", sql::CREATE));
+    let database = Postgres::start();
+    psql::run(&database, &format!("{}; INSERT INTO fences VALUES ('x', 30);", sql::CREATE));
     let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1;";
-    let mut before = Session::open(&cluster);
+    let mut before = Session::open(&database);
     before.send(&format!("\\set ON_ERROR_STOP 0\n{} {begin} \\echo begun", prepared()));
     before.wait_for_line("begun");
-    cluster.run(&format!("{} EXECUTE raise('x', 34);", prepared()));
+    psql::run(&database, &format!("{} EXECUTE raise('x', 34);", prepared()));
     before.send("EXECUTE raise('x', 33);\n\\echo state :SQLSTATE\nROLLBACK;");
     assert!(before.end().contains("state 40001"));
-    assert_eq!(cluster.run("SELECT token FROM fences;"), "34\n");
+    assert_eq!(psql::run(&database, "SELECT token FROM fences;"), "34\n");
 }
 
 /// Waits until a session is blocked by another transaction's lock.
-fn until_blocked(cluster: &Cluster) {
+fn until_blocked(database: &Postgres) {
     let query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock';";
     eventually(Duration::from_secs(60), "the other transaction waits", || {
-        cluster.run(query) == "1\n"
+        psql::run(database, query) == "1\n"
     });
 }

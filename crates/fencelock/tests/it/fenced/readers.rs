@@ -9,10 +9,10 @@ use fencelock::{
     },
     token::SharedToken,
 };
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{Postgres, RedisServer};
 use redis::Script;
 
-use crate::fenced::postgres_cluster::Cluster;
+use crate::fenced::psql;
 
 /// Returns the tokens of a reader, a writer, that writer after a downgrade, and the next writer.
 async fn grants() -> (SharedToken, FencingToken, SharedToken, FencingToken) {
@@ -102,7 +102,7 @@ async fn sqlite_table_rejects_stale_readers() {
 #[ignore = "needs PostgreSQL"]
 async fn table_rejects_stale_readers_needs_postgres() {
     let (early, first, late, _) = grants().await;
-    let cluster = Cluster::start();
+    let database = Postgres::start();
     let script = format!(
         "{};PREPARE raise AS {}; PREPARE may_read AS {};
          EXECUTE raise('x', {first}); EXECUTE may_read('x', {early}); EXECUTE may_read('x', {late});",
@@ -110,6 +110,6 @@ async fn table_rejects_stale_readers_needs_postgres() {
         sql::RAISE,
         sql::MAY_READ
     );
-    let printed = cluster.run(&script);
+    let printed = psql::run(&database, &script);
     assert!(printed.ends_with("f\nt\n"), "{printed}");
 }
