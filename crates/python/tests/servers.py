@@ -11,9 +11,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import pytest
 import redis
 
 from support import LIMIT, eventually, run, started
+
+STORES = ["sqlite", "redis", pytest.param("postgres", marks=pytest.mark.needs_postgres)]
+"""Parameters for the `url` fixture, which provides only the first two by default."""
 
 
 def free_port() -> int:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from servers import Redis
+from servers import STORES, Redis
 from support import LIMIT, eventually, program, run, started
 
 
@@ -21,6 +21,7 @@ def environment(url: str, name: str, tmp_path: Path) -> dict[str, str]:
     return {"TEST_STORE": url, "TEST_NAME": name, "TEST_FOLDER": str(tmp_path)}
 
 
+@pytest.mark.parametrize("url", STORES, indirect=True)
 def test_child_never_releases_its_parents_lock(url: str, name: str) -> None:
     run(program("forks", "leave_blocks_in_children", url, name))
 

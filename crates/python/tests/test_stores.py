@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
-from servers import Redis, free_port, redis_server
+from servers import STORES, Redis, free_port, redis_server
 from support import COMMAND_LINE, LIMIT, eventually, increment, program, run, started, waiting
 
 
@@ -39,6 +39,7 @@ def check_native(url: str | list[str], name: str, **options: float) -> None:
     assert first < second
 
 
+@pytest.mark.parametrize("url", STORES, indirect=True)
 def test_single_store(url: str, name: str) -> None:
     check_native(url, name)
 
@@ -136,6 +137,7 @@ def test_contention_with_redis_py(server: Redis, name: str, tmp_path: Path) -> N
     assert (tmp_path / "counter").read_text() == "200"
 
 
+@pytest.mark.parametrize("url", STORES, indirect=True)
 def test_command_line_takes_turns(url: str, locks: fencelock.Client, name: str) -> None:
     command = [COMMAND_LINE, "run", name, "--store", url]
     script = 'echo "$FENCELOCK_FENCING_TOKEN"; read -r _'
