@@ -35,7 +35,7 @@ impl FencingToken {
     pub fn new(number: u64) -> Result<Self, FencingTokenError> {
         match NonZeroU64::new(number) {
             Some(number) if number <= Self::MAX.0 => Ok(Self(number)),
-            _ => Err(FencingTokenError { number: number.into() }),
+            _ => Err(FencingTokenError { number }),
         }
     }
 
@@ -71,6 +71,7 @@ impl FencingToken {
     }
 }
 
+// A second `TryFrom` would make the compiler infer `i32` for callers' untyped numbers.
 impl TryFrom<u64> for FencingToken {
     type Error = FencingTokenError;
 
@@ -82,23 +83,6 @@ impl TryFrom<u64> for FencingToken {
 impl From<FencingToken> for u64 {
     fn from(token: FencingToken) -> Self {
         token.as_u64()
-    }
-}
-
-impl TryFrom<i64> for FencingToken {
-    type Error = FencingTokenError;
-
-    fn try_from(number: i64) -> Result<Self, Self::Error> {
-        Self::new(u64::try_from(number).map_err(|_| FencingTokenError { number: number.into() })?)
-    }
-}
-
-// With several conversions to choose from, the compiler takes the `7` of `try_from(7)` as an `i32`.
-impl TryFrom<i32> for FencingToken {
-    type Error = FencingTokenError;
-
-    fn try_from(number: i32) -> Result<Self, Self::Error> {
-        Self::try_from(i64::from(number))
     }
 }
 
@@ -149,7 +133,7 @@ impl fmt::Debug for FencingToken {
 /// The error for a value that is not a valid fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FencingTokenError {
-    number: i128,
+    number: u64,
 }
 
 impl fmt::Display for FencingTokenError {
@@ -223,16 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn signed_conversions_cover_the_range() {
-        for number in [1_i64, (1 << 53) - 1] {
-            assert_eq!(FencingToken::try_from(number).map(i64::from), Ok(number));
-        }
-        for number in [i64::MIN, -1, 0, 1 << 53, i64::MAX] {
-            assert!(FencingToken::try_from(number).is_err(), "{number}");
-        }
-        assert_eq!(FencingToken::try_from(7), Ok(token(7)));
-        let negative = FencingToken::try_from(-3_i64).expect_err("it is negative");
-        assert!(negative.to_string().ends_with(", not -3"), "{negative}");
+    fn signed_conversion_covers_the_range() {
+        assert_eq!(FencingToken::try_from(1).map(i64::from), Ok(1));
+        assert_eq!(FencingToken::try_from((1 << 53) - 1).map(i64::from), Ok((1 << 53) - 1));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The same text works on both databases, with parameters `$1`, `$2`, ... numbered in order of
 //! first use. Tokens are stored as `BIGINT`; convert them with `i64::from` and
-//! `FencingToken::try_from`.
+//! [`from_number`].
 //!
 //! # Protecting one row
 //!
@@ -123,5 +123,5 @@ pub fn number(token: FencingToken) -> i64 {
 ///
 /// Fails if the number is out of range.
 pub fn from_number(number: i64) -> Result<FencingToken, FencingTokenError> {
-    number.try_into()
+    FencingToken::new(u64::try_from(number).unwrap_or(0))
 }
