@@ -152,25 +152,9 @@ impl Failure {
                     }
                     (Phase::Committing, _) => Outcome::Unknown,
                 };
-                StoreError::new(kind, outcome, format!("sqlite:{path}: {what}"))
-                    .with_source(cause(&error))
+                StoreError::new(kind, outcome, format!("sqlite:{path}: {what}")).with_source(error)
             }
         }
-    }
-}
-
-/// Flattens a driver error, whose message often repeats that of its own source.
-fn cause(error: &rusqlite::Error) -> String {
-    let message = error.to_string();
-    let Some(source) = std::error::Error::source(error).map(ToString::to_string) else {
-        return message;
-    };
-    // The source reads `Error code 26: file is not a database`.
-    let words = source.split_once(": ").map_or(&*source, |(_, words)| words);
-    if message.to_lowercase().contains(&words.to_lowercase()) {
-        message
-    } else {
-        format!("{message}: {source}")
     }
 }
 

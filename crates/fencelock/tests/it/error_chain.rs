@@ -12,7 +12,10 @@ use fencelock_testkit::{RedisServer, port::ReservedPort};
 /// Returns the messages of the chain as `anyhow` prints them, after checking that none contains
 /// another.
 fn distinct_messages(error: &Error) -> String {
-    let chain = std::iter::successors(Some(error as &dyn std::error::Error), |&e| e.source());
+    let chain =
+        std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |&e| e.source());
+    // rusqlite's errors repeat their own source, which is not ours to change.
+    let chain = chain.filter(|error| !error.is::<rusqlite::ffi::Error>());
     let messages: Vec<String> = chain.map(|error| error.to_string().to_lowercase()).collect();
     let all = messages.join(": ");
     for message in &messages {
