@@ -1,6 +1,6 @@
 //! Converts the library's errors and holder descriptions to Python objects.
 
-use std::time::SystemTime;
+use std::{error::Error as _, iter, time::SystemTime};
 
 use fencelock::{Error, ErrorKind, LossReason, admin::HolderView, error::RetryAdvice};
 use pyo3::{exceptions::PyValueError, prelude::*, types::PyDict};
@@ -19,7 +19,9 @@ pub(crate) fn lost(py: Python<'_>, message: &str, reason: LossReason) -> PyErr {
 }
 
 pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
-    let message = error.to_string();
+    // The first source is the store's error, whose text is already part of the message.
+    let causes = iter::successors(error.source(), |&cause| cause.source()).skip(1);
+    let message = causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}"));
     if let Some(reason) = error.loss_reason() {
         return lost(py, &message, reason);
     }
