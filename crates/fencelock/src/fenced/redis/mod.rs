@@ -27,7 +27,7 @@
 //!
 //! # Examples
 //!
-//! With redis-rs:
+//! With redis-rs and its `tokio-comp` feature:
 //!
 //! ```no_run
 //! # async fn example(token: fencelock::FencingToken) -> Result<(), Box<dyn std::error::Error>> {
