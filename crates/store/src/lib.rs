@@ -19,6 +19,8 @@ mod error;
 mod failovers;
 mod faulty;
 #[doc(hidden)]
+pub mod fork;
+#[doc(hidden)]
 pub mod lookup;
 mod memory;
 mod reply;

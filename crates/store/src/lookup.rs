@@ -13,6 +13,7 @@ use fencelock_core::Moment;
 
 use crate::{
     BoxFuture,
+    fork::PerProcess,
     rt::{self, sync::watch},
 };
 
@@ -27,7 +28,8 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 pub struct Lookup<T> {
     source: Box<dyn Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync>,
     timeout: Duration,
-    state: Mutex<State<T>>,
+    /// A forked child must not wait for its parent's fetch.
+    state: PerProcess<Mutex<State<T>>>,
 }
 
 struct State<T> {
@@ -35,6 +37,12 @@ struct State<T> {
     latest: Option<Fetch<T>>,
     /// When the first good value arrived, if its fetch was slow.
     slow_start_ended: Option<Moment>,
+}
+
+impl<T> Default for State<T> {
+    fn default() -> Self {
+        Self { last_good: None, latest: None, slow_start_ended: None }
+    }
 }
 
 #[derive(Clone)]
@@ -67,8 +75,7 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
         timeout: Duration,
         source: impl Fn() -> BoxFuture<'static, Result<T, String>> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let state = Mutex::new(State { last_good: None, latest: None, slow_start_ended: None });
-        Arc::new(Self { source: Box::new(source), timeout, state })
+        Arc::new(Self { source: Box::new(source), timeout, state: PerProcess::new() })
     }
 
     /// Returns the result of the last successful fetch.
@@ -145,7 +152,7 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.get().lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

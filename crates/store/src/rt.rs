@@ -27,6 +27,7 @@ pub use self::{
     timer::{has_timers, sleep, timeout},
     tokio_clock::TokioClock,
 };
+use crate::fork;
 
 /// Synchronisation primitives for tasks.
 pub mod sync {
@@ -37,6 +38,7 @@ pub mod sync {
 
 /// Asynchronous sockets and file descriptors.
 pub mod net {
+    pub(crate) use tokio::net::{TcpSocket, UnixSocket};
     pub use tokio::{
         io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, split, unix::AsyncFd},
         net::{TcpStream, UnixDatagram, UnixStream, lookup_host, tcp, unix},
@@ -75,6 +77,11 @@ fn nanos(time: Timespec) -> u64 {
     seconds.saturating_mul(1_000_000_000).saturating_add(rest)
 }
 
+/// Blocks the calling thread.
+pub(crate) fn sleep_thread(span: Duration) {
+    thread::sleep(span);
+}
+
 /// Yields to other tasks on the runtime.
 pub async fn yield_now() {
     tokio::task::yield_now().await;
@@ -111,7 +118,7 @@ pub fn try_spawn(future: impl Future<Output = ()> + Send + 'static) -> bool {
 
 /// Runs `step` on the blocking thread pool. Returns `None` if it panics or the runtime shuts down.
 pub async fn blocking<T: Send + 'static>(step: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(step).await.ok()
+    tokio::task::spawn_blocking(delaying_forks(step)).await.ok()
 }
 
 /// Starts `step` on the current runtime's blocking pool, even if the calling task never yields.
@@ -120,10 +127,19 @@ pub async fn blocking<T: Send + 'static>(step: impl FnOnce() -> T + Send + 'stat
 pub fn try_spawn_blocking(step: impl FnOnce() + Send + 'static) -> bool {
     match tokio::runtime::Handle::try_current() {
         Ok(handle) => {
-            handle.spawn_blocking(step);
+            handle.spawn_blocking(delaying_forks(step));
             true
         }
         Err(_) => false,
+    }
+}
+
+/// Delays forks until `step` starts, because the pool may need a new thread for it.
+fn delaying_forks<T>(step: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let starting = fork::delay_for_pool();
+    move || {
+        drop(starting);
+        step()
     }
 }
 
@@ -219,8 +235,8 @@ pub fn spawn_thread(
     name: &str,
     future: impl FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send + 'static,
 ) -> io::Result<thread::JoinHandle<()>> {
-    let runtime = Owned(Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?));
-    thread::Builder::new().name(name.to_owned()).spawn(move || {
+    let runtime = Owned::new()?;
+    fork::spawn(name, move || {
         if let Some(runtime) = &runtime.0 {
             runtime.block_on(future());
         }
@@ -250,12 +266,11 @@ impl Driver {
     ///
     /// Fails if the thread or runtime cannot be created.
     pub fn start(name: &str) -> io::Result<Self> {
-        let runtime =
-            Owned(Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?));
+        let runtime = Owned::new()?;
         let handle = runtime.0.as_ref().map(|runtime| runtime.handle().clone());
         let handle = handle.ok_or_else(|| io::Error::other("the runtime has shut down"))?;
         let (stop, stopped) = sync::oneshot::channel();
-        thread::Builder::new().name(name.to_owned()).spawn(move || {
+        fork::spawn(name, move || {
             if let Some(runtime) = &runtime.0 {
                 let _dropped = runtime.block_on(stopped);
             }
@@ -329,6 +344,14 @@ impl Wake for Parker {
 /// A runtime that shuts down without blocking on drop. A normal drop panics inside another runtime,
 /// which can happen if spawning the thread fails.
 struct Owned(Option<tokio::runtime::Runtime>);
+
+impl Owned {
+    fn new() -> io::Result<Self> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().on_thread_stop(fork::delay_until_thread_ends);
+        Ok(Self(Some(builder.build()?)))
+    }
+}
 
 impl Drop for Owned {
     fn drop(&mut self) {
