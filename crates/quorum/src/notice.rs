@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use fencelock_store::fork::PerProcess;
+
 /// Warns that a quorum of two nodes tolerates no failure.
 pub(crate) fn no_spare(store: &impl Display) {
     if let Some(store) = first_time("no_spare", store) {
@@ -31,9 +33,9 @@ pub(crate) fn max_ttl_differs(store: &impl Display, own: Duration, recorded: Dur
 fn first_time(warning: &'static str, store: &impl Display) -> Option<String> {
     /// Bounds the memory of a process that opens many stores.
     const MAX: usize = 64;
-    static LOGGED: Mutex<Vec<(&str, String)>> = Mutex::new(Vec::new());
+    static LOGGED: PerProcess<Mutex<Vec<(&str, String)>>> = PerProcess::new();
     let entry = (warning, store.to_string());
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = LOGGED.get().lock().unwrap_or_else(PoisonError::into_inner);
     if logged.len() >= MAX || logged.contains(&entry) {
         return None;
     }

@@ -4,12 +4,14 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use fencelock_store::fork::PerProcess;
+
 /// Logs a warning about the store `at`, unless it was already logged.
 pub(crate) fn once(at: &str, notice: &'static str) {
-    static LOGGED: Mutex<Vec<(String, &'static str)>> = Mutex::new(Vec::new());
+    static LOGGED: PerProcess<Mutex<Vec<(String, &'static str)>>> = PerProcess::new();
     {
         // No critical section can panic and leave the state inconsistent.
-        let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = LOGGED.get().lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() >= STORES_MAX
             || logged.iter().any(|(a, n)| (a.as_str(), *n) == (at, notice))
         {

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_store::rt;
+use fencelock_store::{fork, rt};
 
 use crate::{
     lease::LeaseCell,
@@ -37,7 +37,7 @@ pub(super) fn watching<T>(
 ) -> Result<(T, bool), Error> {
     thread::scope(|scope| {
         let (running, ended) = mpsc::channel::<()>();
-        let watch = move || {
+        let mut watch = move || {
             while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if shutdown() {
                     cell.set_revoked();
@@ -45,6 +45,13 @@ pub(super) fn watching<T>(
                 }
             }
             false
+        };
+        let starting = fork::delay();
+        let watch = move || {
+            drop(starting);
+            let was_requested = watch();
+            fork::delay_until_thread_ends();
+            was_requested
         };
         let watcher = thread::Builder::new().name("fencelock-shutdown".to_owned());
         let watcher = watcher.spawn_scoped(scope, watch).map_err(|error| {

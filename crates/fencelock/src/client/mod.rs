@@ -56,6 +56,13 @@ use crate::{
 /// guards that were already dropped, wherever their client is kept. It gives up if the store
 /// confirms none for 16 round trips (1 to 3 s with the default timeouts), and after 10 s in any
 /// case. A guard that is never dropped is not released.
+///
+/// # Fork
+///
+/// A child of `fork` must create its own runtime and client, and may do so even if other threads
+/// were using clients at the fork. Inherited clients fail with [`Closed`](crate::ErrorKind::Closed),
+/// and inherited guards are lost. Dropping either does not affect the parent. Never use or drop an
+/// inherited runtime.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -422,8 +429,10 @@ impl fmt::Debug for Client {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // A forked child has no keeper thread, and its mutexes may be locked for ever.
-        if !self.context.is_forked() {
+        if self.context.is_forked() {
+            // The store and the keeper belong to the parent, and their mutexes may be locked.
+            std::mem::forget(Arc::clone(&self.context));
+        } else {
             self.context.keeper.clients_gone(&self.context, DROP_LIMIT);
         }
     }

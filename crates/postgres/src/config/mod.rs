@@ -18,7 +18,7 @@ use std::{
 };
 
 use fencelock_store::{
-    CredentialsProvider, Outcome, StoreError, StoreErrorKind, credentials::Password,
+    CredentialsProvider, Outcome, StoreError, StoreErrorKind, credentials::Password, fork,
 };
 use tokio_postgres::config::ChannelBinding;
 
@@ -87,7 +87,11 @@ impl Config {
         let mut given = url::parse(url)?;
         given.complete(environment)?;
         let text = |name: &str| given.text(name).map(str::to_owned);
-        let user = text("user").or_else(|| whoami::username().ok()).ok_or_else(|| {
+        let system_user = || {
+            let _delay = fork::delay_for_lookup();
+            whoami::username().ok()
+        };
+        let user = text("user").or_else(system_user).ok_or_else(|| {
             invalid("this process has no user name; add a user to the PostgreSQL URL")
         })?;
         let bindings = [

@@ -4,7 +4,8 @@ use std::{io, net::SocketAddr};
 
 use fencelock_store::{
     Credentials, Outcome, StoreError, StoreErrorKind,
-    rt::net::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, TcpStream, UnixStream},
+    fork::{self, CloseOnFork},
+    rt::net::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, TcpStream},
 };
 use tokio_postgres::{
     NoTls, SimpleQueryMessage,
@@ -54,7 +55,7 @@ impl Login<'_> {
             Address::Tcp(address) => self.over_tcp(*address).await,
             // libpq ignores `sslmode` on a Unix socket.
             Address::Unix(path) => {
-                let stream = UnixStream::connect(path).await.map_err(|it| self.unreachable(&it))?;
+                let stream = fork::connect_unix(path).await.map_err(|it| self.unreachable(&it))?;
                 self.start(stream, NoTls, SslMode::Disable).await
             }
         };
@@ -108,11 +109,14 @@ impl Login<'_> {
         }
     }
 
-    async fn start_tls(&self, stream: TcpStream) -> Result<Connection, Failure> {
+    async fn start_tls(&self, stream: CloseOnFork<TcpStream>) -> Result<Connection, Failure> {
         let settings = tls::settings(&self.config.tls)
             .map_err(|why| invalid(format!("cannot set up TLS for {}: {why}", self.config)))?;
         let mut rustls = MakeRustlsConnect::new(settings);
-        let Ok(tls) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut rustls, &self.host.name);
+        let Ok(tls) = MakeTlsConnect::<CloseOnFork<TcpStream>>::make_tls_connect(
+            &mut rustls,
+            &self.host.name,
+        );
         self.start(stream, tls, SslMode::Require).await
     }
 

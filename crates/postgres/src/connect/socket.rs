@@ -10,6 +10,7 @@ use std::{
 
 use fencelock_store::{
     StoreError,
+    fork::{self, CloseOnFork},
     lookup::{Found, Lookup},
     rt::{self, net::TcpStream},
 };
@@ -46,6 +47,7 @@ impl Resolver {
         }
         let target = (host.name.clone(), host.port);
         Self::Dns(Lookup::new(DNS_TIMEOUT, move || {
+            let _delay = fork::delay_for_lookup();
             let found = target.to_socket_addrs().map(|found| found.map(Address::Tcp).collect());
             Box::pin(async { found.map_err(|error| error.to_string()) })
         }))
@@ -65,16 +67,16 @@ impl Resolver {
     }
 }
 
-pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
+pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<CloseOnFork<TcpStream>> {
+    let stream = fork::connect_tcp(address).await?;
     stream.set_nodelay(true)?;
     if options.keepalives {
         rt::keep_alive(&stream)?;
-        options.idle.map_or(Ok(()), |idle| sockopt::set_tcp_keepidle(&stream, idle))?;
-        options.interval.map_or(Ok(()), |pause| sockopt::set_tcp_keepintvl(&stream, pause))?;
-        options.count.map_or(Ok(()), |count| sockopt::set_tcp_keepcnt(&stream, count))?;
+        options.idle.map_or(Ok(()), |idle| sockopt::set_tcp_keepidle(&*stream, idle))?;
+        options.interval.map_or(Ok(()), |pause| sockopt::set_tcp_keepintvl(&*stream, pause))?;
+        options.count.map_or(Ok(()), |count| sockopt::set_tcp_keepcnt(&*stream, count))?;
     }
     #[cfg(target_os = "linux")]
-    options.user_timeout_ms.map_or(Ok(()), |ms| sockopt::set_tcp_user_timeout(&stream, ms))?;
+    options.user_timeout_ms.map_or(Ok(()), |ms| sockopt::set_tcp_user_timeout(&*stream, ms))?;
     Ok(stream)
 }

@@ -1,14 +1,12 @@
 //! The dialect of Symfony Lock 5.2 and later (PHP): a sorted set of holders scored by expiry on the
 //! server's clock, plus a member that marks a write lock. It has no notifications, so waiters poll.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, Holder, Inspection, LockName, Moment,
     ReleaseRequest, Released, RenewRequest, Renewed, Sharing, ShortenRequest, Shortened, Token,
 };
-use fencelock_store::{Capabilities, Modes, StoreResult};
+use fencelock_store::{Capabilities, Modes, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::common::{
@@ -60,9 +58,8 @@ impl DialectOps for Symfony {
     );
 }
 
-static ACQUIRE: LazyLock<Script> =
-    script!("symfony/members.lua", WRITE_CHECKS, "symfony/acquire.lua");
-static HEAL: LazyLock<Script> = script!("symfony/members.lua", "acl.lua", "symfony/heal.lua");
+static ACQUIRE: Lazy<Script> = script!("symfony/members.lua", WRITE_CHECKS, "symfony/acquire.lua");
+static HEAL: Lazy<Script> = script!("symfony/members.lua", "acl.lua", "symfony/heal.lua");
 
 async fn acquire(
     executor: &Executor,
@@ -101,8 +98,8 @@ async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreRe
     driver::heal(executor, call, request, by).await
 }
 
-static MOVE: LazyLock<Script> = script!("symfony/members.lua", "acl.lua", "symfony/move.lua");
-static DOWNGRADE: LazyLock<Script> = script!("symfony/members.lua", "symfony/downgrade.lua");
+static MOVE: Lazy<Script> = script!("symfony/members.lua", "acl.lua", "symfony/move.lua");
+static DOWNGRADE: Lazy<Script> = script!("symfony/members.lua", "symfony/downgrade.lua");
 
 async fn renew(
     executor: &Executor,
@@ -154,7 +151,7 @@ async fn downgrade(
     })
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> =
+static EXCHANGE_TOKEN: Lazy<Script> =
     script!("symfony/members.lua", "acl.lua", "symfony/exchange_token.lua");
 
 async fn exchange_token(
@@ -172,8 +169,8 @@ async fn exchange_token(
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
-static RELEASE: LazyLock<Script> = script!("symfony/members.lua", "acl.lua", "symfony/release.lua");
-static FORCE: LazyLock<Script> =
+static RELEASE: Lazy<Script> = script!("symfony/members.lua", "acl.lua", "symfony/release.lua");
+static FORCE: Lazy<Script> =
     script!("symfony/members.lua", "symfony/look.lua", "symfony/force_release.lua");
 
 async fn release(
@@ -196,7 +193,7 @@ async fn force_release(
     driver::force_release(executor, call, by, decode_inspection).await
 }
 
-static INSPECT: LazyLock<Script> =
+static INSPECT: Lazy<Script> =
     script!("symfony/members.lua", "symfony/look.lua", "symfony/inspect.lua");
 
 impl Inspect for Symfony {

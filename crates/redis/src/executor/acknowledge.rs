@@ -18,13 +18,14 @@
 //! server does not identify its incarnation.
 
 use std::{
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use fencelock_core::{Incarnation, LockName, Moment};
 use fencelock_store::{
     Clock, Outcome, StoreError, StoreErrorKind,
+    fork::Lazy,
     rt::{
         self,
         sync::{mpsc, oneshot},
@@ -50,7 +51,7 @@ const REPLICA_ADVICE: &str = "keep the replicas running and connected";
 
 const RECONNECTED: &str = "the connection was lost after the grant";
 
-static CONFIRM: LazyLock<Script> = script!("confirm.lua");
+static CONFIRM: Lazy<Script> = script!("confirm.lua");
 
 /// Queues grants for acknowledgement.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 //! A read-only script samples the foreign value once. If the value is unrecognised or access is
 //! denied, only its Redis type is reported.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use fencelock_core::{Acquired, Foreign, ForeignKind, LockName, Moment};
-use fencelock_store::{Reply, StoreResult};
+use fencelock_store::{Reply, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::Executor;
@@ -16,7 +16,7 @@ use crate::protocol::{
     script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!("looks.lua");
+static SCRIPT: Lazy<Script> = script!("looks.lua");
 
 /// A sample of a key's value.
 #[derive(Debug, Default)]

@@ -10,12 +10,12 @@ pub(crate) mod scan;
 mod sync_policy;
 
 use std::sync::{
-    LazyLock, OnceLock,
+    OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
 use fencelock_core::{LockName, Moment, Names, Released, RenewRequest, Renewed};
-use fencelock_store::{Clock, Reply, StoreError, StoreErrorKind, StoreResult};
+use fencelock_store::{Clock, Reply, StoreError, StoreErrorKind, StoreResult, fork::Lazy};
 
 use self::{fence_key::FenceKey, notifications::Notifications, queue_hints::QueueHints};
 use crate::{
@@ -85,7 +85,7 @@ impl Executor {
     /// the arguments.
     pub(crate) fn script(
         &self,
-        script: &'static LazyLock<Script>,
+        script: &'static Lazy<Script>,
         names: &Names,
         count: usize,
         bytes: usize,
@@ -96,7 +96,7 @@ impl Executor {
     /// Like [`Self::script`], for any sequence of names.
     pub(crate) fn script_on<'n>(
         &self,
-        script: &'static LazyLock<Script>,
+        script: &'static Lazy<Script>,
         names: impl Iterator<Item = &'n LockName> + Clone,
         count: usize,
         bytes: usize,

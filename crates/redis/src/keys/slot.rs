@@ -2,6 +2,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use fencelock_store::fork::PerProcess;
+
 /// Returns a key's slot. Only the hash tag is hashed if the key has one: a non-empty string between
 /// the first `{` and the next `}`.
 pub(crate) fn slot_of(key: &[u8]) -> u16 {
@@ -25,13 +27,14 @@ fn hashed(key: &[u8]) -> &[u8] {
 /// All clients compute the same tag. The lock's name cannot be used, because names such as `{}job`
 /// and `job:{1` are not valid tags.
 pub(crate) fn tag_of(slot: u16) -> u32 {
-    FOUND.lock().unwrap_or_else(PoisonError::into_inner).tag(slot)
+    FOUND.get().lock().unwrap_or_else(PoisonError::into_inner).tag(slot)
 }
 
 /// The tags found so far by an incremental search. One lock needs about ten thousand tries, which
 /// take under a millisecond.
-static FOUND: Mutex<Found> = Mutex::new(Found { tags: Vec::new(), next: 0 });
+static FOUND: PerProcess<Mutex<Found>> = PerProcess::new();
 
+#[derive(Default)]
 struct Found {
     /// The tag of each slot, if it has been found.
     tags: Vec<Option<u32>>,
@@ -95,7 +98,7 @@ mod tests {
             let channel = format!("fencelock:!wake:{{{}}}0123", tag_of(slot));
             assert_eq!(slot_of(channel.as_bytes()), slot, "{channel}");
         }
-        let found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = FOUND.get().lock().unwrap_or_else(PoisonError::into_inner);
         assert!(found.next <= 109_758, "{}", found.next);
     }
 }

@@ -4,9 +4,9 @@
 //! `rights.lua` runs once to check each of the script's commands without executing them. Newer
 //! servers name the command and need no check.
 
-use std::{fmt::Write as _, sync::LazyLock};
+use std::fmt::Write as _;
 
-use fencelock_store::{Outcome, StoreErrorKind};
+use fencelock_store::{Outcome, StoreErrorKind, fork::Lazy};
 use redis::Value;
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::error::{Failure, WITHOUT_TIME};
 
-static SCRIPT: LazyLock<Script> = script!("rights.lua");
+static SCRIPT: Lazy<Script> = script!("rights.lua");
 
 /// The commands that scripts use, with valid sample arguments. `@` stands for the key.
 const COMMANDS: &[(&str, &[&str])] = &[

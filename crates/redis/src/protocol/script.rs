@@ -50,7 +50,7 @@ impl Script {
 /// Builds a static [`Script`] from files in `src/scripts` and [preludes](super::prelude).
 macro_rules! script {
     ($($fragment:tt),+ $(,)?) => {
-        std::sync::LazyLock::new(|| {
+        fencelock_store::fork::Lazy::new(|| {
             use $crate::protocol::prelude::lua;
             $crate::protocol::script::Script::new(lua!($($fragment),+))
         })

@@ -5,13 +5,18 @@
 //! Locks whose guards still exist are not released, because their work may be running.
 
 use std::{
-    iter,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_store::{
+    fork::{self, PerProcess},
+    rt,
+};
 
 use super::{Keeper, sys};
 use crate::engine::context::{Context, Settings};
@@ -24,37 +29,24 @@ const MIN_PATIENCE: Duration = Duration::from_secs(1);
 const EXIT_LIMIT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-static FIRST: OnceLock<Clients> = OnceLock::new();
-
-/// The clients of one process. A forked child has its own list, because a thread of the parent may
-/// have held the mutex at the fork.
-struct Clients {
-    process: u32,
-    contexts: Mutex<Vec<Weak<Context>>>,
-    child: OnceLock<Box<Self>>,
-}
-
-impl Clients {
-    fn new() -> Self {
-        Self { process: rt::process_id(), contexts: Mutex::default(), child: OnceLock::new() }
-    }
-
-    fn contexts(&self) -> MutexGuard<'_, Vec<Weak<Context>>> {
-        self.contexts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// Returns the clients of this process. A forked child does not wait for its parent's.
+fn clients() -> MutexGuard<'static, Vec<Weak<Context>>> {
+    static CLIENTS: PerProcess<Mutex<Vec<Weak<Context>>>> = PerProcess::new();
+    CLIENTS.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Makes the exit of this process wait for the client's pending releases.
 pub(super) fn register(context: &Arc<Context>) {
-    let mut clients = FIRST.get_or_init(|| {
-        // Without the hook, a release that is pending at exit is left to the TTL.
-        let _registered = sys::at_exit(wait_for_releases);
-        Clients::new()
-    });
-    while clients.process != context.process {
-        clients = clients.child.get_or_init(|| Box::new(Clients::new()));
+    static HAS_HOOK: AtomicBool = AtomicBool::new(false);
+    if !HAS_HOOK.load(Ordering::Relaxed) {
+        // The C library locks its list of hooks, which a child needs in order to exit.
+        let _delay = fork::delay();
+        if !HAS_HOOK.swap(true, Ordering::Relaxed) {
+            // Without the hook, a release that is pending at exit is left to the TTL.
+            let _registered = sys::at_exit(wait_for_releases);
+        }
     }
-    let mut contexts = clients.contexts();
+    let mut contexts = clients();
     if contexts.len() == contexts.capacity() {
         contexts.retain(|context| context.strong_count() > 0);
     }
@@ -63,9 +55,7 @@ pub(super) fn register(context: &Arc<Context>) {
 
 /// The exiting thread's thread-locals are already destroyed, so this must not log or use a runtime.
 extern "C" fn wait_for_releases() {
-    let mut lists = iter::successors(FIRST.get(), |list| list.child.get().map(Box::as_ref));
-    let Some(clients) = lists.find(|list| list.process == rt::process_id()) else { return };
-    let contexts: Vec<_> = clients.contexts().iter().filter_map(Weak::upgrade).collect();
+    let contexts: Vec<_> = clients().iter().filter_map(Weak::upgrade).collect();
     let start = rt::monotonic_now();
     let mut waits: Vec<_> = contexts.iter().map(|context| Wait::begin(context, start)).collect();
     loop {

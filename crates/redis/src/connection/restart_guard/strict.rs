@@ -1,9 +1,7 @@
 //! The client's side of the strict guard, which `scripts/native/boot.lua` enforces in the server.
 
-use std::sync::LazyLock;
-
 use fencelock_core::LockName;
-use fencelock_store::{Outcome, StoreError};
+use fencelock_store::{Outcome, StoreError, fork::Lazy};
 
 use super::{RestartGuard, round_up};
 use crate::{
@@ -17,7 +15,7 @@ impl RestartGuard {
     /// Builds a script call with the marker as its last key.
     pub(crate) fn call_with_marker<'n>(
         &self,
-        script: &'static LazyLock<Script>,
+        script: &'static Lazy<Script>,
         mapping: &KeyMapping,
         names: impl Iterator<Item = &'n LockName> + Clone,
         sizes: (usize, usize),

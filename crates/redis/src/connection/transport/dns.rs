@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use fencelock_store::rt;
+use fencelock_store::{
+    fork::{self, PerProcess},
+    rt,
+};
 
 use crate::{
     config::{
@@ -107,17 +110,16 @@ fn hosts(endpoint: &Endpoint) -> Vec<&str> {
 }
 
 fn lookup(host: &str, network: &Network) -> HostLookup {
-    // The process ID keeps a forked child from waiting for its parent's thread.
-    static HOSTS: Mutex<BTreeMap<(u32, String, Duration), HostLookup>> =
-        Mutex::new(BTreeMap::new());
-    let mut hosts = HOSTS.lock().unwrap_or_else(PoisonError::into_inner);
+    static HOSTS: PerProcess<Mutex<BTreeMap<(String, Duration), HostLookup>>> = PerProcess::new();
+    let mut hosts = HOSTS.get().lock().unwrap_or_else(PoisonError::into_inner);
     if hosts.len() > HOSTS_MAX {
         hosts.clear();
     }
     let host = host.to_owned();
-    let entry = hosts.entry((rt::process_id(), host.clone(), network.dns_timeout));
+    let entry = hosts.entry((host.clone(), network.dns_timeout));
     Arc::clone(entry.or_insert_with(|| {
         Lookup::new(network.dns_timeout, move || {
+            let _delay = fork::delay_for_lookup();
             let found = (host.as_str(), 0).to_socket_addrs();
             Box::pin(async { found.map(Iterator::collect).map_err(|error| error.to_string()) })
         })

@@ -8,9 +8,12 @@ use std::{
     task::{Context, Poll},
 };
 
-use fencelock_store::rt::keep_alive;
-use fencelock_store::rt::net::{
-    AsyncRead, AsyncWrite, ReadBuf, TcpStream, UnixStream, split, tcp, unix,
+use fencelock_store::{
+    fork::{self, CloseOnFork},
+    rt::{
+        keep_alive,
+        net::{AsyncRead, AsyncWrite, ReadBuf, TcpStream, UnixStream, split, tcp, unix},
+    },
 };
 use futures_util::future::select_ok;
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -21,9 +24,9 @@ use crate::config::url::Endpoint;
 /// An open transport.
 #[derive(Debug)]
 pub(crate) enum Stream {
-    Tcp(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-    Unix(UnixStream),
+    Tcp(CloseOnFork<TcpStream>),
+    Tls(Box<TlsStream<CloseOnFork<TcpStream>>>),
+    Unix(CloseOnFork<UnixStream>),
 }
 
 impl Stream {
@@ -35,7 +38,7 @@ impl Stream {
         tls: Option<Arc<ClientConfig>>,
     ) -> io::Result<Self> {
         let host = match endpoint {
-            Endpoint::Unix(path) => return UnixStream::connect(path).await.map(Self::Unix),
+            Endpoint::Unix(path) => return fork::connect_unix(path).await.map(Self::Unix),
             Endpoint::Tcp(host, _) => host,
             // Callers resolve these to a single server first.
             Endpoint::Sentinels(_) | Endpoint::Cluster(_) => {
@@ -47,7 +50,7 @@ impl Stream {
         };
         // Try all addresses concurrently, because some may be unreachable.
         let attempts: Vec<_> =
-            addresses.iter().map(|to| Box::pin(TcpStream::connect(to))).collect();
+            addresses.iter().map(|to| Box::pin(fork::connect_tcp(*to))).collect();
         if attempts.is_empty() {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
@@ -79,7 +82,7 @@ impl Stream {
     pub(super) fn split(self) -> (Reader, Writer) {
         match self {
             Self::Tcp(stream) => {
-                let (reader, writer) = stream.into_split();
+                let (reader, writer) = stream.split(TcpStream::into_split);
                 (Box::pin(reader), Writer::Tcp(writer))
             }
             Self::Tls(stream) => {
@@ -87,7 +90,7 @@ impl Stream {
                 (Box::pin(reader), Writer::Tls(Box::pin(writer)))
             }
             Self::Unix(stream) => {
-                let (reader, writer) = stream.into_split();
+                let (reader, writer) = stream.split(UnixStream::into_split);
                 (Box::pin(reader), Writer::Unix(writer))
             }
         }

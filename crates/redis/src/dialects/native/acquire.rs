@@ -1,11 +1,9 @@
 //! Acquires all requested names atomically.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, Busy, Fence, Grant, Moment, Novelty, Proof, Queued, Refusal,
 };
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{
     BUNDLE, LIVE_MS_MAX, ROUNDING_MS, UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits,
@@ -21,7 +19,7 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!(
+pub(super) static SCRIPT: Lazy<Script> = script!(
     UNGUARDED,
     "native/seize.lua",
     "native/take.lua",
@@ -29,7 +27,7 @@ pub(super) static SCRIPT: LazyLock<Script> = script!(
     "acl.lua",
     "native/acquire.lua"
 );
-pub(super) static STRICT: LazyLock<Script> = script!(
+pub(super) static STRICT: Lazy<Script> = script!(
     GUARDED_GRANT,
     "native/seize.lua",
     "native/take.lua",
@@ -37,9 +35,9 @@ pub(super) static STRICT: LazyLock<Script> = script!(
     "acl.lua",
     "native/acquire.lua"
 );
-static RETAKE: LazyLock<Script> =
+static RETAKE: Lazy<Script> =
     script!(UNGUARDED, ENQUEUE, "native/retake.lua", "acl.lua", "native/acquire.lua");
-static RETAKE_STRICT: LazyLock<Script> =
+static RETAKE_STRICT: Lazy<Script> =
     script!(GUARDED_GRANT, ENQUEUE, "native/retake.lua", "acl.lua", "native/acquire.lua");
 
 pub(crate) async fn acquire(

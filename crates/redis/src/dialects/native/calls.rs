@@ -2,10 +2,8 @@
 //!
 //! These calls are subject to the store's [`RestartGuard`], if it has one.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{LockName, Names, RenewRequest, Ttl};
-use fencelock_store::StoreError;
+use fencelock_store::{StoreError, fork::Lazy};
 
 use crate::{
     connection::{
@@ -50,8 +48,8 @@ fn too_long(executor: &Executor, ttl: Ttl, guard: &RestartGuard) -> StoreError {
 /// Builds a call that can grant a lock, and so must pass the restart guard.
 pub(super) fn granting(
     executor: &Executor,
-    usual: &'static LazyLock<Script>,
-    strict: &'static LazyLock<Script>,
+    usual: &'static Lazy<Script>,
+    strict: &'static Lazy<Script>,
     names: &Names,
     sizes: (usize, usize),
 ) -> Request {
@@ -66,8 +64,8 @@ pub(super) fn granting(
 /// the marker first.
 pub(super) fn hand_off<'n>(
     executor: &Executor,
-    usual: &'static LazyLock<Script>,
-    strict: &'static LazyLock<Script>,
+    usual: &'static Lazy<Script>,
+    strict: &'static Lazy<Script>,
     names: impl Iterator<Item = &'n LockName> + Clone,
     sizes: (usize, usize),
 ) -> Request {

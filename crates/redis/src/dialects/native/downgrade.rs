@@ -1,9 +1,7 @@
 //! Downgrades an exclusive lease to a shared one.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{DowngradeRequest, Downgraded, Moment};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, calls};
 use crate::{
@@ -11,8 +9,8 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!(UNGUARDED, ENQUEUE, "native/downgrade.lua");
-static STRICT: LazyLock<Script> = script!(GUARDED, ENQUEUE, "native/downgrade.lua");
+static SCRIPT: Lazy<Script> = script!(UNGUARDED, ENQUEUE, "native/downgrade.lua");
+static STRICT: Lazy<Script> = script!(GUARDED, ENQUEUE, "native/downgrade.lua");
 
 pub(crate) async fn downgrade(
     executor: &Executor,

@@ -1,9 +1,7 @@
 //! Replaces a lease's token with a new one.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{ExchangeRequest, Exchanged, Fence, Grant, Moment, Novelty};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{
     UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits, listener_digits, refusal,
@@ -18,7 +16,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!("native/clock.lua", RECORDS, "native/exchange_token.lua");
+static SCRIPT: Lazy<Script> = script!("native/clock.lua", RECORDS, "native/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
     executor: &Executor,

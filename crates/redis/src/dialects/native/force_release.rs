@@ -1,9 +1,7 @@
 //! Releases a lock regardless of its holder.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{ForceReleaseRequest, Forced, Moment};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, calls, inspect::holder, retain_ms};
 use crate::{
@@ -14,8 +12,8 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/force_release.lua");
-static STRICT: LazyLock<Script> = script!(GUARDED, QUEUE, "native/force_release.lua");
+static SCRIPT: Lazy<Script> = script!(UNGUARDED, QUEUE, "native/force_release.lua");
+static STRICT: Lazy<Script> = script!(GUARDED, QUEUE, "native/force_release.lua");
 
 pub(crate) async fn force_release(
     executor: &Executor,

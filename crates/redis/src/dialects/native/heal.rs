@@ -1,9 +1,7 @@
 //! Restores a lease that is provably held on other nodes, if the lock is free on this one.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Busy, HealRequest, Healed, Moment};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, ahead_us, calls, deadline_digits, fence_digits, refusal, retain_ms};
 use crate::{
@@ -14,8 +12,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> =
-    script!("acl.lua", "native/clock.lua", RECORDS, "native/heal.lua");
+static SCRIPT: Lazy<Script> = script!("acl.lua", "native/clock.lua", RECORDS, "native/heal.lua");
 
 pub(crate) async fn heal(
     executor: &Executor,

@@ -1,9 +1,7 @@
 //! Revokes or releases a lock only if it has the expected holder.
 
-use std::sync::LazyLock;
-
 use fencelock_core::Moment;
-use fencelock_store::{Action, Conditional, ConditionalRequest, StoreResult};
+use fencelock_store::{Action, Conditional, ConditionalRequest, StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, calls, retain_ms};
 use crate::{
@@ -14,11 +12,10 @@ use crate::{
     },
 };
 
-static REVOKE: LazyLock<Script> =
-    script!(UNGUARDED, QUEUE, "native/if_held.lua", "native/revoke.lua");
-static RELEASE: LazyLock<Script> =
+static REVOKE: Lazy<Script> = script!(UNGUARDED, QUEUE, "native/if_held.lua", "native/revoke.lua");
+static RELEASE: Lazy<Script> =
     script!(UNGUARDED, QUEUE, "native/if_held.lua", "native/force_release.lua");
-static STRICT_RELEASE: LazyLock<Script> =
+static STRICT_RELEASE: Lazy<Script> =
     script!(GUARDED, QUEUE, "native/if_held.lua", "native/force_release.lua");
 
 pub(crate) async fn if_held(

@@ -1,9 +1,9 @@
 //! Reads and writes the restart marker for `fencelock init`.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{Moment, Ttl};
-use fencelock_store::{Reply, RestartState, StoreError, StoreResult};
+use fencelock_store::{Reply, RestartState, StoreError, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::UNKNOWN_CODE;
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!("native/seed.lua");
+static SCRIPT: Lazy<Script> = script!("native/seed.lua");
 
 /// How initialisation treats a server whose marker predates its last restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

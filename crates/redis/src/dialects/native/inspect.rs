@@ -1,9 +1,7 @@
 //! Reads the state of locks.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Holder, Inspection, LockName, Proof, StoreTime, Token};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{Native, UNKNOWN_CODE};
 use crate::{
@@ -17,7 +15,7 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
+pub(super) static SCRIPT: Lazy<Script> =
     script!("native/clock.lua", READ_RECORDS, "native/inspect.lua");
 
 impl Inspect for Native {

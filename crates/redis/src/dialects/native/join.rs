@@ -1,9 +1,7 @@
 //! Acquires a share of a lock that allows multiple holders.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{AcquireRequest, Acquired, Mode, Moment};
-use fencelock_store::{StoreError, StoreResult};
+use fencelock_store::{StoreError, StoreResult, fork::Lazy};
 
 use super::{
     acquire::{decode, push_enqueue, push_lease},
@@ -17,9 +15,8 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
-    script!(UNGUARDED, ENQUEUE, "acl.lua", "native/join.lua");
-pub(super) static STRICT: LazyLock<Script> =
+pub(super) static SCRIPT: Lazy<Script> = script!(UNGUARDED, ENQUEUE, "acl.lua", "native/join.lua");
+pub(super) static STRICT: Lazy<Script> =
     script!(GUARDED_GRANT, ENQUEUE, "acl.lua", "native/join.lua");
 
 /// Acquires a lock in any non-exclusive mode.

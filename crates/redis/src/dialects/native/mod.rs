@@ -22,10 +22,7 @@ mod revoke;
 mod set_limit;
 mod shorten;
 
-use std::{
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, FenceLimit,
@@ -35,7 +32,7 @@ use fencelock_core::{
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Conditional, ConditionalRequest, Modes, Reply, StoreError,
-    Subscription, WakeupSink,
+    Subscription, WakeupSink, fork::Lazy,
 };
 
 pub use self::initialise::{IfUsed, Initialised};
@@ -128,7 +125,7 @@ impl DialectOps for Native {
 }
 
 /// Runs the acquires and releases of several callers in one call.
-static BUNDLE: LazyLock<Script> =
+static BUNDLE: Lazy<Script> =
     script!("native/clock.lua", "native/seize.lua", "native/hand_back.lua", "native/bundle.lua");
 
 /// The server computes expiry in whole milliseconds, from an instant slightly before `TIME`.

@@ -1,9 +1,7 @@
 //! Raises the fencing token of a held lease.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Moment, RaiseFenceRequest, Raised, Refusal};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, ahead_us, fence_digits};
 use crate::{
@@ -14,7 +12,7 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
+pub(super) static SCRIPT: Lazy<Script> =
     script!("native/clock.lua", RECORDS, "native/raise_fence.lua");
 
 pub(crate) async fn raise_fence(

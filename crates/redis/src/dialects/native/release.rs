@@ -1,9 +1,7 @@
 //! Releases every name that the token still holds.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Moment, ReleaseRequest, Released};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{BUNDLE, ROUNDING_MS, UNKNOWN_CODE, calls, millis};
 use crate::{
@@ -15,9 +13,9 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
+pub(super) static SCRIPT: Lazy<Script> =
     script!(UNGUARDED, "native/hand_back.lua", "native/give.lua", QUEUE, "native/release.lua");
-pub(super) static STRICT: LazyLock<Script> =
+pub(super) static STRICT: Lazy<Script> =
     script!(GUARDED, "native/hand_back.lua", "native/give.lua", QUEUE, "native/release.lua");
 
 pub(crate) async fn release(

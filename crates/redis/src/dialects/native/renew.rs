@@ -3,10 +3,10 @@
 //! Most leases in a batch have a single name and identical parameters. The request therefore sends
 //! those parameters once, and the reply omits ordinary successes. See `renew.lua`.
 
-use std::{collections::HashSet, sync::LazyLock};
+use std::collections::HashSet;
 
 use fencelock_core::{AcquireRequest, ListenerId, Moment, RenewRequest, Renewed, StoreTime, Token};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, ahead_us, calls, listener_digits, mark_unattended, retain_ms};
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-pub(super) static SCRIPT: LazyLock<Script> =
+pub(super) static SCRIPT: Lazy<Script> =
     script!("native/clock.lua", "native/keep.lua", RECORDS, "native/renew.lua");
 
 pub(crate) async fn renew(

@@ -1,9 +1,7 @@
 //! Asks a lock's holder to release it.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Moment, RevokeRequest, Revoked};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, inspect::holder};
 use crate::{
@@ -11,7 +9,7 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/revoke.lua");
+static SCRIPT: Lazy<Script> = script!(UNGUARDED, QUEUE, "native/revoke.lua");
 
 pub(crate) async fn revoke(
     executor: &Executor,

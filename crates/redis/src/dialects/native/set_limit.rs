@@ -1,9 +1,7 @@
 //! Changes a semaphore's permit limit.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{LimitSet, Moment, SetLimitRequest};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, calls, retain_ms};
 use crate::{
@@ -14,8 +12,8 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/set_limit.lua");
-static STRICT: LazyLock<Script> = script!(GUARDED, QUEUE, "native/set_limit.lua");
+static SCRIPT: Lazy<Script> = script!(UNGUARDED, QUEUE, "native/set_limit.lua");
+static STRICT: Lazy<Script> = script!(GUARDED, QUEUE, "native/set_limit.lua");
 
 pub(crate) async fn set_limit(
     executor: &Executor,

@@ -1,9 +1,7 @@
 //! Shortens a lease.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Moment, ShortenRequest, Shortened};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, retain_ms};
 use crate::{
@@ -14,7 +12,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(UNGUARDED, QUEUE, "native/shorten.lua");
+static SCRIPT: Lazy<Script> = script!(UNGUARDED, QUEUE, "native/shorten.lua");
 
 pub(crate) async fn shorten(
     executor: &Executor,

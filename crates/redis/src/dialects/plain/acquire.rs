@@ -1,16 +1,13 @@
 //! Acquires all requested names atomically. A single name uses the same `SET` command as other
 //! libraries, plus `GET` to distinguish a retry from a busy lock.
 
-use std::{
-    sync::{LazyLock, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use fencelock_core::{
     AcquireRequest, Acquired, Busy, Fence, Foreign, Grant, Holder, Inspection, Moment, Novelty,
     Proof, Refusal,
 };
-use fencelock_store::{Reply, StoreErrorKind, StoreResult};
+use fencelock_store::{Reply, StoreErrorKind, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::{
@@ -33,7 +30,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!("plain/is.lua", WRITE_CHECKS, "plain/acquire.lua");
+static SCRIPT: Lazy<Script> = script!("plain/is.lua", WRITE_CHECKS, "plain/acquire.lua");
 
 pub(crate) async fn acquire(
     format: &Format,

@@ -5,14 +5,14 @@
 //! retry with the same token receives the same number. Operations that do not use the counter match
 //! the unfenced dialect.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, Fence, ForceReleaseRequest, Forced,
     Grant, HealRequest, Healed, Inspection, LockName, Moment, Novelty, Refusal, ReleaseRequest,
     Released, RenewRequest, Renewed, ShortenRequest, Shortened,
 };
-use fencelock_store::{Capabilities, StoreResult};
+use fencelock_store::{Capabilities, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::{Format, acquire::busy, formats, inspect::decode_inspection, retake};
@@ -46,7 +46,7 @@ impl Fenced {
     /// Builds a script call whose keys are the locks followed by their counters.
     fn call<'n>(
         executor: &Executor,
-        script: &'static LazyLock<Script>,
+        script: &'static Lazy<Script>,
         names: impl ExactSizeIterator<Item = &'n LockName> + Clone,
     ) -> Request {
         let keys: Vec<_> = names.clone().map(|name| executor.key(name)).collect();
@@ -123,7 +123,7 @@ impl DialectOps for Fenced {
     );
 }
 
-static ACQUIRE: LazyLock<Script> =
+static ACQUIRE: Lazy<Script> =
     script!("fence.lua", "plain/is.lua", WRITE_CHECKS, "plain/fenced/acquire.lua");
 
 async fn acquire(
@@ -191,7 +191,7 @@ fn decode(
     }
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> =
+static EXCHANGE_TOKEN: Lazy<Script> =
     script!("fence.lua", PLAIN_LEASE, "plain/fenced/exchange_token.lua");
 
 async fn exchange_token(
@@ -220,8 +220,7 @@ async fn exchange_token(
     .await
 }
 
-static FORCE_RELEASE: LazyLock<Script> =
-    script!("plain/delete.lua", "plain/fenced/force_release.lua");
+static FORCE_RELEASE: Lazy<Script> = script!("plain/delete.lua", "plain/fenced/force_release.lua");
 
 async fn force_release(
     fenced: &Fenced,
@@ -235,7 +234,7 @@ async fn force_release(
         .await
 }
 
-static INSPECT: LazyLock<Script> = script!("plain/fenced/inspect.lua");
+static INSPECT: Lazy<Script> = script!("plain/fenced/inspect.lua");
 
 impl Inspect for Fenced {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

@@ -1,9 +1,7 @@
 //! Releases a lock regardless of its holder.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{ForceReleaseRequest, Forced, Moment};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{Format, inspect::decode_inspection, wake::Deleting};
 use crate::{
@@ -13,10 +11,9 @@ use crate::{
 };
 
 static DELETING: Deleting = Deleting { alone: &ALONE, signals: &SIGNALS, publishes: &PUBLISHES };
-static ALONE: LazyLock<Script> = script!("plain/delete.lua", "plain/force_release.lua");
-static SIGNALS: LazyLock<Script> =
-    script!("acl.lua", "plain/signal.lua", "plain/force_release.lua");
-static PUBLISHES: LazyLock<Script> = script!("plain/publish.lua", "plain/force_release.lua");
+static ALONE: Lazy<Script> = script!("plain/delete.lua", "plain/force_release.lua");
+static SIGNALS: Lazy<Script> = script!("acl.lua", "plain/signal.lua", "plain/force_release.lua");
+static PUBLISHES: Lazy<Script> = script!("plain/publish.lua", "plain/force_release.lua");
 
 pub(crate) async fn force_release(
     format: &Format,

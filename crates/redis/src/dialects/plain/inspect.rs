@@ -1,9 +1,7 @@
 //! Reads the state of locks.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Inspection, LockName};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::Format;
@@ -21,7 +19,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!("plain/inspect.lua");
+static SCRIPT: Lazy<Script> = script!("plain/inspect.lua");
 
 impl Inspect for Format {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

@@ -1,12 +1,12 @@
 //! Renews, shortens, exchanges and heals a held lease.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{
     ExchangeRequest, Exchanged, HealRequest, Healed, Moment, RenewRequest, Renewed, ShortenRequest,
     Shortened,
 };
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::Format;
@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-static RENEW: LazyLock<Script> = script!(PLAIN_LEASE, "plain/renew.lua");
+static RENEW: Lazy<Script> = script!(PLAIN_LEASE, "plain/renew.lua");
 
 pub(crate) async fn renew(
     format: &Format,
@@ -58,7 +58,7 @@ pub(super) fn decode_renewal(
     }
 }
 
-static SHORTEN: LazyLock<Script> = script!(PLAIN_LEASE, "plain/shorten.lua");
+static SHORTEN: Lazy<Script> = script!(PLAIN_LEASE, "plain/shorten.lua");
 
 pub(crate) async fn shorten(
     format: &Format,
@@ -72,7 +72,7 @@ pub(crate) async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> = script!(PLAIN_LEASE, "plain/exchange_token.lua");
+static EXCHANGE_TOKEN: Lazy<Script> = script!(PLAIN_LEASE, "plain/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
     format: &Format,
@@ -92,7 +92,7 @@ pub(crate) async fn exchange_token(
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
-static HEAL: LazyLock<Script> = script!("plain/is.lua", "plain/heal.lua");
+static HEAL: Lazy<Script> = script!("plain/is.lua", "plain/heal.lua");
 
 pub(crate) async fn heal(
     format: &Format,

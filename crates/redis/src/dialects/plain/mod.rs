@@ -16,13 +16,11 @@ mod release;
 mod retake;
 mod wake;
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, HealRequest,
     Healed, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Shortened,
 };
-use fencelock_store::{Capabilities, Hints};
+use fencelock_store::{Capabilities, Hints, fork::Lazy};
 
 use self::{
     acquire::acquire,
@@ -38,7 +36,7 @@ use crate::{
 };
 
 /// Runs the releases of several callers in one call.
-static BUNDLE: LazyLock<Script> = script!("plain/is.lua", "plain/bundle.lua");
+static BUNDLE: Lazy<Script> = script!("plain/is.lua", "plain/bundle.lua");
 
 impl DialectOps for Format {
     fn capabilities(&self) -> Capabilities {

@@ -1,9 +1,7 @@
 //! Releases every name that the token still holds.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Moment, ReleaseRequest, Released};
-use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, StoreResult};
+use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::{
@@ -21,12 +19,11 @@ use crate::{
 };
 
 static DELETING: Deleting = Deleting { alone: &ALONE, signals: &SIGNALS, publishes: &PUBLISHES };
-static ALONE: LazyLock<Script> =
+static ALONE: Lazy<Script> =
     script!("plain/at_once.lua", "plain/is.lua", "plain/delete.lua", "plain/release.lua");
-static SIGNALS: LazyLock<Script> =
+static SIGNALS: Lazy<Script> =
     script!("plain/is.lua", "acl.lua", "plain/signal.lua", "plain/release.lua");
-static PUBLISHES: LazyLock<Script> =
-    script!("plain/is.lua", "plain/publish.lua", "plain/release.lua");
+static PUBLISHES: Lazy<Script> = script!("plain/is.lua", "plain/publish.lua", "plain/release.lua");
 
 pub(crate) async fn release(
     format: &Format,

@@ -1,15 +1,14 @@
 //! The acquire script for chosen tokens, shared by both redislock formats.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{AcquireRequest, FencingToken};
+use fencelock_store::fork::Lazy;
 
 use crate::protocol::{
     request::Request,
     script::{Script, script},
 };
 
-pub(super) static SCRIPT: LazyLock<Script> = script!("fence.lua", "acl.lua", "plain/retake.lua");
+pub(super) static SCRIPT: Lazy<Script> = script!("fence.lua", "acl.lua", "plain/retake.lua");
 
 /// Returns whether the request needs [`SCRIPT`] instead of the format's usual acquire.
 pub(super) fn is_needed(request: &AcquireRequest) -> bool {

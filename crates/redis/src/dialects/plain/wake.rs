@@ -1,9 +1,8 @@
 //! Describes the notifications that wake other libraries' waiters. Scripts send them atomically
 //! with the deletion of the lock.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{LockName, Names, Token};
+use fencelock_store::fork::Lazy;
 
 use super::{Format, formats::PYTHON_REDIS_LOCK};
 use crate::{
@@ -39,7 +38,7 @@ impl Wake {
     pub(super) fn call(
         self,
         executor: &Executor,
-        script: &'static LazyLock<Script>,
+        script: &'static Lazy<Script>,
         names: &[LockName],
     ) -> Request {
         let Self::List(list) = self else {
@@ -62,9 +61,9 @@ impl Wake {
 
 /// The variants of a deleting script, one for each kind of notification.
 pub(super) struct Deleting {
-    pub(super) alone: &'static LazyLock<Script>,
-    pub(super) signals: &'static LazyLock<Script>,
-    pub(super) publishes: &'static LazyLock<Script>,
+    pub(super) alone: &'static Lazy<Script>,
+    pub(super) signals: &'static Lazy<Script>,
+    pub(super) publishes: &'static Lazy<Script>,
 }
 
 impl Deleting {

@@ -1,14 +1,12 @@
 //! Redisson's `RCountDownLatch`, stored as the remaining count. A missing key is an open latch, so
 //! waiting on an uninitialised latch returns immediately, as it does in Redisson.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, Busy, Fence, ForceReleaseRequest, Forced, Grant, Holder, Inspection,
     Kind, LimitSet, LockName, Mode, Moment, Novelty, ReleaseRequest, Released, RenewRequest,
     Renewed, SetLimitRequest, Sharing, Token,
 };
-use fencelock_store::{Capabilities, Hints, Modes, Reply, StoreResult};
+use fencelock_store::{Capabilities, Hints, Modes, Reply, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::names::{Keys, is_auxiliary_key, suffixed};
@@ -100,9 +98,9 @@ impl DialectOps for CountDown {
     );
 }
 
-static STEP: LazyLock<Script> =
+static STEP: Lazy<Script> =
     script!("redisson/latch/latch.lua", "acl.lua", "redisson/latch/step.lua");
-static SET_UP: LazyLock<Script> =
+static SET_UP: Lazy<Script> =
     script!("redisson/latch/latch.lua", "acl.lua", "redisson/latch/set_up.lua");
 
 async fn acquire(
@@ -186,9 +184,8 @@ async fn set_limit(
     })
 }
 
-static INSPECT: LazyLock<Script> =
-    script!("redisson/latch/latch.lua", "redisson/latch/inspect.lua");
-static FORCE: LazyLock<Script> =
+static INSPECT: Lazy<Script> = script!("redisson/latch/latch.lua", "redisson/latch/inspect.lua");
+static FORCE: Lazy<Script> =
     script!("redisson/latch/latch.lua", "redisson/latch/force_release.lua");
 
 /// Decodes the state of one latch. An open latch counts as free.

@@ -1,8 +1,7 @@
 //! Builds Redisson's key, channel and field names.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{LockName, Token};
+use fencelock_store::fork::Lazy;
 
 use crate::{
     dialects::common::token_format::TokenFormat,
@@ -45,7 +44,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Builds a script call with these keys.
-    pub(super) fn call(self, script: &'static LazyLock<Script>) -> Request {
+    pub(super) fn call(self, script: &'static Lazy<Script>) -> Request {
         script_call(script, &[self])
     }
 
@@ -55,7 +54,7 @@ impl<'a> Keys<'a> {
 }
 
 /// Builds a script call with several key sets in sequence.
-pub(super) fn script_call(script: &'static LazyLock<Script>, sets: &[Keys<'_>]) -> Request {
+pub(super) fn script_call(script: &'static Lazy<Script>, sets: &[Keys<'_>]) -> Request {
     let keys = sets.iter().map(|set| set.keys.len()).sum();
     let bytes = sets.iter().flat_map(|set| &set.keys).map(|key| key.len() + 16).sum();
     let mut call = Request::script(script, keys, (keys + 8, bytes));

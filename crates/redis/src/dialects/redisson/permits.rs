@@ -1,14 +1,12 @@
 //! Redisson's `RPermitExpirableSemaphore`: a count of free permits and a set of held permits with
 //! their expiry times. A Fencelock token identifies one permit, or the first of several.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, Busy, ForceReleaseRequest, Forced, Holder, Inspection, Kind,
     LimitSet, LockName, Mode, Moment, NotHeld, Proof, Refusal, ReleaseRequest, Released,
     RenewRequest, Renewed, SetLimitRequest, Sharing, ShortenRequest, Shortened, Token,
 };
-use fencelock_store::{Capabilities, Hints, Modes, StoreResult};
+use fencelock_store::{Capabilities, Hints, Modes, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::names::{Keys, is_auxiliary_key, prefixed, script_call, suffixed};
@@ -98,9 +96,9 @@ impl DialectOps for Permits {
     );
 }
 
-static ACQUIRE: LazyLock<Script> =
+static ACQUIRE: Lazy<Script> =
     script!("redisson/permits/permits.lua", WRITE_CHECKS, "redisson/permits/acquire.lua");
-static SET_LIMIT: LazyLock<Script> =
+static SET_LIMIT: Lazy<Script> =
     script!("redisson/permits/permits.lua", "acl.lua", "redisson/permits/set_limit.lua");
 
 async fn acquire(
@@ -192,8 +190,7 @@ async fn set_limit(
     })
 }
 
-static RENEW: LazyLock<Script> =
-    script!("redisson/permits/permits.lua", "redisson/permits/renew.lua");
+static RENEW: Lazy<Script> = script!("redisson/permits/permits.lua", "redisson/permits/renew.lua");
 
 async fn renew(
     permits: &Permits,
@@ -240,9 +237,9 @@ async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static RELEASE: LazyLock<Script> =
+static RELEASE: Lazy<Script> =
     script!("redisson/permits/permits.lua", "acl.lua", "redisson/permits/release.lua");
-static FORCE: LazyLock<Script> = script!(
+static FORCE: Lazy<Script> = script!(
     "redisson/permits/permits.lua",
     "redisson/permits/look.lua",
     "acl.lua",
@@ -274,7 +271,7 @@ async fn force_release(
     driver::force_release(executor, call, by, decode_inspection).await
 }
 
-static INSPECT: LazyLock<Script> = script!(
+static INSPECT: Lazy<Script> = script!(
     "redisson/permits/permits.lua",
     "redisson/permits/look.lua",
     "redisson/permits/inspect.lua"

@@ -1,15 +1,13 @@
 //! Redisson's `RReadWriteLock`: a hash with the mode and the readers or writer. Each reader's lease
 //! has a separate key.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, Holder, Inspection, LockName, Moment, Owner,
     Proof, ReleaseRequest, Released, RenewRequest, Renewed, Sharing, ShortenRequest, Shortened,
     Token,
 };
-use fencelock_store::{Capabilities, Hints, Modes, StoreError, StoreResult};
+use fencelock_store::{Capabilities, Hints, Modes, StoreError, StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::names::{Keys, is_auxiliary_key, own_field, prefixed, script_call, suffixed, token_of};
@@ -91,7 +89,7 @@ impl DialectOps for Rw {
     );
 }
 
-static ACQUIRE: LazyLock<Script> = script!(
+static ACQUIRE: Lazy<Script> = script!(
     WRITE_CHECKS,
     "redisson/is_lock.lua",
     "redisson/rw/readers.lua",
@@ -137,7 +135,7 @@ async fn attempt(
     tagged::read(executor, &response, |value| tagged::acquired(request, value))
 }
 
-static HEAL: LazyLock<Script> = script!("acl.lua", "redisson/rw/heal.lua");
+static HEAL: Lazy<Script> = script!("acl.lua", "redisson/rw/heal.lua");
 
 async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreResult<Healed> {
     Rw.check(
@@ -155,7 +153,7 @@ async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreRe
     driver::heal(executor, call, request, by).await
 }
 
-static RENEW: LazyLock<Script> = script!(REDISSON_RW_LEASE, "redisson/rw/renew.lua");
+static RENEW: Lazy<Script> = script!(REDISSON_RW_LEASE, "redisson/rw/renew.lua");
 
 async fn renew(
     executor: &Executor,
@@ -175,7 +173,7 @@ async fn renew(
     .await
 }
 
-static SHORTEN: LazyLock<Script> = script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/shorten.lua");
+static SHORTEN: Lazy<Script> = script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/shorten.lua");
 
 async fn shorten(
     executor: &Executor,
@@ -190,7 +188,7 @@ async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> =
+static EXCHANGE_TOKEN: Lazy<Script> =
     script!(REDISSON_RW_LEASE, "acl.lua", "redisson/rw/exchange_token.lua");
 
 async fn exchange_token(
@@ -212,7 +210,7 @@ async fn exchange_token(
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
-static DOWNGRADE: LazyLock<Script> =
+static DOWNGRADE: Lazy<Script> =
     script!(REDISSON_RW_LEASE, "redisson/rw/free.lua", "acl.lua", "redisson/rw/downgrade.lua");
 
 async fn downgrade(
@@ -234,7 +232,7 @@ async fn downgrade(
     Ok(reply.map(|_| response))
 }
 
-static RELEASE: LazyLock<Script> = script!(
+static RELEASE: Lazy<Script> = script!(
     "redisson/rw/readers.lua",
     "redisson/rw/free.lua",
     "acl.lua",
@@ -257,7 +255,7 @@ async fn release(
     driver::release(executor, call, by).await
 }
 
-static FORCE_RELEASE: LazyLock<Script> =
+static FORCE_RELEASE: Lazy<Script> =
     script!("redisson/rw/look.lua", "redisson/rw/free.lua", "redisson/rw/force_release.lua");
 
 async fn force_release(
@@ -271,7 +269,7 @@ async fn force_release(
     driver::force_release(executor, call, by, decode_inspection).await
 }
 
-static INSPECT: LazyLock<Script> = script!("redisson/rw/look.lua", "redisson/rw/inspect.lua");
+static INSPECT: Lazy<Script> = script!("redisson/rw/look.lua", "redisson/rw/inspect.lua");
 
 impl Inspect for Rw {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

@@ -8,12 +8,12 @@
 //! task pauses and removes it once the lock is held again. The next release pushes a new one.
 
 use std::{
-    sync::{Arc, LazyLock, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
 
 use fencelock_core::Wakeup;
-use fencelock_store::{Clock, StoreError, StoreErrorKind, rt};
+use fencelock_store::{Clock, StoreError, StoreErrorKind, fork::Lazy, rt};
 use redis::Value;
 
 use super::{SUSPEND_FOR, registry::Registry};
@@ -28,7 +28,7 @@ use crate::{
     topology::Topology,
 };
 
-static DISCARD_SIGNAL: LazyLock<Script> = script!("plain/quench.lua");
+static DISCARD_SIGNAL: Lazy<Script> = script!("plain/quench.lua");
 
 /// How long one `BLMOVE` blocks. This also serves as the connection's heartbeat.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -25,7 +25,7 @@ use std::{
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{StoreErrorKind, rt};
+use fencelock_store::{StoreErrorKind, fork::PerProcess, rt};
 
 use self::view::View;
 use super::router::Router;
@@ -37,8 +37,6 @@ use crate::{
 /// A handle to the watcher thread, which ends shortly after the handle is dropped.
 pub(super) struct Sentinels {
     shared: Arc<Shared>,
-    /// The process that has the thread. A forked child starts its own.
-    process: u32,
 }
 
 struct Shared {
@@ -69,11 +67,10 @@ impl Sentinels {
         url: &RedisUrl,
         router: Weak<Router>,
     ) -> Result<Arc<Self>, Failure> {
-        static RUNNING: Mutex<Vec<Weak<Sentinels>>> = Mutex::new(Vec::new());
-        let mut running = lock(&RUNNING);
+        static RUNNING: PerProcess<Mutex<Vec<Weak<Sentinels>>>> = PerProcess::new();
+        let mut running = lock(RUNNING.get());
         running.retain(|known| known.strong_count() > 0);
-        let fits =
-            |known: &Arc<Self>| known.process == rt::process_id() && known.shared.url == *url;
+        let fits = |known: &Arc<Self>| known.shared.url == *url;
         let sentinels = match running.iter().filter_map(Weak::upgrade).find(fits) {
             Some(known) => known,
             None => Self::start(service, url).inspect(|new| running.push(Arc::downgrade(new)))?,
@@ -98,7 +95,7 @@ impl Sentinels {
             updated: rt::sync::Notify::new(),
             reconnect: rt::sync::Notify::new(),
         });
-        let sentinels = Arc::new(Self { shared: Arc::clone(&shared), process: rt::process_id() });
+        let sentinels = Arc::new(Self { shared: Arc::clone(&shared) });
         let handle = Arc::downgrade(&sentinels);
         let run = async move {
             for address in addresses {

@@ -205,7 +205,7 @@ impl fmt::Debug for Pipeline {
 mod tests {
     use std::io::{Read as _, Write as _};
 
-    use tokio::net::TcpStream;
+    use fencelock_store::fork;
 
     use super::*;
 
@@ -230,7 +230,7 @@ mod tests {
                 stream.write_all(all.as_bytes()).expect("the client is reading");
                 request
             });
-            let stream = TcpStream::connect(address).await.expect("the server is listening");
+            let stream = fork::connect_tcp(address).await.expect("the server is listening");
             let pipeline = Pipeline::new(Stream::Tcp(stream), Arc::default());
             let mut end = Command::new("SUNSUBSCRIBE");
             end.arg("ch");

@@ -1,9 +1,9 @@
 //! Acquires all requested names atomically.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{AcquireRequest, Acquired, Grant, Moment, Novelty, Refusal};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::{Lock, fair, field_of, wakeup_sources};
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!(
+static SCRIPT: Lazy<Script> = script!(
     "fence.lua",
     "acl.lua",
     "redisson/lock/holds.lua",

@@ -4,13 +4,13 @@
 //! Redisson keeps an absent waiter's position for the timeout that the waiter declared, five
 //! minutes by default. Fencelock declares [`QUEUE_TIMEOUT`] and retries before it elapses.
 
-use std::{sync::LazyLock, time::Duration};
+use std::time::Duration;
 
 use fencelock_core::{
     AcquireRequest, Acquired, ForceReleaseRequest, Forced, LockName, Moment, ReleaseRequest,
     Released, Token,
 };
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{Lock, acquire::decode, inspect::decode_inspection};
 use crate::{
@@ -26,15 +26,15 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static ACQUIRE: LazyLock<Script> = script!(
+static ACQUIRE: Lazy<Script> = script!(
     "redisson/lock/queue.lua",
     WRITE_CHECKS,
     "redisson/is_lock.lua",
     "redisson/lock/fair_acquire.lua"
 );
-static RELEASE: LazyLock<Script> =
+static RELEASE: Lazy<Script> =
     script!("redisson/lock/queue.lua", "acl.lua", "redisson/lock/fair_release.lua");
-static FORCE: LazyLock<Script> = script!(
+static FORCE: Lazy<Script> = script!(
     "redisson/lock/look.lua",
     "redisson/lock/queue.lua",
     "acl.lua",

@@ -1,9 +1,7 @@
 //! Inspects and lists locks.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{Holder, Inspection, LockName, Owner, Proof, Sharing};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 use redis::Value;
 
 use super::Lock;
@@ -24,7 +22,7 @@ use crate::{
     },
 };
 
-static SCRIPT: LazyLock<Script> = script!("redisson/lock/look.lua", "redisson/lock/inspect.lua");
+static SCRIPT: Lazy<Script> = script!("redisson/lock/look.lua", "redisson/lock/inspect.lua");
 
 impl Inspect for Lock {
     fn inspect_call(&self, executor: &Executor, names: &[&LockName]) -> Request {

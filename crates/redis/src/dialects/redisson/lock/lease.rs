@@ -1,12 +1,10 @@
 //! Renews, shortens, exchanges and heals a held lease.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{
     AcquireRequest, Acquired, ExchangeRequest, Exchanged, HealRequest, Healed, Mode, Moment,
     Refusal, RenewRequest, Renewed, ShortenRequest, Shortened,
 };
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::Lock;
 use crate::{
@@ -22,7 +20,7 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static RENEW: LazyLock<Script> = script!(REDISSON_LEASE, "redisson/lock/renew.lua");
+static RENEW: Lazy<Script> = script!(REDISSON_LEASE, "redisson/lock/renew.lua");
 
 pub(crate) async fn renew(
     _: &Lock,
@@ -48,7 +46,7 @@ pub(crate) async fn renew(
     .await
 }
 
-static SHORTEN: LazyLock<Script> = script!(REDISSON_LEASE, "redisson/lock/shorten.lua");
+static SHORTEN: Lazy<Script> = script!(REDISSON_LEASE, "redisson/lock/shorten.lua");
 
 pub(crate) async fn shorten(
     _: &Lock,
@@ -66,7 +64,7 @@ pub(crate) async fn shorten(
     driver::shorten(executor, call, request, by).await
 }
 
-static EXCHANGE_TOKEN: LazyLock<Script> =
+static EXCHANGE_TOKEN: Lazy<Script> =
     script!("fence.lua", REDISSON_LEASE, "redisson/lock/exchange_token.lua");
 
 pub(crate) async fn exchange_token(
@@ -100,7 +98,7 @@ pub(crate) async fn exchange_token(
     .await
 }
 
-static HEAL: LazyLock<Script> = script!("acl.lua", "redisson/lock/heal.lua");
+static HEAL: Lazy<Script> = script!("acl.lua", "redisson/lock/heal.lua");
 
 pub(crate) async fn heal(
     lock: &Lock,

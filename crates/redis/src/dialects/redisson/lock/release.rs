@@ -1,9 +1,7 @@
 //! Releases one hold on every name that the token still holds, or all holds by force.
 
-use std::sync::LazyLock;
-
 use fencelock_core::{ForceReleaseRequest, Forced, Moment, ReleaseRequest, Released};
-use fencelock_store::StoreResult;
+use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{Lock, fair, inspect::decode_inspection};
 use crate::{
@@ -15,7 +13,7 @@ use crate::{
     protocol::script::{Script, script},
 };
 
-static SCRIPT: LazyLock<Script> = script!(
+static SCRIPT: Lazy<Script> = script!(
     "redisson/lock/free.lua",
     "acl.lua",
     "redisson/lock/holds.lua",
@@ -42,7 +40,7 @@ pub(crate) async fn release(
     driver::release(executor, call, by).await
 }
 
-static FORCE_RELEASE: LazyLock<Script> = script!(
+static FORCE_RELEASE: Lazy<Script> = script!(
     "redisson/lock/look.lua",
     "redisson/lock/free.lua",
     "acl.lua",
