@@ -21,6 +21,7 @@ use crate::{
     boot_identity::Surroundings,
     failure::{Failure, Phase},
     file::{
+        handle::Handle,
         log::LogInUse,
         log_guard::LogGuard,
         path::{self, FileId, Present},
@@ -33,8 +34,8 @@ use crate::{
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    sql: Sql,
-    /// Declared after `sql`, which must be closed first.
+    handle: Handle,
+    /// Declared after `handle`, which must be closed first.
     log: LogGuard,
     log_in_use: Arc<LogInUse>,
     file: FileId,
@@ -42,7 +43,6 @@ pub(crate) struct Connection {
     incarnation: Incarnation,
     /// How many frames the log had after our last commit.
     log_frames: Arc<AtomicU32>,
-    opened_by: u32,
     folder: WakeFolder,
     is_capped: bool,
 }
@@ -108,7 +108,8 @@ impl Connection {
             })?,
         };
         let log = LogGuard::new(path, file)?;
-        let mut sql = Sql::open_with_flags(path, schema::open_flags())?;
+        let handle = Handle::open(path)?;
+        let mut sql = handle.lock()?;
         sql.busy_timeout(Duration::ZERO)?;
         // After a change of journal mode, SQLite opens the log only at the next read.
         let opened = schema::claim(&sql, path).and_then(|()| {
@@ -123,23 +124,22 @@ impl Connection {
             counter.store(u32::try_from(frames).unwrap_or(0), Ordering::Relaxed);
             Ok(())
         }))?;
+        drop(sql);
         // The file may have been replaced between the `stat` and the open.
         if !path::is_still(path, file) {
             return Err(Failure::Busy);
         }
         let log_in_use = Arc::new(log.engage()?);
         let incarnation = Incarnation::new(&file.incarnation(path));
-        let (opened_by, folder) = (rt::process_id(), WakeFolder::new(path));
         Ok(Self {
-            sql,
+            handle,
             log,
             log_in_use,
             file,
             here,
             incarnation,
             log_frames,
-            opened_by,
-            folder,
+            folder: WakeFolder::new(path),
             is_capped: options.pages_max.is_some(),
         })
     }
@@ -151,7 +151,7 @@ impl Connection {
 
     /// Like [`is_usable`](Self::is_usable), given the file that is at the path now.
     pub(crate) fn is_usable_for(&self, file: Option<FileId>) -> bool {
-        self.opened_by == rt::process_id() && file == Some(self.file) && self.log.is_current()
+        !self.handle.is_inherited() && file == Some(self.file) && self.log.is_current()
     }
 
     /// Returns a reference to the log that lasts as long as the connection.
@@ -162,7 +162,7 @@ impl Connection {
     /// Ensures that closing loses no commit. Returns `false` if that is impossible, and fails with a
     /// [delay](Failure::delay) if another connection is in the way.
     pub(crate) fn preserve_commits(&self) -> Result<bool, Failure> {
-        if self.opened_by != rt::process_id() || !self.log.needs_recovery()? {
+        if self.handle.is_inherited() || !self.log.needs_recovery()? {
             return Ok(self.log_in_use.has_wal());
         }
         // Truncating also empties the index, which may outlive this log.
@@ -180,7 +180,7 @@ impl Connection {
     /// between writers, without blocking other processes behind a stalled one.
     pub(crate) fn insist(&mut self) -> rusqlite::Result<()> {
         const MAX_RETRIES: i32 = 1_000;
-        self.sql.busy_handler(Some(|retries| {
+        self.handle.lock()?.busy_handler(Some(|retries| {
             std::thread::yield_now();
             retries < MAX_RETRIES
         }))
@@ -198,7 +198,7 @@ impl Connection {
 
     fn move_log(&self, mode: &str) -> rusqlite::Result<Moved> {
         let pragma = format!("PRAGMA wal_checkpoint({mode})");
-        self.sql.query_row(&pragma, [], |row| {
+        self.handle.lock()?.query_row(&pragma, [], |row| {
             let (busy, frames, moved): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             Ok(Moved { blocked: busy != 0, all: busy == 0 && frames == moved })
         })
@@ -231,9 +231,10 @@ impl Connection {
         clock: &Clock,
         step: &impl Fn(&Transaction<'_>) -> rusqlite::Result<A>,
     ) -> Result<Done<A>, Failure> {
-        let now = self.begin(access, clock)?;
+        let sql = self.handle.lock()?;
+        let now = Self::begin(&sql, access, clock)?;
         let transaction = Transaction {
-            sql: &self.sql,
+            sql: &sql,
             here: &self.here,
             now,
             is_capped: self.is_capped,
@@ -241,17 +242,18 @@ impl Connection {
             folder: &self.folder,
             outbox: RefCell::default(),
         };
-        let result =
-            step(&transaction).map_err(Failure::from).and_then(|answer| match self.run("COMMIT") {
+        let result = step(&transaction).map_err(Failure::from).and_then(|answer| {
+            match Self::run(&sql, "COMMIT") {
                 Ok(()) => Ok(answer),
                 Err(error) => Err(Failure::sql(error, Phase::Committing)),
-            });
+            }
+        });
         if let Err(failure) = &result
-            && !self.sql.is_autocommit()
+            && !sql.is_autocommit()
         {
             // Keep the original phase, so that a failed rollback does not hide an uncertain commit.
             let phase = failure.phase();
-            self.run("ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
+            Self::run(&sql, "ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
         }
         let (answer, outbox) = (result?, transaction.outbox.take());
         Ok(Done { answer, now, incarnation: self.incarnation.clone(), outbox })
@@ -259,16 +261,15 @@ impl Connection {
 
     /// Begins a transaction and reads the clocks inside it, so that timestamps follow the order of
     /// transactions.
-    fn begin(&self, access: Access, clock: &Clock) -> rusqlite::Result<StoreNow> {
+    fn begin(sql: &Sql, access: Access, clock: &Clock) -> rusqlite::Result<StoreNow> {
         match access {
-            Access::Write => self.run("BEGIN IMMEDIATE")?,
+            Access::Write => Self::run(sql, "BEGIN IMMEDIATE")?,
             Access::Read => {
-                self.run("BEGIN")?;
+                Self::run(sql, "BEGIN")?;
                 // SQLite takes the snapshot at the first read, not at `BEGIN`.
-                let first_read =
-                    || self.sql.prepare_cached("SELECT 1 FROM lock LIMIT 0")?.exists([]);
+                let first_read = || sql.prepare_cached("SELECT 1 FROM lock LIMIT 0")?.exists([]);
                 if let Err(error) = first_read() {
-                    self.run("ROLLBACK")?;
+                    Self::run(sql, "ROLLBACK")?;
                     return Err(error);
                 }
             }
@@ -276,15 +277,15 @@ impl Connection {
         Ok(store_now(clock))
     }
 
-    fn run(&self, statement: &str) -> rusqlite::Result<()> {
-        self.sql.prepare_cached(statement)?.execute([]).map(|_| ())
+    fn run(sql: &Sql, statement: &str) -> rusqlite::Result<()> {
+        sql.prepare_cached(statement)?.execute([]).map(|_| ())
     }
 }
 
 impl Drop for Connection {
     /// Saves the commits of a removed `-wal` file, which disappear with its last descriptor.
     fn drop(&mut self) {
-        if self.opened_by == rt::process_id() && !matches!(self.log.needs_recovery(), Ok(false)) {
+        if !self.handle.is_inherited() && !matches!(self.log.needs_recovery(), Ok(false)) {
             let recovered = self.insist().is_ok() && matches!(self.preserve_commits(), Ok(true));
             tracing::warn!(recovered, "the -wal file of the SQLite store was removed while in use");
         }

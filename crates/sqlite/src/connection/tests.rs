@@ -17,15 +17,11 @@ fn options() -> Options {
 }
 
 #[test]
-fn connection_is_unusable_after_fork_or_rename() {
+fn connection_is_unusable_after_rename() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("locks.db");
-    let mut connection = Connection::open(&path, &options()).expect("a connection");
+    let connection = Connection::open(&path, &options()).expect("a connection");
     assert!(connection.is_usable(&path));
-    // Simulate a forked child.
-    connection.opened_by += 1;
-    assert!(!connection.is_usable(&path));
-    connection.opened_by -= 1;
     std::fs::rename(&path, folder.path().join("moved.db")).expect("a rename");
     assert!(!connection.is_usable(&path));
     assert!(matches!(Connection::open_existing(&path, &options()), Err(Failure::NotOpen)));
@@ -57,19 +53,24 @@ fn each_durability_requests_full_syncs() {
         let options = Options { durability, ..options() };
         let connection =
             Connection::open(&folder.path().join("db"), &options).expect("a connection");
-        assert_eq!(connection.sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
+        let sql = connection.handle.lock().expect("our connection");
+        assert_eq!(sql.pragma_query_value(None, pragma, |row| row.get(0)), Ok(true));
     }
 }
 
 /// Counts SQLite's instructions for cycles of acquire, renew and release among `holders`.
 fn cycle_cost(mode: &Mode, holders: u32, waiters: u32) -> u32 {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut connection =
-        Connection::open(&folder.path().join("db"), &options()).expect("a connection");
+    let connection = Connection::open(&folder.path().join("db"), &options()).expect("a connection");
     let steps = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&steps);
     let count = move || counter.fetch_add(1, Ordering::Relaxed) == u32::MAX;
-    connection.sql.progress_handler(1, Some(count)).expect("a handler");
+    connection
+        .handle
+        .lock()
+        .expect("our connection")
+        .progress_handler(1, Some(count))
+        .expect("a handler");
     let (name, rules) = (LockName::new("x").expect("a name"), Rules::default());
     let ttl = Ttl::from_millis(60_000).expect("a ttl");
     let cost = |transaction: &Transaction<'_>| {
@@ -117,7 +118,8 @@ fn statements_are_prepared_once() {
     let planned_again = || {
         let again = rusqlite::StatementStatus::RePrepare;
         let sql = "SELECT name FROM lock WHERE sweep_at_us < ?1";
-        let mut statement = connection.sql.prepare_cached(sql).expect("a cached statement");
+        let locked = connection.handle.lock().expect("our connection");
+        let mut statement = locked.prepare_cached(sql).expect("a cached statement");
         assert!(!statement.exists([connection.take_log_frames()]).expect("a result"));
         statement.get_status(again)
     };

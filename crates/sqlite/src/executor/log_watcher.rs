@@ -6,6 +6,8 @@
 
 use std::{sync::Weak, thread, time::Duration};
 
+use fencelock_store::fork;
+
 use crate::{failure::Failure, file::log::LogInUse};
 
 const INTERVAL: Duration = Duration::from_millis(400);
@@ -15,8 +17,7 @@ pub(crate) fn start(
     log: Weak<LogInUse>,
     reconnect: impl Fn() -> Result<(), Failure> + Send + 'static,
 ) {
-    let thread = thread::Builder::new().name("fencelock-log".to_owned());
-    if let Err(error) = thread.spawn(move || watch(&log, reconnect)) {
+    if let Err(error) = fork::spawn("fencelock-log", move || watch(&log, reconnect)) {
         tracing::debug!(%error, "failed to start the thread that watches the -wal and -shm files");
     }
 }

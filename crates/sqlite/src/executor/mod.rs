@@ -23,7 +23,8 @@ use std::{
 
 use fencelock_core::{Moment, Rules};
 use fencelock_store::{
-    BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, rt, transactional::Call,
+    BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, fork, rt,
+    transactional::Call,
 };
 
 use crate::{
@@ -261,6 +262,8 @@ impl Executor {
             hard_links::check(&self.path, Search::Folder)?;
         }
         let (file, access) = (stat.as_ref().map(FileId::of), Access::of(call));
+        // Waiting for a fork with the mutex held would leave it locked in the child.
+        let _delay = fork::delay_for_sqlite();
         let mut guard = self
             .reservation
             .lock(call, rt::runtime_id(), rt::monotonic_now, || self.try_connection())
@@ -277,8 +280,7 @@ impl Executor {
                 {
                     return Err(failure);
                 }
-                // The file or its log was replaced, or this is a forked child. No transaction is open, so
-                // closing in a child affects only its own descriptors.
+                // The file or its log was replaced, or this is a forked child.
                 *guard = None;
                 return Err(Failure::NotOpen);
             }

@@ -20,7 +20,11 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use fencelock_store::StoreError;
+use fencelock_store::{
+    StoreError,
+    fork::{CloseOnFork, PerProcess},
+    rt,
+};
 
 use crate::{
     failure::{Failure, PERMISSION_DENIED},
@@ -39,12 +43,12 @@ const SQLITE_SHM_IN_USE: Range<i32> = 128..129;
 /// The bytes of the database that stand for logs. SQLite locks none of them.
 const MARKERS: Range<i32> = 0x5000_0000..0x7000_0000;
 
-static OPEN: Mutex<BTreeMap<FileId, Descriptors>> = Mutex::new(BTreeMap::new());
+static OPEN: PerProcess<Mutex<BTreeMap<FileId, Descriptors>>> = PerProcess::new();
 
 struct Descriptors {
     /// The log in use and its `-shm` file. Declared first so that the marker is unlocked last.
-    log: Option<(LogId, File)>,
-    database: File,
+    log: Option<(LogId, CloseOnFork<File>)>,
+    database: CloseOnFork<File>,
     guards: usize,
 }
 
@@ -54,6 +58,7 @@ pub(crate) struct LogGuard {
     paths: LogPaths,
     file: FileId,
     log: Option<LogId>,
+    process: u32,
 }
 
 impl LogGuard {
@@ -67,7 +72,7 @@ impl LogGuard {
                 entry.insert(Descriptors { log: None, database: open(path, file)?, guards: 1 });
             }
         }
-        let mut guard = Self { paths, file, log: None };
+        let mut guard = Self { paths, file, log: None, process: rt::process_id() };
         guard.log = guard.agreed_log()?;
         Ok(guard)
     }
@@ -190,7 +195,9 @@ impl LogGuard {
 
 impl Drop for LogGuard {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut entry) = descriptors().entry(self.file) {
+        if self.process == rt::process_id()
+            && let Entry::Occupied(mut entry) = descriptors().entry(self.file)
+        {
             entry.get_mut().guards -= 1;
             if entry.get().guards == 0 {
                 entry.remove();
@@ -200,16 +207,16 @@ impl Drop for LogGuard {
 }
 
 fn descriptors() -> MutexGuard<'static, BTreeMap<FileId, Descriptors>> {
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN.get().lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn open(path: &Path, expected: FileId) -> Result<File, Failure> {
-    let file = File::open(path).map_err(|error| match error.kind() {
+fn open(path: &Path, expected: FileId) -> Result<CloseOnFork<File>, Failure> {
+    let file = CloseOnFork::open(|| File::open(path)).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::Busy,
         io::ErrorKind::PermissionDenied => path::denied(path, PERMISSION_DENIED).into(),
         _ => path::io_failure(path, "cannot open the file", error).into(),
     })?;
-    let is_expected = rustix::fs::fstat(&file).is_ok_and(|stat| FileId::of(&stat) == expected);
+    let is_expected = rustix::fs::fstat(&*file).is_ok_and(|stat| FileId::of(&stat) == expected);
     if is_expected { Ok(file) } else { Err(Failure::Busy) }
 }
 

@@ -6,12 +6,14 @@
 
 use std::{fs, io, path::Path};
 
-use rusqlite::{Connection, OpenFlags};
+use fencelock_store::fork;
+use rusqlite::Connection;
 use rustix::fs::FlockOperation;
 
 use crate::{
     failure::Failure,
     file::{
+        handle::Handle,
         ownership,
         path::{self, FileId, Present},
     },
@@ -120,19 +122,14 @@ ALTER TABLE lock  ADD COLUMN crowd BLOB;";
 const ADDED_TO_PLACES: &str = "\
 ALTER TABLE place ADD COLUMN mode BLOB;";
 
-/// Returns flags that neither create the file nor interpret its path as a URI.
-pub(crate) fn open_flags() -> OpenFlags {
-    OpenFlags::SQLITE_OPEN_READ_WRITE
-        | OpenFlags::SQLITE_OPEN_NO_MUTEX
-        | OpenFlags::SQLITE_OPEN_EXRESCODE
-}
-
 /// Atomically creates an initialised file, unless one exists.
 pub(crate) fn create(at: &Path) -> Result<(), Failure> {
     let failed = |what: &'static str| {
         move |error: io::Error| Failure::Store(path::io_failure(at, what, error))
     };
     ownership::create_folder(path::folder(at)).map_err(failed("cannot create the folder"))?;
+    // A forked child would share the folder's lock.
+    let _delay = fork::delay_for_sqlite();
     // Serialise creators. The lock is released when the descriptor closes, including on exit.
     let folder = fs::File::open(path::folder(at)).map_err(failed("cannot open the folder"))?;
     match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
@@ -182,10 +179,10 @@ pub(crate) fn remove_second_name(at: &Path, file: FileId) {
 }
 
 fn initialise_new(new: &Path) -> Result<(), Failure> {
-    let sql = Connection::open_with_flags(new, open_flags())?;
-    initialise(&sql)?;
+    let handle = Handle::open(new)?;
+    let sql = handle.lock()?;
     // Closing checkpoints the log and removes it.
-    sql.close().map_err(|(_, error)| Failure::from(error))
+    initialise(&sql)
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -17,7 +17,9 @@ use std::{
 };
 
 use fencelock_store::{
-    StoreError, Subscription, WakeupSink, rt,
+    StoreError, Subscription, WakeupSink,
+    fork::CloseOnFork,
+    rt,
     transactional::message::{self, BUFFER_BYTES},
 };
 
@@ -26,14 +28,14 @@ use crate::{platform::platform, wakeups::wake_folder::SocketFile};
 /// Begins to read the socket, in the caller's runtime.
 pub(crate) fn listen(
     socket_file: SocketFile,
-    socket: std::os::unix::net::UnixDatagram,
+    socket: CloseOnFork<std::os::unix::net::UnixDatagram>,
     sink: Arc<dyn WakeupSink>,
 ) -> Result<Subscription, StoreError> {
     let failed = |error| {
         StoreError::unsupported("wakeups require a tokio runtime with I/O enabled")
             .with_source(error)
     };
-    let socket = rt::datagram(socket).map_err(failed)?;
+    let socket = socket.try_map(rt::datagram).map_err(failed)?;
     let watch = Watch::of(&socket_file);
     let listener = socket_file.listener;
     let state = Arc::new(State {
@@ -54,7 +56,7 @@ struct State {
     /// Whether the subscription was dropped or broke. The sink receives nothing afterwards.
     over: AtomicBool,
     ended: rt::sync::Notify,
-    socket: rt::net::UnixDatagram,
+    socket: CloseOnFork<rt::net::UnixDatagram>,
     socket_file: SocketFile,
 }
 
@@ -133,13 +135,12 @@ impl Drop for Subscriber {
 }
 
 /// Reports the removal of the socket or its folder.
-struct Watch(rt::net::AsyncFd<OwnedFd>);
+struct Watch(CloseOnFork<rt::net::AsyncFd<OwnedFd>>);
 
 impl Watch {
     fn of(socket_file: &SocketFile) -> Option<Self> {
-        platform()
-            .watch_removal(&socket_file.paths())
-            .and_then(rt::watched)
+        CloseOnFork::open(|| platform().watch_removal(&socket_file.paths()))
+            .and_then(|watch| watch.try_map(rt::watched))
             .inspect_err(|error| tracing::debug!(%error, "cannot watch the wakeup folder"))
             .ok()
             .map(Self)

@@ -19,7 +19,7 @@ use std::{
 };
 
 use fencelock_core::ListenerId;
-use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
+use fencelock_store::{Outcome, StoreError, StoreErrorKind, fork::CloseOnFork, rt};
 use rustix::fs::{Mode, OFlags};
 
 use crate::{
@@ -101,7 +101,7 @@ pub(crate) struct SocketFile {
 
 impl SocketFile {
     /// Creates a socket, and the folder if needed. Blocks on disk I/O.
-    pub(crate) fn take(database: &Path) -> Result<(Self, UnixDatagram), StoreError> {
+    pub(crate) fn take(database: &Path) -> Result<(Self, CloseOnFork<UnixDatagram>), StoreError> {
         take(database).map_err(|error| failure(database, error))
     }
 
@@ -134,7 +134,7 @@ impl Drop for SocketFile {
     }
 }
 
-fn take(database: &Path) -> io::Result<(SocketFile, UnixDatagram)> {
+fn take(database: &Path) -> io::Result<(SocketFile, CloseOnFork<UnixDatagram>)> {
     let wanted = locate(database)?;
     let owner = fs::metadata(database)?;
     let is_new = match fs::DirBuilder::new().mode(0o700).create(&wanted) {
@@ -153,7 +153,7 @@ fn take(database: &Path) -> io::Result<(SocketFile, UnixDatagram)> {
     check_access(&folder, &owner, is_shared)?;
     remove_stale_sockets(&folder, &wanted);
     let listener = rt::fresh_listener();
-    let socket = UnixDatagram::bind(address(&folder, listener))?;
+    let socket = CloseOnFork::open(|| UnixDatagram::bind(address(&folder, listener)))?;
     let stat = rustix::fs::stat(address(&folder, listener))?;
     let socket_file = SocketFile {
         listener,

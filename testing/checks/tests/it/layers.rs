@@ -81,7 +81,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "builder",
         ],
     ),
-    ("sqlite/file", &["path", "ownership", "hard_links", "log", "log_guard", "schema"]),
+    ("sqlite/file", &["path", "ownership", "hard_links", "log", "log_guard", "handle", "schema"]),
     ("sqlite/wakeups", &["wake_folder", "backlog", "outbox", "subscriber"]),
     (
         "sqlite/tables",
