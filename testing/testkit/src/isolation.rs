@@ -19,7 +19,7 @@ pub fn in_own_process(body: impl FnOnce()) {
     let thread = thread::current();
     let test = thread.name().expect("the harness names each thread after its test");
     let output = Command::new(env::current_exe().expect("the path of the test binary"))
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(VARIABLE, test)
         .output()
         .expect("the test binary starts");

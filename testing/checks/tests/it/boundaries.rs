@@ -125,6 +125,31 @@ fn unsafe_code_lives_in_sys_files_only() {
     }
 }
 
+/// A forked child would inherit such a lock from a thread that it does not have.
+#[test]
+fn libraries_have_no_static_locks() {
+    // Forks wait until this one is free.
+    const EXEMPT: &str = "crates/sqlite/src/file/handle.rs";
+    for library in ["store", "redis", "postgres", "sqlite", "quorum", "fencelock"] {
+        for (path, text) in sources(&format!("crates/{library}/src")) {
+            if path == EXEMPT || path.contains("tests") {
+                continue;
+            }
+            let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+            let statics = code.split(" static ").skip(1).chain(code.split("\nstatic ").skip(1));
+            for item in statics.filter_map(|rest| rest.split(['=', '.']).next()?.split_once(':')) {
+                let (name, kind) = (item.0, item.1.trim());
+                let locks =
+                    ["Mutex", "Lock<", "Once", "Condvar"].iter().any(|it| kind.contains(it));
+                assert!(
+                    !locks || kind.starts_with("PerProcess<"),
+                    "{path}: use `fork::PerProcess` or `fork::Lazy` for {name}"
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn every_source_file_has_a_module_header() {
     for folder in ["crates", "testing", "bench"] {

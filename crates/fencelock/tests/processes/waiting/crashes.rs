@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_testkit::{RedisServer, eventually};
+use fencelock_testkit::{Postgres, RedisServer, eventually};
 
 use crate::{
     support::{TestStore, subscriptions},
@@ -79,12 +79,12 @@ fn remaining(child: &mut Child) -> Duration {
 
 /// The release must skip the dead waiter and notify the next. That waiter then either sends no
 /// request, or acquires the lock before a claim could have expired.
-#[test]
-fn killed_first_waiter_causes_no_delay() {
+fn skips_killed_waiter(before_kill: impl Fn(&mut Child)) {
     for store in TestStore::with_queue() {
-        let (mut holder, first) = held(&store.url(), LIMIT);
+        let (mut holder, mut first) = held(&store.url(), LIMIT);
         let mut second = waiter(&store.url(), "c", 2);
         let asked = second.requests();
+        before_kill(&mut first);
         first.kill();
         until_gone(&store, 1);
         let (releasing, released) = holder.release("a");
@@ -97,6 +97,31 @@ fn killed_first_waiter_causes_no_delay() {
         assert!(delay < HEARTBEAT, "{delay:?}");
         second.release("c");
     }
+}
+
+#[test]
+fn killed_first_waiter_causes_no_delay() {
+    skips_killed_waiter(|_| {});
+}
+
+#[test]
+fn killed_waiter_is_skipped_although_its_forked_child_lives() {
+    skips_killed_waiter(|waiter| drop(waiter.ask("fork", "")));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn killed_waiter_stops_listening_although_its_forked_child_lives_needs_postgres() {
+    let server = Postgres::start();
+    let listeners = || server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'");
+    let (mut holder, mut waiter) = (Child::plain(&server.url()), Child::plain(&server.url()));
+    holder.lock("a", "job", "default", LIMIT);
+    holder.granted("a");
+    waiter.lock("b", "job", "default", TTL);
+    eventually(LIMIT, "the waiter listens", || listeners().trim() == "1");
+    waiter.ask("fork", "");
+    waiter.kill();
+    eventually(LIMIT, "the server sees the closed socket", || listeners().trim() == "0");
 }
 
 #[test]

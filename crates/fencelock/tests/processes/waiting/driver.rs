@@ -10,6 +10,7 @@
 //!   many ID COUNT NAME MODE    -> @served ID NS COUNT           after all tasks have held it
 //!   park ID COUNT NAMES        -> @parked ID NS FUTURE_BYTES    before they call `lock`
 //!   begin N                    -> @begin N NS                   when all of them have called it
+//!   fork N                     -> @fork N NS                    from a child that outlives this process
 //!   rss N                      -> @rss N NS BYTES
 //!   bounce ID ROUNDS NAME MS   -> @bounced ID NS TOKEN:ACQUIRED:RELEASING ...
 //! ```
@@ -127,6 +128,7 @@ impl Driver {
             ["many", id, count, name, mode] => self.many(id, number(count), name, mode),
             ["park", id, count, names] => self.park(id, number(count), number(names)),
             ["begin", n] => self.begin(n),
+            ["fork", n] => fork_idle_child(n),
             ["rss", n] => emit("rss", n, rss()),
             ["bounce", id, rounds, name, hold] => {
                 self.bounce(id, number(rounds), name, millis(hold));
@@ -293,6 +295,16 @@ fn count<S: Store + Clone + 'static>(store: S) -> (Client, Calls) {
     let faulty = FaultyStore::new(store);
     let client = Client::with_store(Arc::new(faulty.clone()) as Arc<dyn Store>);
     (client, Arc::new(move || faulty.calls(Operation::Acquire)))
+}
+
+/// Forks a child that lives until standard input closes. Send no further commands.
+fn fork_idle_child(n: &str) {
+    crate::fork::child::fork(|| {
+        // Another thread may have left the standard streams locked.
+        let event = format!("@fork {n} {} \n", now());
+        rustix::io::write(rustix::stdio::stderr(), event.as_bytes()).expect("the test reads");
+        let _closed = rustix::io::read(rustix::stdio::stdin(), &mut [0]);
+    });
 }
 
 fn number<N: FromStr>(text: &str) -> N {
