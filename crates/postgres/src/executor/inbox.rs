@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fencelock_core::Moment;
+use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{
     Outcome, StoreError, StoreErrorKind, StoreResult,
-    rt::sync::{Notify, oneshot},
+    rt::sync::{Notify, oneshot, watch},
     transactional::{Call, Number, RequestQueue},
 };
 
@@ -17,6 +17,8 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     /// Notified when a job arrives or the store closes.
     pub(crate) changed: Notify,
+    /// The run of the server that last completed a request.
+    pub(crate) server: watch::Sender<Option<Incarnation>>,
 }
 
 #[derive(Default)]
@@ -39,7 +41,12 @@ pub(crate) enum Activity {
 
 impl Inbox {
     pub(crate) fn new(settings: Settings) -> Self {
-        Self { settings: Arc::new(settings), state: Mutex::default(), changed: Notify::new() }
+        Self {
+            settings: Arc::new(settings),
+            state: Mutex::default(),
+            changed: Notify::new(),
+            server: watch::Sender::new(None),
+        }
     }
 
     /// Queues a request when first polled, and waits for its reply until `by`.

@@ -95,7 +95,7 @@ async fn read(session: &mut Session, scope: &Scope) -> Result<(Rows, Row), Failu
     let (written, all) = ([(&written as _, Type::BYTEA_ARRAY)], [(&all as _, Type::BYTEA_ARRAY)]);
     let read = client.query_typed(&sql.read, &all);
     let results = if scope.written.is_empty() {
-        read.await?
+        session.without_flush(read).await?
     } else {
         // The driver sends each statement when its future is first polled.
         let begin = session.begin();

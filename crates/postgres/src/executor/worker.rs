@@ -155,6 +155,10 @@ impl Worker {
         }
         self.postponed.extend(jobs);
         self.inbox.set_activity(Activity::Blocked);
+        if scope.written.is_empty() {
+            // A read waits only for the table, and its transaction has already ended.
+            return;
+        }
         let mut stuck = mem::take(&mut self.stuck);
         self.maintain(async |session| {
             session.client().batch_execute("ROLLBACK").await?;
@@ -239,6 +243,9 @@ impl Worker {
         let before = mem::replace(&mut self.served_by, session.incarnation.clone());
         if before.is_some() && before != self.served_by {
             self.failovers.record(self.inbox.settings.clock.now());
+        }
+        if self.served_by.is_some() && self.served_by != before {
+            self.inbox.server.send_replace(self.served_by.clone());
         }
         if self.postponed.is_empty() {
             self.inbox.set_activity(Activity::Working);

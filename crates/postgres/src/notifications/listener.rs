@@ -8,7 +8,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use fencelock_core::{ListenerId, Moment, Wakeup};
+use fencelock_core::{Incarnation, ListenerId, Moment, Wakeup};
 use fencelock_store::{
     Reply, StoreError,
     rt::{
@@ -25,7 +25,10 @@ use crate::{
         inbox::Inbox,
         job::{self, Work},
     },
-    sql::{notify, session::Failure},
+    sql::{
+        notify,
+        session::{self, Failure},
+    },
     table::rows::advisory_key,
 };
 
@@ -35,6 +38,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const TEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed test is trusted.
 const RETEST_AFTER: Duration = Duration::from_secs(60);
+const BOOT: &str = "SELECT pg_postmaster_start_time() AS boot";
 
 pub(crate) enum Command {
     Subscribe {
@@ -50,6 +54,8 @@ pub(crate) enum Command {
 pub(crate) struct Listener {
     inbox: Arc<Inbox>,
     connection: Option<Connection>,
+    /// The run of the server that the connection leads to.
+    server: Option<Incarnation>,
     subscriptions: HashMap<ListenerId, mpsc::UnboundedSender<Wakeup>>,
     /// Until when notifications are assumed not to arrive.
     pooled_until: Moment,
@@ -57,10 +63,17 @@ pub(crate) struct Listener {
 
 impl Listener {
     pub(crate) fn new(inbox: Arc<Inbox>) -> Self {
-        Self { inbox, connection: None, subscriptions: HashMap::new(), pooled_until: Moment::START }
+        Self {
+            inbox,
+            connection: None,
+            server: None,
+            subscriptions: HashMap::new(),
+            pooled_until: Moment::START,
+        }
     }
 
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+        let mut workers_server = self.inbox.server.subscribe();
         loop {
             let message = async {
                 match &mut self.connection {
@@ -70,6 +83,13 @@ impl Listener {
             };
             rt::select! {
                 message = message => self.deliver(message),
+                // After a failover, a former primary that hangs can keep the connection open. Its
+                // subscribers would receive nothing, and the new primary would skip their waiters.
+                Ok(()) = workers_server.changed() => {
+                    if *workers_server.borrow() != self.server {
+                        self.disconnect();
+                    }
+                }
                 command = commands.recv() => match command {
                     Some(Command::Subscribe { done, .. }) if done.is_closed() => {}
                     Some(Command::Subscribe { listener, wakeups, done }) => {
@@ -105,7 +125,7 @@ impl Listener {
         wakeups: mpsc::UnboundedSender<Wakeup>,
     ) -> Result<(), Failure> {
         if self.connection.is_none() && rt::monotonic_now() >= self.pooled_until {
-            self.connection = open(&self.inbox).await?;
+            (self.connection, self.server) = open(&self.inbox).await?.unzip();
             if self.connection.is_none() {
                 self.pooled_until = rt::monotonic_now().saturating_add(RETEST_AFTER);
             }
@@ -142,11 +162,13 @@ impl Listener {
     }
 }
 
-/// Opens a connection, or returns `None` if notifications do not reach it.
-pub(crate) async fn open(inbox: &Inbox) -> Result<Option<Connection>, Failure> {
+/// Opens a connection and identifies its server, or returns `None` if notifications do not reach it.
+async fn open(inbox: &Inbox) -> Result<Option<(Connection, Incarnation)>, Failure> {
     let mut connection = inbox.settings.connector.connect().await?;
     if bounded(receives_notifications(inbox, &mut connection)).await? {
-        return Ok(Some(connection));
+        let boot = connection.client.query_typed_one(BOOT, &[]);
+        let server = bounded(async { session::incarnation(&boot.await?) }).await?;
+        return Ok(Some((connection, server)));
     }
     connection.close().await;
     Ok(None)

@@ -28,7 +28,8 @@ pub(crate) async fn page(
         (&count as _, Type::INT8),
         (&now as _, Type::TIMESTAMPTZ),
     ];
-    let results = session.client().query_typed(&session.settings.sql.list, &parameters).await?;
+    let query = session.client().query_typed(&session.settings.sql.list, &parameters);
+    let results = session.without_flush(query).await?;
     let Some(last) = results.last() else { return Ok(Reply::new(Page::default())) };
     let (mut rows, mut locks) = (session.rows(last)?, Vec::new());
     for row in &results {

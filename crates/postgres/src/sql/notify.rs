@@ -9,6 +9,10 @@ use fencelock_core::{ListenerId, Wakeup};
 use fencelock_store::transactional::message;
 use tokio_postgres::{Client, Error, types::Type};
 
+/// Another application's commit can keep the server's notification lock indefinitely. Wakeups are
+/// only hints, so they are dropped before that delays the replies beyond their deadlines.
+const NOTIFY: &str =
+    "SELECT set_config('lock_timeout', '1s', true), pg_notify(unnest($1), unnest($2))";
 const CHANNEL_PREFIX: &str = "fencelock_";
 /// The server limits a payload to 8,000 bytes, and a message takes up to 125.
 const MESSAGES_PER_PAYLOAD: usize = 60;
@@ -38,7 +42,7 @@ pub(crate) async fn send(client: &Client, wakeups: &[(ListenerId, Wakeup)]) -> R
         }
     }
     let parameters = [(&channels as _, Type::TEXT_ARRAY), (&payloads as _, Type::TEXT_ARRAY)];
-    client.execute_typed("SELECT pg_notify(unnest($1), unnest($2))", &parameters).await.map(drop)
+    client.execute_typed(NOTIFY, &parameters).await.map(drop)
 }
 
 fn encode(wakeup: &Wakeup) -> Option<String> {

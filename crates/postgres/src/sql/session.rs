@@ -133,6 +133,9 @@ impl Session {
     }
 
     /// Runs `statement` in a transaction whose commit does not wait for the disk, in one round trip.
+    ///
+    /// Reads use it for its lock timeout. A backend that waits for a locked table does not notice
+    /// that its client has gone, so each retry would use up one more of the server's connections.
     pub(crate) async fn without_flush<T>(
         &self,
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
@@ -151,8 +154,7 @@ impl Session {
 
     /// Records the run of the server from the `boot` column of `row`.
     pub(crate) fn note_boot(&mut self, row: &Row) -> Result<(), Failure> {
-        let boot = rows::store_time(row.try_get("boot")?).as_micros();
-        self.incarnation = Some(Incarnation::new(&boot.to_string()));
+        self.incarnation = Some(incarnation(row)?);
         Ok(())
     }
 
@@ -232,6 +234,11 @@ impl Session {
             tracing::debug!(%error, "failed to cancel an abandoned commit");
         }
     }
+}
+
+/// Identifies the run of a server by the `boot` column of `row`.
+pub(crate) fn incarnation(row: &Row) -> Result<Incarnation, Failure> {
+    Ok(Incarnation::new(&rows::store_time(row.try_get("boot")?).as_micros().to_string()))
 }
 
 fn check_layout(sql: &Sql, key: Option<&str>) -> Result<(), StoreError> {

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use fencelock_core::{Acquired, Inspection, Names, ReleaseRequest, Released, Renewed};
+use fencelock_core::{
+    Acquired, InspectRequest, Inspection, ListRequest, Names, ReleaseRequest, Released, Renewed,
+};
 use fencelock_store::{Outcome, Store, rt};
 use fencelock_testkit::Postgres;
 use futures_util::future::{join, join_all};
 
 use crate::support::{
     OpenTransaction, acquire, after, inspect, logged_problems, name, release, renewal, request,
-    soon, store, take,
+    soon, store, take, wait_for,
 };
 
 const LOCK_ROW: &str = "SELECT FROM fencelock_locks WHERE name = 'stuck' FOR UPDATE";
@@ -140,4 +142,19 @@ async fn a_lease_starts_after_the_wait_for_its_row_needs_postgres() {
     let unblocked = rt::wall_now();
     drop(blocker);
     assert!(call.await.unwrap().at.unwrap() >= unblocked);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn reads_of_a_locked_table_leave_no_backend_waiting_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let _ = take(&store, "job").await;
+    let blocker = OpenTransaction::after(&server, "LOCK TABLE fencelock_locks");
+    let by = || after(Duration::from_secs(1));
+    store.inspect(&InspectRequest::new(name("job")), by()).await.unwrap_err();
+    store.list(&ListRequest::new(""), by()).await.unwrap_err();
+    wait_for(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted", "0");
+    drop(blocker);
+    assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)));
 }

@@ -9,7 +9,7 @@ use fencelock_postgres::PostgresStore;
 use fencelock_store::{
     BoxFuture, Outcome, Store, StoreError, StoreResult, conformance::Subscriber, rt,
 };
-use fencelock_testkit::{PgBouncer, Postgres, eventually};
+use fencelock_testkit::{PgBouncer, Postgres, Process, eventually};
 
 use crate::support::{
     PATIENCE, acquire, after, enqueue, inspect, name, renewal, request, soon, store, take,
@@ -90,6 +90,39 @@ async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres(
     assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Busy(_)));
     let renewed = store.renew(&[renewal("job", token)], soon(&store)).await.unwrap().answer;
     assert!(renewed[0].remaining().is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_subscription_to_a_former_primary_breaks_needs_postgres() {
+    let primary = Postgres::start();
+    let replica = primary.standby("replica");
+    let store = both(&primary, &replica);
+    let _ = take(&store, "job").await;
+    let (subscriber, _subscription) = Subscriber::listen(&store).await;
+    replica.promote();
+    // A frozen server's kernel keeps the listening connection open.
+    primary.freeze();
+    store.connect(after(Duration::from_secs(1))).await.unwrap_err();
+    let _ = take(&store, "other").await;
+    subscriber.until("the subscription broke", |it| it.breaks() == 1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn another_applications_notification_does_not_block_replies_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let holder = waiter("job", Some(rt::fresh_listener()));
+    assert!(matches!(acquire(&store, &holder).await.unwrap(), Acquired::Granted(_)));
+    require_replica(&server, "absent");
+    // This commit keeps the server's notification lock while it waits for the replica.
+    let mut psql = server.psql();
+    psql.args(["-c", "CREATE TABLE orders (); NOTIFY orders"]);
+    let _application = Process::spawn(psql);
+    wait_for(&server, &format!("SELECT count(*) {WAITING_COMMITS}"), "1");
+    assert_eq!(enqueue(&store, &waiter("job", None)).await, 1);
+    assert!(server.log().contains("lock timeout"), "the holder's wakeup was dropped");
 }
 
 #[tokio::test]
