@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::{CommandFactory, Parser, error::ErrorKind};
+use fencelock_testkit::{PgBouncer, Postgres};
 
 use crate::{
     check::{Finding, Rule, check},
@@ -17,7 +18,7 @@ use crate::{
     history::{Event, History},
     machine,
     options::Options,
-    plan::{Scenario, name, scenarios},
+    plan::{Scenario, Store, name, scenarios},
     run::{Goal, run},
     time::now,
     worker,
@@ -50,12 +51,19 @@ struct Summary {
 }
 
 fn campaign(options: &Options) -> ExitCode {
-    let scenarios = scenarios(options);
+    let mut scenarios = scenarios(options);
     let reject = |message| Options::command().error(ErrorKind::InvalidValue, message).exit();
     if scenarios.is_empty() {
         reject(
-            "this selects nothing: SAFETY.md lists each fault's stores, and SQLite is only native",
+            "this selects nothing: SAFETY.md lists each fault's stores, and only Redis has dialects",
         );
+    }
+    let is_required = !options.store.is_empty() || std::env::var("CI").is_ok_and(|it| it == "true");
+    for scenario in scenarios.extract_if(.., |scenario| !is_installed(scenario.store)) {
+        if is_required {
+            reject("a server is missing: run `testing/install postgres pgbouncer`");
+        }
+        println!("not run: {} needs `testing/install postgres pgbouncer`", name(&scenario.store));
     }
     if !options.binary().is_file() {
         reject("no fencelock binary: run `cargo build -p fencelock-cli`, or pass --binary");
@@ -76,6 +84,13 @@ fn campaign(options: &Options) -> ExitCode {
         now() - start,
     );
     ExitCode::from(u8::from(failed > 0))
+}
+
+fn is_installed(store: Store) -> bool {
+    match store {
+        Store::Pgbouncer => PgBouncer::is_installed(),
+        _ => !store.is_postgres() || Postgres::is_installed(),
+    }
 }
 
 fn run_all(options: &Options, scenarios: &[Scenario], jobs: usize) -> Vec<Summary> {

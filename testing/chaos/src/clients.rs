@@ -52,7 +52,7 @@ pub(crate) struct Context<'a> {
     pub(crate) options: &'a Options,
     pub(crate) target: Target,
     pub(crate) recorder: Recorder,
-    /// One proxy for each data server.
+    /// One proxy for each data server, or for the pooler in front of it.
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) sentinel_proxies: Vec<Proxy>,
     pub(crate) servers: Servers,
@@ -75,11 +75,15 @@ impl<'a> Context<'a> {
             // Version 0.1.0 assumes a maximum TTL of 60 s, and requires that much uptime.
             servers.all().iter().for_each(|server| server.clock().advance(ms(62_000)));
         }
+        let proxy = |port| match servers {
+            Servers::Postgres(_) => Proxy::before_stream(port),
+            _ => Proxy::before_addr(&format!("127.0.0.1:{port}")),
+        };
         Self {
             options,
             target,
             recorder: Recorder::open(directory),
-            proxies: servers.all().iter().map(Proxy::before).collect(),
+            proxies: servers.ports().into_iter().map(proxy).collect(),
             sentinel_proxies: servers.sentinels().iter().map(Proxy::before).collect(),
             servers,
             client_clock: ServerClock::new(directory),
@@ -93,10 +97,11 @@ impl<'a> Context<'a> {
         !self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Returns each data server and Sentinel with its proxy.
-    pub(crate) fn routes(&self) -> impl Iterator<Item = (&RedisServer, &Proxy)> {
-        let sentinels = self.servers.sentinels().iter().zip(&self.sentinel_proxies);
-        self.servers.all().iter().zip(&self.proxies).chain(sentinels)
+    /// Returns each port that clients connect to, with its proxy.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (u16, &Proxy)> {
+        let sentinels = self.servers.sentinels().iter().map(RedisServer::port);
+        let sentinels = sentinels.zip(&self.sentinel_proxies);
+        self.servers.ports().into_iter().zip(&self.proxies).chain(sentinels)
     }
 
     /// Prepares a client process that sees none of the user's configuration.
@@ -106,8 +111,8 @@ impl<'a> Context<'a> {
         command.env("HOME", &self.target.directory).current_dir(&self.target.directory);
         self.client_clock.apply_to(&mut command);
         if route == Route::Proxied {
-            for (server, proxy) in self.routes() {
-                preload::redirect(&mut command, server, proxy);
+            for (port, proxy) in self.routes() {
+                preload::redirect(&mut command, port, proxy);
             }
         }
         command

@@ -3,11 +3,12 @@
 use std::error::Error;
 
 use fencelock::{Client, admin::Inspection};
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{Postgres, RedisServer};
 
 use crate::{
     clients::Context,
     history::Event,
+    servers::Servers,
     target::{LIMIT, NAMES, SEMAPHORE, runtime},
     time::{MAX_TTL, poll},
 };
@@ -19,9 +20,10 @@ pub(crate) fn record(context: &Context<'_>) {
     let (runtime, client) = (runtime(), context.target.operator());
     let mut outcome = Ok(());
     poll(|| {
-        outcome = runtime
-            .block_on(check_locks(&client))
-            .and_then(|()| context.servers.primaries().into_iter().try_for_each(check_keys));
+        outcome = runtime.block_on(check_locks(&client)).and_then(|()| match &context.servers {
+            Servers::Postgres(database) => check_rows(database.primary()),
+            servers => servers.primaries().into_iter().try_for_each(check_keys),
+        });
         outcome.is_ok()
     });
     if let Err(error) = outcome {
@@ -65,6 +67,17 @@ fn check_keys(server: &RedisServer) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Checks that every row will be deleted, and that no backend still waits on behalf of a client.
+fn check_rows(server: &Postgres) -> Outcome {
+    let found = server.sql(
+        "SELECT encode(name, 'escape') FROM fencelock_locks
+         WHERE delete_after > now() + interval '1 hour'
+         UNION ALL SELECT 'backend ' || pid || ': ' || query FROM pg_stat_activity
+         WHERE application_name = 'fencelock' AND state <> 'idle'",
+    );
+    if found.is_empty() { Ok(()) } else { Err(format!("left in PostgreSQL: {found}").into()) }
 }
 
 #[cfg(test)]

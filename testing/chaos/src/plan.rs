@@ -22,6 +22,28 @@ pub enum Store {
     Cluster,
     /// Five independent servers.
     Quorum,
+    /// One PostgreSQL server.
+    Postgres,
+    /// The same behind PgBouncer in transaction mode.
+    Pgbouncer,
+    /// A PostgreSQL primary and a synchronous replica, both in the URL.
+    PostgresSync,
+    /// The same with an asynchronous replica.
+    PostgresAsync,
+}
+
+impl Store {
+    /// Returns `true` for every topology of PostgreSQL.
+    #[must_use]
+    pub fn is_postgres(self) -> bool {
+        matches!(self, Self::Postgres | Self::Pgbouncer | Self::PostgresSync | Self::PostgresAsync)
+    }
+
+    /// Returns `true` for every topology of Redis.
+    #[must_use]
+    pub fn is_redis(self) -> bool {
+        self != Self::Sqlite && !self.is_postgres()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -60,15 +82,15 @@ pub enum Fault {
     Partition,
     /// Delay requests, drop replies and reset connections.
     LossyNetwork,
-    /// Close all client connections and flush the script cache.
+    /// Close all client connections, and flush Redis's script cache.
     Disconnect,
     /// Suspend the primary, or a quorum's minority.
     PauseServer,
-    /// Kill the primary, or a quorum's minority, and restart it from its AOF.
+    /// Kill the primary, or a quorum's minority, and restart it from its AOF or WAL.
     Crash,
     /// Restart the server, or a quorum's majority, without its data.
     EmptyRestart,
-    /// Run FLUSHALL on every primary.
+    /// Run FLUSHALL on every primary, or TRUNCATE on PostgreSQL.
     Flush,
     /// Kill a primary whose replica lags, and wait for the promotion.
     CrashFailover,
@@ -76,15 +98,15 @@ pub enum Fault {
     PauseFailover,
     /// Cut a primary and some clients off from the other servers, which promote its replica.
     SplitBrain,
-    /// Run SENTINEL FAILOVER or CLUSTER FAILOVER.
+    /// Run SENTINEL FAILOVER or CLUSTER FAILOVER, or shut PostgreSQL down and promote its replica.
     PlannedFailover,
-    /// Restart each server and Sentinel in turn, failing over where there is a replica.
+    /// Restart each server, Sentinel and pooler in turn. Redis fails over if it has a replica.
     RollingRestart,
     /// Move the locks' slots to another primary and back.
     Reshard,
     /// Replace the password and close the connections that used the old one.
     RotatePassword,
-    /// Deny channels, then scripts, then restore both.
+    /// Deny channels, then scripts, and restore both. On PostgreSQL, deny writes to the table.
     ChangeAcl,
     /// Force-release every lock, then restart the server (on SQLite, the clients).
     ForceRelease,
@@ -94,7 +116,7 @@ pub enum Fault {
     ClockBack,
     /// Move the locks to servers whose clocks are behind.
     ClockSkew,
-    /// Fail writes to the database or AOF with ENOSPC.
+    /// Fail writes to the database, AOF or WAL with ENOSPC.
     FullDisk,
     /// Lower maxmemory below the memory in use.
     FullMemory,
@@ -122,6 +144,9 @@ impl Fault {
     #[must_use]
     pub fn effect(self, store: Store) -> Option<Effect> {
         use Store::{Acknowledged, Cluster, Quorum, Redis, Sentinel, Sqlite};
+        if store.is_postgres() {
+            return self.effect_on_postgres(store);
+        }
         Some(match (self, store) {
             (Self::ForceRelease, _) => Effect::Overlap,
             (Self::FullDisk, _) | (Self::PauseClient | Self::SignalCommand, Sqlite) => {
@@ -140,6 +165,26 @@ impl Fault {
             (Self::EmptyRestart | Self::Flush | Self::ClockForward | Self::ClockSkew, _)
             | (Self::CrashFailover | Self::PauseFailover | Self::SplitBrain, Sentinel | Cluster)
             | (Self::PlannedFailover | Self::RollingRestart, Sentinel) => Effect::Overlap,
+            _ => Effect::Outage,
+        })
+    }
+
+    fn effect_on_postgres(self, store: Store) -> Option<Effect> {
+        use Store::{Pgbouncer, Postgres, PostgresAsync};
+        Some(match (self, store) {
+            (Self::EmptyRestart | Self::Reshard | Self::FullMemory | Self::Upgrade, _)
+            | (
+                Self::CrashFailover | Self::PauseFailover | Self::SplitBrain,
+                Postgres | Pgbouncer,
+            )
+            | (Self::PlannedFailover, Postgres | Pgbouncer)
+            | (Self::ClockSkew, Postgres | Pgbouncer | PostgresAsync) => return None,
+            (Self::KillClient | Self::PauseClient | Self::SignalCommand, _)
+            | (Self::ClientClock | Self::Overload, _) => Effect::None,
+            (Self::ForceRelease | Self::Flush | Self::ClockForward | Self::ClockSkew, _)
+            | (Self::CrashFailover | Self::PauseFailover | Self::SplitBrain, PostgresAsync) => {
+                Effect::Overlap
+            }
             _ => Effect::Outage,
         })
     }
@@ -204,8 +249,8 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
         for dialect in or_all(&options.dialect) {
             let mut faults = or_all(&options.fault);
             faults.retain(|fault| match fault {
-                _ if store == Store::Sqlite && dialect != Dialect::Native => false,
-                Fault::Upgrade => !options.released.is_empty(),
+                _ if !store.is_redis() && dialect != Dialect::Native => false,
+                Fault::Upgrade if options.released.is_empty() => false,
                 Fault::KillClient | Fault::PauseClient | Fault::Overload => !options.no_library,
                 // Other dialects have no restart guard.
                 Fault::EmptyRestart if store == Store::Quorum => dialect == Dialect::Native,
@@ -250,6 +295,10 @@ fn sample(scenarios: &mut Vec<Scenario>, random: &mut Random) {
     for scenario in scenarios {
         let count = match scenario.store {
             Store::Sqlite => continue,
+            store if store.is_postgres() => {
+                sample_postgres(&mut scenario.faults, random);
+                continue;
+            }
             Store::Redis => 9,
             Store::Quorum => 6,
             _ => 1,
@@ -257,6 +306,15 @@ fn sample(scenarios: &mut Vec<Scenario>, random: &mut Random) {
         let dealt: Vec<_> = deck.by_ref().take(count).collect();
         scenario.faults.retain(|fault| fault.depends_on_topology() || dealt.contains(fault));
     }
+}
+
+/// Keeps the crash, with a failover if there is a replica, and three other faults.
+fn sample_postgres(faults: &mut Vec<Fault>, random: &mut Random) {
+    let crash =
+        if faults.contains(&Fault::CrashFailover) { Fault::CrashFailover } else { Fault::Crash };
+    let others = random.shuffled(faults.clone()).into_iter().filter(|fault| *fault != crash);
+    let others: Vec<_> = others.take(3).collect();
+    faults.retain(|fault| *fault == crash || others.contains(fault));
 }
 
 #[cfg(test)]
@@ -286,11 +344,10 @@ mod tests {
     }
 
     #[test]
-    fn every_release_is_upgraded_on_every_store() {
+    fn every_release_is_upgraded_on_every_store_that_it_has() {
         let plan = plan("--dialect native --released Cargo.toml --released README.md");
-        for (store, file) in
-            all().into_iter().flat_map(|it| [(it, "Cargo.toml"), (it, "README.md")])
-        {
+        let stores = all::<Store>().into_iter().filter(|store| !store.is_postgres());
+        for (store, file) in stores.flat_map(|it| [(it, "Cargo.toml"), (it, "README.md")]) {
             let is_from =
                 |it: &Scenario| it.released.as_ref().is_some_and(|path| path.ends_with(file));
             assert!(plan.iter().any(|it| it.store == store && is_from(it)), "{store:?} {file}");
@@ -299,7 +356,8 @@ mod tests {
 
     #[test]
     fn only_possible_combinations_are_selected() {
-        assert_eq!(plan("--grants 1").len(), 16);
+        assert_eq!(plan("--grants 1").len(), 20);
         assert_eq!(plan("--store sqlite --fault reshard"), []);
+        assert_eq!(plan("--store postgres --dialect redisson"), []);
     }
 }

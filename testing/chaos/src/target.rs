@@ -83,8 +83,11 @@ impl Target {
             }
         } else {
             let mut builder = Client::builder(&self.urls[0]);
+            if self.store.is_redis() {
+                builder = builder.dialect(name(&self.dialect));
+            }
             if self.store != Store::Sqlite {
-                builder = builder.dialect(name(&self.dialect)).credentials(provider);
+                builder = builder.credentials(provider);
             }
             if self.variant == Some(Variant::NoRetention) {
                 builder = builder.retain(Duration::ZERO);

@@ -136,7 +136,7 @@ fn seen(url: &str, offset: i64, step: i64) -> redis::RedisResult<bool> {
 }
 
 /// Returns the path of the shim, and compiles it if it is not cached.
-fn shim() -> &'static Path {
+pub(crate) fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
         let mut hasher = DefaultHasher::new();

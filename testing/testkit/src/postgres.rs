@@ -16,13 +16,15 @@ use tempfile::TempDir;
 
 pub use self::bouncer::PgBouncer;
 use crate::{
-    Certificate, eventually,
+    Certificate, ServerClock, clock, eventually,
     port::ReservedPort,
     process::{self, Signal},
 };
 
 /// The limit of each step, sized for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The server's copy of the clock library, because its user may be unable to read the original.
+const SHIM: &str = "clock.so";
 
 /// Configures a [`Postgres`].
 #[derive(Clone, Debug, Default)]
@@ -32,6 +34,7 @@ pub struct PostgresBuilder {
     hba: Vec<String>,
     /// Files to copy into the data directory, by their name there.
     files: Vec<(&'static str, PathBuf)>,
+    has_clock: bool,
 }
 
 impl PostgresBuilder {
@@ -60,6 +63,12 @@ impl PostgresBuilder {
         self.setting("ssl_ca_file", "clients.crt")
     }
 
+    /// Gives the server, and each of its standbys, a [`clock`](Postgres::clock) of its own.
+    pub fn clock(mut self) -> Self {
+        self.has_clock = true;
+        self
+    }
+
     /// Starts the server and waits until it accepts connections.
     #[must_use]
     pub fn start(self) -> Postgres {
@@ -80,6 +89,7 @@ impl PostgresBuilder {
 pub struct Postgres {
     postmaster: Mutex<Option<Child>>,
     options: PostgresBuilder,
+    clock: Option<ServerClock>,
     port: ReservedPort,
     folder: TempDir,
 }
@@ -89,6 +99,12 @@ impl Postgres {
     #[must_use]
     pub fn start() -> Self {
         Self::builder().start()
+    }
+
+    /// Returns whether PostgreSQL's programs can be found.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        programs::find().is_some()
     }
 
     /// Returns a builder for a server with other settings.
@@ -106,6 +122,12 @@ impl Postgres {
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.port()
+    }
+
+    /// Returns the server's wall clock, which needs [`PostgresBuilder::clock`].
+    #[must_use]
+    pub fn clock(&self) -> &ServerClock {
+        self.clock.as_ref().expect("the server was built with a clock")
     }
 
     /// Returns the directory of the Unix socket.
@@ -163,6 +185,10 @@ impl Postgres {
         let mut command = programs::postgres("postgres");
         command.arg("-D").arg(self.data()).arg("-k").arg(self.folder.path());
         command.args(["-p", &self.port().to_string()]);
+        if let Some(clock) = &self.clock {
+            clock.apply_to(&mut command);
+            command.env("LD_PRELOAD", self.folder.path().join(SHIM));
+        }
         let mut postmaster = programs::serve(command, self.folder.path());
         eventually(LIMIT, "PostgreSQL is ready", || {
             let status = postmaster.try_wait().expect("the postmaster is our child");
@@ -195,20 +221,29 @@ impl Postgres {
     #[must_use]
     pub fn standby(&self, name: &str) -> Self {
         let standby = Self::stopped(self.options.clone().setting("synchronous_standby_names", ""));
+        standby.follow(self, name);
+        standby
+    }
+
+    /// Stops the server, replaces its data with a copy of `primary`'s, and starts it as a standby.
+    pub fn follow(&self, primary: &Self, name: &str) {
+        self.shut_down(Signal::QUIT);
+        if self.data().exists() {
+            fs::remove_dir_all(self.data()).expect("the data directory is ours");
+        }
         let mut backup = programs::postgres("pg_basebackup");
         backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-d"]);
-        backup.arg(format!("{} application_name={name}", self.superuser()));
-        backup.arg("-D").arg(standby.data());
+        backup.arg(format!("{} application_name={name}", primary.superuser()));
+        backup.arg("-D").arg(self.data());
         programs::unprivileged(&mut backup);
         programs::run(backup);
-        standby.configure();
-        standby.restart();
+        self.configure();
+        self.restart();
         let state = format!(
             "SELECT 1 FROM pg_stat_replication
              WHERE application_name = '{name}' AND state = 'streaming' AND flush_lsn IS NOT NULL"
         );
-        eventually(LIMIT, "the standby is streaming", || !self.sql(&state).is_empty());
-        standby
+        eventually(LIMIT, "the standby is streaming", || !primary.sql(&state).is_empty());
     }
 
     /// Promotes a standby and waits until it accepts writes.
@@ -218,7 +253,14 @@ impl Postgres {
 
     fn stopped(options: PostgresBuilder) -> Self {
         let (port, folder) = (ReservedPort::draw(), programs::folder());
-        Self { postmaster: Mutex::new(None), options, port, folder }
+        let clock = options.has_clock.then(|| {
+            let (clock, shim) = (ServerClock::new(folder.path()), folder.path().join(SHIM));
+            fs::copy(clock::shim(), &shim).expect("the directory is writable");
+            programs::give_away(&shim);
+            programs::give_away(&clock.path);
+            clock
+        });
+        Self { postmaster: Mutex::new(None), options, clock, port, folder }
     }
 
     fn configure(&self) {

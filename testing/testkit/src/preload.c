@@ -48,6 +48,10 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
     return is_refused(fd) ? -1 : syscall(SYS_pwrite64, fd, bytes, count, at);
 }
 
+ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) {
+    return pwrite64(fd, bytes, count, at);
+}
+
 /* TESTKIT_REDIRECT_<port> names the loopback port to connect to instead. */
 int connect(int fd, const struct sockaddr *address, socklen_t length) {
     struct sockaddr_in target;

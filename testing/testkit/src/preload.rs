@@ -71,10 +71,10 @@ impl Drop for Isolation<'_> {
     }
 }
 
-/// Routes the command's connections to `server` through `proxy`, even if it learns the address
-/// from Sentinel or Cluster. The command also needs [`ServerClock::apply_to`].
-pub fn redirect(command: &mut Command, server: &RedisServer, proxy: &Proxy) {
-    let variable = format!("TESTKIT_REDIRECT_{}", server.port());
+/// Routes the command's connections to the loopback `port` through `proxy`, even if it learns the
+/// address from Sentinel or Cluster. The command also needs [`ServerClock::apply_to`].
+pub fn redirect(command: &mut Command, port: u16, proxy: &Proxy) {
+    let variable = format!("TESTKIT_REDIRECT_{port}");
     command.env(variable, proxy.addr().trim_start_matches("127.0.0.1:"));
 }
 

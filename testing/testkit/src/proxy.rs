@@ -70,6 +70,19 @@ impl Proxy {
         proxy
     }
 
+    /// Starts a proxy for a loopback port whose protocol is not RESP. Each read from a socket counts
+    /// as one request or reply.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no port is available.
+    #[must_use]
+    pub fn before_stream(port: u16) -> Self {
+        let proxy = Self::before_addr(&format!("127.0.0.1:{port}"));
+        proxy.shared.change(|control| control.is_stream = true);
+        proxy
+    }
+
     /// Returns the URL that reaches the server through the proxy.
     #[must_use]
     pub fn url(&self) -> String {

@@ -115,9 +115,11 @@ impl<'a> Job<'a> {
         let mut command = context.command(&binary, route);
         command.args(self.flags().split(' '));
         command.args(target.urls.iter().flat_map(|url| ["--store", url]));
+        if target.store.is_redis() {
+            command.args(["--dialect", &name(&target.dialect)]);
+        }
         if target.store != Store::Sqlite {
-            command.args(["--dialect", &name(&target.dialect), "--store-password-file"]);
-            command.arg(target.password_file());
+            command.arg("--store-password-file").arg(target.password_file());
         }
         if target.store == Store::Quorum {
             command.env("FENCELOCK_MAX_TTL", format!("{}ms", MAX_TTL.as_millis()));

@@ -1,5 +1,7 @@
 //! Injects and repairs each fault. Sleeps set a fault's length; no verdict depends on them.
 
+mod postgres;
+
 use std::{sync::atomic::Ordering, thread::sleep, time::Duration};
 
 use fencelock_testkit::{Proxy, RedisServer, preload::FullDisk, process::Signal};
@@ -10,7 +12,7 @@ use crate::{
     history::Event,
     plan::{Effect, Fault, Store},
     run::Run,
-    servers::{USER, execute, initialise, reports},
+    servers::{Servers, USER, execute, initialise, reports},
     target::{NAMES, runtime},
     time::{MAX_TTL, ms, now, wait_for},
 };
@@ -21,7 +23,7 @@ const BEYOND_TTL: Duration = MAX_TTL.saturating_add(ms(400));
 impl Run<'_> {
     /// Injects a fault, and returns once it is repaired. Panics if it does not take effect.
     pub(crate) fn inject(&mut self, fault: Fault) {
-        let (context, servers) = (self.context, &self.context.servers);
+        let context = self.context;
         match fault {
             Fault::KillClient => self.kill_clients(),
             Fault::PauseClient => self.pause_clients(),
@@ -38,6 +40,20 @@ impl Run<'_> {
                 self.disturb_network(ms(400), Proxy::drop_replies);
                 self.disturb_network(ms(100), |proxy| proxy.cut_after_requests(1));
             }
+            Fault::ForceRelease => self.force_release(),
+            Fault::Overload => Worker::run_burst(context, self.random.next()),
+            Fault::Upgrade => self.upgrade(),
+            _ => match &context.servers {
+                Servers::Postgres(database) => self.inject_into_postgres(fault, database),
+                _ => self.inject_into_servers(fault),
+            },
+        }
+    }
+
+    /// Injects a fault into Redis servers, or into the disk of a SQLite file.
+    fn inject_into_servers(&mut self, fault: Fault) {
+        let (context, servers) = (self.context, &self.context.servers);
+        match fault {
             Fault::Disconnect => {
                 for command in
                     ["CLIENT KILL TYPE pubsub", "SCRIPT FLUSH", "CLIENT KILL TYPE normal"]
@@ -69,7 +85,6 @@ impl Run<'_> {
             Fault::Reshard => servers.reshard(|| self.await_progress()),
             Fault::RotatePassword => self.rotate_password(),
             Fault::ChangeAcl => self.change_acl(),
-            Fault::ForceRelease => self.force_release(),
             Fault::ClockForward => self.window(fault, |_| {
                 servers.all().iter().for_each(|server| server.clock().advance(BEYOND_TTL));
             }),
@@ -84,8 +99,7 @@ impl Run<'_> {
                 self.await_rejection("CONFIG SET maxmemory 1", "errorstat_OOM");
                 servers.broadcast("CONFIG SET maxmemory 0");
             }
-            Fault::Overload => Worker::run_burst(context, self.random.next()),
-            Fault::Upgrade => self.upgrade(),
+            _ => unreachable!("{fault:?} is not a fault of the servers"),
         }
         if context.target.store == Store::Quorum
             && matches!(fault, Fault::Flush | Fault::EmptyRestart)
@@ -185,7 +199,7 @@ impl Run<'_> {
     fn split_brain(&mut self) {
         let (context, servers) = (self.context, &self.context.servers);
         let (primary, _) = servers.replicated();
-        let others = || context.routes().filter(|(server, _)| server.port() != primary.port());
+        let others = || context.routes().filter(|(port, _)| *port != primary.port());
         others().for_each(|(_, proxy)| proxy.blackhole());
         self.window(Fault::SplitBrain, |_| servers.isolated_failover(BEYOND_TTL));
         others().for_each(|(_, proxy)| proxy.heal());
@@ -248,7 +262,7 @@ impl Run<'_> {
         if self.context.target.store == Store::Sqlite {
             self.kill_clients();
         } else {
-            self.crash();
+            self.inject(Fault::Crash);
         }
     }
 

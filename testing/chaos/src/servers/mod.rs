@@ -4,12 +4,14 @@
 //! cause data loss that the checker does not know about.
 
 mod failover;
+mod postgres;
 
 use std::path::Path;
 
 use fencelock::{Client, admin::IfUsed};
 use fencelock_testkit::{RedisCluster, RedisServer, RedisServerBuilder, Replicated};
 
+pub(crate) use self::postgres::Database;
 use crate::{
     plan::Store,
     random::Random,
@@ -35,6 +37,7 @@ pub(crate) enum Servers {
     Independent(Vec<RedisServer>),
     Sentinel(Replicated),
     Cluster(RedisCluster),
+    Postgres(Database),
 }
 
 impl Servers {
@@ -57,6 +60,9 @@ impl Servers {
                 let builder = CONFIG.iter().fold(builder, |it, (key, value)| it.config(key, value));
                 Self::Cluster(builder.start())
             }
+            Store::Postgres | Store::Pgbouncer | Store::PostgresSync | Store::PostgresAsync => {
+                Self::Postgres(Database::start(store))
+            }
         };
         servers.sentinels().iter().for_each(|sentinel| servers.configure_sentinel(sentinel));
         servers.settle();
@@ -72,16 +78,26 @@ impl Servers {
             }
             (Self::Sentinel(service), _) => vec![service.url()],
             (Self::Cluster(cluster), _) => vec![cluster.url()],
+            (Self::Postgres(database), _) => vec![database.url()],
         };
         urls.iter().map(|url| url.replace("://", &format!("://{USER}@"))).collect()
     }
 
-    /// Returns the data servers.
+    /// Returns the ports that clients send lock requests to.
+    pub(crate) fn ports(&self) -> Vec<u16> {
+        match self {
+            Self::Postgres(database) => database.ports(),
+            _ => self.all().iter().map(RedisServer::port).collect(),
+        }
+    }
+
+    /// Returns the Redis servers that hold data.
     pub(crate) fn all(&self) -> &[RedisServer] {
         match self {
             Self::Independent(servers) => servers,
             Self::Sentinel(service) => service.servers(),
             Self::Cluster(cluster) => cluster.servers(),
+            Self::Postgres(_) => &[],
         }
     }
 
@@ -132,6 +148,7 @@ impl Servers {
             Self::Independent(_) => {}
             Self::Sentinel(service) => service.settle(),
             Self::Cluster(cluster) => cluster.wait_until_agreed(),
+            Self::Postgres(database) => database.settle(),
         }
     }
 }

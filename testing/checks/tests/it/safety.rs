@@ -27,15 +27,26 @@ fn parse(line: &str) -> Row {
     let [_, label, exclusion, fencing, _, tests] = cells[..] else {
         panic!("not six cells: {line}")
     };
-    let mut stores = all::<Store>();
-    stores.retain(|store| match label {
-        "All" => true,
-        "Remote" => *store != Store::Sqlite,
-        _ => label.to_lowercase().contains(&name(store)),
-    });
-    assert!(!stores.is_empty(), "no store: {line}");
+    let stores = label.to_lowercase().split(", ").flat_map(stores).collect();
     let tests = tests.split(", ").map(|test| test.replace('`', "")).collect();
     Row { stores, excludes: exclusion.starts_with("Yes"), fences: fencing == "Yes", tests }
+}
+
+/// Returns the stores that one term of the second column stands for.
+fn stores(term: &str) -> Vec<Store> {
+    let mut stores = all::<Store>();
+    stores.retain(|&store| match term {
+        "all" => true,
+        "remote" => store != Store::Sqlite,
+        "any redis" => store.is_redis(),
+        "native quorum" => store == Store::Quorum,
+        "postgresql" => store.is_postgres(),
+        "synchronous" => store == Store::PostgresSync,
+        "asynchronous" => store == Store::PostgresAsync,
+        _ => term == name(&store),
+    });
+    assert!(!stores.is_empty(), "no store is called {term:?}");
+    stores
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! A private PgBouncer in front of a test's server.
 
 use std::{
-    fs,
-    path::Path,
+    env, fs,
+    path::PathBuf,
     process::{Child, Command},
+    sync::{Mutex, PoisonError},
 };
 
 use tempfile::TempDir;
@@ -11,10 +12,12 @@ use tempfile::TempDir;
 use super::{LIMIT, Postgres, programs};
 use crate::{eventually, port::ReservedPort};
 
+const SETTINGS: &str = "pgbouncer.ini";
+
 /// A pooler in transaction mode. It stops when dropped or when this process ends.
 #[derive(Debug)]
 pub struct PgBouncer {
-    child: Child,
+    child: Mutex<Option<Child>>,
     port: ReservedPort,
     folder: TempDir,
 }
@@ -36,7 +39,7 @@ impl PgBouncer {
     #[must_use]
     pub fn start_with(server: &Postgres, lines: &[&str]) -> Self {
         let (port, folder) = (ReservedPort::draw(), programs::folder());
-        let (users, file) = (folder.path().join("users"), folder.path().join("pgbouncer.ini"));
+        let (users, file) = (folder.path().join("users"), folder.path().join(SETTINGS));
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
              listen_port = {}\nunix_socket_dir =\nauth_type = trust\nauth_file = {}\n\
@@ -50,17 +53,37 @@ impl PgBouncer {
             fs::write(path, text).expect("the directory is writable");
             programs::give_away(path);
         }
-        let debian = "/usr/sbin/pgbouncer";
-        let mut command =
-            Command::new(if Path::new(debian).exists() { debian } else { "pgbouncer" });
-        command.arg(file);
-        let mut pooler = Self { child: programs::serve(command, folder.path()), port, folder };
-        eventually(LIMIT, "PgBouncer is ready", || {
-            let status = pooler.child.try_wait().expect("the pooler is our child");
-            assert!(status.is_none(), "PgBouncer exited: {}", pooler.log());
-            pooler.log().contains("process up")
-        });
+        let pooler = Self { child: Mutex::new(None), port, folder };
+        pooler.restart();
         pooler
+    }
+
+    /// Returns whether PgBouncer and PostgreSQL can be found.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        program().is_some() && Postgres::is_installed()
+    }
+
+    /// Kills the pooler if it runs, starts it and waits until it is ready.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it does not start.
+    pub fn restart(&self) {
+        self.kill();
+        let starts = || self.log().matches("process up").count();
+        let before = starts();
+        let program =
+            program().expect("PgBouncer is not installed; run `testing/install pgbouncer`");
+        let mut command = Command::new(program);
+        command.arg(self.folder.path().join(SETTINGS));
+        let mut child = programs::serve(command, self.folder.path());
+        eventually(LIMIT, "PgBouncer is ready", || {
+            let status = child.try_wait().expect("the pooler is our child");
+            assert!(status.is_none(), "PgBouncer exited: {}", self.log());
+            starts() > before
+        });
+        *self.child.lock().unwrap_or_else(PoisonError::into_inner) = Some(child);
     }
 
     /// Returns the URL for the superuser `postgres` and the database `postgres`, without a query.
@@ -80,11 +103,25 @@ impl PgBouncer {
     pub fn log(&self) -> String {
         programs::log(self.folder.path())
     }
+
+    fn kill(&self) {
+        let child = self.child.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(mut child) = child {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
 }
 
 impl Drop for PgBouncer {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
     }
+}
+
+/// Looks in Debian's directory, which is not on an ordinary user's `PATH`, and then on `PATH`.
+fn program() -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let directories = std::iter::once("/usr/sbin".into()).chain(env::split_paths(&path));
+    directories.map(|directory| directory.join("pgbouncer")).find(|program| program.exists())
 }

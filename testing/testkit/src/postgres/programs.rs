@@ -19,15 +19,17 @@ use crate::{Process, process};
 const NOBODY: u32 = 65_534;
 
 /// Returns `FENCELOCK_POSTGRES_BIN`, Debian's newest version or a directory on `PATH`.
-fn directory() -> PathBuf {
+pub(super) fn find() -> Option<PathBuf> {
     if let Some(given) = env::var_os("FENCELOCK_POSTGRES_BIN").filter(|it| !it.is_empty()) {
-        return given.into();
+        return Some(given.into());
     }
     let debian = (10..40).rev().map(|version| format!("/usr/lib/postgresql/{version}/bin").into());
     let path = env::var_os("PATH").unwrap_or_default();
-    (debian.chain(env::split_paths(&path)))
-        .find(|directory| directory.join("initdb").exists())
-        .expect("PostgreSQL is not installed; run `testing/install postgres`")
+    (debian.chain(env::split_paths(&path))).find(|directory| directory.join("initdb").exists())
+}
+
+fn directory() -> PathBuf {
+    find().expect("PostgreSQL is not installed; run `testing/install postgres`")
 }
 
 /// Returns a command for one of PostgreSQL's programs, without the caller's `PG*` variables.

@@ -12,6 +12,9 @@ use std::time::Instant;
 use super::control::{Deliver, Direction, Forward, Shared};
 use crate::resp::{self, Splitter};
 
+/// Returns the length of the first frame, or `None` if it is incomplete.
+type FrameLength = fn(&[u8]) -> Result<Option<usize>, resp::Malformed>;
+
 /// A frame, or the end of its stream.
 struct Arrival {
     at: Instant,
@@ -35,20 +38,20 @@ pub(super) fn run(shared: &Arc<Shared>, client: TcpStream, server: TcpStream) ->
     let count = move |frame: &[u8]| {
         counting.change(|control| control.count_request(&resp::request_name(frame)));
     };
-    std::thread::spawn(move || read(client_in, resp::request_len, &requests, count));
+    let [request_len, reply_len]: [FrameLength; 2] = if shared.look(|control| control.is_stream) {
+        [|bytes| Ok(Some(bytes.len()).filter(|length| *length > 0)); 2]
+    } else {
+        [resp::request_len, resp::frame_len]
+    };
+    std::thread::spawn(move || read(client_in, request_len, &requests, count));
     std::thread::spawn(move || forward(&forwarding, id, server_out, &requests_out));
-    std::thread::spawn(move || read(server_in, resp::frame_len, &replies, |_| {}));
+    std::thread::spawn(move || read(server_in, reply_len, &replies, |_| {}));
     std::thread::spawn(move || deliver(&delivering, id, client_out, &replies_out));
     Ok(())
 }
 
 /// Splits a stream into frames, and finally queues an end-of-stream marker.
-fn read(
-    mut stream: TcpStream,
-    len: fn(&[u8]) -> Result<Option<usize>, resp::Malformed>,
-    queue: &Sender<Arrival>,
-    seen: impl Fn(&[u8]),
-) {
+fn read(mut stream: TcpStream, len: FrameLength, queue: &Sender<Arrival>, seen: impl Fn(&[u8])) {
     let mut splitter = Splitter::default();
     let mut chunk = [0; 16 * 1024];
     loop {

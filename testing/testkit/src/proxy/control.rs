@@ -34,6 +34,8 @@ pub(super) struct Lane {
 
 #[derive(Debug, Default)]
 pub(super) struct Control {
+    /// Whether frames are arbitrary pieces of a byte stream instead of RESP values.
+    pub(super) is_stream: bool,
     pub(super) requests_lane: Lane,
     pub(super) replies_lane: Lane,
     pub(super) blackhole: bool,
@@ -214,6 +216,10 @@ impl Control {
         }
         if live.drops_requests {
             return Forward::Never;
+        }
+        if self.is_stream {
+            // Requests and replies do not pair up, so an action applies to the next reply.
+            live.reply_actions.clear();
         }
         if SUBSCRIPTION.contains(&name) {
             live.subscribed = true;
