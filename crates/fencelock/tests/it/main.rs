@@ -22,6 +22,7 @@ mod mutex;
 mod outages;
 mod ownership;
 mod postgres;
+mod postgres_primitives;
 mod quorum;
 mod redislock;
 mod refresh;

@@ -51,8 +51,8 @@ async fn task(client: Client, work: Work, index: u64, inside: Arc<AtomicU64>) ->
     }
 }
 
-/// Starts `tasks` at once on two clients, and checks that each costs at most `scripts_per_task`.
-async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64) {
+/// Starts `tasks` at once on two clients, and checks that each costs at most `requests_per_task`.
+async fn burst(store: &TestStore, work: Work, tasks: u64, requests_per_task: u64) {
     let clients = [store.tolerant_client(), store.tolerant_client()];
     let bystander = clients[0].mutex("bystander").ttl(Duration::from_secs(6));
     // A dialect for permits has no mutexes.
@@ -60,7 +60,7 @@ async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64)
         TestStore::Redis(_, "redisson-permits") => None,
         _ => Some(bystander.lock().await.unwrap()),
     };
-    let (before, inside) = (store.scripts(), Arc::default());
+    let (before, inside) = (store.requests(), Arc::default());
     let all: JoinSet<_> = (0..tasks)
         .zip(clients.iter().cycle())
         .map(|(index, client)| task(client.clone(), work, index, Arc::clone(&inside)))
@@ -68,8 +68,11 @@ async fn burst(store: &TestStore, work: Work, tasks: u64, scripts_per_task: u64)
     let results =
         tokio::time::timeout(2 * LONG_TIMEOUT, all.join_all()).await.expect("the burst ends");
     results.into_iter().collect::<Result<(), _>>().unwrap();
-    let scripts = store.scripts() - before;
-    assert!(scripts <= tasks * scripts_per_task, "{work:?}: {scripts} scripts for {tasks} tasks");
+    let requests = store.requests() - before;
+    assert!(
+        requests <= tasks * requests_per_task,
+        "{work:?}: {requests} requests for {tasks} tasks"
+    );
     if let Some(bystander) = bystander {
         assert!(bystander.is_valid(), "{work:?}: {bystander:?}");
         bystander.release().await;
@@ -86,6 +89,31 @@ async fn stores_with_a_queue_complete_every_kind() {
         burst(&store, Work::Permits, 2_000, 4).await;
         burst(&store, Work::Reentrant, 1_000, 8).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn every_kind_completes_needs_postgres() {
+    let store = TestStore::postgres();
+    burst(&store, Work::Names, 5_000, 1).await;
+    burst(&store, Work::Mutex, 5_000, 1).await;
+    burst(&store, Work::StrictFifo, 500, 6).await;
+    burst(&store, Work::Readers, 2_000, 3).await;
+    burst(&store, Work::Permits, 1_000, 4).await;
+    burst(&store, Work::Reentrant, 300, 8).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PgBouncer"]
+async fn every_kind_completes_needs_pgbouncer() {
+    let store = TestStore::pgbouncer();
+    burst(&store, Work::Names, 5_000, 1).await;
+    burst(&store, Work::Readers, 2_000, 3).await;
+    // A hand-off waits for a poll, and up to 32 waiters poll in that time.
+    burst(&store, Work::Mutex, 500, 4).await;
+    burst(&store, Work::Permits, 300, 40).await;
+    burst(&store, Work::StrictFifo, 40, 40).await;
+    burst(&store, Work::Reentrant, 40, 40).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ mod back_pressure;
 mod blocked_runtime;
 mod bursts;
 mod local_queues;
+mod postgres;
 mod stalled_tasks;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,12 +1,12 @@
 //! The fixture for real stores.
 //!
 //! To test another kind of store, add a variant, its URL, and an entry in
-//! [`TestStore::with_queue`].
+//! [`TestStore::with_queue`]. PostgreSQL has no such entry, because it may not be installed.
 
 use std::{sync::Arc, time::Duration};
 
 use fencelock::{Client, admin::IfUsed, testing::MemoryStore};
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{PgBouncer, Postgres, RedisServer};
 use tempfile::TempDir;
 
 use crate::support::{LONG_TIMEOUT, runtime, secs};
@@ -19,6 +19,9 @@ pub(crate) enum TestStore {
     Redis(RedisServer, &'static str),
     RedisSocket(RedisServer),
     Quorum(Vec<RedisServer>),
+    Postgres(Box<Postgres>),
+    /// A pooler in transaction mode, and the server behind it.
+    PgBouncer(PgBouncer, Box<Postgres>),
 }
 
 impl TestStore {
@@ -52,6 +55,17 @@ impl TestStore {
         Self::Redis(RedisServer::start(), dialect)
     }
 
+    pub(crate) fn postgres() -> Self {
+        Self::Postgres(Box::new(Postgres::start()))
+    }
+
+    /// Creates a pooler whose few server connections take turns, so that session state cannot work.
+    pub(crate) fn pgbouncer() -> Self {
+        let (server, pool) =
+            (Postgres::start(), ["default_pool_size = 3", "server_round_robin = 1"]);
+        Self::PgBouncer(PgBouncer::start_with(&server, &pool), Box::new(server))
+    }
+
     pub(crate) async fn quorum() -> Self {
         let servers: Vec<_> = (0..3).map(|_| RedisServer::start()).collect();
         for server in &servers {
@@ -67,6 +81,8 @@ impl TestStore {
             Self::Sqlite(folder) => format!("sqlite:{}", folder.path().join("locks.db").display()),
             Self::Redis(server, _) => server.url(),
             Self::RedisSocket(server) => server.unix_url(),
+            Self::Postgres(server) => server.url(),
+            Self::PgBouncer(pooler, _) => pooler.url(),
             Self::Memory(_) | Self::Quorum(_) => panic!("this store has no single URL"),
         }
     }
@@ -127,6 +143,19 @@ impl TestStore {
             Self::Quorum(servers) => servers,
             _ => &[],
         }
+    }
+
+    pub(crate) fn postgres_server(&self) -> Option<&Postgres> {
+        match self {
+            Self::Postgres(server) | Self::PgBouncer(_, server) => Some(server),
+            _ => None,
+        }
+    }
+
+    /// Returns a count that grows with each Redis script or PostgreSQL write transaction.
+    pub(crate) fn requests(&self) -> u64 {
+        let transactions = |server: &Postgres| server.sql("SELECT txid_current()").parse().unwrap();
+        self.postgres_server().map_or_else(|| self.scripts(), transactions)
     }
 
     pub(crate) fn is_redis(&self) -> bool {
