@@ -116,8 +116,13 @@ pub fn try_spawn(future: impl Future<Output = ()> + Send + 'static) -> bool {
     }
 }
 
-/// Runs `step` on the blocking thread pool. Returns `None` if it panics or the runtime shuts down.
+/// Runs `step` on the blocking thread pool, or outside a runtime on this thread.
+///
+/// Returns `None` if it panics or the runtime shuts down.
 pub async fn blocking<T: Send + 'static>(step: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    if runtime_id().is_none() {
+        return catch_unwind(AssertUnwindSafe(step)).ok();
+    }
     tokio::task::spawn_blocking(delaying_forks(step)).await.ok()
 }
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 
 use super::{Driver, RuntimeId, runtime_id};
 
@@ -72,7 +72,8 @@ pub fn has_timers() -> bool {
 
 /// Returns `true` if the current runtime's clock stands still while the system's advances.
 pub(super) fn is_paused() -> bool {
-    if !CAN_PAUSE {
+    let can_pause = |it: Handle| it.runtime_flavor() == RuntimeFlavor::CurrentThread;
+    if !CAN_PAUSE || !Handle::try_current().is_ok_and(can_pause) {
         return false;
     }
     let before = tokio::time::Instant::now();
