@@ -54,7 +54,7 @@ fn one_server_and_a_quorum_are_awaited() {
 #[test]
 fn sentinels_and_their_named_primary_are_awaited() {
     let service = Replicated::start_with(0, 1, true, |server| server);
-    let (sentinel, dead) = (&service.sentinels()[0], ReservedPort::draw());
+    let (sentinel, dead) = (&service.sentinels()[0], ReservedPort::random());
     for setting in ["resolve-hostnames", "announce-hostnames"] {
         sentinel.cli(&["SENTINEL", "CONFIG", "SET", setting, "yes"]);
     }
@@ -69,7 +69,7 @@ fn sentinels_and_their_named_primary_are_awaited() {
 
 #[test]
 fn cluster_seeds_and_named_nodes_are_awaited() {
-    let (cluster, dead) = (RedisCluster::start(), ReservedPort::draw());
+    let (cluster, dead) = (RedisCluster::start(), ReservedPort::random());
     let seed = &cluster.servers()[0];
     for server in cluster.servers() {
         let host = format!("node{}.test", server.port());

@@ -208,7 +208,7 @@ async fn garnet_warns_once() {
     let server = FakeServer::start(|args| match args[0].as_slice() {
         b"INFO" => Reply::bulk("garnet_version:1.0.46\r\nredis_version:7.2.5\r\nrole:master\r\n"),
         b"SET" => Reply::Null,
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     for _ in 0..2 {
         let _ = take(&store_at(&server.url(), Dialect::Plain), "k", token()).await;

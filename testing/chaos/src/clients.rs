@@ -77,14 +77,14 @@ impl<'a> Context<'a> {
         }
         let proxy = |port| match servers {
             Servers::Postgres(_) => Proxy::before_stream(port),
-            _ => Proxy::before_addr(&format!("127.0.0.1:{port}")),
+            _ => Proxy::start_for_addr(&format!("127.0.0.1:{port}")),
         };
         Self {
             options,
             target,
             recorder: Recorder::open(directory),
             proxies: servers.ports().into_iter().map(proxy).collect(),
-            sentinel_proxies: servers.sentinels().iter().map(Proxy::before).collect(),
+            sentinel_proxies: servers.sentinels().iter().map(Proxy::start).collect(),
             servers,
             client_clock: ServerClock::new(directory),
             released: scenario.released.as_deref().map(Released::new),

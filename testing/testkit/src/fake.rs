@@ -47,7 +47,7 @@ pub enum Reply {
     /// Closes the connection without replying.
     Close,
     /// The default reply: success for HELLO, AUTH, SELECT, CLIENT and PING, and otherwise an error.
-    Usual,
+    Default,
 }
 
 impl Reply {
@@ -108,7 +108,7 @@ impl Reply {
             Self::Raw(bytes) => out.extend_from_slice(bytes),
             Self::Sequence(replies) => replies.iter().for_each(|reply| reply.encode(version, out)),
             // These have no encoding, and are handled by the caller.
-            Self::Silence | Self::Close | Self::Usual => {}
+            Self::Silence | Self::Close | Self::Default => {}
         }
     }
 }
@@ -154,19 +154,21 @@ impl FakeServer {
     ///
     /// Panics if no port is available.
     pub fn start(script: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static) -> Self {
-        Self::start_unassisted(move |args| match name(args).as_str() {
-            "HELLO" | "AUTH" | "SELECT" | "CLIENT" => Reply::Usual,
+        Self::start_with_scripted_handshake(move |args| match name(args).as_str() {
+            "HELLO" | "AUTH" | "SELECT" | "CLIENT" => Reply::Default,
             _ => script(args),
         })
     }
 
-    /// Starts a server that also passes handshake commands to `script`. See [`Reply::Usual`].
+    /// Starts a server that also passes handshake commands to `script`. See [`Reply::Default`].
     ///
     /// # Panics
     ///
     /// Panics if no port is available.
-    pub fn start_unassisted(script: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static) -> Self {
-        let port = ReservedPort::draw();
+    pub fn start_with_scripted_handshake(
+        script: impl Fn(&[Vec<u8>]) -> Reply + Send + Sync + 'static,
+    ) -> Self {
+        let port = ReservedPort::random();
         let shared = Arc::new(Shared { script: Box::new(script), state: Mutex::default() });
         let serving = Arc::clone(&shared);
         let acceptor = Acceptor::start(port.port(), move |stream| {
@@ -231,7 +233,7 @@ fn serve(shared: &Shared, mut stream: TcpStream) {
             } else {
                 shared.state.lock().expect("not poisoned").requests.push(args.clone());
                 match (shared.script)(&args) {
-                    Reply::Usual => usual(&args, &mut version),
+                    Reply::Default => usual(&args, &mut version),
                     reply => tagged(reply, tag),
                 }
             };

@@ -30,7 +30,7 @@ impl ReservedPort {
     /// # Panics
     ///
     /// Panics if no port is available.
-    pub fn draw() -> Self {
+    pub fn random() -> Self {
         let above = first_ephemeral_port();
         for _ in 0..DRAWS_MAX {
             let span = u64::from(above - PORT_MIN);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn port_is_reserved_until_dropped() {
-        let first = ReservedPort::draw();
+        let first = ReservedPort::random();
         let port = first.port();
         assert!(ReservedPort::try_exact(port).is_none());
         drop(first);
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn ports_are_below_the_ephemeral_range() {
-        let drawn = ReservedPort::draw();
+        let drawn = ReservedPort::random();
         assert!((PORT_MIN..first_ephemeral_port()).contains(&drawn.port()));
     }
 }

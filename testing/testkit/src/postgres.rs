@@ -252,7 +252,7 @@ impl Postgres {
     }
 
     fn stopped(options: PostgresBuilder) -> Self {
-        let (port, folder) = (ReservedPort::draw(), programs::folder());
+        let (port, folder) = (ReservedPort::random(), programs::folder());
         let clock = options.has_clock.then(|| {
             let (clock, shim) = (ServerClock::new(folder.path()), folder.path().join(SHIM));
             fs::copy(clock::shim(), &shim).expect("the directory is writable");

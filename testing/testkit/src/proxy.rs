@@ -6,9 +6,9 @@
 //! ```
 //!
 //! It counts RESP commands instead of packets, so a fault can target one command. Counted faults
-//! (`cut_after_requests`, `swallow_next_replies`, `double_next_request`) and holds apply to the
+//! (`cut_after_requests`, `drop_next_replies`, `duplicate_next_request`) and holds apply to the
 //! targeted commands. These are all commands except the handshake (HELLO, AUTH, SELECT, CLIENT), or
-//! those named with [`Proxy::aim`].
+//! those named with [`Proxy::target_commands`].
 //!
 //! Like TCP, the proxy never leaves a gap in a stream. Once it has dropped a frame, the connection
 //! delivers nothing more in that direction, and [`Proxy::heal`] closes it. A client therefore never
@@ -46,8 +46,8 @@ impl Proxy {
     ///
     /// Panics if no port is available.
     #[must_use]
-    pub fn before(server: &RedisServer) -> Self {
-        let mut proxy = Self::before_addr(&server.addr());
+    pub fn start(server: &RedisServer) -> Self {
+        let mut proxy = Self::start_for_addr(&server.addr());
         proxy.url = server.url().replace(&server.addr(), &proxy.addr());
         proxy
     }
@@ -58,8 +58,8 @@ impl Proxy {
     ///
     /// Panics if no port is available.
     #[must_use]
-    pub fn before_addr(upstream: &str) -> Self {
-        let port = ReservedPort::draw();
+    pub fn start_for_addr(upstream: &str) -> Self {
+        let port = ReservedPort::random();
         let proxy = Self {
             url: format!("redis://127.0.0.1:{}/0", port.port()),
             port,
@@ -78,7 +78,7 @@ impl Proxy {
     /// Panics if no port is available.
     #[must_use]
     pub fn before_stream(port: u16) -> Self {
-        let proxy = Self::before_addr(&format!("127.0.0.1:{port}"));
+        let proxy = Self::start_for_addr(&format!("127.0.0.1:{port}"));
         proxy.shared.change(|control| control.is_stream = true);
         proxy
     }
@@ -97,7 +97,7 @@ impl Proxy {
 
     /// Selects the commands that counted faults, holds and [`Proxy::requests`] apply to. An empty
     /// list selects all commands except the handshake.
-    pub fn aim(&self, commands: &[&str]) {
+    pub fn target_commands(&self, commands: &[&str]) {
         let aim = commands.iter().map(|name| name.to_uppercase()).collect();
         self.shared.change(|control| control.aim = aim);
     }
@@ -159,13 +159,13 @@ impl Proxy {
     }
 
     /// Drops the replies to the next `count` requests, and all later replies on their connections.
-    pub fn swallow_next_replies(&self, count: u64) {
+    pub fn drop_next_replies(&self, count: u64) {
         self.shared.change(|control| control.swallow_left = count);
     }
 
     /// Sends the next request twice and returns only the second reply, as if the driver had resent
     /// it after a lost reply.
-    pub fn double_next_request(&self) {
+    pub fn duplicate_next_request(&self) {
         self.shared.change(|control| control.double_left += 1);
     }
 

@@ -80,10 +80,10 @@ impl RedisServer {
         let port = match builder.port {
             Some(port) => ReservedPort::try_exact(port)
                 .ok_or_else(|| NotStarted::PortTaken(format!("port {port} is taken")))?,
-            None => ReservedPort::draw(),
+            None => ReservedPort::random(),
         };
         let admin_password = format!("{:016x}{:016x}", random(), random());
-        let tls_port = builder.has_tls.then(ReservedPort::draw);
+        let tls_port = builder.has_tls.then(ReservedPort::random);
         let ports = (port.port(), tls_port.as_ref().map(ReservedPort::port));
         let mut configuration = builder.configuration(directory.path(), ports, &admin_password);
         let caches_time = builder.movable_clock && is_valkey(binary);
@@ -156,7 +156,7 @@ impl RedisServer {
     /// # Panics
     ///
     /// Panics if the server is down.
-    pub fn stop_signal(&self) {
+    pub fn freeze(&self) {
         process::stop(self.pid());
     }
 
@@ -165,7 +165,7 @@ impl RedisServer {
     /// # Panics
     ///
     /// Panics if the server is down.
-    pub fn cont(&self) {
+    pub fn resume(&self) {
         process::cont(self.pid());
     }
 

@@ -88,7 +88,7 @@ fn replacing_the_urls_password_warns() {
 #[test]
 fn commands_that_do_not_wait_survive_a_slow_first_connection_to_a_quorum() {
     let servers = [(); 3].map(|()| RedisServer::start());
-    let proxies = servers.each_ref().map(Proxy::before);
+    let proxies = servers.each_ref().map(Proxy::start);
     let urls = proxies.each_ref().map(Proxy::url).join(" ");
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls).set("FENCELOCK_DIALECT", "plain");
     let commands: [&[&str]; 4] = [
@@ -115,7 +115,7 @@ fn commands_that_do_not_wait_survive_a_slow_first_connection_to_a_quorum() {
 #[test]
 fn the_url_sets_the_request_timeout() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.delay_replies(Duration::from_millis(1_100));
     let url = format!("{}?request_timeout=30s&dial_timeout=30s", proxy.url());
     let ended = Fixture::new().run(["acquire", "job", "-n", "--store", &url]);
@@ -136,10 +136,10 @@ fn a_nested_password_command_overrides_the_inherited_file() {
 #[test]
 fn sentinel_discovery_works_over_a_slow_network() {
     let server = RedisServer::start();
-    let primary = Proxy::before(&server);
+    let primary = Proxy::start(&server);
     let monitor = format!("monitor far {} 1", primary.addr().replace(':', " "));
     let sentinel = RedisServer::builder().sentinel().config("sentinel", &monitor).start();
-    let proxy = Proxy::before(&sentinel);
+    let proxy = Proxy::start(&sentinel);
     let raised = "?sentinel_timeout=10s&dial_timeout=10s&request_timeout=10s";
     for (name, round_trip, query) in [("a", 150, ""), ("b", 800, raised)] {
         primary.delay_replies(Duration::from_millis(round_trip));

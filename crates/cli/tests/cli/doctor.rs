@@ -159,7 +159,7 @@ fn faults_of_a_single_server_are_found() {
     );
     assert_finds(&at(&server.url_as("app", "s3cret")), "fail", "connection", "");
     assert_finds(&at(&format!("{}?replicas=1", server.url())), "fail", "acknowledgement", "1 of 0");
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.delay_replies(Duration::from_millis(40));
     assert_finds(&at(&proxy.url()).set("FENCELOCK_TTL", "100ms"), "fail", "round-trip", "100ms");
     server.clock().advance(Duration::from_secs(60));
@@ -176,7 +176,7 @@ fn a_replica_and_its_lag_are_found() {
     let [primary, replica] = service.servers() else { panic!("two servers") };
     assert_finds(&Fixture::on(replica), "fail", "role", "a replica");
     assert_finds(&Fixture::on(primary), "warn", "acknowledgement", "failover");
-    replica.stop_signal();
+    replica.freeze();
     assert_finds(&Fixture::on(primary), "warn", "replication", "lag");
 }
 

@@ -231,9 +231,9 @@ fn election_survives_an_outage() {
     let elector = start(&fixture, &["--ttl", "1s"], LEAD);
     await_terms(&fixture, 1);
     let command = pid(&fixture);
-    server.stop_signal();
+    server.freeze();
     eventually(LIMIT, "the command is stopped", || !is_alive(command));
-    server.cont();
+    server.resume();
     await_terms(&fixture, 2);
     end(elector);
     // A store that is unavailable at start-up is fatal.

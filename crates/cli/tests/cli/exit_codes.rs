@@ -136,7 +136,7 @@ fn unwritable_output_exits_70() {
 
 #[test]
 fn unreachable_store_exits_69_within_3_seconds() {
-    let port = fencelock_testkit::port::ReservedPort::draw();
+    let port = fencelock_testkit::port::ReservedPort::random();
     let url = format!("redis://:s3cret@127.0.0.1:{}/0", port.port());
     let fixture = Fixture::new().set("FENCELOCK_STORE", &url);
     let mut late = 0;
@@ -163,7 +163,7 @@ fn unreachable_store_exits_69_within_3_seconds() {
 /// The stand-in replies like a web server, which Redis cannot be made to do.
 #[test]
 fn non_redis_server_exits_69() {
-    let other = fencelock_testkit::FakeServer::start_unassisted(|_| {
+    let other = fencelock_testkit::FakeServer::start_with_scripted_handshake(|_| {
         fencelock_testkit::Reply::Raw(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec())
     });
     let fixture = Fixture::new().set("FENCELOCK_STORE", &other.url());
@@ -219,7 +219,7 @@ fn help_table_matches_observed_codes() {
     fixture.write("script", "#!/bin/sh\n");
     let _token = fixture.acquire(&["busy"]);
     let denied = format!("redis://{}", server.addr());
-    let port = fencelock_testkit::port::ReservedPort::draw();
+    let port = fencelock_testkit::port::ReservedPort::random();
     let absent = format!("redis://127.0.0.1:{}", port.port());
     let wrong = "00000000000000000000000000000000";
     let calls: &[(&str, i32, &[&str])] = &[

@@ -269,7 +269,7 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture,
 #[test]
 fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     for command in ["run job", "run job --wait 2m --min-hold 1h", "run job --shared", "elect job"] {
         let (_bench, mut waiter) = lose_a_claim(&server, &proxy, &format!("{command} --claim 1s"));
         assert_eq!(waiter.stdout(), "", "{command}");
@@ -283,7 +283,7 @@ fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
 #[test]
 fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     for command in ["run job --wait 3s --claim 4s", "run job --chosen-token me --claim 1s"] {
         let (_bench, mut waiter) = lose_a_claim(&server, &proxy, command);
         let ended = finish(&mut waiter);
@@ -295,7 +295,7 @@ fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
 #[test]
 fn acquire_waits_again_after_an_unconfirmed_grant() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
     for (mode, dialect, key) in [
         ("", "native", "fencelock:job"),
@@ -329,7 +329,7 @@ fn acquire_waits_again_after_an_unconfirmed_grant() {
 #[test]
 fn the_third_unconfirmed_grant_ends_the_wait() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.delay_replies(Duration::from_millis(200));
     let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
     // On a loaded machine, one of the grants can survive until it is confirmed.

@@ -400,7 +400,7 @@ fn node_restarted_empty_does_not_vote() {
 #[test]
 fn a_failed_attempt_releases_its_minority_vote_before_exiting() {
     let servers = servers(3);
-    servers[1..].iter().for_each(RedisServer::stop_signal);
+    servers[1..].iter().for_each(RedisServer::freeze);
     let ended = fixture(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
     assert_eq!(ended.code, 69, "{ended:?}");
     let shown = Fixture::on(&servers[0]).run(["show", "job"]);

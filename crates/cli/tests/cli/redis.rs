@@ -275,7 +275,7 @@ fn frozen_server_delays_exit_by_one_release_timeout() {
     let script = format!("kill -STOP {}; date +%s%3N > ended; exit 3", server.pid());
     let ended = fixture.run(["run", "job", "--ttl", "1m", "--", "sh", "-c", &script]);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    server.cont();
+    server.resume();
     assert_eq!(ended.code, 3, "{ended:?}");
     ended.assert_one_line(&["`job`", "did not reply", &server.addr()]);
     let since: u64 = fixture.read("ended").trim().parse().unwrap();

@@ -151,11 +151,11 @@ fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
     let fixture = Fixture::on(&server);
     let top = Terminal::start(&fixture, "$F top --dialect plain");
     top.expect("no expiry");
-    server.stop_signal();
+    server.freeze();
     top.expect("STALE: ");
     assert!(top.expect(" stale ").contains("> job"));
     top.press(&["x"]).expect("disabled in the plain dialect");
-    server.cont();
+    server.resume();
     top.expect("locks: 1");
 }
 
@@ -192,7 +192,7 @@ fn top_needs_a_terminal() {
 fn ls_shows_progress_during_a_long_scan_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["EVAL", "for i = 1, 100000 do redis.call('SET', 'k' .. i, 1) end", "0"]);
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.delay_replies(std::time::Duration::from_millis(100));
     let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
     let ls = Terminal::start(&fixture, "$F ls k1 --dialect plain >list; echo code=$?");

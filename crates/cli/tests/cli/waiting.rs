@@ -116,7 +116,7 @@ fn wait_ends_on_time_during_an_outage() {
             if is_killed {
                 server.kill();
             } else {
-                server.stop_signal();
+                server.freeze();
             }
             let ended = finish(&mut waiter);
             let took = start.elapsed();

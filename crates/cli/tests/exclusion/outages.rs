@@ -110,7 +110,7 @@ fn empty_restart_is_detected_at_the_next_renewal() {
 
 #[test]
 fn absent_server_is_named_within_three_seconds() {
-    let port = ReservedPort::draw();
+    let port = ReservedPort::random();
     let fixture = Fixture::new();
     let address = format!("127.0.0.1:{}", port.port());
     let url = format!("redis://{address}");
@@ -120,9 +120,9 @@ fn absent_server_is_named_within_three_seconds() {
 #[test]
 fn frozen_server_is_named_within_three_seconds() {
     let server = RedisServer::start();
-    server.stop_signal();
+    server.freeze();
     assert_unavailable(&Fixture::on(&server), &server.url(), &server.addr());
-    server.cont();
+    server.resume();
 }
 
 fn assert_unavailable(fixture: &Fixture, url: &str, address: &str) {

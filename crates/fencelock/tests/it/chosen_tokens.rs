@@ -174,7 +174,7 @@ async fn refresh_that_one_quorum_node_has_not_confirmed_caps_later_renewals() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let guard = quorum(&servers).build().unwrap().mutex("k").lock().await.unwrap();
     guard.refresh(HOUR).await.unwrap();
-    servers[2].stop_signal();
+    servers[2].freeze();
     guard.refresh(MINUTE).await.unwrap();
     guard.renew(HOUR).await.unwrap();
     assert!(guard.validity_left() < MINUTE, "{guard:?}");

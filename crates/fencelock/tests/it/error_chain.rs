@@ -27,7 +27,7 @@ fn distinct_messages(error: &Error) -> String {
 
 #[tokio::test]
 async fn refused_connection_is_printed_once() {
-    let port = ReservedPort::draw();
+    let port = ReservedPort::random();
     let url = format!("redis://127.0.0.1:{}/", port.port());
     let job = fencelock::connect(url).await.unwrap().mutex("job");
     // A wait retries, and reports the cause of an earlier attempt.

@@ -149,7 +149,7 @@ async fn burst_recovers_from_a_frozen_server() {
     let server = RedisServer::start();
     let client = Client::builder(server.url()).connect_timeout(LONG_TIMEOUT).build().unwrap();
     client.connect_now().await.unwrap();
-    server.stop_signal();
+    server.freeze();
     let failures = Arc::new(std::sync::atomic::AtomicU64::new(0));
     let count = || failures.load(std::sync::atomic::Ordering::SeqCst);
     let tasks: JoinSet<_> = (0..5_000)
@@ -162,7 +162,7 @@ async fn burst_recovers_from_a_frozen_server() {
         })
         .collect();
     until_async("a second round of requests times out", async || count() > INITIAL_WINDOW).await;
-    server.cont();
+    server.resume();
     let results =
         tokio::time::timeout(LONG_TIMEOUT, tasks.join_all()).await.expect("the burst ends");
     results.into_iter().collect::<Result<(), _>>().unwrap();

@@ -45,7 +45,7 @@ fn held(urls: &str) -> Vec<String> {
 
 /// Starts a proxy with a round trip of 150 ms, so that no release wins a race with the exit.
 fn distant(server: &RedisServer) -> Proxy {
-    let proxy = Proxy::before(server);
+    let proxy = Proxy::start(server);
     proxy.delay_requests(Duration::from_millis(150));
     proxy
 }
@@ -136,7 +136,7 @@ fn dropped_guard_is_released_on_a_quorum() {
 fn silent_store_does_not_prevent_the_exit() {
     if let Ok(address) = env::var(STORE) {
         // The proxy's threads run until the process has exited.
-        let proxy = Box::leak(Box::new(Proxy::before_addr(&address)));
+        let proxy = Box::leak(Box::new(Proxy::start_for_addr(&address)));
         let guard = connect(&proxy.url()).mutex("job").ttl(TTL).lock().unwrap();
         proxy.blackhole();
         return drop(guard);

@@ -86,7 +86,7 @@ async fn names_are_percent_decoded_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn closed_silent_and_standby_hosts_are_skipped_needs_postgres() {
     let primary = Postgres::start();
-    let (standby, closed) = (primary.standby("second"), ReservedPort::draw());
+    let (standby, closed) = (primary.standby("second"), ReservedPort::random());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let ports =
         [closed.port(), silent.local_addr().unwrap().port(), standby.port(), primary.port()];
@@ -151,7 +151,7 @@ async fn pooler_errors_are_classified_needs_pgbouncer() {
 
 #[tokio::test]
 async fn closed_port_is_unavailable() {
-    let closed = ReservedPort::draw();
+    let closed = ReservedPort::random();
     let builder = builder(&on_ports(&[closed.port()]));
     assert!(!assert_fails(builder, StoreErrorKind::Unavailable, "refused").await.is_reachable());
 }

@@ -253,7 +253,7 @@ async fn full_memory_fails_acquires_but_not_releases() {
 #[tokio::test]
 async fn cancelled_request_is_not_resent() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     cycle(&store, &locks("k")).await;
     let _ = take(&store, "k1", token()).await;
@@ -284,11 +284,11 @@ async fn lost_reply_is_retried_for_each_request() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let store = store_at(&proxy.url(), dialect);
         cycle(&store, &locks("k")).await;
         cycle(&store, &locks("k")).await;
-        proxy.aim(&["SET", "EVAL", "EVALSHA"]);
+        proxy.target_commands(&["SET", "EVAL", "EVALSHA"]);
         // The proxy closes the connection after the third call, which is a batch or one `SET`.
         proxy.cut_after_requests(3);
         let lost = if dialect == Dialect::Native { 32 } else { 1 };

@@ -100,7 +100,7 @@ async fn provider_that_only_worked_elsewhere_is_denied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn open_connection_is_reauthenticated() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let (store, rotate) = rotating(&proxy.url(), Some(Duration::from_millis(400)));
     add_user(&server, "first");
     rotate("first");
@@ -174,7 +174,7 @@ async fn password_appears_in_no_error() {
     let secret = "hunter2-hunter2";
     let server = RedisServer::builder().password("another").start();
     // This stand-in quotes the arguments, as a server does for an unknown command.
-    let quoting = FakeServer::start_unassisted(|args| {
+    let quoting = FakeServer::start_with_scripted_handshake(|args| {
         let args: Vec<_> = args[1..].iter().map(|arg| String::from_utf8_lossy(arg)).collect();
         Reply::error(format!(
             "ERR unknown command 'HELLO', with args beginning with: '{}'",

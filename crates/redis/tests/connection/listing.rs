@@ -13,7 +13,7 @@ use crate::support::{soon, store_at, within};
 async fn page_ends_early_instead_of_timing_out_on_unrelated_keys() {
     let server = RedisServer::start();
     server.cli(&["EVAL", "for i = 1, 2000 do redis.call('SET', i, '') end", "0"]);
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     let mut request = ListRequest::new("");
     request.limit = 10;

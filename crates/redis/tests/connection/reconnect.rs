@@ -52,7 +52,7 @@ async fn killed_connection_is_replaced_without_an_error() {
 #[tokio::test]
 async fn idle_timeout_causes_no_error() {
     let server = RedisServer::builder().config("timeout", "1").start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let stores = DIALECTS.map(|dialect| store_at(&proxy.url(), dialect));
     let holder = token();
     for store in &stores {
@@ -118,7 +118,7 @@ async fn client_reconnects_within_half_a_second_of_a_restart() {
 #[tokio::test]
 async fn connection_attempts_back_off() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     server.kill();
     let end = Instant::now() + Duration::from_millis(1_500);
@@ -137,10 +137,10 @@ async fn request_is_resent_after_a_lost_reply() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let store = store_at(&proxy.url(), dialect);
         let _ = store.connect(soon(&store)).await.expect("connected");
-        proxy.aim(&["SET", "EVAL", "EVALSHA", "DELEX", "DELIFEQ"]);
+        proxy.target_commands(&["SET", "EVAL", "EVALSHA", "DELEX", "DELIFEQ"]);
         // The proxy closes the connection after the server has executed the request.
         proxy.cut_after_requests(1);
         let holder = token();
@@ -165,11 +165,11 @@ async fn duplicated_request_has_no_further_effect() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let store = store_at(&proxy.url(), dialect);
         let _ = store.connect(soon(&store)).await.expect("connected");
-        proxy.aim(&["SET", "EVAL", "EVALSHA", "DELEX", "DELIFEQ"]);
-        proxy.double_next_request();
+        proxy.target_commands(&["SET", "EVAL", "EVALSHA", "DELEX", "DELIFEQ"]);
+        proxy.duplicate_next_request();
         let holder = token();
         let grant = granted(acquire(&store, "k", holder).await);
         assert_eq!(grant.novelty, Novelty::Repeated);
@@ -184,7 +184,7 @@ async fn unanswered_acquire_is_unknown_and_its_release_frees_the_name() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
         server.cli(&["FLUSHALL"]);
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let store = store_at(&proxy.url(), dialect);
         let _ = store.connect(soon(&store)).await.expect("connected");
         proxy.hold_requests();
@@ -205,13 +205,13 @@ async fn unanswered_acquire_is_unknown_and_its_release_frees_the_name() {
 #[tokio::test]
 async fn silent_connection_is_replaced() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     let holder = token();
     let _ = take(&store, "k", holder).await;
     // From now on this connection delivers no replies, but a new one would.
-    proxy.aim(&["EVAL", "EVALSHA"]);
-    proxy.swallow_next_replies(1);
+    proxy.target_commands(&["EVAL", "EVALSHA"]);
+    proxy.drop_next_replies(1);
     let error = try_within(&store, token(), 100).await.expect_err("no reply");
     assert_eq!(error.outcome(), Outcome::Unknown);
     rt::sleep(Duration::from_millis(300)).await;
@@ -222,7 +222,7 @@ async fn silent_connection_is_replaced() {
 
 #[tokio::test]
 async fn silent_host_fails_at_the_deadline() {
-    let server = FakeServer::start_unassisted(|_| Reply::Silence);
+    let server = FakeServer::start_with_scripted_handshake(|_| Reply::Silence);
     let store = store_at(&server.url(), Dialect::Native);
     let start = Instant::now();
     let error = try_within(&store, token(), 200).await.expect_err("no reply");
@@ -234,12 +234,12 @@ async fn silent_host_fails_at_the_deadline() {
 async fn dropped_idle_connection_is_replaced_before_the_request_is_sent() {
     let server = RedisServer::start();
     for dialect in DIALECTS {
-        let (proxy, holder) = (Proxy::before(&server), token());
+        let (proxy, holder) = (Proxy::start(&server), token());
         let store = store_at(&format!("{}?health_check_interval=20ms", proxy.url()), dialect);
         let _ = take(&store, "k", holder).await;
         rt::sleep(Duration::from_millis(50)).await;
-        proxy.aim(&["HELLO", "EVAL", "EVALSHA"]);
-        proxy.swallow_next_replies(1);
+        proxy.target_commands(&["HELLO", "EVAL", "EVALSHA"]);
+        proxy.drop_next_replies(1);
         assert_eq!(release(&store, "k", holder).await.expect("a reply"), Released::Held);
         assert!(proxy.connections() > 1);
     }
@@ -248,7 +248,7 @@ async fn dropped_idle_connection_is_replaced_before_the_request_is_sent() {
 #[tokio::test]
 async fn black_holed_subscription_is_reported_without_a_request() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     let sink = Arc::new(Subscriber::default());
     let _subscription = store.listen(sink.clone(), soon(&store)).await.expect("subscribed");
@@ -259,7 +259,7 @@ async fn black_holed_subscription_is_reported_without_a_request() {
 #[tokio::test]
 async fn slow_idle_connection_is_kept_if_new_ones_are_refused() {
     let server = RedisServer::start();
-    let (proxy, holder) = (Proxy::before(&server), token());
+    let (proxy, holder) = (Proxy::start(&server), token());
     let store = store_at(&format!("{}?health_check_interval=20ms", proxy.url()), Dialect::Native);
     let _ = take(&store, "k", holder).await;
     rt::sleep(Duration::from_millis(50)).await;

@@ -27,7 +27,7 @@ fn handshakes(server: &FakeServer) -> usize {
 async fn duplicated_grant_does_not_reach_the_next_request() {
     let is_first = AtomicBool::new(true);
     let server = FakeServer::start(move |args| match &args[0][..] {
-        b"INFO" => Reply::Usual,
+        b"INFO" => Reply::Default,
         _ if is_first.swap(false, Ordering::SeqCst) => Reply::Sequence(vec![Reply::bulk(GRANT); 2]),
         _ => Reply::error("OOM no memory"),
     });
@@ -56,7 +56,7 @@ async fn reply_with_a_wrong_or_missing_tag_closes_the_connection() {
 
 #[tokio::test]
 async fn unsubscribe_works_behind_a_proxy_that_rejects_a_bare_hello() {
-    let server = FakeServer::start_unassisted(|args| match &args[0][..] {
+    let server = FakeServer::start_with_scripted_handshake(|args| match &args[0][..] {
         b"HELLO" if args.len() == 1 => Reply::error("ERR wrong number of arguments"),
         b"PUBLISH" => Reply::Int(0),
         name @ (b"SUBSCRIBE" | b"UNSUBSCRIBE") => Reply::Push(vec![
@@ -65,7 +65,7 @@ async fn unsubscribe_works_behind_a_proxy_that_rejects_a_bare_hello() {
             Reply::Int(0),
         ]),
         b"EVAL" => Reply::bulk("1700000000000000h"),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let store = store_at(&server.url(), Dialect::Native);
     drop(

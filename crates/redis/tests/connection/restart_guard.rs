@@ -315,7 +315,7 @@ async fn failed_info_is_retried() {
 async fn refused_retry_has_an_unknown_outcome() {
     for form in [guarded, strict] {
         let server = RedisServer::start();
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let store = form(&proxy.url());
         let _ = initialise(&store, IfUsed::Refuse).await;
         let _ = take(&store, "warm", token()).await;
@@ -337,7 +337,7 @@ async fn refused_retry_has_an_unknown_outcome() {
 async fn unanswered_info_fails_at_the_deadline() {
     let server = RedisServer::start();
     let _ = initialise(&guarded(&server.url()), IfUsed::Refuse).await;
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = guarded(&proxy.url());
     proxy.drop_replies();
     for _ in 0..3 {

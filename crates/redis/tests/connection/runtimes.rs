@@ -65,7 +65,7 @@ fn call_outside_a_runtime_is_a_config_error() {
 #[tokio::test]
 async fn concurrent_tasks_share_one_connection() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let store = store_at(&proxy.url(), Dialect::Native);
     let tasks: Vec<_> = (0..50)
         .map(|task| {

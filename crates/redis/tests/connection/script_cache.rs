@@ -52,7 +52,7 @@ async fn open_connection_follows_changes_to_script_permissions() {
 async fn cancelled_acquire_leaves_no_lock_when_only_the_release_script_is_cached() {
     for is_flushed_after_connecting in [false, true] {
         let server = RedisServer::start();
-        let (proxy, other) = (Proxy::before(&server), store_at(&server.url(), Dialect::Native));
+        let (proxy, other) = (Proxy::start(&server), store_at(&server.url(), Dialect::Native));
         let _ = release(&other, "other", token()).await.expect("a reply");
         if is_flushed_after_connecting {
             let _ = take(&other, "other", token()).await;

@@ -64,9 +64,9 @@ impl Run<'_> {
             }
             Fault::PauseServer => {
                 let victims = servers.victims(&mut self.random);
-                victims.iter().for_each(|server| server.stop_signal());
+                victims.iter().for_each(|server| server.freeze());
                 sleep(self.random.millis(300..2400));
-                victims.iter().for_each(|server| server.cont());
+                victims.iter().for_each(|server| server.resume());
             }
             Fault::Crash => self.crash(),
             Fault::EmptyRestart => self.restart_empty(),

@@ -80,9 +80,9 @@ impl Servers {
 
     pub(crate) fn pause_failover(&self) {
         let (primary, replica) = self.replicated();
-        primary.stop_signal();
+        primary.freeze();
         self.await_automatic_failover(primary, replica);
-        primary.cont();
+        primary.resume();
         wait_for("the demotion", || reports(primary, "role:slave"));
     }
 

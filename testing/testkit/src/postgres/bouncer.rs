@@ -38,7 +38,7 @@ impl PgBouncer {
     /// Panics if PgBouncer is not installed or rejects a line.
     #[must_use]
     pub fn start_with(server: &Postgres, lines: &[&str]) -> Self {
-        let (port, folder) = (ReservedPort::draw(), programs::folder());
+        let (port, folder) = (ReservedPort::random(), programs::folder());
         let (users, file) = (folder.path().join("users"), folder.path().join(SETTINGS));
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\

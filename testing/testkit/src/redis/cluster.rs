@@ -78,7 +78,7 @@ impl RedisClusterBuilder {
     pub fn start(self) -> RedisCluster {
         let mut members = Vec::new();
         for _ in 0..self.primaries + self.replicas {
-            let bus = ReservedPort::draw();
+            let bus = ReservedPort::random();
             let mut builder = RedisServerBuilder::default()
                 .config("cluster-enabled", "yes")
                 .config("cluster-config-file", "nodes.conf")

@@ -16,7 +16,7 @@ fn noscript_can_be_permanent() {
     let fake = FakeServer::start(move |args| match args[0].to_ascii_uppercase().as_slice() {
         b"EVALSHA" => Reply::error("NOSCRIPT No matching script."),
         b"SCRIPT" => Reply::bulk(&hash),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let mut connection = client(&fake.url()).expect("connects");
     for _ in 0..3 {
@@ -33,7 +33,7 @@ fn loading_can_last_for_exactly_two_requests() {
     let asked = AtomicU32::new(0);
     let fake = FakeServer::start(move |_| match asked.fetch_add(1, Ordering::SeqCst) {
         0 | 1 => Reply::error("LOADING Redis is loading the dataset in memory"),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let mut connection = client(&fake.url()).expect("connects");
     let mut ping = || redis::cmd("PING").query::<String>(&mut connection);
@@ -79,9 +79,11 @@ fn connection_can_be_closed_or_handshake_refused() {
     let mut connection = client(&fake.url()).expect("connects");
     assert!(redis::cmd("GET").arg("k").query::<Value>(&mut connection).is_err());
     assert!(client(&fake.url()).is_ok());
-    let old = FakeServer::start_unassisted(|args| match args[0].to_ascii_uppercase().as_slice() {
-        b"HELLO" => Reply::error("ERR unknown command 'HELLO'"),
-        _ => Reply::Usual,
+    let old = FakeServer::start_with_scripted_handshake(|args| {
+        match args[0].to_ascii_uppercase().as_slice() {
+            b"HELLO" => Reply::error("ERR unknown command 'HELLO'"),
+            _ => Reply::Default,
+        }
     });
     assert!(client(&format!("{}?protocol=resp3", old.url())).is_err());
     assert!(client(&old.url()).is_ok());
@@ -90,7 +92,7 @@ fn connection_can_be_closed_or_handshake_refused() {
 #[test]
 fn hello_reply_has_the_real_fields() {
     let real = RedisServer::start();
-    let fake = FakeServer::start(|_| Reply::Usual);
+    let fake = FakeServer::start(|_| Reply::Default);
     let fields = |url: String| -> Vec<Value> {
         let mut connection = client(&url).expect("connects");
         let greeting: Value = redis::cmd("HELLO").arg(3).query(&mut connection).expect("answered");

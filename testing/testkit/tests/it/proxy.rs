@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn server_and_proxy() -> (RedisServer, Proxy) {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     (server, proxy)
 }
 
@@ -88,7 +88,7 @@ fn healthy_proxy_forwards_and_counts() {
 #[test]
 fn the_url_carries_the_password_of_the_server() {
     let server = RedisServer::builder().password("hunter2").start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     assert_eq!(incr(&mut client(&proxy), "k").expect("answered"), 1);
 }
 
@@ -228,7 +228,7 @@ fn cut_after_two_requests_executes_only_two() {
 #[test]
 fn counted_fault_skips_the_handshake() {
     let server = RedisServer::builder().password("hunter2").start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.cut_after_requests(1);
     let mut connection = client(&proxy);
     assert!(incr(&mut connection, "k").is_err());
@@ -238,8 +238,8 @@ fn counted_fault_skips_the_handshake() {
 #[test]
 fn targeted_fault_affects_only_the_named_command() {
     let (server, proxy) = server_and_proxy();
-    proxy.aim(&["incr"]);
-    proxy.swallow_next_replies(1);
+    proxy.target_commands(&["incr"]);
+    proxy.drop_next_replies(1);
     let mut raw = Raw::connect(&proxy);
     raw.send("SET k 7\r\n");
     raw.expect("+OK\r\n");
@@ -255,7 +255,7 @@ fn dropped_reply_silences_only_its_connection() {
     let mut hit = Raw::connect(&proxy);
     hit.send("PING\r\n");
     hit.expect("+PONG\r\n");
-    proxy.swallow_next_replies(1);
+    proxy.drop_next_replies(1);
     hit.send("INCR k\r\n");
     hit.expect_silence();
     // The second reply must not be mistaken for the first.
@@ -336,11 +336,11 @@ fn duplicated_request_is_executed_twice_with_one_reply() {
     let mut raw = Raw::connect(&proxy);
     raw.send("PING\r\n");
     raw.expect("+PONG\r\n");
-    proxy.double_next_request();
+    proxy.duplicate_next_request();
     raw.send("SET k v NX\r\nPING\r\n");
     // The client receives the reply to the second SET, which fails because of the first.
     raw.expect("$-1\r\n+PONG\r\n");
-    proxy.double_next_request();
+    proxy.duplicate_next_request();
     raw.send("INCR n\r\nINCR n\r\n");
     raw.expect(":2\r\n:3\r\n");
     assert_eq!(value(&server, "n"), Some(3));
@@ -361,13 +361,13 @@ fn pushes_and_messages_do_not_count_as_replies() {
     }
     // That was the confirmation (its count is 1 too); the reply follows.
     raw.expect(":1\r\n");
-    proxy.double_next_request();
+    proxy.duplicate_next_request();
     publish();
     raw.expect(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
     raw.send("INCR k\r\n");
     raw.expect(":3\r\n");
     // A push must not be mistaken for a pending reply.
-    proxy.swallow_next_replies(1);
+    proxy.drop_next_replies(1);
     raw.send("BLPOP list 0\r\n");
     eventually(TIMEOUT, "the pop blocks", || {
         let info: String =
@@ -386,7 +386,7 @@ fn pushes_and_messages_do_not_count_as_replies() {
     );
     publish();
     old.expect("*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
-    proxy.swallow_next_replies(1);
+    proxy.drop_next_replies(1);
     publish();
     old.expect("*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
     old.send("PING\r\n");

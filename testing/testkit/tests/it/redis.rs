@@ -97,10 +97,10 @@ fn a_snapshot_survives_a_clean_stop_but_not_a_kill() {
 fn frozen_server_replies_only_after_cont() {
     let server = RedisServer::start();
     let mut connection = server.connect();
-    server.stop_signal();
+    server.freeze();
     connection.set_read_timeout(Some(Duration::from_millis(50))).expect("set");
     assert!(redis::cmd("PING").query::<String>(&mut connection).is_err());
-    server.cont();
+    server.resume();
     assert_eq!(server.cli(&["PING"]), Value::SimpleString("PONG".to_owned()));
 }
 

@@ -25,9 +25,9 @@ fn killed_primary_is_replaced_and_rejoins() {
 fn frozen_primary_is_replaced_and_demoted() {
     let service = Replicated::start(1);
     let old = service.primary();
-    old.stop_signal();
+    old.freeze();
     service.await_failover_from(old.port());
-    old.cont();
+    old.resume();
     eventually(Duration::from_secs(20), "the old primary becomes a replica", || {
         // The sentinels also close the connections to it.
         format!("{:?}", old.try_cli(&["ROLE"])).contains("slave")

@@ -18,7 +18,7 @@ fn stand_in(info: &'static str, settings: &'static [(&str, &str)]) -> FakeServer
             Reply::error("ERR Lua scripts without any input keys are not supported.")
         }
         b"EVAL" => Reply::Int(1),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     })
 }
 
@@ -115,9 +115,9 @@ fn fix_omits_rewrite_without_a_configuration_file() {
 /// The stand-in gives the reply of Valkey 9.1 to a user with `db=1`.
 #[test]
 fn a_denied_database_gets_advice_about_databases() {
-    let server = FakeServer::start_unassisted(|args| match args[0].as_slice() {
+    let server = FakeServer::start_with_scripted_handshake(|args| match args[0].as_slice() {
         b"SELECT" | b"EVAL" => Reply::error("NOPERM No permissions to access database"),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     for (database, name) in [(0, "scripts"), (2, "connection")] {
         let fixture = at(&format!("redis://{}/{database}", server.addr()));
@@ -136,7 +136,7 @@ fn unknown_endpoint_falls_back_to_the_ip_address() {
     let range = Reply::Array(vec![Reply::Int(0), Reply::Int(16_383), Reply::Array(primary)]);
     let seed = FakeServer::start(move |args| match args[0].as_slice() {
         b"CLUSTER" => Reply::Array(vec![range.clone()]),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let fixture = at(&format!("redis+cluster://{}", seed.addr()));
     assert_finds(&fixture, "fail", "eviction", &format!("127.0.0.2:{}", node.port()));

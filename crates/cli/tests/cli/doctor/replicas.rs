@@ -70,9 +70,9 @@ fn a_sentinel_in_tilt_is_found_even_if_the_url_omits_it() {
     let service = service(1);
     let tilted = &service.sentinels()[2];
     redis(tilted, "SENTINEL DEBUG tilt-trigger 300 tilt-period 600000");
-    tilted.stop_signal();
+    tilted.freeze();
     sleep(Duration::from_millis(400));
-    tilted.cont();
+    tilted.resume();
     for url in [service.url(), service.url().replace(&format!(",{}", tilted.addr()), "")] {
         assert_finds(&at(&url), "warn", "failover", &format!("{}: in TILT", tilted.addr()));
     }

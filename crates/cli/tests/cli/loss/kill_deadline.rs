@@ -39,9 +39,9 @@ fn silent_store() {
     let server = RedisServer::start();
     let fixture = Fixture::on(&server);
     let (mut run, group) = start(&fixture, &["--ttl", &lease()], IGNORES_TERM);
-    server.stop_signal();
+    server.freeze();
     assert_dies_within_the_lease(group);
-    server.cont();
+    server.resume();
     let ended = finish(&mut run);
     assert!(ended.code == 79 && ended.stderr.contains("cannot renew"), "{ended:?}");
 }

@@ -212,7 +212,7 @@ fn wait_dropped_outside_a_runtime_leaves_nothing() {
 #[tokio::test]
 async fn acquire_dropped_in_flight_is_released() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let direct = client_at(server.url());
     let through = Client::builder(proxy.url()).request_timeout(millis(300)).build().unwrap();
     through.connect_now().await.unwrap();

@@ -53,7 +53,7 @@ async fn unreplicated_lease_is_lost_and_not_restored() {
 async fn lock_is_not_granted_without_its_replica() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("expected two servers") };
-    replica.stop_signal();
+    replica.freeze();
     let locks = acknowledged(primary, "50ms");
     let error = locks.mutex("job").try_lock().await.expect_err("no replica acknowledges the grant");
     assert_eq!(error.kind(), ErrorKind::NotAcknowledged, "{error}");
@@ -64,7 +64,7 @@ async fn lock_is_not_granted_without_its_replica() {
     assert_eq!(error.kind(), ErrorKind::NotAcknowledged, "{error}");
     let free = client_at(primary.url()).inspect("job").await;
     assert!(matches!(free, Ok(Inspection::Free { .. })), "{free:?}");
-    replica.cont();
+    replica.resume();
     let guard = within(acknowledged(primary, "20s").mutex("job").lock()).await;
     assert_eq!(guard.expect("the replica is back").release().await, Released::Held);
     locks.close().await;
@@ -79,9 +79,9 @@ async fn only_acknowledged_renewals_extend_validity() {
     // Outlast the first lease, which takes at least one acknowledged renewal.
     tokio::time::sleep(secs(5)).await;
     assert!(guard.is_valid());
-    replica.stop_signal();
+    replica.freeze();
     assert_eq!(within(guard.lost()).await, LossReason::Expired);
-    replica.cont();
+    replica.resume();
     drop(guard);
     let again = within(locks.mutex("job").ttl(secs(3)).wait(secs(20)).lock()).await;
     assert_eq!(again.expect("the lock is free").release().await, Released::Held);

@@ -15,14 +15,14 @@ async fn steps_and_arrivals_count_once() {
     let latch = locks.latch("latch", 5).wait_limit(limit);
     let barrier = locks.barrier("barrier", 2).wait_limit(limit);
     let monitor = primary.monitor();
-    replica.stop_signal();
+    replica.freeze();
     let resume = async {
         let mut rounds = 0;
         while rounds < 3 {
             fencelock_store::rt::sleep(Duration::from_millis(10)).await;
             rounds += monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
         }
-        replica.cont();
+        replica.resume();
     };
     let (step, first, second, ()) =
         tokio::join!(latch.count_down(), barrier.wait(), barrier.wait(), resume);
@@ -61,7 +61,7 @@ async fn waiter_keeps_its_turn_while_the_replica_stalls() {
         ) {}
     }
     let monitor = primary.monitor();
-    replica.stop_signal();
+    replica.freeze();
     let _ = holder.release().await;
     // One request has time for fewer rounds than this.
     let mut rounds = 0;
@@ -70,7 +70,7 @@ async fn waiter_keeps_its_turn_while_the_replica_stalls() {
         rounds += monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
         assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "after {rounds} rounds");
     }
-    replica.cont();
+    replica.resume();
     for waiter in waiters {
         let _ = waiter.await.expect("the task does not panic").release().await;
     }

@@ -9,7 +9,7 @@ use crate::support::{client_at, is_free, millis, take, within};
 
 #[tokio::test]
 async fn absent_server_is_reported_quickly_without_the_password() {
-    let port = fencelock_testkit::port::ReservedPort::draw();
+    let port = fencelock_testkit::port::ReservedPort::random();
     let address = format!("127.0.0.1:{}", port.port());
     let client = client_at(format!("redis://:hunter2@{address}/"));
     let started = Instant::now();
@@ -27,12 +27,12 @@ async fn absent_server_is_reported_quickly_without_the_password() {
 #[tokio::test]
 async fn lost_reply_is_retried_and_leaves_nothing() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let direct = client_at(server.url());
     let through = Client::builder(proxy.url()).request_timeout(millis(200)).build().unwrap();
     through.connect_now().await.unwrap();
 
-    proxy.swallow_next_replies(1);
+    proxy.drop_next_replies(1);
     let guard = within(through.mutex("job").ttl(millis(30_000)).lock()).await;
     // The connection stays silent until it is closed, so the retry must have used a new one.
     match guard {
@@ -59,7 +59,7 @@ async fn restart_without_persistence_is_a_loss() {
 #[tokio::test]
 async fn holder_and_waiter_survive_a_broken_connection() {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     let through = client_at(proxy.url());
     let direct = client_at(server.url());
     let guard = take(through.mutex("held").ttl(millis(1_500))).await;

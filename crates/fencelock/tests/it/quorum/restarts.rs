@@ -49,7 +49,7 @@ async fn server_that_is_still_connecting_can_complete_the_majority_for_a_fencing
     let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
     // The first two servers grant the lock, but cannot agree on a token without the third.
     servers[0].clock().advance(HOUR);
-    let slow = Proxy::before(&servers[2]);
+    let slow = Proxy::start(&servers[2]);
     slow.delay_replies(Duration::from_millis(300));
     let client =
         quorum_builder_at([servers[0].url(), servers[1].url(), slow.url()]).build().unwrap();

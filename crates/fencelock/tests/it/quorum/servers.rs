@@ -74,7 +74,7 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     let guard = within(take(fixture.client.mutex("job").ttl(millis(900)))).await;
     fixture.kill([0, 2]);
     // A server that accepts requests but never replies is the worst case.
-    fixture.servers[4].stop_signal();
+    fixture.servers[4].freeze();
     let started = Instant::now();
     let error = within(fixture.client.mutex("other").try_lock())
         .await
@@ -88,7 +88,7 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     // The holder is notified of its loss.
     within(guard.lost()).await;
     assert!(!guard.is_valid());
-    fixture.servers[4].cont();
+    fixture.servers[4].resume();
     // The failed attempt leaves nothing on the remaining servers.
     let end = Instant::now() + TIMEOUT;
     for server in [1, 3, 4] {
@@ -123,7 +123,7 @@ async fn two_contenders_on_two_nodes_never_hang() {
 #[tokio::test]
 async fn silent_server_does_not_delay_a_majority() {
     let servers = servers(5).await;
-    let proxy = Proxy::before(&servers[0]);
+    let proxy = Proxy::start(&servers[0]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[0] = proxy.url();
     let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");
@@ -149,7 +149,7 @@ async fn silent_server_does_not_delay_a_majority() {
 #[tokio::test]
 async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
     let servers = servers(5).await;
-    let proxy = Proxy::before(&servers[2]);
+    let proxy = Proxy::start(&servers[2]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[2] = proxy.url();
     let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");

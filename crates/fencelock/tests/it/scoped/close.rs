@@ -126,7 +126,7 @@ fn quorum_lock_is_released_after_the_step() {
 #[test]
 fn work_that_outlasts_close_is_reported_and_released_when_it_ends() {
     let server = RedisServer::start();
-    let proxy = fencelock_testkit::Proxy::before(&server);
+    let proxy = fencelock_testkit::Proxy::start(&server);
     let (own, other) = (connect(&proxy.url()), connect(&server.url()));
     let ended = own.mutex("job").ttl(TTL).run(|held| {
         let errors = own.clone().try_close().unwrap_err();

@@ -23,9 +23,9 @@ async fn expired_inner_hold_does_not_outlast_the_last_release() {
             cases.push((client.clone(), name, outer, inner, is_inner_first));
         }
     }
-    server.stop_signal();
+    server.freeze();
     tokio::time::sleep(INNER_TTL + Duration::from_millis(100)).await;
-    server.cont();
+    server.resume();
     for (client, name, outer, inner, is_inner_first) in cases {
         let released = match is_inner_first {
             true => (inner.release().await, outer.release().await),

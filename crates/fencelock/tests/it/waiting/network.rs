@@ -34,7 +34,7 @@ struct Proxied {
 impl Proxied {
     async fn new() -> Self {
         let server = RedisServer::start();
-        let proxy = Proxy::before(&server);
+        let proxy = Proxy::start(&server);
         let (direct, own) = (client_at(server.url()), client_at(proxy.url()));
         for client in [&direct, &own] {
             client.connect_now().await.expect("the server replies");
@@ -74,7 +74,7 @@ async fn wait_ends_in_time_while_subscribe_is_unanswered() {
         let what = if executed { "no confirmation" } else { "no SUBSCRIBE" };
         let proxied = Proxied::new().await;
         let guard = proxied.hold().await;
-        proxied.proxy.aim(&["SUBSCRIBE"]);
+        proxied.proxy.target_commands(&["SUBSCRIBE"]);
         proxied.proxy.hold_requests();
         let wait = |wait: Duration| {
             let mutex = proxied.own.mutex(NAME).ttl(TTL).strict_fifo().wait(wait);
@@ -115,8 +115,8 @@ async fn entry_whose_reply_was_lost_is_removed_with_its_waiter() {
         let proxied = Proxied::new().await;
         let what = format!("round {round}");
         let guard = proxied.hold().await;
-        proxied.proxy.aim(&["EVALSHA", "EVAL"]);
-        proxied.proxy.swallow_next_replies(1);
+        proxied.proxy.target_commands(&["EVALSHA", "EVAL"]);
+        proxied.proxy.drop_next_replies(1);
         let mutex = proxied.own.mutex(NAME).ttl(TTL).wait(Duration::from_millis(800));
         let waiter = tokio::spawn(async move { mutex.lock().await.map(drop) });
         proxied.until_waiting(1, &what).await;
@@ -139,7 +139,7 @@ async fn late_subscriptions_and_notifications_lose_no_wakeup() {
     let is_soak = std::env::var_os("FENCELOCK_SOAK").is_some();
     let waits = if is_soak { 2_000 } else { 200 };
     let server = RedisServer::start();
-    let proxy = Arc::new(Proxy::before(&server));
+    let proxy = Arc::new(Proxy::start(&server));
     let direct = tolerant_client(&server.url());
     let jitter = Jitter::begin(&proxy);
     let lanes: Vec<_> = (0..LANES)

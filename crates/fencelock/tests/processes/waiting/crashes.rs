@@ -213,10 +213,10 @@ fn waiter_frozen_during_its_turn_queues_again() {
 fn hand_off_completes_after_a_server_freeze() {
     let server = RedisServer::start();
     let (mut holder, mut first) = held(&server.url(), LIMIT);
-    server.stop_signal();
+    server.freeze();
     holder.send(format_args!("release a"));
     holder.wait("releasing", "a");
-    server.cont();
+    server.resume();
     let granted = first.granted("b");
     println!(
         "frozen server: {:?} after the release",

@@ -22,7 +22,7 @@ fn hand_off_takes_one_round_trip() {
 /// queue again.
 fn measure(one_way: Duration, hold: Duration) -> f64 {
     let server = RedisServer::start();
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server);
     proxy.delay_requests(one_way);
     proxy.delay_replies(one_way);
     let mut children = [Child::plain(&proxy.url()), Child::plain(&proxy.url())];

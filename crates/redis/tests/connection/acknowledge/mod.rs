@@ -102,7 +102,7 @@ async fn acquire_and_renew_fail_until_the_replica_returns() {
     let _ = take(&long_timeout, "held", holder).await;
     for what in ["frozen", "gone"] {
         match what {
-            "frozen" => replica.stop_signal(),
+            "frozen" => replica.freeze(),
             _ => drop(replica.cli(&["REPLICAOF", "NO", "ONE"])),
         }
         let short_timeout = store_with_replicas(primary, 1, "50ms", Dialect::Native);
@@ -126,7 +126,7 @@ async fn acquire_and_renew_fail_until_the_replica_returns() {
         assert_eq!(both[0], Renewed::Unknown, "{what}");
         assert!(matches!(both[1], Renewed::NotHeld(_)), "{both:?}");
         match what {
-            "frozen" => replica.cont(),
+            "frozen" => replica.resume(),
             _ => drop(replica.cli(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()])),
         }
         service.settle();
@@ -175,7 +175,7 @@ async fn pending_acknowledgement_does_not_block_other_requests() {
     let store = store_with_replicas(primary, 1, "60s", Dialect::Native);
     let holder = token();
     let _ = take(&store, "other", holder).await;
-    replica.stop_signal();
+    replica.freeze();
     let request = AcquireRequest::new(name("k"), token(), ttl(80_000));
     let by = store.clock().now().saturating_add(Duration::from_secs(80));
     let mut waiting = Box::pin(store.acquire(&request, by));
@@ -192,7 +192,7 @@ async fn pending_acknowledgement_does_not_block_other_requests() {
         reply = &mut waiting => panic!("a frozen replica cannot acknowledge: {reply:?}"),
         () = meanwhile => {}
     }
-    replica.cont();
+    replica.resume();
     let _ = granted(waiting.await);
 }
 
@@ -215,7 +215,7 @@ async fn hand_off_needs_an_acknowledged_acquire() {
     let queued_reply =
         short_timeout.acquire(&waiter, soon(&short_timeout)).await.expect("a reply").answer;
     assert!(matches!(queued_reply, Acquired::Queued(_)), "{queued_reply:?}");
-    replica.stop_signal();
+    replica.freeze();
     // A release needs no acknowledgement.
     assert_eq!(release(&short_timeout, "k", holder).await.expect("a reply"), Released::Held);
     subscriber
@@ -233,7 +233,7 @@ async fn hand_off_needs_an_acknowledged_acquire() {
     let waits = monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();
     assert!(waits <= 54, "{waits}");
     assert!(is_free(primary, "k", Dialect::Native).await);
-    replica.cont();
+    replica.resume();
     let _ = take(&store, "k", token()).await;
 }
 
@@ -248,7 +248,7 @@ async fn unacknowledged_exchange_is_unknown_and_its_retry_succeeds() {
             store_with_replicas(primary, 1, "50ms", dialect),
         );
         let _ = take(&store, "k", old).await;
-        replica.stop_signal();
+        replica.freeze();
         let exchange = ExchangeRequest::new(name("k"), old, new, ttl(30_000));
         let error = short_timeout
             .exchange_token(&exchange, soon(&short_timeout))
@@ -256,7 +256,7 @@ async fn unacknowledged_exchange_is_unknown_and_its_retry_succeeds() {
             .expect_err("frozen");
         let kind = (error.kind(), error.outcome());
         assert_eq!(kind, (StoreErrorKind::NotAcknowledged, Outcome::Unknown), "{error}");
-        replica.cont();
+        replica.resume();
         let copy = store.exchange_token(&exchange, soon(&store)).await.expect("a reply").answer;
         assert!(matches!(copy, Exchanged::Granted(_)), "{copy:?}");
         assert_eq!(release(&store, "k", new).await.expect("a reply"), Released::Held);
@@ -403,7 +403,7 @@ async fn pending_grants_share_a_wait_in_every_dialect_and_mode() {
         let (store, mode, holder) = (&store, &mode, token());
         // Discard the previous case's renewal.
         let _ = monitor.take();
-        replica.stop_signal();
+        replica.freeze();
         let acquires = futures_util::future::join_all((0..GRANTS).map(|number| async move {
             let mut request = AcquireRequest::new(name(number.to_string()), holder, ttl(30_000));
             request.mode = mode.clone();
@@ -413,7 +413,7 @@ async fn pending_grants_share_a_wait_in_every_dialect_and_mode() {
             for number in 0..GRANTS {
                 while !matches!(inspect(store, &number.to_string()).await, Inspection::Held(_)) {}
             }
-            replica.cont();
+            replica.resume();
         };
         let _ = tokio::join!(acquires, resume);
         let waits = monitor.take().iter().filter(|seen| seen.name() == "WAIT").count();

@@ -34,7 +34,7 @@ async fn everysec_is_refused_only_on_affected_versions() {
             (b"CONFIG", None) => {
                 Reply::error("NOPERM no permissions to run the 'config|get' command")
             }
-            _ => Reply::Usual,
+            _ => Reply::Default,
         });
         let store = store_at(&format!("{}?fsync=yes", server.url()), Dialect::Plain);
         for _ in 0..2 {

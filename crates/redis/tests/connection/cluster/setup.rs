@@ -93,7 +93,7 @@ async fn closed_store_follows_no_redirection() {
             drop(store.close());
             Reply::error(format!("ASK 1 {there}"))
         }
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let address = server.addr();
     let (_, number) = address.rsplit_once(':').expect("a host and a port");

@@ -126,7 +126,7 @@ async fn twemproxy_is_rejected_with_advice_needs_twemproxy() {
     let (listen, to) = (socket.display(), server.addr());
     let pool = format!("pool:\n  listen: {listen}\n  redis: true\n  servers:\n    - {to}:1\n");
     std::fs::write(&settings, pool).expect("a file");
-    let statistics = ReservedPort::draw();
+    let statistics = ReservedPort::random();
     let mut command = Command::new(program);
     command.args(["-s", &statistics.port().to_string(), "-c"]).arg(settings);
     // Only root can write the default log and pid files.
@@ -183,7 +183,7 @@ fn fake_server(
     FakeServer::start(move |args| match args[0].as_slice() {
         b"INFO" => Reply::bulk(info),
         b"EVAL" | b"EVALSHA" => match other(args) {
-            Reply::Usual => Reply::bulk("h"),
+            Reply::Default => Reply::bulk("h"),
             reply => reply,
         },
         _ => other(args),
@@ -201,7 +201,7 @@ fn sent(server: &FakeServer) -> Vec<String> {
 async fn server_without_a_script_cache_gets_eval() {
     let server = fake_server("redis_version:7.2.0\r\n", |args| match args[0].as_slice() {
         b"EVALSHA" => Reply::error("NOSCRIPT No matching script. Please use EVAL."),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let store = store_at(&server.url(), Dialect::Plain);
     for _ in 0..4 {
@@ -227,7 +227,7 @@ async fn compare_and_delete_is_used_if_supported() {
                 ("DELIFEQ", [_, value]) => Reply::Int(i64::from(*value == secret)),
                 // The script reports that another token holds the lock.
                 ("EVAL" | "EVALSHA", _) => Reply::bulk("t"),
-                _ => Reply::Usual,
+                _ => Reply::Default,
             }
         });
         let store = store_at(&server.url(), Dialect::Plain);
@@ -250,7 +250,7 @@ async fn rejected_compare_and_delete_is_not_retried() {
     ] {
         let server = fake_server("redis_version:8.4.0\r\n", move |args| match args[0].as_slice() {
             b"DELEX" => Reply::error(refusal),
-            _ => Reply::Usual,
+            _ => Reply::Default,
         });
         let store = store_at(&server.url(), Dialect::Plain);
         store.connect(soon(&store)).await.map(drop).expect_err("the stand-in's reply is invalid");
@@ -267,7 +267,7 @@ async fn rejected_compare_and_delete_is_not_retried() {
             Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value")
         }
         b"EVAL" | b"EVALSHA" => Reply::bulk("t"),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let store = store_at(&server.url(), Dialect::Plain);
     store.connect(soon(&store)).await.map(drop).expect_err("the stand-in's reply is invalid");

@@ -94,7 +94,7 @@ async fn replica_from_the_slot_map_replaces_the_only_seed() {
     let map = Mutex::new(Some(Reply::Array(vec![Reply::Array(range)])));
     let seed = FakeServer::start(move |args| match args[0].as_slice() {
         b"CLUSTER" => map.lock().expect("not poisoned").take().unwrap_or(Reply::Close),
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let store = store_at(&format!("redis+cluster://{}", seed.addr()), Dialect::Native);
     let _ = take(&store, "k", token()).await;
@@ -128,7 +128,7 @@ async fn server_that_rejects_scripts_without_keys_connects_and_lists() {
         b"EVAL" | b"EVALSHA" => {
             Reply::error("ERR Lua scripts without any input keys are not supported.")
         }
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let store = store_at(&server.url(), Dialect::Native);
     store.connect(soon(&store)).await.map(drop).expect("connected");

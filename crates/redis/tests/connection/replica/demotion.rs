@@ -161,7 +161,7 @@ impl Change {
 
 #[tokio::test]
 async fn changes_are_rejected_by_a_stale_replica_in_every_dialect() {
-    let (server, primary) = (RedisServer::start(), ReservedPort::draw());
+    let (server, primary) = (RedisServer::start(), ReservedPort::random());
     for (store, mode) in every_mode(&server.url()) {
         let mut held = AcquireRequest::new(name("held"), token(), ttl(300_000));
         held.mode = mode;

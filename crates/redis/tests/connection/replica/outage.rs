@@ -35,7 +35,7 @@ async fn assert_refused(store: &RedisStore) {
 
 #[tokio::test]
 async fn retries_share_few_connections_until_the_promotion() {
-    let primary = ReservedPort::draw();
+    let primary = ReservedPort::random();
     let server = replica(&primary);
     // Connections follow at 0, 0.5, 1 and 2 s at the earliest, and calls at least 200 ms apart once
     // the backoff has grown.
@@ -60,7 +60,7 @@ async fn retries_share_few_connections_until_the_promotion() {
 /// A symbolic link to a Unix socket stands in for a virtual address.
 #[tokio::test]
 async fn repointed_address_is_followed_at_once_by_renewals_and_soon_by_acquires() {
-    let (gone, new, holder) = (ReservedPort::draw(), RedisServer::start(), token());
+    let (gone, new, holder) = (ReservedPort::random(), RedisServer::start(), token());
     let (old, folder) = (replica(&gone), tempfile::tempdir().expect("a folder"));
     let _ = take(&store_at(&new.url(), Dialect::Native), "held", holder).await;
     let address = folder.path().join("s");

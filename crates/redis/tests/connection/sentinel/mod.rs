@@ -56,7 +56,7 @@ async fn unreachable_sentinels_are_skipped() {
     let service = Replicated::start(1);
     let [frozen, killed, _] = service.sentinels() else { panic!("three sentinels") };
     let primary = service.primary();
-    frozen.stop_signal();
+    frozen.freeze();
     killed.kill();
     let store = store_at(&service.url(), Dialect::Native);
     let request = fencelock_core::AcquireRequest::new(name("k"), token(), ttl(30_000));
@@ -64,7 +64,7 @@ async fn unreachable_sentinels_are_skipped() {
     primary.cli(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     rt::sleep(Duration::from_millis(20)).await;
     assert!(matches!(inspect(&store, "k").await, Inspection::Held(_)));
-    frozen.cont();
+    frozen.resume();
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ fn resumed_former_primary_is_not_used_by_an_idle_runtime() {
     let _ = idle.block_on(take(&store, "idle", token()));
     let _ = busy.block_on(take(&store, "busy", token()));
     let old = service.primary();
-    old.stop_signal();
+    old.freeze();
     service.await_failover_from(old.port());
     // The silent connection is eventually replaced by one to the new primary.
     let limit = std::time::Instant::now() + FAILOVER_WITHIN;
@@ -178,7 +178,7 @@ fn resumed_former_primary_is_not_used_by_an_idle_runtime() {
     let new = service.primary();
     let direct = store_at(&new.url(), Dialect::Native);
     assert!(matches!(busy.block_on(inspect(&direct, "k")), Inspection::Held(_)));
-    old.cont();
+    old.resume();
     // The old server may still consider itself the primary, and `k` is free there.
     let answer = idle.block_on(acquire(&store, "k", token())).expect("a reply").answer;
     assert!(matches!(answer, Acquired::Busy(_)), "the new primary must reply: {answer:?}");
@@ -199,7 +199,7 @@ async fn connection_opened_across_a_failover_is_not_used() {
             let _ended = proof.lock().expect("not poisoned").recv();
             Reply::bulk("redis_version:7.2.0\r\nrun_id:abc\r\nrole:master\r\n")
         }
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let named = [old.addr(), new.addr()];
     let sentinel = FakeServer::start(move |args| match args.get(1).map(Vec::as_slice) {
@@ -208,7 +208,7 @@ async fn connection_opened_across_a_failover_is_not_used() {
             let (host, port) = address.split_once(':').expect("an address");
             Reply::Array(vec![Reply::bulk(host), Reply::bulk(port)])
         }
-        _ => Reply::Usual,
+        _ => Reply::Default,
     });
     let url = format!("redis+sentinel://{}/fencelock", sentinel.addr());
     let store = store_at(&url, Dialect::Native);
@@ -228,9 +228,9 @@ async fn connection_opened_across_a_failover_is_not_used() {
 async fn sentinel_closes_the_connections_to_a_demoted_server() {
     let service = Replicated::start(1);
     let old = service.primary();
-    old.stop_signal();
+    old.freeze();
     run_blocking(|| service.await_failover_from(old.port())).await;
-    old.cont();
+    old.resume();
     // Connect after the server resumes, like a program that knows only its address.
     let mut connection = old.connect();
     let closed = || redis::cmd("PING").query::<String>(&mut connection).is_err();

@@ -57,14 +57,14 @@ async fn sentinel_in_tilt_mode_leaves_the_primary_in_use_until_it_acts() {
 async fn frozen_replica_blocks_requests_and_is_named_in_the_error() {
     let (service, store, holder) = holding().await;
     let replica = &service.servers()[1];
-    replica.stop_signal();
+    replica.freeze();
     fail_over_until_the_promotion(&service, &store).await;
     let request = InspectRequest::new(name("k"));
     let error = store.inspect(&request, within(&store, 1_000)).await.expect_err("no primary");
     let text = error.to_string();
     assert!(text.contains(&format!("{} has not been promoted", replica.addr())), "{text}");
     assert!(text.contains("failover-timeout") && !text.contains("reached"), "{text}");
-    replica.cont();
+    replica.resume();
     renew(&store, "k", holder).await.map(drop).expect("the promoted replica replies");
 }
 
