@@ -1,6 +1,6 @@
 //! Uses every primitive once on PostgreSQL, directly and through PgBouncer.
 
-use fencelock::{Client, LossReason, Observed, Released, Revoked, Ticket};
+use fencelock::{Client, LossReason, Released, admin::Revoked, election::Observed, token::Ticket};
 
 use crate::support::{
     LONG_TIMEOUT, TestStore, is_free, secs, started, take, until_async, waiting, within,
@@ -119,7 +119,7 @@ async fn chosen_token(one: &Client, two: &Client) {
     let worker = |client: &Client| client.mutex("chosen").chosen_token("worker".parse().unwrap());
     let (first, second) = (take(worker(one)).await, take(worker(two)).await);
     assert!(second.fencing_token() > first.fencing_token());
-    assert_eq!(first.renew(LONG_TIMEOUT).await.unwrap_err().loss(), Some(LossReason::Taken));
+    assert_eq!(first.renew(LONG_TIMEOUT).await.unwrap_err().loss_reason(), Some(LossReason::Taken));
 }
 
 async fn use_every_primitive(store: TestStore) {
