@@ -213,6 +213,32 @@ fn sqlite_names_the_missing_runtime() {
 }
 
 #[test]
+fn sqlite_with_a_long_log_closes_outside_its_runtime() {
+    let folder = tempfile::tempdir().unwrap();
+    let locks = client(&format!("sqlite:{}", folder.path().join("locks.db").display()));
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    for _ in 0..100 {
+        runtime.block_on(locks.mutex(NAME).run(async |_| ())).unwrap();
+    }
+    park_on(locks.clone().close());
+    let error = runtime.block_on(locks.mutex(NAME).try_lock()).unwrap_err();
+    assert_eq!(error.kind(), fencelock::ErrorKind::Closed);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn postgres_fails_only_to_wait_needs_postgres() {
+    for executor in Executor::WITHOUT_TIMERS {
+        let server = fencelock_testkit::Postgres::start();
+        executor.block_on(only_waiting_fails(
+            executor,
+            &client(&server.url()),
+            &client(&server.url()),
+        ));
+    }
+}
+
+#[test]
 fn guard_released_outside_its_runtime_is_freed_by_the_keeper() {
     let (server, folder) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
