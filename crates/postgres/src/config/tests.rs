@@ -92,6 +92,7 @@ fn invalid_parameters_are_refused_by_name() {
         ("hostaddr=name", "hostaddr"),
         ("connect_timeout=5s", "connect_timeout"),
         ("schema=", "schema"),
+        ("schema=locks?sslmode=require", "second ?"),
         ("schema=a%00", "escape"),
         ("schema=locks\r", "control character"),
         (&long_schema, "63 bytes"),
@@ -132,6 +133,13 @@ fn errors_omit_unescaped_passwords() {
         "postgres://h/db?pass%77ord=s3cret",
         "postgres://h/db?sslpassword=s3cret",
         "host=h password=s3cret",
+        "postgres://h/db&password=s3cret",
+        "postgres://h/db;Password=s3cret",
+        "postgres://h/db password=s3cret",
+        "postgres://h;password=s3cret",
+        "postgres://h/db?user=me?password=s3cret",
+        "postgres://h/db?schema=locks?password=s3cret",
+        "postgres://h/db?application_name=x;password=s3cret",
     ] {
         let error = parse(url, &[]).expect_err(url);
         assert!(!format!("{error} {error:?}").contains("s3cret"), "{error}");

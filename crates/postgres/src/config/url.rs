@@ -45,7 +45,7 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
         ("dbname", database),
     ] {
         if !value.is_empty() {
-            found.set(name, decode(value)?);
+            found.set(name, without_password(name, decode(value)?)?);
         }
     }
     add_query(&mut found, query)?;
@@ -67,6 +67,10 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
         let Some((name, value)) = pair.split_once('=') else {
             return Err(invalid(format!("a PostgreSQL URL parameter has no value; {ESCAPE}")));
         };
+        // This would otherwise select another schema, whose locks exclude no other client.
+        if name == "schema" && value.contains('?') {
+            return Err(invalid("the PostgreSQL URL has a second ?; separate parameters with &"));
+        }
         // Names are not decoded, so that whatever hides `password=` in a URL finds every password.
         match (name, decode(value)?) {
             // JDBC's spelling, which libpq also accepts.
@@ -76,11 +80,22 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
                     return Err(unknown(name, may_be_secret || query.contains('@')));
                 };
                 may_be_secret |= known.ends_with("password");
-                found.set(known, value);
+                found.set(known, without_password(known, value)?);
             }
         }
     }
     Ok(())
+}
+
+/// Rejects a password that a wrong separator has made part of a value that messages show.
+fn without_password(name: &str, value: String) -> Result<String, StoreError> {
+    if name.ends_with("password") || !value.to_ascii_lowercase().contains("password=") {
+        return Ok(value);
+    }
+    Err(invalid(format!(
+        "{name} in the PostgreSQL URL contains a password; put ? before the first parameter and & \
+         before each other one"
+    )))
 }
 
 fn unknown(name: &str, may_be_secret: bool) -> StoreError {
