@@ -100,6 +100,13 @@ fn store(text: &str) -> Result<String, String> {
         {
             return Err(format!("is not a store URL: {error}"));
         }
+        // JDBC's and SQLAlchemy's URLs, and libpq's keywords.
+        if ["jdbc:postgres", "postgresql+", "host=", "dbname="]
+            .iter()
+            .any(|it| text.starts_with(it))
+        {
+            return Err("is not a store URL; write `postgres://USER@HOST:PORT/DATABASE`".to_owned());
+        }
         let is_url = scheme.bytes().all(|byte| byte.is_ascii_lowercase())
             && text.starts_with(&format!("{scheme}://"));
         return Err(match meant(&scheme) {

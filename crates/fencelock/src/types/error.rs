@@ -401,7 +401,9 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
         ErrorKind::QueueFull => Some("retry later, or spread the work over more locks"),
         ErrorKind::ForeignValue => Some("choose another name, or delete that value"),
         ErrorKind::TooLate => Some("use a longer ttl, or check the store's latency"),
-        ErrorKind::Unknown => Some("any lock that this request acquired is being released"),
+        ErrorKind::Unknown => Some(
+            "any lock that this request acquired is being released, or else expires with its TTL",
+        ),
         _ => None,
     }
 }

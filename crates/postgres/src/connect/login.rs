@@ -163,13 +163,13 @@ impl Login<'_> {
             SimpleQueryMessage::Row(row) => Some((row.try_get(0).ok()??, row.try_get(1).ok()??)),
             _ => None,
         });
-        let cause = match state {
+        let (cause, remedy) = match state {
             Some(("f", "off")) => return Ok(connection),
-            Some(("t", _)) => "the server is a standby",
-            _ => "default_transaction_read_only is on",
+            Some(("t", _)) => ("the server is a standby", "list the primary in the URL"),
+            _ => ("default_transaction_read_only is on", "use a server and a role that can write"),
         };
         connection.close().await;
-        let message = format!("{} is read-only; list the primary in the URL", self.config);
+        let message = format!("{} is read-only; {remedy}", self.config);
         Err(StoreError::unavailable(message).with_source(cause).reachable())
     }
 

@@ -37,6 +37,14 @@ fn invalid_store_error_omits_the_password() {
 }
 
 #[test]
+fn other_postgres_forms_are_shown_the_url() {
+    for text in ["jdbc:postgresql://h/db", "postgresql+psycopg://h/db", "host=h password=s3cret"] {
+        let message = store(text).expect_err(text);
+        assert!(message.ends_with("write `postgres://USER@HOST:PORT/DATABASE`"), "{message}");
+    }
+}
+
+#[test]
 fn tilde_path_is_refused() {
     for text in ["sqlite:~/x.db", "sqlite://~/x.db", "sqlite:~me/x.db", "SQLITE:~"] {
         assert!(stores(text).is_err_and(|message| message.contains('~')), "{text}");
