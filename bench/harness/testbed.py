@@ -93,7 +93,7 @@ class Testbed(ExitStack):
             raise RuntimeError(f"redis-server did not start:\n{log.read_text()}")
         return Store(f"redis://127.0.0.1:{port}", server.pid)
 
-    def postgres(self) -> Store:
+    def postgres(self, flush_delay_us: int) -> Store:
         """Starts a server with default durability. Its data is in /var/tmp, which is on a disk."""
         data = self.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))
         user = pwd.getpwnam("nobody").pw_uid if os.geteuid() == 0 else None
@@ -103,6 +103,7 @@ class Testbed(ExitStack):
         subprocess.check_output([*initdb, data], user=user, cwd=data, env=self._environment)
         port = free_port()
         settings = [f"--port={port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
+        settings += [f"--commit_delay={flush_delay_us}", "--commit_siblings=0"]
         command = [postgres_program("postgres"), "-D", data, "--max_connections=300", *settings]
         server = subprocess.Popen(
             [*command, "--log_min_messages=panic"], user=user, cwd=data, env=self._environment
