@@ -117,7 +117,7 @@
 //! # Guarantees
 //!
 //! A lease is exclusive while [`Guard::is_valid`] returns `true`, provided clock rates differ by
-//! less than the configured [`Drift`](config::Drift) and the store loses no records. This does *not*
+//! less than the configured [`config::Drift`] and the store loses no records. This does *not*
 //! cover a write that takes effect after the check, for example because the process was paused.
 //! Protect such writes with fencing tokens; the [`fenced`] module shows how a resource checks them.
 //!
@@ -245,7 +245,7 @@ pub mod error {
     pub use crate::types::{RetryAdvice, RunError};
 }
 
-/// The interface for custom stores. Implement [`Store`](store::Store), and pass your store to
+/// The interface for custom stores. Implement [`store::Store`], and pass your store to
 /// [`Client::with_store`].
 pub mod store {
     pub use fencelock_store::*;
@@ -277,7 +277,7 @@ pub mod testing {
 
 /// Values that identify a lease or its owner, for example to pass it to another process.
 ///
-/// A [`Token`](token::Token) is the secret that renews and releases a lease. The public number that
+/// A [`token::Token`] is the secret that renews and releases a lease. The public number that
 /// a resource checks is a [`FencingToken`].
 pub mod token {
     pub use fencelock_core::{ChosenToken, Owner, Token};
