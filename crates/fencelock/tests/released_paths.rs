@@ -177,3 +177,21 @@ mod methods {
         assert_eq!(locks.inspect("job").await.unwrap_err().kind(), fencelock::ErrorKind::Denied);
     }
 }
+
+/// These types moved to `fencelock-store`, where the API comparison cannot follow them.
+#[test]
+fn redis_credentials_keep_their_interface() {
+    use std::{fmt::Debug, io, panic, time::Duration};
+
+    use fencelock_redis::{Credentials, CredentialsProvider};
+
+    fn shareable<T: Clone + Debug + Send + Sync + panic::UnwindSafe + panic::RefUnwindSafe>(
+        value: T,
+    ) -> T {
+        value
+    }
+    let credentials = shareable(Credentials::new("secret").user("app").expires_in(Duration::MAX));
+    let fetch = move || std::future::ready(Ok::<_, io::Error>(credentials.clone()));
+    let provider = shareable(CredentialsProvider::new(fetch));
+    assert_eq!(provider, provider.clone());
+}
