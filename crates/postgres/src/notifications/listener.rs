@@ -34,8 +34,9 @@ use crate::{
 
 /// The time limit for a statement on the listening connection.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the test waits for its notification.
-const TEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the test waits for its notification. A waiter does not poll meanwhile, and its queue
+/// entry lasts only a second.
+const TEST_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a failed test is trusted.
 const RETEST_AFTER: Duration = Duration::from_secs(60);
 const BOOT: &str = "SELECT pg_postmaster_start_time() AS boot";
@@ -198,18 +199,12 @@ async fn receives_notifications(
         Box::pin(async move { Ok(Reply::new(session.client().batch_execute(&statement).await?)) })
     });
     on_worker::<()>(inbox, notify).await?;
-    let arrival = async {
-        loop {
-            match connection.messages.recv().await {
-                Some(AsyncMessage::Notification(it)) if it.channel() == channel => return true,
-                Some(_) => {}
-                None => return false,
-            }
-        }
-    };
-    let has_arrived = rt::timeout(TEST_TIMEOUT, arrival).await == Some(true);
+    let first = rt::timeout(TEST_TIMEOUT, connection.messages.recv()).await.flatten();
+    // A slow server sends the notification before it replies to the next statement.
     connection.client.batch_execute(&format!("UNLISTEN {channel}")).await?;
-    Ok(has_arrived)
+    let later = std::iter::from_fn(|| connection.messages.try_recv().ok());
+    let mut messages = first.into_iter().chain(later);
+    Ok(messages.any(|it| matches!(it, AsyncMessage::Notification(it) if it.channel() == channel)))
 }
 
 async fn backend_pid(client: &Client) -> Result<i32, Failure> {
