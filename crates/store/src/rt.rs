@@ -219,6 +219,8 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
         .enable_all()
         .build()
         .expect("failed to create a runtime");
+    // Erasing the type compiles the executor once per output type instead of once per future.
+    let future: Pin<Box<dyn Future<Output = F::Output> + '_>> = Box::pin(future);
     runtime.block_on(future)
 }
 
