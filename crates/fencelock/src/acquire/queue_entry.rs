@@ -53,6 +53,8 @@ pub(crate) struct QueueEntry {
     /// The duration of the last request. A distant waiter needs a longer claim.
     round_trip: Duration,
     failures: u32,
+    /// Whether the last request was queued without a subscription.
+    should_subscribe: bool,
     /// Whether the store has announced a free lock since the last reply.
     is_racing: bool,
     /// Whether the last reply showed that a barging request would be granted.
@@ -90,6 +92,7 @@ impl QueueEntry {
             tried_at: Moment::START,
             round_trip: Duration::ZERO,
             failures: 0,
+            should_subscribe: false,
             is_racing: false,
             can_overtake: false,
             position: None,
@@ -137,11 +140,13 @@ impl QueueEntry {
                 return Ok(Some(guard));
             }
         }
-        if self.poll_at != Moment::START {
+        self.subscribe(wait, Moment::NEVER).await;
+        if self.poll_at > self.context.clock.now() {
             return Ok(None);
         }
         // The entry is short-lived until the store learns of a new subscription, and the caller
-        // may not wait soon. If this request fails, the next wait repeats it.
+        // may not wait soon. It may even have expired while subscribing failed. If this request
+        // fails, the next wait repeats it.
         match self.send(wait, None).await {
             Err(_) if self.is_queued() => Ok(None),
             result => result,
@@ -158,6 +163,19 @@ impl QueueEntry {
             if let Some(guard) = self.step(wait, queue).await? {
                 return Ok(guard);
             }
+            // Keep polling during a slow subscription, or the entry would expire.
+            let limit = if wait.is_single_attempt() { Moment::NEVER } else { self.poll_at };
+            self.subscribe(wait, limit).await;
+        }
+    }
+
+    /// Subscribes if the entry needs it. The subscription continues to open after `limit`.
+    async fn subscribe(&mut self, wait: &WaitState<'_>, limit: Moment) {
+        if std::mem::take(&mut self.should_subscribe)
+            && self.context.clock.timeout_at(limit, wait.subscribe()).await.flatten().is_some()
+        {
+            // Resend now, so that the store learns of the subscription.
+            self.poll_at = Moment::START;
         }
     }
 
@@ -363,10 +381,7 @@ impl QueueEntry {
                 if self.plan.is_barging() {
                     self.adapt_barging(&queued, barges);
                 }
-                if !subscribed && wait.subscribe().await.is_some() {
-                    // Resend now, so that the store learns of the subscription.
-                    self.poll_at = Moment::START;
-                }
+                self.should_subscribe = !subscribed;
                 return Ok(None);
             }
             AttemptResult::Busy(busy) => {

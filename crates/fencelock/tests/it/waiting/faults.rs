@@ -50,6 +50,42 @@ async fn wait_ends_in_time_while_the_subscription_hangs() {
     }
 }
 
+/// An entry without a subscription expires after a second, which would let the other waiter ahead.
+#[tokio::test]
+async fn waiter_keeps_its_position_while_the_subscription_hangs() {
+    let sim = Simulation::connected().await;
+    let guard = take(sim.other().mutex("job")).await;
+    sim.faulty.inject(Operation::Listen, Fault::HoldRequest);
+    let mutex = sim.mutex("job");
+    let first = tokio::spawn(async move { mutex.lock().await });
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Listen) == 1).await;
+    let other = sim.other().mutex("job");
+    let _second = other.enqueue().await.unwrap();
+    for _ in 0..3 {
+        let requests = sim.faulty.calls(Operation::Acquire);
+        sim.clock.advance(millis(250));
+        until("the waiter polls", || sim.faulty.calls(Operation::Acquire) > requests).await;
+    }
+    sim.clock.advance(millis(300));
+    guard.release().await;
+    sim.advance_in_steps(millis(20), secs(2), "the first waiter is served", || first.is_finished())
+        .await;
+    first.await.unwrap().unwrap().release().await;
+}
+
+#[tokio::test]
+async fn enqueue_returns_a_live_entry_after_the_subscription_times_out() {
+    let sim = Simulation::connected().await;
+    let _guard = take(sim.other().mutex("job")).await;
+    sim.faulty.inject(Operation::Listen, Fault::HoldRequest);
+    let mutex = sim.mutex("job");
+    let enqueue = tokio::spawn(async move { mutex.enqueue().await });
+    until("the waiter subscribes", || sim.faulty.calls(Operation::Listen) == 1).await;
+    sim.clock.advance(secs(5));
+    let _queued = enqueue.await.unwrap().unwrap();
+    assert_eq!(sim.waiting("job"), 1);
+}
+
 /// The first or second acquire request is lost, before or after it reaches the store. The waiter
 /// gives up without knowing that it has an entry.
 #[tokio::test]
