@@ -410,12 +410,17 @@ impl HealRequest {
 pub struct InspectRequest {
     /// The name.
     pub name: LockName,
+    /// Whether the caller will rely on the holder in the reply.
+    ///
+    /// If a store promises that grants survive a failover, it then reports a holder only once that
+    /// is true of this one. The lease does not change. Other stores ignore this.
+    pub confirm: bool,
 }
 
 impl InspectRequest {
     /// Creates a request.
     pub const fn new(name: LockName) -> Self {
-        Self { name }
+        Self { name, confirm: false }
     }
 }
 

@@ -190,14 +190,16 @@ async fn stored_ttl(
     }
 }
 
-/// Returns the shortest ttl if the lease is the sole holder of every name. Writes nothing.
+/// Returns the shortest ttl if the lease is the sole holder of every name. Changes no lease.
 async fn inspected_ttl(
     context: &Context,
     lease: &RenewRequest,
 ) -> Result<Option<Duration>, StoreError> {
     let mut shortest = Duration::MAX;
     for name in &lease.names {
-        let (request, by) = (InspectRequest::new(name.clone()), context.call_limit(Moment::NEVER));
+        let mut request = InspectRequest::new(name.clone());
+        request.confirm = true;
+        let by = context.call_limit(Moment::NEVER);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
         let Inspection::Held(holder) = reply.answer else { return Ok(None) };
         let is_ours = match lease.value {

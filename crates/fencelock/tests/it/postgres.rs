@@ -5,6 +5,7 @@ use std::{fs, time::Duration};
 use fencelock::{
     Client, ErrorKind,
     config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard},
+    error::RetryAdvice,
 };
 use fencelock_testkit::{Authority, Postgres};
 
@@ -52,6 +53,26 @@ async fn first_lock_outlasts_a_frozen_host_needs_postgres() {
     let client = Client::builder(url).build().unwrap();
     assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
     assert_eq!(primary.sql("SELECT to_regclass('fencelock_locks') IS NOT NULL"), "t");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn ownership_is_not_confirmed_without_the_replica_needs_postgres() {
+    let server = Postgres::start();
+    let holder = builder(&server.url()).build().unwrap();
+    let guard = holder.mutex("job").ttl(Duration::from_secs(600)).lock().await.unwrap();
+    let client = builder(&server.url()).request_timeout(Duration::from_secs(2)).build().unwrap();
+    let lease = client.lease(guard.names().clone(), guard.token());
+    assert!(guard.is_owned().await.unwrap());
+    let checked = holder.lease(guard.names().clone(), guard.token());
+    let (before, after) = (checked.ttl().await.unwrap(), checked.ttl().await.unwrap());
+    assert!(after < before && after.is_some(), "asking does not renew the lease");
+
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
+    server.restart();
+    let error = lease.is_owned().await.unwrap_err();
+    assert_eq!(error.retry(), RetryAdvice::Later, "{error}");
+    assert!(client.is_locked("job").await.unwrap(), "the row is visible");
 }
 
 #[tokio::test]

@@ -239,9 +239,12 @@ impl Store for PostgresStore {
         request: &'a InspectRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
-        let own = request.clone();
-        self.operate(Call::Read, from_ref(&request.name), by, move |rows| {
-            rows.table.inspect(&own, rows.now)
+        let (call, own) = (if request.confirm { Call::Admin } else { Call::Read }, request.clone());
+        self.operate(call, from_ref(&request.name), by, move |rows| {
+            let answer = rows.table.inspect(&own, rows.now);
+            let is_held = matches!(answer, Inspection::Held(_));
+            rows.confirm_if(own.confirm && is_held, from_ref(&own.name));
+            answer
         })
     }
 

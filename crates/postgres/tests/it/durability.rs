@@ -1,9 +1,9 @@
 //! Tests which grants survive a crash or a failover, and that no other grant is reported.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    Acquired, Inspection, Moment, NotHeld, Novelty, ReleaseRequest, Renewed, Ttl,
+    Acquired, InspectRequest, Inspection, Moment, NotHeld, Novelty, ReleaseRequest, Renewed, Ttl,
 };
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{
@@ -153,11 +153,14 @@ async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres(
     cancelled(&server, store.acquire(&request, soon(&store))).await;
     assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)), "the row is visible");
 
-    // Neither request changes the row, but each must wait for the replica.
+    // None of these requests changes the row, but each must wait for the replica.
     cancelled(&server, store.acquire(&request, soon(&store))).await;
     let mut unchanged = renewal("job", request.token);
     unchanged.ttl = Ttl::MIN;
     cancelled(&server, store.renew(&[unchanged], soon(&store))).await;
+    let mut inspection = InspectRequest::new(name("job"));
+    inspection.confirm = true;
+    cancelled(&server, store.inspect(&inspection, soon(&store))).await;
 
     require_replica(&server, "");
     let Acquired::Granted(grant) = acquire(&store, &request).await.unwrap() else {
