@@ -200,7 +200,7 @@ impl Session {
         let statements = [
             (!catalog.has_schema).then(|| sql.create_schema()),
             (!catalog.has_table).then(|| sql.create_table()),
-            // The durable commit of the first grant covers this one.
+            // The durable commit of the first row covers this one.
             Some("SET LOCAL synchronous_commit = off; COMMIT".to_owned()),
         ];
         let statements: Vec<_> = statements.into_iter().flatten().collect();

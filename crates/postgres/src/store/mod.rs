@@ -56,7 +56,15 @@ impl PostgresStore {
     pub async fn create_table(&self, by: Moment) -> Result<bool, StoreError> {
         let create =
             job::query(|session| Box::pin(async { Ok(Reply::new(session.create_table().await?)) }));
-        Ok(self.submit(Call::Admin, by, create).await?.answer)
+        let is_new = self.submit(Call::Admin, by, create).await?.answer;
+        if is_new {
+            // The table becomes durable with its first row. A later sweep deletes this empty one.
+            let names = [LockName::new("fencelock:init").expect("the name is valid")];
+            let own = names.clone();
+            let confirm = move |rows: &mut Rows| rows.confirm_if(true, &own);
+            let _ = self.operate(Call::Admin, &names, by, confirm).await?;
+        }
+        Ok(is_new)
     }
 
     fn settings(&self) -> &Settings {

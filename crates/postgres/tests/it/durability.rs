@@ -75,6 +75,28 @@ async fn a_grant_survives_a_crash_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_created_table_survives_a_crash_needs_postgres() {
+    let server = careless_server();
+    let store = store(&server.url());
+    assert!(store.create_table(soon(&store)).await.unwrap());
+    server.kill();
+    server.restart();
+    assert_eq!(server.sql("SELECT to_regclass('fencelock_locks') IS NOT NULL"), "t");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_table_whose_replica_wait_was_cancelled_is_not_reported_needs_postgres() {
+    let server = Postgres::start();
+    require_replica(&server, "absent");
+    let store = store(&server.url());
+    let creation = std::thread::spawn(move || rt::block_on(store.create_table(soon(&store))));
+    wait_for(&server, &format!("SELECT count(pg_cancel_backend(pid)) {WAITING_COMMITS}"), "1");
+    assert_eq!(creation.join().unwrap().unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres() {
     let primary = careless_server();
     let replica = primary.standby("replica");
