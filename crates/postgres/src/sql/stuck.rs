@@ -7,27 +7,36 @@ use std::{
 
 use fencelock_core::{LockName, Moment};
 use fencelock_store::rt;
-use tokio_postgres::types::Type;
+use futures_util::future::{try_join, try_join_all};
+use tokio_postgres::{error::SqlState, types::Type};
 
 use super::session::{Failure, Session};
 
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// Each test of a row that is still being inserted logs an error on the server.
+const INSERT_TEST_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(crate) struct StuckRows {
-    /// The ID of the transaction that has locked each row. `None` if the row is not visible, because
-    /// that transaction may be inserting it.
-    lockers: BTreeMap<LockName, Option<String>>,
+    blockers: BTreeMap<LockName, Blocker>,
     checked_at: Moment,
+}
+
+#[derive(Debug)]
+enum Blocker {
+    /// The ID of the transaction that has locked the row.
+    Locker(String),
+    /// A transaction is inserting the row, which is therefore not visible.
+    Inserter { tested_at: Moment },
 }
 
 impl StuckRows {
     pub(crate) fn contains(&self, name: &LockName) -> bool {
-        self.lockers.contains_key(name)
+        self.blockers.contains_key(name)
     }
 
     pub(crate) fn is_check_due(&self) -> bool {
-        !self.lockers.is_empty()
+        !self.blockers.is_empty()
             && rt::monotonic_now().saturating_since(self.checked_at) >= CHECK_INTERVAL
     }
 
@@ -38,24 +47,58 @@ impl StuckRows {
         session: &Session,
         suspects: &BTreeSet<LockName>,
     ) -> Result<(), Failure> {
-        let before = std::mem::take(&mut self.lockers);
-        let names: Vec<_> = before.keys().chain(suspects).map(LockName::as_bytes).collect();
-        let parameters = [(&names as _, Type::BYTEA_ARRAY)];
-        let query = session.client().query_typed(&session.settings.sql.lockers, &parameters);
-        let mut visible = BTreeMap::new();
-        for row in session.without_flush(query).await? {
-            visible.insert(row.try_get::<_, Vec<u8>>("name")?, row.try_get("locker")?);
+        let before = std::mem::take(&mut self.blockers);
+        let mut lockers = lockers(session, before.keys().chain(suspects)).await?;
+        let (now, mut untested) = (rt::monotonic_now(), Vec::new());
+        let suspects = suspects.iter().map(|name| (name.clone(), None));
+        for (name, blocker) in before.into_iter().map(|(name, it)| (name, Some(it))).chain(suspects)
+        {
+            let blocker = match (blocker, lockers.remove(name.as_bytes())) {
+                (None, Some(Some(locker))) => Blocker::Locker(locker),
+                (Some(Blocker::Locker(old)), Some(Some(new))) if old == new => Blocker::Locker(new),
+                (Some(Blocker::Inserter { tested_at }), None)
+                    if now.saturating_since(tested_at) < INSERT_TEST_INTERVAL =>
+                {
+                    Blocker::Inserter { tested_at }
+                }
+                (_, None) => {
+                    untested.push(name);
+                    continue;
+                }
+                (_, Some(_)) => continue,
+            };
+            self.blockers.insert(name, blocker);
         }
-        for name in suspects {
-            match visible.get(name.as_bytes()) {
-                Some(None) => {}
-                locker => _ = self.lockers.insert(name.clone(), locker.cloned().flatten()),
-            }
-        }
-        self.lockers.extend(before.into_iter().filter(|(name, locker)| {
-            locker.is_some() && visible.get(name.as_bytes()) == Some(locker)
-        }));
+        let tests = try_join_all(untested.iter().map(|it| is_being_inserted(session, it))).await?;
+        let blocked = untested.into_iter().zip(tests).filter(|(_, is_blocked)| *is_blocked);
+        self.blockers.extend(blocked.map(|(name, _)| (name, Blocker::Inserter { tested_at: now })));
         self.checked_at = rt::monotonic_now();
         Ok(())
+    }
+}
+
+/// Returns the visible rows among `names`, each with the transaction that has locked it, if any.
+async fn lockers(
+    session: &Session,
+    names: impl Iterator<Item = &LockName>,
+) -> Result<BTreeMap<Vec<u8>, Option<String>>, Failure> {
+    let names: Vec<_> = names.map(LockName::as_bytes).collect();
+    let parameters = [(&names as _, Type::BYTEA_ARRAY)];
+    let query = session.client().query_typed(&session.settings.sql.lockers, &parameters);
+    let rows = session.without_flush(query).await?;
+    rows.iter().map(|row| Ok((row.try_get("name")?, row.try_get("locker")?))).collect()
+}
+
+/// Tries to create the row, because only a conflicting insert can detect an uncommitted one.
+async fn is_being_inserted(session: &Session, name: &LockName) -> Result<bool, Failure> {
+    let (client, names) = (session.client(), vec![name.as_bytes()]);
+    let parameters = [(&names as _, Type::BYTEA_ARRAY)];
+    let insert = try_join(
+        client.batch_execute("SET LOCAL lock_timeout = 1"),
+        client.execute_typed(&session.settings.sql.lock, &parameters),
+    );
+    match session.without_flush(insert).await {
+        Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => Ok(true),
+        result => result.map(|_| false),
     }
 }

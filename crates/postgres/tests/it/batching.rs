@@ -6,12 +6,12 @@ use fencelock_core::{
     Acquired, InspectRequest, Inspection, ListRequest, Names, ReleaseRequest, Released, Renewed,
 };
 use fencelock_store::{Outcome, Store, rt};
-use fencelock_testkit::Postgres;
+use fencelock_testkit::{Postgres, eventually};
 use futures_util::future::{join, join_all};
 
 use crate::support::{
-    OpenTransaction, acquire, after, inspect, logged_problems, name, release, renewal, request,
-    soon, store, take, wait_for,
+    OpenTransaction, PATIENCE, acquire, after, inspect, logged_problems, name, release, renewal,
+    request, soon, store, take, wait_for,
 };
 
 const LOCK_ROW: &str = "SELECT FROM fencelock_locks WHERE name = 'stuck' FOR UPDATE";
@@ -130,6 +130,21 @@ async fn an_uncommitted_insert_does_not_stop_renewals_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn an_uncommitted_insert_does_not_starve_new_names_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let _ = take(&store, "first").await;
+    let blocker = OpenTransaction::after(&server, "INSERT INTO fencelock_locks VALUES ('stuck')");
+    let bystanders = async {
+        let names: Vec<_> = (0..100).map(|index| format!("new:{index}")).collect();
+        join_all(names.iter().map(|it| take(&store, it))).await;
+        drop(blocker);
+    };
+    let _ = join(take(&store, "stuck"), bystanders).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_lease_starts_after_the_wait_for_its_row_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
@@ -138,7 +153,11 @@ async fn a_lease_starts_after_the_wait_for_its_row_needs_postgres() {
     let request = request("stuck");
     let mut call = store.acquire(&request, soon(&store));
     assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
-    rt::sleep(Duration::from_millis(100)).await;
+    // After its lock timeout, the request waits in the client instead.
+    eventually(PATIENCE, "the request waits", || {
+        server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "1"
+            || server.log().contains("lock timeout")
+    });
     let unblocked = rt::wall_now();
     drop(blocker);
     assert!(call.await.unwrap().at.unwrap() >= unblocked);
