@@ -1,7 +1,5 @@
 //! Checks whether a server's set-up keeps the locks that it grants.
 
-use std::error::Error;
-
 use fencelock_store::{
     Reply, StoreError, StoreErrorKind,
     doctor::{Check, Diagnosis, Status},
@@ -9,6 +7,7 @@ use fencelock_store::{
 use tokio_postgres::{Row, types::Type};
 
 use crate::{
+    error,
     sql::session::{Failure, Session},
     table::schema::{LAYOUT, TABLE, quote},
 };
@@ -38,14 +37,15 @@ const FACTS: &str = "SELECT current_setting('server_version') AS version, curren
 
 /// Returns the diagnosis of a store that could not be examined.
 pub(crate) fn failed(error: &StoreError) -> Diagnosis {
-    let causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
-    let detail = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
     let fix = match error.kind() {
         StoreErrorKind::Denied => "check the role, its password and the server's pg_hba.conf",
         StoreErrorKind::Config => "correct the URL or the table, as the message says",
         _ => "check the URL, and that the server is a running primary",
     };
-    Diagnosis::new(vec![Check::fail(Check::CONNECTION, detail, fix)], UNLESS_FAILOVER)
+    Diagnosis::new(
+        vec![Check::fail(Check::CONNECTION, error::with_causes(error), fix)],
+        UNLESS_FAILOVER,
+    )
 }
 
 /// Runs every check that needs only the request connection.
@@ -60,7 +60,7 @@ pub(crate) async fn examine(session: &mut Session) -> Result<Reply<Diagnosis>, F
     } else {
         let detail =
             format!("{server}, but no lock was tried, because the table does not exist yet");
-        Check::unknown(Check::CONNECTION, detail, "run `fencelock init`, or take a first lock")
+        Check::unknown(Check::CONNECTION, detail, "run `fencelock init`, and then this again")
     };
     let replication = replication(&facts)?;
     let condition = if facts.try_get("is_synchronous")? && replication.status == Status::Ok {

@@ -33,7 +33,7 @@ pub(crate) fn from_driver(
     let class = match (tls_error(&error), &*summary) {
         (Some(tls), _) => of_tls(tls),
         (_, "invalid configuration") => {
-            (Denied, "requires a password; put it in the URL, PGPASSWORD or ~/.pgpass")
+            (Denied, "requires a password; set a password file, PGPASSWORD or ~/.pgpass")
         }
         (_, "authentication error") => (
             Denied,
@@ -48,6 +48,12 @@ pub(crate) fn from_driver(
 /// Returns the error for a server that could not be contacted.
 pub(crate) fn unreachable(config: &Config, cause: impl fmt::Display) -> StoreError {
     classified(config, (Unavailable, "can't be reached"), Outcome::NotDone, cause.to_string())
+}
+
+/// Returns the text of `error`, followed by that of each cause.
+pub(crate) fn with_causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 fn classified(

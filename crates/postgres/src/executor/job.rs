@@ -15,6 +15,7 @@ use fencelock_store::{
 use futures_util::future::LocalBoxFuture;
 
 use crate::{
+    error,
     sql::session::{Failure, Session},
     table::rows::Rows,
 };
@@ -66,11 +67,10 @@ impl Ticket {
     pub(crate) fn fail(self, error: &StoreError) {
         let mut copy = StoreError::new(error.kind(), self.status.outcome(), error.to_string());
         if let Some(source) = error.source() {
-            let causes = std::iter::successors(Some(source), |&cause| cause.source());
-            copy = copy.with_source(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "));
+            copy = copy.with_source(error::with_causes(source));
         }
         if error.is_reachable() {
-            copy = copy.answered();
+            copy = copy.reachable();
         }
         if error.is_login_rejected() {
             copy = copy.login_rejected();
