@@ -109,6 +109,11 @@ impl Inbox {
         jobs.remove(jobs.first()?)
     }
 
+    /// Returns how many jobs have been submitted so far.
+    pub(crate) fn submitted(&self) -> Number {
+        self.state().last_number
+    }
+
     pub(crate) fn set_activity(&self, activity: Activity) {
         self.state().activity = activity;
     }

@@ -6,12 +6,15 @@
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use fencelock_core::{Incarnation, Moment};
-use fencelock_store::{Failovers, Outcome, StoreError, rt, transactional::Call};
+use fencelock_store::{
+    Failovers, Outcome, StoreError, rt,
+    transactional::{Call, Number},
+};
 use tokio_postgres::error::SqlState;
 
 use super::{
     inbox::{self, Activity, Inbox},
-    job::{Job, Operation, Query, Ticket, Work},
+    job::{Job, Operation, Query, Work},
     transaction::{self, Scope},
 };
 use crate::sql::{
@@ -22,6 +25,9 @@ use crate::sql::{
 
 /// A batch takes no further request once it has this many names.
 const BATCH_NAMES: usize = 256;
+/// After a batch of this many requests, the next one waits up to [`GATHER_TIME`] for their callers.
+const GATHER_FROM: usize = 4;
+const GATHER_TIME: Duration = Duration::from_millis(1);
 /// The worker abandons a silent connection at its requests' last deadline, within these bounds.
 const MIN_PATIENCE: Duration = Duration::from_secs(2);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
@@ -133,6 +139,7 @@ impl Worker {
         let run = async |session: &mut Session| transaction::run(session, &batch, &scope).await;
         let failure = match self.attempt(patience, run).await {
             Ok(committed) => {
+                let (size, submitted) = (batch.len(), self.inbox.submitted());
                 for (job, reply) in batch.into_iter().zip(committed.replies) {
                     if let Some(reply) = reply {
                         job.ticket.succeed(reply);
@@ -140,6 +147,7 @@ impl Worker {
                 }
                 if !scope.written.is_empty() {
                     self.sweep(committed.new_rows).await;
+                    self.gather(size, submitted).await;
                 }
                 return;
             }
@@ -166,6 +174,20 @@ impl Worker {
         })
         .await;
         self.stuck = stuck;
+    }
+
+    /// Waits briefly for the callers of a batch of `size` requests to send their next ones.
+    ///
+    /// Otherwise busy callers settle into two groups that take turns, and each pays for two commits.
+    async fn gather(&self, size: usize, submitted: Number) {
+        if (GATHER_FROM..BATCH_NAMES).contains(&size) {
+            let arrivals = async {
+                while self.inbox.submitted() - submitted < size as Number {
+                    self.inbox.changed.notified().await;
+                }
+            };
+            rt::timeout(GATHER_TIME, arrivals).await;
+        }
     }
 
     async fn query(&mut self, Job { work, ticket }: Job<Query>) {
@@ -276,8 +298,7 @@ impl Worker {
     /// Reports a failed connection attempt to every waiting job, instead of repeating it for each.
     fn fail_waiting(&mut self, error: &StoreError) {
         let waiting = self.postponed.drain(..).chain(std::iter::from_fn(|| self.inbox.pop()));
-        let tickets: Vec<Ticket> = waiting.map(|job| job.ticket).collect();
-        tickets.into_iter().for_each(|ticket| ticket.fail(error));
+        waiting.for_each(|job| job.ticket.fail(error));
     }
 
     fn disconnect(&mut self) {
