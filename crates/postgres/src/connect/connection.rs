@@ -9,6 +9,8 @@ use fencelock_store::rt::{
 };
 use tokio_postgres::{AsyncMessage, Client};
 
+use super::backend_key;
+
 /// How long [`Connection::close`] waits for unfinished requests and the last write.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -18,17 +20,23 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// Notices and notifications, in order. The channel closes when the connection ends.
     pub(crate) messages: mpsc::UnboundedReceiver<AsyncMessage>,
+    /// The process ID that the server, or a pooler, announced at login.
+    pub(crate) announced_pid: Option<i32>,
     /// Ends the task when dropped.
     _task: oneshot::Sender<()>,
 }
 
 impl Connection {
     /// Spawns the task on the current runtime.
-    pub(super) fn spawn<S, T>(client: Client, mut driver: tokio_postgres::Connection<S, T>) -> Self
+    pub(super) async fn spawn<S, T>(
+        client: Client,
+        mut driver: tokio_postgres::Connection<S, T>,
+    ) -> Self
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        let announced_pid = backend_key::announced_pid(&client).await;
         let ((sender, messages), (task, dropped)) = (mpsc::unbounded_channel(), oneshot::channel());
         let drive = async move {
             while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
@@ -45,7 +53,7 @@ impl Connection {
             // The drop is checked first, so that no queued request is sent after it.
             rt::first(dropped, drive).await;
         });
-        Self { client, messages, _task: task }
+        Self { client, messages, announced_pid, _task: task }
     }
 
     /// Ends the session in a way that adds nothing to the server's log.

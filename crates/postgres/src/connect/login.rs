@@ -143,7 +143,7 @@ impl Login<'_> {
             startup.options(options);
         }
         let error = match startup.connect_raw(stream, tls).await {
-            Ok((client, driver)) => return Ok(Connection::spawn(client, driver)),
+            Ok((client, driver)) => return Ok(Connection::spawn(client, driver).await),
             Err(error) => error,
         };
         let depends_on_tls = error::depends_on_tls(&error);

@@ -1,5 +1,6 @@
 //! Finds the primary among the configured hosts and logs in to it.
 
+mod backend_key;
 mod connection;
 mod login;
 mod socket;

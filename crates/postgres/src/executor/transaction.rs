@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use fencelock_core::{ListenerId, LockName};
-use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, transactional::Call};
+use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, rt, transactional::Call};
 use futures_util::future::{join, join3};
 use tokio_postgres::{AsyncMessage, Row, error::Severity, types::Type};
 
@@ -78,12 +78,7 @@ pub(crate) async fn run(
     }
     commit(session, &rows.changes(), &first).await?;
     // Notify before replying, because the caller's process may exit as soon as it has the reply.
-    let wakeups = rows.take_wakeups();
-    if !wakeups.is_empty()
-        && let Err(error) = notify::send(session.client(), &wakeups).await
-    {
-        tracing::debug!(%error, "failed to send wakeups");
-    }
+    notify::wake(session, &rows.take_wakeups()).await;
     Ok(Committed { replies, new_rows: rows.count_empty() })
 }
 
@@ -93,18 +88,19 @@ async fn read(session: &mut Session, scope: &Scope) -> Result<(Rows, Row), Failu
     let written: Vec<_> = scope.written.iter().map(LockName::as_bytes).collect();
     let all: Vec<_> = scope.written.union(&scope.read).map(LockName::as_bytes).collect();
     let (written, all) = ([(&written as _, Type::BYTEA_ARRAY)], [(&all as _, Type::BYTEA_ARRAY)]);
-    let read = client.query_typed(&sql.read, &all);
+    let sent = rt::monotonic_now();
     let results = if scope.written.is_empty() {
-        session.without_flush(read).await?
+        session.without_flush(client.query_typed(&sql.read, &all)).await?
     } else {
         // The driver sends each statement when its future is first polled.
-        let begin = session.begin();
-        let (begun, locked, results) =
-            join3(client.batch_execute(&begin), client.execute_typed(&sql.lock, &written), read)
-                .await;
+        let begin = session.begin_prepared();
+        let (lock, read) = (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
+        let (begun, locked, results) = join3(client.batch_execute(&begin), lock, read).await;
         begun.and(locked).and(results)?
     };
     let first = results.first().cloned().ok_or_else(|| hidden_rows(session))?;
+    session.note_round_trip(sent);
+    session.check_backend(first.try_get("pid")?)?;
     let mut rows = session.rows(&first)?;
     for row in &results {
         rows.load(row)?;
@@ -160,7 +156,7 @@ async fn commit(session: &mut Session, changes: &Changes, first: &Row) -> Result
     session.committing = Some(backend);
     let (client, commit) =
         (session.client(), format!("SET LOCAL synchronous_commit = {level}; COMMIT"));
-    let write = client.execute_typed(&session.settings.sql.write, &parameters);
+    let write = session.execute(&session.settings.sql.write, &parameters);
     let (written, committed) = join(write, client.batch_execute(&commit)).await;
     let written = written.and_then(|count| committed.map(|()| count))?;
     session.committing = None;

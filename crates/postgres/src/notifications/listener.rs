@@ -34,8 +34,9 @@ use crate::{
 
 /// The time limit for a statement on the listening connection.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the test waits for its notification. A waiter does not poll meanwhile, and its queue
-/// entry lasts only a second.
+/// The time limit for a statement of the test on the request connection, which renewals also need.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the test waits for its notification.
 const TEST_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a failed test is trusted.
 const RETEST_AFTER: Duration = Duration::from_secs(60);
@@ -193,12 +194,14 @@ async fn receives_notifications(
     // A pooler delivers a client's own notification, so it must come from the other connection.
     let channel = notify::channel(rt::fresh_listener());
     connection.client.batch_execute(&format!("LISTEN {channel}")).await?;
-    let statement = format!("NOTIFY {channel}");
+    let channels = [channel.clone()];
     let notify = job::query(move |session| {
-        let statement = statement.clone();
-        Box::pin(async move { Ok(Reply::new(session.client().batch_execute(&statement).await?)) })
+        let (channels, payloads) = (channels.clone(), [String::new()]);
+        Box::pin(async move { Ok(Reply::new(notify::send(session, &channels, &payloads).await?)) })
     });
-    on_worker::<()>(inbox, notify).await?;
+    if !on_worker::<bool>(inbox, notify).await? {
+        return Err(StoreError::unavailable("another transaction blocks notifications").into());
+    }
     let first = rt::timeout(TEST_TIMEOUT, connection.messages.recv()).await.flatten();
     // A slow server sends the notification before it replies to the next statement.
     connection.client.batch_execute(&format!("UNLISTEN {channel}")).await?;
@@ -212,7 +215,8 @@ async fn backend_pid(client: &Client) -> Result<i32, Failure> {
 }
 
 async fn on_worker<A: 'static>(inbox: &Inbox, query: Work) -> Result<A, Failure> {
-    Ok(inbox.submit(Call::Read, Moment::NEVER, query).await?.answer)
+    let by = inbox.settings.clock.now().saturating_add(WORKER_TIMEOUT);
+    Ok(inbox.submit(Call::Read, by, query).await?.answer)
 }
 
 async fn bounded<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

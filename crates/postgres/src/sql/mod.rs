@@ -2,6 +2,7 @@
 
 pub(crate) mod list;
 pub(crate) mod notify;
+mod prepared;
 pub(crate) mod session;
 pub(crate) mod stuck;
 pub(crate) mod sweep;

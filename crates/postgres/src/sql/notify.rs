@@ -3,16 +3,20 @@
 //! Each listener has its own channel. A payload is a list of hexadecimal
 //! [messages](fencelock_store::transactional::message), separated by spaces.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use fencelock_core::{ListenerId, Wakeup};
-use fencelock_store::transactional::message;
-use tokio_postgres::{Client, Error, types::Type};
+use fencelock_store::{rt, transactional::message};
+use tokio_postgres::{error::SqlState, types::Type};
+
+use super::session::{Failure, LOCK_TIMEOUT, Session};
 
 /// Another application's commit can keep the server's notification lock indefinitely. Wakeups are
 /// only hints, so they are dropped before that delays the replies beyond their deadlines.
 const NOTIFY: &str =
-    "SELECT set_config('lock_timeout', '1s', true), pg_notify(unnest($1), unnest($2))";
+    "SELECT set_config('lock_timeout', $3, true), pg_notify(unnest($1), unnest($2))";
+/// How long nothing is sent after a wait for that lock has timed out.
+const MUTE_TIME: Duration = Duration::from_secs(2);
 const CHANNEL_PREFIX: &str = "fencelock_";
 /// The server limits a payload to 8,000 bytes, and a message takes up to 125.
 const MESSAGES_PER_PAYLOAD: usize = 60;
@@ -29,7 +33,10 @@ pub(crate) fn listener(channel: &str) -> Option<ListenerId> {
 ///
 /// `NOTIFY` takes a server-wide lock while it commits. Inside the transaction, it would hold that
 /// lock during the wait for the disk and the replicas.
-pub(crate) async fn send(client: &Client, wakeups: &[(ListenerId, Wakeup)]) -> Result<(), Error> {
+pub(crate) async fn wake(session: &mut Session, wakeups: &[(ListenerId, Wakeup)]) {
+    if wakeups.is_empty() {
+        return;
+    }
     let mut messages = BTreeMap::<_, Vec<_>>::new();
     for (listener, wakeup) in wakeups {
         messages.entry(*listener).or_default().extend(encode(wakeup));
@@ -41,8 +48,35 @@ pub(crate) async fn send(client: &Client, wakeups: &[(ListenerId, Wakeup)]) -> R
             payloads.push(chunk.join(" "));
         }
     }
-    let parameters = [(&channels as _, Type::TEXT_ARRAY), (&payloads as _, Type::TEXT_ARRAY)];
-    client.execute_typed(NOTIFY, &parameters).await.map(drop)
+    if let Err(error) = send(session, &channels, &payloads).await {
+        tracing::debug!(?error, "failed to send wakeups");
+    }
+}
+
+/// Sends each payload to its channel. Returns `false` if another transaction blocks notifications.
+pub(crate) async fn send(
+    session: &mut Session,
+    channels: &[String],
+    payloads: &[String],
+) -> Result<bool, Failure> {
+    if rt::monotonic_now() < session.muted_until {
+        return Ok(false);
+    }
+    let timeout = LOCK_TIMEOUT.as_millis().to_string();
+    let parameters = [
+        (&channels as _, Type::TEXT_ARRAY),
+        (&payloads as _, Type::TEXT_ARRAY),
+        (&timeout as _, Type::TEXT),
+    ];
+    match session.client().execute_typed(NOTIFY, &parameters).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+            tracing::debug!("another transaction blocks notifications; dropping wakeups");
+            session.muted_until = rt::monotonic_now().saturating_add(MUTE_TIME);
+            Ok(false)
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn encode(wakeup: &Wakeup) -> Option<String> {

@@ -1,15 +1,16 @@
 //! The connection that carries requests, and what is known about its server and table.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     time::{Duration, SystemTime},
 };
 
-use fencelock_core::{Incarnation, Rules, StoreTime};
+use fencelock_core::{Incarnation, Moment, Rules, StoreTime};
 use fencelock_store::{Clock, Outcome, Reply, StoreError, StoreErrorKind, rt};
 use futures_util::future::try_join3;
 use tokio_postgres::{Client, Row, error::SqlState, types::Type};
 
+use super::prepared::Prepared;
 use crate::{
     connect::{Connection, Connector},
     error,
@@ -19,8 +20,8 @@ use crate::{
     },
 };
 
-/// How long a transaction waits for a row. It bounds the delay that one stuck row causes to others.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a statement waits for a lock. It bounds the delay that one stuck row causes to others.
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The server ends a transaction that is idle for four round trips, within these bounds.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) sql: Sql,
     pub(crate) clock: Clock,
     pub(crate) rules: Rules,
+    /// Whether a connection has turned out to lead through a pooler.
+    pub(crate) is_pooled: AtomicBool,
 }
 
 impl Settings {
@@ -102,6 +105,9 @@ pub(crate) struct Session {
     pub(crate) incarnation: Option<Incarnation>,
     /// The transaction that is committing.
     pub(crate) committing: Option<Backend>,
+    pub(super) prepared: Prepared,
+    /// Until when wakeups are dropped, because another transaction blocks notifications.
+    pub(super) muted_until: Moment,
     idle_timeout: Duration,
 }
 
@@ -113,7 +119,9 @@ impl Session {
             has_table: false,
             incarnation: None,
             committing: None,
-            idle_timeout: MIN_IDLE_TIMEOUT,
+            prepared: Prepared::default(),
+            muted_until: Moment::START,
+            idle_timeout: MAX_IDLE_TIMEOUT,
         })
     }
 
@@ -158,6 +166,13 @@ impl Session {
         Ok(())
     }
 
+    /// Adapts the idle timeout to the fastest reply so far. A slow one may have waited for a lock,
+    /// or for a pooler's connection.
+    pub(crate) fn note_round_trip(&mut self, sent: Moment) {
+        let round_trip = rt::monotonic_now().saturating_since(sent);
+        self.idle_timeout = (round_trip * 4).clamp(MIN_IDLE_TIMEOUT, self.idle_timeout);
+    }
+
     pub(crate) fn reply<A>(&self, answer: A, rows: &Rows) -> Reply<A> {
         Reply::new(answer).at(rows.now.lease).with_incarnation(self.incarnation.clone()).once(true)
     }
@@ -174,12 +189,11 @@ impl Session {
             .client()
             .query_typed_one(QUERY, &[(&sql.schema, Type::TEXT), (&TABLE, Type::TEXT)])
             .await?;
-        let round_trip = rt::monotonic_now().saturating_since(sent);
         let has_table = row.try_get("has_table")?;
         if has_table {
             check_layout(sql, row.try_get("key")?)?;
         }
-        self.idle_timeout = (round_trip * 4).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
+        self.note_round_trip(sent);
         self.has_table = has_table;
         self.note_boot(&row)?;
         Ok(Catalog { has_schema: row.try_get("has_schema")?, has_table, row })

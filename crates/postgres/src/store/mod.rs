@@ -42,7 +42,8 @@ impl PostgresStore {
     pub(crate) fn new(connector: Connector, clock: Clock, mut rules: Rules) -> Self {
         let sql = Sql::new(connector.config().schema().unwrap_or("public"));
         rules.max_waiting = rules.max_waiting.min(MAX_WAITING);
-        Self(Arc::new(Background::new(Settings { connector, sql, clock, rules })))
+        let settings = Settings { connector, sql, clock, rules, is_pooled: false.into() };
+        Self(Arc::new(Background::new(settings)))
     }
 
     /// Creates the table, and its schema, unless they exist. Returns whether it created the table.

@@ -145,6 +145,12 @@ async fn another_applications_notification_does_not_block_replies_needs_postgres
     wait_for(&server, &format!("SELECT count(*) {WAITING_COMMITS}"), "1");
     assert_eq!(enqueue(&store, &waiter("job", None)).await, 1);
     assert!(server.log().contains("lock timeout"), "the holder's wakeup was dropped");
+
+    // The test of a new subscription also notifies, on the connection that carries renewals.
+    let fresh = crate::support::store(&server.url());
+    let error = fresh.listen(Arc::new(Subscriber::default()), soon(&fresh)).await.unwrap_err();
+    assert!(error.to_string().contains("blocks notifications"), "{error}");
+    assert_eq!(server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted"), "0");
 }
 
 #[tokio::test]

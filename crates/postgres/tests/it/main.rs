@@ -9,6 +9,7 @@ mod durability;
 mod growth;
 mod passwords;
 mod paused_client;
+mod prepared;
 mod support;
 mod table;
 mod tls;

@@ -5,13 +5,14 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
     sync::mpsc,
     thread,
+    time::Duration,
 };
 
 use fencelock_core::{Inspection, Released};
 use fencelock_store::{Store, rt};
-use fencelock_testkit::{PgBouncer, Postgres};
+use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
-use crate::support::{PATIENCE, inspect, release, request, soon, store, take};
+use crate::support::{PATIENCE, inspect, release, request, soon, store, take, warm_up};
 
 /// Forwards one connection to `port`, and holds its first write of rows until `resume` is dropped.
 ///
@@ -66,6 +67,22 @@ async fn assert_overtaken(server: &Postgres, port: u16) {
 async fn its_rows_are_freed_and_its_write_is_lost_needs_postgres() {
     let server = Postgres::start();
     assert_overtaken(&server, server.port()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_slow_start_does_not_prolong_the_idle_timeout_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let proxy = Proxy::before_stream(server.port());
+    proxy.delay_replies(Duration::from_millis(200));
+    let query = "sslmode=disable&connect_timeout=60";
+    let store = store(&format!("postgres://postgres@{}/postgres?{query}", proxy.addr()));
+    let _ = inspect(&store, "job").await;
+    proxy.heal();
+    warm_up(&store).await;
+    let log = server.log();
+    let (_, last) = log.rsplit_once("idle_in_transaction_session_timeout = ").unwrap();
+    assert_eq!(last.split([';', '\n']).next(), Some("500"));
 }
 
 #[tokio::test]

@@ -67,6 +67,13 @@ pub(crate) async fn take(store: &PostgresStore, lock: &str) -> (Token, Grant) {
     }
 }
 
+/// Runs enough transactions that a direct connection has prepared its statements.
+pub(crate) async fn warm_up(store: &PostgresStore) {
+    for _ in 0..10 {
+        assert_eq!(release(store, "warm-up", take(store, "warm-up").await.0).await, Released::Held);
+    }
+}
+
 /// Joins the queue of a busy lock, and returns the position.
 pub(crate) async fn enqueue(store: &PostgresStore, request: &AcquireRequest) -> u32 {
     match acquire(store, request).await.unwrap() {

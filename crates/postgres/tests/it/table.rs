@@ -9,7 +9,7 @@ use fencelock_testkit::Postgres;
 use futures_util::future::join_all;
 
 use crate::support::{
-    acquire, inspect, logged_problems, name, release, request, soon, store, take,
+    acquire, inspect, logged_problems, name, release, request, soon, store, take, warm_up,
 };
 
 const GUIDE: &str = include_str!("../../../../docs/operating/postgres.md");
@@ -98,18 +98,19 @@ async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
     let server = Postgres::start();
-    let connected = store(&server.url());
+    let (connected, prepared) = (store(&server.url()), store(&server.url()));
     let _ = take(&connected, "first").await;
+    warm_up(&prepared).await;
     server.sql(
         "ALTER TABLE fencelock_locks
          RENAME CONSTRAINT fencelock_locks_layout_1 TO fencelock_locks_layout_2",
     );
-    for store in [connected, store(&server.url())] {
+    for store in [connected, prepared, store(&server.url())] {
         let error = acquire(&store, &request("second")).await.unwrap_err();
         assert_eq!(error.kind(), StoreErrorKind::Config);
         assert!(error.to_string().contains("has layout 2"), "{error}");
     }
-    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks").trim(), "1");
+    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks WHERE name = 'second'"), "0");
 }
 
 #[tokio::test]
@@ -126,9 +127,13 @@ async fn another_table_of_the_same_name_is_refused_needs_postgres() {
 async fn a_dropped_table_is_created_again_and_fencing_tokens_grow_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
-    let (_, before) = take(&store, "job").await;
+    let (_, first) = take(&store, "job").await;
     server.sql("DROP TABLE fencelock_locks");
-    assert!(take(&store, "job").await.1.fence.token() > before.fence.token());
+    let (_, second) = take(&store, "job").await;
+    warm_up(&store).await;
+    server.sql("DROP TABLE fencelock_locks");
+    let (_, third) = take(&store, "job").await;
+    assert!([first, second, third].map(|it| it.fence.token()).is_sorted_by(|a, b| a < b));
 }
 
 #[tokio::test]
