@@ -170,7 +170,7 @@ pub(crate) fn notifications(result: Result<(), StoreError>) -> Check {
         Ok(()) => Check::ok(NAME, "waiters are notified of a release"),
         Err(error) if error.kind() == StoreErrorKind::Unsupported => Check::warn(
             NAME,
-            "the connection is pooled by transaction; locks are safe, but waiters poll every 250 ms",
+            "the connection is pooled by transaction; locks are safe, but hand-offs are slower",
             "for faster hand-offs, connect directly or through a pooler in session mode",
         ),
         Err(error) => Check::unknown(

@@ -60,12 +60,16 @@ pub(crate) struct QueueEntry {
     /// Whether the last reply showed that a barging request would be granted.
     can_overtake: bool,
     position: Option<Position>,
+    /// When a reply last showed a new position.
+    moved_at: Moment,
     /// A grant that may be shorter than the TTL, and its duration.
     short: Option<(Guard, Duration)>,
 }
 
 /// The time that a waiter without notifications needs to find its grant: two polls.
 const SHORTEST_PACE: Duration = Duration::from_millis(500);
+/// How soon the first waiter polls if it has no notifications. See [`QueueEntry::poll_sooner`].
+const FASTEST_POLL: Duration = Duration::from_millis(10);
 /// This many waiters poll in turn when the blocking lease should expire. If all are gone, the
 /// heartbeats of the others advance the queue.
 const EXPIRY_POLLERS: u32 = 16;
@@ -96,6 +100,7 @@ impl QueueEntry {
             is_racing: false,
             can_overtake: false,
             position: None,
+            moved_at: Moment::START,
             short: None,
         }
     }
@@ -171,12 +176,25 @@ impl QueueEntry {
 
     /// Subscribes if the entry needs it. The subscription continues to open after `limit`.
     async fn subscribe(&mut self, wait: &WaitState<'_>, limit: Moment) {
-        if std::mem::take(&mut self.should_subscribe)
-            && self.context.clock.timeout_at(limit, wait.subscribe()).await.flatten().is_some()
-        {
-            // Resend now, so that the store learns of the subscription.
-            self.poll_at = Moment::START;
+        if !std::mem::take(&mut self.should_subscribe) {
+            return;
         }
+        match self.context.clock.timeout_at(limit, wait.subscribe()).await {
+            // Resend now, so that the store learns of the subscription.
+            Some(Some(_)) => self.poll_at = Moment::START,
+            Some(None) => self.poll_sooner(),
+            None => {}
+        }
+    }
+
+    /// Without wakeups, each hand-off waits for a poll. Waiters near the front therefore poll faster
+    /// while the queue keeps moving.
+    fn poll_sooner(&mut self) {
+        let Some(Position { place, .. }) = self.position else { return };
+        let now = self.context.clock.now();
+        let shortest = FASTEST_POLL.max(self.round_trip.saturating_mul(4)).saturating_mul(place);
+        let delay = shortest.max(now.saturating_since(self.moved_at) / 2);
+        self.poll_at = self.poll_at.min(now.saturating_add(delay));
     }
 
     /// Handles pending wakeups, or else sleeps, or else sends a request.
@@ -435,7 +453,9 @@ impl QueueEntry {
 
     fn queued(&mut self, queued: &Queued, subscribed: bool, pace: Ttl, live: Duration) {
         let (place, waiting) = (queued.position, queued.busy.holder.waiting);
-        self.position = Some(Position { place, waiting });
+        if self.position.replace(Position { place, waiting }).is_none_or(|it| it.place != place) {
+            self.moved_at = self.context.clock.now();
+        }
         let interval = if subscribed { live / 3 } else { pace.as_duration() / 2 };
         // Only a request detects the exit of a bound process, so the first waiter polls.
         let watches = place == 1 && self.context.store.capabilities().binding;

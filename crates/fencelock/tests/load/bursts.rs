@@ -109,7 +109,7 @@ async fn every_kind_completes_needs_pgbouncer() {
     let store = TestStore::pgbouncer();
     burst(&store, Work::Names, 5_000, 1).await;
     burst(&store, Work::Readers, 2_000, 3).await;
-    // A hand-off waits for a poll, and up to 32 waiters poll in that time.
+    // Each hand-off waits for a poll.
     burst(&store, Work::Mutex, 500, 4).await;
     burst(&store, Work::Permits, 300, 40).await;
     burst(&store, Work::StrictFifo, 40, 40).await;

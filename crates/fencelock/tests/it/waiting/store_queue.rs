@@ -63,6 +63,28 @@ async fn waiter_without_a_subscription_is_served() {
 }
 
 #[tokio::test]
+async fn first_waiter_without_a_subscription_polls_fast_and_then_slows_down() {
+    let sim = Simulation::connected().await;
+    sim.hold_as_other("job");
+    sim.faulty.inject(Operation::Listen, Fault::Fail(StoreErrorKind::Denied));
+    let mutex = sim.mutex("job");
+    let _waiter = tokio::spawn(async move { mutex.lock().await });
+    until("the subscription is refused", || sim.faulty.calls(Operation::Listen) == 1).await;
+    let polls_within = async |steps: u32| {
+        let before = sim.faulty.calls(Operation::Acquire);
+        for _ in 0..steps {
+            for _ in 0..20 {
+                tokio::task::yield_now().await;
+            }
+            sim.clock.advance(millis(10));
+        }
+        sim.faulty.calls(Operation::Acquire) - before
+    };
+    let counts = [polls_within(10).await, polls_within(90).await, polls_within(100).await];
+    assert!(matches!(counts, [4..=6, 5..=7, 4..=5]), "{counts:?}");
+}
+
+#[tokio::test]
 async fn waiter_acquires_when_a_dead_holders_lease_expires() {
     let sim = Simulation::connected().await;
     sim.hold_as_other("job");
