@@ -2,7 +2,7 @@
 //!
 //! [`PostgresStore`] keeps one row per lock name. Each request is a short transaction that locks the
 //! rows, applies [`Rules`](fencelock_core::Rules) and commits durably, so a grant survives a crash
-//! of the server. Requests use no session state, so they also work through a pooler in transaction
+//! of the server. Requests need no session state, so they also work through a pooler in transaction
 //! mode. The first acquire creates the table.
 //!
 //! Most programs enable the `postgres` feature of `fencelock` and pass a `postgres://` URL to

@@ -7,7 +7,7 @@ use fencelock::{
     config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard},
     error::RetryAdvice,
 };
-use fencelock_testkit::{Authority, Postgres};
+use fencelock_testkit::{Authority, Postgres, Process, eventually};
 
 use crate::support::LONG_TIMEOUT;
 
@@ -73,6 +73,36 @@ async fn ownership_is_not_confirmed_without_the_replica_needs_postgres() {
     let error = lease.is_owned().await.unwrap_err();
     assert_eq!(error.retry(), RetryAdvice::Later, "{error}");
     assert!(client.is_locked("job").await.unwrap(), "the row is visible");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn first_wait_outlasts_a_locked_row_needs_postgres() {
+    let server = Postgres::start();
+    let first = builder(&server.url()).build().unwrap();
+    first.mutex("job").run(|_| async {}).await.unwrap();
+    let mut psql = server.psql();
+    psql.args(["-c", "SELECT FROM fencelock_locks FOR UPDATE; SELECT pg_sleep(5)"]);
+    let _blocker = Process::spawn(psql);
+    let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    eventually(LONG_TIMEOUT, "the row is locked", || server.sql(sleepers) == "1");
+
+    // The default connect timeout is 2 s.
+    let client = Client::builder(server.url()).build().unwrap();
+    assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn first_wait_reports_a_missing_replica_needs_postgres() {
+    let server = Postgres::start();
+    assert!(builder(&server.url()).create_table().await.unwrap());
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
+    server.restart();
+    let client = Client::builder(server.url()).request_timeout(Duration::from_secs(3));
+    let mutex = client.connect_timeout(Duration::from_secs(5)).build().unwrap().mutex("job");
+    let error = tokio::time::timeout(LONG_TIMEOUT, mutex.lock()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("synchronous replicas"), "{error}");
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ struct State {
     jobs: RequestQueue<Job<Work>>,
     last_number: Number,
     activity: Activity,
+    /// Whether a commit has timed out since the last request that succeeded.
+    is_commit_stuck: bool,
     is_closed: bool,
 }
 
@@ -81,10 +83,18 @@ impl Inbox {
     }
 
     pub(crate) fn timed_out(&self, outcome: Outcome) -> StoreError {
-        let activity = self.state().activity;
+        let (activity, is_commit_stuck) = {
+            let mut state = self.state();
+            state.is_commit_stuck |= outcome == Outcome::Unknown;
+            (state.activity, state.is_commit_stuck)
+        };
         let cause = match (outcome, activity) {
             (Outcome::Unknown, _) => {
                 "while committing; check the server's disk and its synchronous replicas"
+            }
+            _ if is_commit_stuck => {
+                "after a commit did not complete; check the server, its disk and its synchronous \
+                 replicas"
             }
             (_, Activity::Connecting) => "while connecting",
             (_, Activity::Working) => "before it was executed",
@@ -99,7 +109,10 @@ impl Inbox {
             // The first attempt has its own limit for each host, which a waiter must not cut short.
             Activity::Connecting if self.settings.connector.is_starting() => error.pending(),
             Activity::Connecting => error,
-            Activity::Working | Activity::Blocked => error.reachable(),
+            // A missing replica may never return, and an unlimited wait would hide it.
+            _ if is_commit_stuck => error.reachable(),
+            // The primary is merely busy, so even a client that has just started keeps waiting.
+            Activity::Working | Activity::Blocked => error.partial(),
         }
     }
 
@@ -116,6 +129,10 @@ impl Inbox {
 
     pub(crate) fn set_activity(&self, activity: Activity) {
         self.state().activity = activity;
+    }
+
+    pub(crate) fn note_success(&self) {
+        self.state().is_commit_stuck = false;
     }
 
     pub(crate) fn is_closed(&self) -> bool {

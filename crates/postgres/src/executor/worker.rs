@@ -261,6 +261,7 @@ impl Worker {
             return Err(self.inbox.timed_out(outcome).into());
         };
         let result = result?;
+        self.inbox.note_success();
         // Behind a pooler, the server can change while the connection stays open.
         let before = mem::replace(&mut self.served_by, session.incarnation.clone());
         if before.is_some() && before != self.served_by {

@@ -235,6 +235,19 @@ async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_pgbouncer(
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_request_behind_a_stuck_commit_names_the_replica_needs_postgres() {
+    let server = Postgres::start();
+    require_replica(&server, "absent");
+    let store = store(&server.url());
+    let _ = store.connect(soon(&store)).await.unwrap();
+    store.acquire(&request("first"), after(Duration::from_millis(1_500))).await.unwrap_err();
+    let error = store.connect(after(Duration::from_millis(1))).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::NotDone);
+    assert!(error.to_string().contains("synchronous replicas"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn remote_apply_is_not_weakened_needs_postgres() {
     let server = Postgres::builder()
         .setting("synchronous_commit", "remote_apply")
