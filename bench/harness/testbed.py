@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import shutil
 import signal
 import socket
 import subprocess
@@ -11,6 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 from redis import Redis
 
@@ -111,11 +113,25 @@ class Testbed(ExitStack):
         self.callback(server.wait)
         self.callback(server.send_signal, signal.SIGQUIT)
         url = f"postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"
-        is_ready = [postgres_program("pg_isready"), "--quiet", f"--dbname={url}"]
-        wait_until(lambda: server.poll() is not None or subprocess.call(is_ready) == 0)
-        if server.returncode is not None:
-            raise RuntimeError("postgres did not start")
+        wait_until_ready("postgres", server, url)
         return Store(url, server.pid)
+
+    def pgbouncer(self, store: Store) -> Store:
+        """Starts a pooler in transaction mode. Its CPU time does not count as the server's."""
+        folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        folder.chmod(0o755)
+        port, server_port = free_port(), urlsplit(store.url).port
+        (folder / "ini").write_text(
+            f"[databases]\npostgres = host=127.0.0.1 port={server_port} user=postgres\n"
+            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
+            "auth_type = any\npool_mode = transaction\n"
+        )
+        program = shutil.which("pgbouncer") or "/usr/sbin/pgbouncer"
+        user = ["--user=nobody"] if os.geteuid() == 0 else []
+        pooler = self._spawn([program, "--quiet", *user, str(folder / "ini")])
+        url = store.url.replace(f":{server_port}/", f":{port}/")
+        wait_until_ready("pgbouncer", pooler, url)
+        return Store(url, store.server_pid)
 
     def quorum(self, servers: int) -> list[Store]:
         nodes = [self.redis() for _ in range(servers)]
@@ -165,6 +181,14 @@ def wait_until(condition: Callable[[], object]) -> None:
     """Polls until the condition holds. The scenario's time limit bounds the wait."""
     while not condition():
         time.sleep(0.02)
+
+
+def wait_until_ready(name: str, process: subprocess.Popen[bytes], url: str) -> None:
+    """Waits until a PostgreSQL server or pooler accepts connections."""
+    is_ready = [postgres_program("pg_isready"), "--quiet", f"--dbname={url}"]
+    wait_until(lambda: process.poll() is not None or subprocess.call(is_ready) == 0)
+    if process.returncode is not None:
+        raise RuntimeError(f"{name} did not start")
 
 
 def peak_memory_bytes(pid: int) -> int:

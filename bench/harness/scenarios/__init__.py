@@ -28,7 +28,7 @@ SCENARIOS = {
     "burst": Scenario(burst.burst, ["rust", "java", "node"], limit_seconds=1500),
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),
-    "postgres": Scenario(postgres.postgres, ["rust", "go"]),
+    "postgres": Scenario(postgres.postgres, ["rust", "go"], limit_seconds=400),
     "python": Scenario(python.python, ["python"]),
     "command": Scenario(costs.command, ["cli"]),
     "renewals": Scenario(costs.renewals, ["rust"]),

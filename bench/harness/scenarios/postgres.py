@@ -1,11 +1,14 @@
 """The PostgreSQL store beside other locks on the same server, with durable commits."""
 
+from collections.abc import Sequence
+
 from ..measure import (
     CLIENT_CPU,
     CYCLES,
     HAND_OFFS,
     LONGEST_WAIT,
     SERVER_CPU,
+    Results,
     compare,
     warm_up,
 )
@@ -19,7 +22,9 @@ from .uncontended import MANY_NAMES
 ADVISORY = rust("Advisory lock", "advisory")
 LEASE = rust("One-statement lease", "row-lease")
 PGLOCK = Library("pglock", [f"{BUILD}/worker-go", "pglock"])
-LIBRARIES = [FENCELOCK, LEASE, PGLOCK, ADVISORY]
+POOLED = rust("Fencelock, PgBouncer", "mutex")
+TRANSACTION = rust("Minimal transaction", "row-transaction")
+LIBRARIES = [FENCELOCK, POOLED, LEASE, PGLOCK, ADVISORY]
 
 
 def postgres(testbed: Testbed) -> Section:
@@ -32,17 +37,26 @@ def postgres(testbed: Testbed) -> Section:
 def measure(testbed: Testbed, store: Store) -> list[str]:
     leases = "CREATE TABLE leases (name text PRIMARY KEY, owner int, expires_at timestamptz)"
     testbed.run("psql", store.url, "--command", leases)
-    groups = [testbed.start(library, store) for library in LIBRARIES]
-    tables = []
-    for title, names in [("One task", ["job"]), ("64 tasks, a name each", MANY_NAMES)]:
+    pooler = testbed.pgbouncer(store)
+
+    def run(libraries: list[Library], names: Sequence[str], processes: int = 1) -> Results:
+        groups = [
+            testbed.start(library, pooler if library is POOLED else store, processes=processes)
+            for library in libraries
+        ]
         warm_up(testbed, groups, names)
-        results = compare(testbed, groups, names, rounds=7, seconds=0.4)
+        return compare(testbed, groups, names, rounds=11, seconds=0.4)
+
+    tables = []
+    for title, libraries, names in [
+        ("One task", [*LIBRARIES, TRANSACTION], ["job"]),
+        ("64 tasks, a name each", LIBRARIES, MANY_NAMES),
+    ]:
+        results = run(libraries, names)
         ratio = add_ratio(results, CYCLES, LEASE.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
 
-    groups = [testbed.start(library, store, processes=4) for library in LIBRARIES]
-    warm_up(testbed, groups, ["job"])
-    results = compare(testbed, groups, ["job"], rounds=7, seconds=0.4)
+    results = run(LIBRARIES, ["job"], processes=4)
     ratio = add_ratio(results, HAND_OFFS, PGLOCK.label)
     tables.append(table("4 processes, one name", results, CYCLES, HAND_OFFS, ratio, LONGEST_WAIT))
     return tables

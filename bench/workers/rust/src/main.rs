@@ -75,6 +75,7 @@ async fn main() -> Result {
         "minimal-queue" => serve(MinimalQueue::connect(url).await?).await,
         "advisory" => serve(SqlLock::advisory(url)).await,
         "row-lease" => serve(SqlLock::lease(url)).await,
+        "row-transaction" => serve(SqlLock::transaction(url)).await,
         "commits" => serve(BareCommits::open(url)?).await,
         "yielding-mutex" => serve(Yielding(Mutex::Default(client()?))).await,
         "yielding-tokio" => serve(Yielding(TokioMutex::default())).await,

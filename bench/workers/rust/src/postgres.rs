@@ -2,17 +2,21 @@
 
 use std::{sync::Mutex, time::Duration};
 
+use tokio::try_join;
 use tokio_postgres::{Client, NoTls, Statement};
 
 use crate::{Lock, Result};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+const READ: &str = "SELECT * FROM leases WHERE name = $1 FOR UPDATE";
 
 /// A lock whose statements take the name, and return a row if they succeed.
 pub struct SqlLock {
     url: String,
     acquire: &'static str,
     release: &'static str,
+    /// Whether each statement follows a locking read, in a transaction of two round trips.
+    reads_first: bool,
     idle: Mutex<Vec<Connection>>,
 }
 
@@ -20,6 +24,7 @@ pub struct Connection {
     client: Client,
     acquire: Statement,
     release: Statement,
+    read: Option<Statement>,
 }
 
 impl SqlLock {
@@ -29,6 +34,7 @@ impl SqlLock {
             url: url.to_owned(),
             acquire: "SELECT pg_advisory_lock(hashtextextended($1, 0))",
             release: "SELECT WHERE pg_advisory_unlock(hashtextextended($1, 0))",
+            reads_first: false,
             idle: Mutex::default(),
         }
     }
@@ -42,8 +48,14 @@ impl SqlLock {
                 WHERE leases.expires_at < now() RETURNING name",
             release: "UPDATE leases SET expires_at = '-infinity' \
                 WHERE name = $1 AND owner = pg_backend_pid() RETURNING name",
+            reads_first: false,
             idle: Mutex::default(),
         }
+    }
+
+    /// The lease with the least that a client needs to apply its own rules to the row.
+    pub fn transaction(url: &str) -> Self {
+        Self { reads_first: true, ..Self::lease(url) }
     }
 
     async fn connection(&self) -> Result<Connection> {
@@ -54,7 +66,19 @@ impl SqlLock {
         tokio::spawn(driver);
         let (acquire, release) =
             (client.prepare(self.acquire).await?, client.prepare(self.release).await?);
-        Ok(Connection { client, acquire, release })
+        let read = if self.reads_first { Some(client.prepare(READ).await?) } else { None };
+        Ok(Connection { client, acquire, release, read })
+    }
+}
+
+impl Connection {
+    /// Returns whether the statement succeeded.
+    async fn run(&self, statement: &Statement, name: &str) -> Result<bool> {
+        let (client, parameters) = (&self.client, [&name as _]);
+        let write = client.execute(statement, &parameters);
+        let Some(read) = &self.read else { return Ok(write.await? > 0) };
+        try_join!(biased; client.batch_execute("BEGIN"), client.query(read, &parameters))?;
+        Ok(try_join!(biased; write, client.batch_execute("COMMIT"))?.0 > 0)
     }
 }
 
@@ -63,14 +87,14 @@ impl Lock for SqlLock {
 
     async fn acquire(&self, name: &str) -> Result<Connection> {
         let connection = self.connection().await?;
-        while connection.client.execute(&connection.acquire, &[&name]).await? == 0 {
+        while !connection.run(&connection.acquire, name).await? {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         Ok(connection)
     }
 
     async fn release(&self, name: &str, connection: Connection) -> Result {
-        if connection.client.execute(&connection.release, &[&name]).await? == 0 {
+        if !connection.run(&connection.release, name).await? {
             return Err("the lock has another holder".into());
         }
         self.idle.lock().expect("no task has panicked").push(connection);
