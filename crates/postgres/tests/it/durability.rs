@@ -235,13 +235,14 @@ async fn commits_that_wait_for_a_missing_replica_do_not_pile_up_needs_pgbouncer(
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_request_behind_a_stuck_commit_names_the_replica_needs_postgres() {
+async fn a_timeout_after_a_stuck_commit_names_the_replica_needs_postgres() {
     let server = Postgres::start();
     require_replica(&server, "absent");
     let store = store(&server.url());
     let _ = store.connect(soon(&store)).await.unwrap();
-    store.acquire(&request("first"), after(Duration::from_millis(1_500))).await.unwrap_err();
-    let error = store.connect(after(Duration::from_millis(1))).await.unwrap_err();
+    store.acquire(&request("first"), after(Duration::from_secs(4))).await.unwrap_err();
+    server.freeze();
+    let error = store.connect(after(Duration::from_millis(100))).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::NotDone);
     assert!(error.to_string().contains("synchronous replicas"), "{error}");
 }
