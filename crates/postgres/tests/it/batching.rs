@@ -135,12 +135,20 @@ async fn an_uncommitted_insert_does_not_starve_new_names_needs_postgres() {
     let store = store(&server.url());
     let _ = take(&store, "first").await;
     let blocker = OpenTransaction::after(&server, "INSERT INTO fencelock_locks VALUES ('stuck')");
-    let bystanders = async {
-        let names: Vec<_> = (0..100).map(|index| format!("new:{index}")).collect();
-        join_all(names.iter().map(|it| take(&store, it))).await;
-        drop(blocker);
-    };
-    let _ = join(take(&store, "stuck"), bystanders).await;
+    let requests = ["before", "stuck", "after"].map(request);
+    let mut calls = requests.each_ref().map(|it| store.acquire(it, soon(&store)));
+    // The requests form at most two batches, so the stuck one shares its batch.
+    server.freeze();
+    for call in &mut calls {
+        assert!(rt::once(std::pin::Pin::new(call)).await.is_none());
+    }
+    server.thaw();
+    let [before, stuck, after] = calls;
+    for reply in join_all([before, after]).await {
+        assert!(matches!(reply.unwrap().answer, Acquired::Granted(_)));
+    }
+    drop(blocker);
+    assert!(matches!(stuck.await.unwrap().answer, Acquired::Granted(_)));
 }
 
 #[tokio::test]

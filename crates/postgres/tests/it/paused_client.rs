@@ -73,6 +73,7 @@ async fn its_rows_are_freed_and_its_write_is_lost_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn a_slow_start_does_not_prolong_the_idle_timeout_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
+    let _ = take(&store(&server.url()), "first").await;
     let proxy = Proxy::before_stream(server.port());
     proxy.delay_replies(Duration::from_millis(200));
     let query = "sslmode=disable&connect_timeout=60";

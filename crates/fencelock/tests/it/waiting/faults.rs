@@ -83,6 +83,7 @@ async fn enqueue_returns_a_live_entry_after_the_subscription_times_out() {
     until("the waiter subscribes", || sim.faulty.calls(Operation::Listen) == 1).await;
     sim.clock.advance(secs(5));
     let _queued = enqueue.await.unwrap().unwrap();
+    assert_eq!(sim.faulty.calls(Operation::Acquire), 2, "the expired entry was sent again");
     assert_eq!(sim.waiting("job"), 1);
 }
 
