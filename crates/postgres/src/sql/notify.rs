@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use fencelock_core::{ListenerId, Wakeup};
 use fencelock_store::{rt, transactional::message};
-use tokio_postgres::{error::SqlState, types::Type};
+use tokio_postgres::{Error, error::SqlState, types::Type};
 
-use super::session::{Failure, LOCK_TIMEOUT, Session};
+use super::session::{LOCK_TIMEOUT, Session};
 
 /// Another application's commit can keep the server's notification lock indefinitely. Wakeups are
 /// only hints, so they are dropped before that delays the replies beyond their deadlines.
@@ -49,7 +49,7 @@ pub(crate) async fn wake(session: &mut Session, wakeups: &[(ListenerId, Wakeup)]
         }
     }
     if let Err(error) = send(session, &channels, &payloads).await {
-        tracing::debug!(?error, "failed to send wakeups");
+        tracing::debug!(%error, "failed to send wakeups");
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn send(
     session: &mut Session,
     channels: &[String],
     payloads: &[String],
-) -> Result<bool, Failure> {
+) -> Result<bool, Error> {
     if rt::monotonic_now() < session.muted_until {
         return Ok(false);
     }
@@ -75,7 +75,7 @@ pub(crate) async fn send(
             session.muted_until = rt::monotonic_now().saturating_add(MUTE_TIME);
             Ok(false)
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 

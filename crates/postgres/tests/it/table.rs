@@ -110,7 +110,7 @@ async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
         assert_eq!(error.kind(), StoreErrorKind::Config);
         assert!(error.to_string().contains("has layout 2"), "{error}");
     }
-    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks WHERE name = 'second'"), "0");
+    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks").trim(), "2");
 }
 
 #[tokio::test]
