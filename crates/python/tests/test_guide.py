@@ -14,7 +14,12 @@ from servers import Redis, redis_server
 from support import TESTS, eventually, run, started
 
 ROOT = TESTS.parents[2]
-PAGES = ["docs/guide/python.md", "README.md", "crates/python/README.md"]
+PAGES = [
+    "docs/guide/getting-started.md",
+    "docs/guide/python.md",
+    "README.md",
+    "crates/python/README.md",
+]
 EXAMPLES = [
     example
     for page in PAGES
