@@ -21,6 +21,7 @@ extern crate std;
 mod backoff;
 mod chosen;
 mod compat;
+mod details;
 mod drift;
 mod fencing;
 mod holder;
@@ -44,6 +45,7 @@ mod ttl;
 pub use self::{
     backoff::{Backoff, Jitter, RetryStrategy},
     chosen::{ChosenToken, ChosenTokenError},
+    details::{Details, Waiter},
     drift::{Drift, min_validity},
     fencing::{FenceLimit, FencingToken, FencingTokenError},
     holder::{Foreign, ForeignKind, Holder, Proof, Sharing},

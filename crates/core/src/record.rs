@@ -236,16 +236,7 @@ impl Record {
             .into_iter()
             .rev()
             .take(Sharing::MAX_OTHERS)
-            .map(|share| {
-                let mut other = Holder::new(Some(share.end.saturating_since(now.lease)));
-                other.kind = self.kind;
-                other.proof = Some(Proof::from(share.token));
-                other.metadata = share.metadata.clone();
-                other.fencing_token = share.fencing_token;
-                other.revoked = share.revoked;
-                other.unattended = share.unattended;
-                other
-            })
+            .map(|share| Holder { proof: Some(share.token.into()), ..share.holder(self.kind, now) })
             .collect();
         holder
     }

@@ -11,6 +11,7 @@
 
 mod grant;
 mod lease;
+mod one_share;
 mod queue;
 mod share;
 mod sharing;

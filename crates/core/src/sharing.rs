@@ -9,7 +9,9 @@
 
 use alloc::vec::Vec;
 
-use crate::{Binding, FencingToken, ListenerId, Metadata, Owner, StoreTime, Token};
+use crate::{
+    Binding, FencingToken, Holder, Kind, ListenerId, Metadata, Owner, StoreNow, StoreTime, Token,
+};
 
 /// The lease of one shared holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,17 @@ impl Share {
     #[must_use]
     pub fn order(&self) -> (Option<FencingToken>, Token) {
         (self.fencing_token, self.token)
+    }
+
+    /// Describes this holder, without its proof.
+    pub(crate) fn holder(&self, kind: Kind, now: StoreNow) -> Holder {
+        let mut holder = Holder::new(Some(self.end.saturating_since(now.lease)));
+        holder.kind = kind;
+        holder.metadata = self.metadata.clone();
+        holder.fencing_token = self.fencing_token;
+        holder.revoked = self.revoked;
+        holder.unattended = self.unattended;
+        holder
     }
 }
 

@@ -10,7 +10,7 @@ use alloc::{
 use core::{mem, ops::Bound};
 
 use crate::{
-    AcquireRequest, Acquired, Binding, Cursor, Delivery, DowngradeRequest, Downgraded,
+    AcquireRequest, Acquired, Binding, Cursor, Delivery, Details, DowngradeRequest, Downgraded,
     ExchangeRequest, Exchanged, ForceReleaseRequest, Forced, Foreign, ForeignKind, HealRequest,
     Healed, InspectRequest, Inspection, LimitSet, ListRequest, ListenerId, LockName, Names,
     NotHeld, Page, QueueEntry, QueueStorage, RaiseFenceRequest, Raised, Record, ReleaseRequest,
@@ -143,6 +143,25 @@ impl LockTable {
         }
         let record = self.records.get(&request.name).filter(|record| !record.is_forgotten(now));
         self.rules.inspect(record, self.waiting(&request.name), request, now)
+    }
+
+    /// Returns the state of one name, with its shares and waiters.
+    pub fn details(&self, request: &InspectRequest, now: StoreNow) -> Details {
+        let name = &request.name;
+        let record = self.records.get(name).filter(|record| !record.is_forgotten(now));
+        let state = self.inspect(request, now);
+        Details::of(state, record, self.wait_queue(name), self.waiting(name), now)
+    }
+
+    /// Applies a rule to the record and wait queue of one name.
+    pub fn apply_rule<A>(
+        &mut self,
+        name: &LockName,
+        now: StoreNow,
+        rule: impl FnOnce(Rules, &mut Option<Record>, &mut dyn QueueStorage) -> A,
+    ) -> A {
+        let (rules, names) = (self.rules, Names::one(name.clone()));
+        self.apply(&names, now, |records, lines| rule(rules, &mut records[0], lines))
     }
 
     /// Lists held names and foreign values, in order.

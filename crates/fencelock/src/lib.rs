@@ -206,7 +206,10 @@ pub mod admin {
     pub use crate::client::{IfUsed, Initialised};
     pub use crate::{
         client::{Danger, Revoked, Scan},
-        types::{BusyView, HolderView, Inspection, Position, SharingView, display_safe},
+        types::{
+            BusyView, DetailsView, HolderView, Inspection, Position, SharingView, WaiterView,
+            display_safe,
+        },
     };
 }
 

@@ -3,19 +3,20 @@
 //! `LockTable` uses the same rules, and foreign rows are treated like its foreign values.
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Binding, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    ForceReleaseRequest, Forced, Foreign, HealRequest, Healed, InspectRequest, Inspection,
-    LimitSet, LockName, Names, NotHeld, Novelty, QueueStorage, RaiseFenceRequest, Raised, Record,
-    ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, Rules,
+    AcquireRequest, Acquired, Binding, Details, DowngradeRequest, Downgraded, ExchangeRequest,
+    Exchanged, ForceReleaseRequest, Forced, Foreign, HealRequest, Healed, InspectRequest,
+    Inspection, LimitSet, LockName, Names, NotHeld, Novelty, QueueStorage, RaiseFenceRequest,
+    Raised, Record, ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, Rules,
     SetLimitRequest, ShortenRequest, Shortened, Token,
 };
-use fencelock_store::{Action, Conditional, ConditionalRequest};
+use fencelock_store::{Action, Conditional, ConditionalRequest, ShareRequest};
 use rusqlite::Result;
 
 use crate::tables::{
     lock::Rebind,
     partial_load::{self, Purpose},
     queue::WaitQueues,
+    queue_entry,
     row::{LockRow, Slot},
     sweep,
     transaction::Transaction,
@@ -127,6 +128,16 @@ impl Transaction<'_> {
         Ok(self.inspection(rules, request, &slot))
     }
 
+    pub(crate) fn details(&self, rules: Rules, request: &InspectRequest) -> Result<Details> {
+        let slot = self.load(&request.name)?;
+        let queue = match waiting(&slot) {
+            0 => Vec::new(),
+            _ => queue_entry::live(self, &request.name, Details::MAX_WAITERS)?,
+        };
+        let state = self.inspection(rules, request, &slot);
+        Ok(Details::of(state, self.remembered(&slot), queue.iter(), waiting(&slot), self.now))
+    }
+
     /// Inspects a slot that is already loaded.
     pub(crate) fn inspection(
         &self,
@@ -175,6 +186,15 @@ impl Transaction<'_> {
                 self.force(rules, &request.to_force_release(retain)).map(|_| Conditional::Applied)
             }
         }
+    }
+
+    /// Revokes or force-releases one shared holder.
+    pub(crate) fn if_shared(&self, rules: Rules, request: &ShareRequest) -> Result<Conditional> {
+        let names = Names::one(request.name.clone());
+        let answer = self.apply(&names, Rebind::Keep, |records, queues| {
+            request.apply(rules, &mut records[0], queues, self.now)
+        })?;
+        Ok(answer.unwrap_or(Conditional::HolderChanged))
     }
 
     fn apply<A>(

@@ -7,15 +7,15 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Binding, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, Moment, NotHeld, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened,
-    StoreNow,
+    AcquireRequest, Acquired, Binding, Details, DowngradeRequest, Downgraded, ExchangeRequest,
+    Exchanged, ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection,
+    LimitSet, ListRequest, Moment, NotHeld, Page, RaiseFenceRequest, Raised, ReleaseRequest,
+    Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
+    Shortened, StoreNow,
 };
 use fencelock_store::{
-    BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Modes, Store, StoreError,
-    StoreResult, Subscription, WakeupSink,
+    BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Modes, ShareRequest, Store,
+    StoreError, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     rt,
     transactional::Call,
@@ -260,6 +260,30 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         self.inner.run(Call::Admin, by, request, |it, rules, request| it.if_held(rules, request))
+    }
+
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        let free = Inspection::Free { fencing_token: None }.into();
+        self.inner
+            .run_or(free, Call::Read, by, request, |it, rules, request| it.details(rules, request))
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        self.inner.run_or(
+            Conditional::HolderChanged,
+            Call::Admin,
+            by,
+            request,
+            |it, rules, request| it.if_shared(rules, request),
+        )
     }
 
     fn diagnose<'a>(&'a self, _: &'a DiagnoseRequest, by: Moment) -> BoxFuture<'a, Diagnosis> {

@@ -1,8 +1,8 @@
 //! Operator actions that apply only while a given holder has the lock.
 
 use fencelock_core::{
-    ForceReleaseRequest, InspectRequest, Inspection, LockName, LockTable, Proof, Retain,
-    RevokeRequest, Revoked, StoreNow,
+    FencingToken, ForceReleaseRequest, InspectRequest, Inspection, LockName, LockTable, Proof,
+    QueueStorage, Record, Retain, RevokeRequest, Revoked, Rules, StoreNow,
 };
 
 /// A request for [`Store::if_held`](crate::Store::if_held).
@@ -87,5 +87,53 @@ impl From<Revoked> for Conditional {
             Revoked::Unattended(_) => Self::Unattended,
             _ => Self::HolderChanged,
         }
+    }
+}
+
+/// A request for [`Store::if_shared`](crate::Store::if_shared).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ShareRequest {
+    /// The lock.
+    pub name: LockName,
+    /// The number of the holder's grant.
+    pub number: FencingToken,
+    /// The action to apply.
+    pub action: Action,
+}
+
+impl ShareRequest {
+    /// Creates a request.
+    #[must_use]
+    pub const fn new(name: LockName, number: FencingToken, action: Action) -> Self {
+        Self { name, number, action }
+    }
+
+    /// Applies the request to the name's record and wait queue.
+    pub fn apply(
+        &self,
+        rules: Rules,
+        record: &mut Option<Record>,
+        queue: &mut dyn QueueStorage,
+        now: StoreNow,
+    ) -> Conditional {
+        let is_applied = match self.action {
+            Action::Revoke => rules.revoke_share(record, queue, self.number, now),
+            Action::ForceRelease(retain) => {
+                rules.force_release_share(record, queue, self.number, retain, now).then_some(true)
+            }
+        };
+        match is_applied {
+            Some(true) => Conditional::Applied,
+            Some(false) => Conditional::Unattended,
+            None => Conditional::HolderChanged,
+        }
+    }
+
+    /// Applies the request to a table.
+    pub fn apply_to(&self, table: &mut LockTable, now: StoreNow) -> Conditional {
+        table.apply_rule(&self.name, now, |rules, record, queue| {
+            self.apply(rules, record, queue, now)
+        })
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
     Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
@@ -18,7 +18,8 @@ use fencelock_core::{
 
 use crate::{
     Action, BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Outcome,
-    RestartState, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
+    RestartState, ShareRequest, Store, StoreError, StoreErrorKind, StoreResult, Subscription,
+    WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     rt,
 };
@@ -61,6 +62,15 @@ pub enum Operation {
     ForceRelease,
     Revoke,
     Listen,
+}
+
+impl Operation {
+    const fn of(action: Action) -> Self {
+        match action {
+            Action::Revoke => Self::Revoke,
+            Action::ForceRelease(_) => Self::ForceRelease,
+        }
+    }
 }
 
 /// A store wrapper that injects faults. Clones share the planned faults.
@@ -306,11 +316,23 @@ impl<S: Store> Store for FaultyStore<S> {
         request: &'a ConditionalRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
-        let operation = match request.action {
-            Action::Revoke => Operation::Revoke,
-            Action::ForceRelease(_) => Operation::ForceRelease,
-        };
-        Box::pin(self.call(operation, by, self.store.if_held(request, by)))
+        Box::pin(self.call(Operation::of(request.action), by, self.store.if_held(request, by)))
+    }
+
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        Box::pin(self.call(Operation::Inspect, by, self.store.details(request, by)))
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        Box::pin(self.call(Operation::of(request.action), by, self.store.if_shared(request, by)))
     }
 
     fn diagnose<'a>(

@@ -40,7 +40,7 @@ pub use self::faulty::Operation as Verb;
 pub use self::{
     capabilities::{Capabilities, Hints, Modes},
     clock::{Clock, ManualClock},
-    conditional::{Action, Conditional, ConditionalRequest},
+    conditional::{Action, Conditional, ConditionalRequest, ShareRequest},
     credentials::{Credentials, CredentialsProvider},
     error::{Outcome, StoreError, StoreErrorKind},
     failovers::Failovers,

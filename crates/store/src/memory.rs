@@ -12,7 +12,7 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, Incarnation, InspectRequest, Inspection,
     LimitSet, ListRequest, ListenerId, LockTable, Moment, Page, RaiseFenceRequest, Raised,
     ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest,
@@ -21,7 +21,7 @@ use fencelock_core::{
 
 use crate::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, ManualClock, Modes, Outcome,
-    Reply, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
+    Reply, ShareRequest, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     rt,
 };
@@ -311,6 +311,22 @@ impl Store for MemoryStore {
     fn if_held<'a>(
         &'a self,
         request: &'a ConditionalRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        self.step(by, |table, now| request.apply_to(table, now))
+    }
+
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        self.step(by, |table, now| table.details(request, now))
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         self.step(by, |table, now| request.apply_to(table, now))

@@ -3,7 +3,7 @@
 use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
     Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
@@ -12,7 +12,7 @@ use fencelock_core::{
 
 use crate::{
     Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Reply, RestartState,
-    StoreError, Subscription, WakeupSink,
+    ShareRequest, StoreError, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
 };
 
@@ -216,6 +216,32 @@ pub trait Store: Send + Sync + fmt::Debug + fmt::Display + 'static {
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         let _ = (request, by);
         Box::pin(async { Err(StoreError::unsupported("this store has no conditional actions")) })
+    }
+
+    /// Reads the state of one name, with its shared holders and waiters.
+    ///
+    /// The default implementation returns only what [`inspect`](Store::inspect) does. A store that
+    /// wraps another should forward this method.
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        Box::pin(async move { Ok(self.inspect(request, by).await?.map(Details::from)) })
+    }
+
+    /// Revokes or force-releases one holder of a shared lock, and leaves the others alone.
+    ///
+    /// The default implementation returns `Unsupported`.
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        let _ = (request, by);
+        Box::pin(async {
+            Err(StoreError::unsupported("this store cannot act on one shared holder"))
+        })
     }
 
     /// Checks whether the store's set-up is safe for locks, without changing any setting.

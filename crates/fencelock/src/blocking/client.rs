@@ -13,7 +13,7 @@ use crate::{
     client::{ClientBuilder, Revoked},
     doctor,
     primitives::Part,
-    types::{Error, ErrorKind, HolderView, Inspection, Ticket},
+    types::{DetailsView, Error, ErrorKind, HolderView, Inspection, Ticket},
 };
 
 /// Creates a blocking client with default settings. It connects on first use.
@@ -76,6 +76,7 @@ blocking! {
         fn connect_now() -> Result<(), Error>;
         fn warm_up() -> ();
         fn inspect(name: impl TryInto<LockName, Error: fmt::Display>) -> Result<Inspection, Error>;
+        fn details(name: impl TryInto<LockName, Error: fmt::Display>) -> Result<DetailsView, Error>;
         fn is_locked(name: impl TryInto<LockName, Error: fmt::Display>) -> Result<bool, Error>;
         fn revoke(name: impl TryInto<LockName, Error: fmt::Display>) -> Result<Revoked, Error>;
         fn revoke_within(
@@ -85,6 +86,10 @@ blocking! {
         fn revoke_if(
             name: impl TryInto<LockName, Error: fmt::Display>,
             holder: &HolderView
+        ) -> Result<Conditional, Error>;
+        fn revoke_holder(
+            name: impl TryInto<LockName, Error: fmt::Display>,
+            number: u64
         ) -> Result<Conditional, Error>;
         fn doctor(options: doctor::Options) -> Result<doctor::Report, Error>;
         fn list(prefix: impl AsRef<[u8]>) -> Result<Vec<(LockName, Inspection)>, Error>;
@@ -232,5 +237,20 @@ impl Danger<'_> {
     ) -> Result<Conditional, Error> {
         let Client { inner, driver } = self.client;
         driver.wait(inner.danger().force_release_if(name, holder)).unwrap_or_else(Result::in_child)
+    }
+
+    /// Ends only the lease with this [`number`](HolderView::number).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`fencelock::admin::Danger::force_release_holder`](crate::admin::Danger::force_release_holder).
+    pub fn force_release_holder(
+        &self,
+        name: impl TryInto<LockName, Error: fmt::Display>,
+        number: u64,
+    ) -> Result<Conditional, Error> {
+        let Client { inner, driver } = self.client;
+        let danger = inner.danger();
+        driver.wait(danger.force_release_holder(name, number)).unwrap_or_else(Result::in_child)
     }
 }

@@ -7,7 +7,7 @@ use super::{
     scope::{self, impl_scope},
     wrap::blocking,
 };
-use crate::{primitives::LimitChange, types::Error};
+use crate::{acquire::Attempt, primitives::LimitChange, types::Error};
 
 blocking! {
     /// A counting semaphore. The blocking version of [`fencelock::Semaphore`](crate::Semaphore).
@@ -77,6 +77,29 @@ impl Semaphore {
     ) -> Result<T, Error> {
         let mutex = self.inner.permits(permits);
         scope::run_under(&mutex, || self.acquire_many(permits), work)
+    }
+
+    /// Runs `work` like [`Semaphore::run`] if a permit is free, and skips it otherwise.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`fencelock::Semaphore::try_run`](crate::Semaphore::try_run).
+    pub fn try_run<T>(&self, work: impl FnOnce(PermitHeld) -> T) -> Result<Attempt<T>, Error> {
+        self.try_run_many(1, work)
+    }
+
+    /// Runs `work` like [`Semaphore::run_many`] if the permits are free, and skips it otherwise.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`fencelock::Semaphore::try_run_many`](crate::Semaphore::try_run_many).
+    pub fn try_run_many<T>(
+        &self,
+        permits: u32,
+        work: impl FnOnce(PermitHeld) -> T,
+    ) -> Result<Attempt<T>, Error> {
+        let mutex = self.inner.permits(permits);
+        scope::try_run_under(&mutex, || self.try_acquire_many(permits), work)
     }
 
     /// Returns an iterator that holds `permits` permits until it ends. See

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use fencelock_core::{InspectRequest, Inspection, LockName, Names};
-use fencelock_store::{Action, Conditional, ConditionalRequest};
+use fencelock_core::{FencingToken, InspectRequest, Inspection, LockName, Names};
+use fencelock_store::{Action, Conditional, ConditionalRequest, ShareRequest};
 
 use super::one_shot;
 use crate::{
@@ -17,12 +17,7 @@ pub(crate) async fn if_held(
     expected: &HolderView,
     action: Action,
 ) -> Result<Conditional, Error> {
-    context.check_open()?;
-    let name = name.try_into().map_err(|error| Error::config(error.to_string()))?;
-    if !context.store.capabilities().conditional {
-        let what = "this store or dialect does not support conditional actions";
-        return Err(Error::new(ErrorKind::Unsupported, what).with_store(&context.display));
-    }
+    let name = checked(context, name)?;
     let Some(expected) = &expected.token_hash else {
         return Err(Error::config(
             "the expected holder must come from `inspect`, `list` or `scan`",
@@ -41,4 +36,45 @@ pub(crate) async fn if_held(
     let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
     let request = ConditionalRequest::new(inspect.name, proof, action);
     one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
+}
+
+/// Applies `action` to the grant with this number, and to no other holder.
+pub(crate) async fn by_number(
+    context: &Context,
+    name: impl TryInto<LockName, Error: fmt::Display>,
+    number: u64,
+    action: Action,
+) -> Result<Conditional, Error> {
+    let inspect = InspectRequest::new(checked(context, name)?);
+    let names = Names::one(inspect.name.clone());
+    let named = |error: Error| error.with_names(&names);
+    let state =
+        one_shot::read(context, |by| context.store.inspect(&inspect, by)).await.map_err(named)?;
+    let (Inspection::Held(holder), Ok(number)) = (state, FencingToken::new(number)) else {
+        return Ok(Conditional::HolderChanged);
+    };
+    // The holds of a re-entrant mutex all have one number, so they end together like a single lease.
+    if holder.sharing.is_some_and(|sharing| sharing.owner.is_none()) {
+        let request = ShareRequest::new(inspect.name, number, action);
+        let reply = one_shot::write(context, |by| context.store.if_shared(&request, by));
+        return reply.await.map_err(named);
+    }
+    let proof = holder.proof.filter(|_| holder.fencing_token == Some(number));
+    let Some(proof) = proof else { return Ok(Conditional::HolderChanged) };
+    let request = ConditionalRequest::new(inspect.name, proof, action);
+    one_shot::write(context, |by| context.store.if_held(&request, by)).await.map_err(named)
+}
+
+/// Parses the name, and checks that the store supports conditional actions.
+fn checked(
+    context: &Context,
+    name: impl TryInto<LockName, Error: fmt::Display>,
+) -> Result<LockName, Error> {
+    context.check_open()?;
+    let name = name.try_into().map_err(|error| Error::config(error.to_string()))?;
+    if !context.store.capabilities().conditional {
+        let what = "this store or dialect does not support conditional actions";
+        return Err(Error::new(ErrorKind::Unsupported, what).with_store(&context.display));
+    }
+    Ok(name)
 }

@@ -24,8 +24,9 @@ impl<'a> Danger<'a> {
 
     /// Releases a lock without its token and returns the former holder, or `None` if it was free.
     ///
-    /// This removes all shared holders too: every reader, permit and latch step. A live holder does
-    /// not notice until its next renewal, so two holders may run at the same time.
+    /// This removes all shared holders too: every reader, permit and latch step. To remove one, use
+    /// [`Danger::force_release_holder`]. A live holder does not notice until its next renewal, so two
+    /// holders may run at the same time.
     ///
     /// # Errors
     ///
@@ -86,5 +87,37 @@ impl<'a> Danger<'a> {
     ) -> Result<Conditional, Error> {
         let action = Action::ForceRelease(self.context.settings.retain);
         conditional::if_held(self.context, name, holder, action).await
+    }
+
+    /// Like [`Danger::force_release`], but ends only the lease with this
+    /// [`number`](HolderView::number). Other readers or permits stay valid.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Client::revoke_holder`](crate::Client::revoke_holder).
+    ///
+    /// # Cancel safety
+    ///
+    /// A request that was already sent may still take effect.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), fencelock::Error> {
+    /// # let locks = fencelock::connect("memory:").await?;
+    /// let gpus = locks.semaphore("gpu", 2);
+    /// let (stuck, _healthy) = (gpus.acquire().await?, gpus.acquire().await?);
+    /// let _ = locks.danger().force_release_holder("gpu", stuck.number().unwrap()).await?;
+    /// assert_eq!(locks.details("gpu").await?.shares.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    pub async fn force_release_holder(
+        &self,
+        name: impl TryInto<LockName, Error: fmt::Display>,
+        number: u64,
+    ) -> Result<Conditional, Error> {
+        let action = Action::ForceRelease(self.context.settings.retain);
+        conditional::by_number(self.context, name, number, action).await
     }
 }

@@ -5,6 +5,7 @@ mod access;
 mod conditional;
 mod connect;
 mod danger;
+mod details;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 #[cfg(feature = "redis")]

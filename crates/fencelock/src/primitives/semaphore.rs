@@ -228,6 +228,53 @@ impl Semaphore {
         self.permits(permits).run(|held| work(PermitHeld::new(held, permits))).await
     }
 
+    /// Runs `work` with a permit if one is free, and skips it otherwise. See [`Mutex::try_run`].
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Semaphore::try_acquire`] and [`Mutex::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`Mutex::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), fencelock::Error> {
+    /// # let locks = fencelock::connect("memory:").await?;
+    /// let uploads = locks.semaphore("uploads", 1);
+    /// assert_eq!(uploads.try_run(|_held| async { 7 }).await?.granted(), Some(7));
+    /// let _all = uploads.acquire().await?;
+    /// assert_eq!(uploads.try_run(|_held| async { 7 }).await?.granted(), None);
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_run<F, Fut, T>(&self, work: F) -> Result<Attempt<T>, Error>
+    where
+        F: FnOnce(PermitHeld) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        self.try_run_many(1, work).await
+    }
+
+    /// Runs `work` with several permits if they are free, and skips it otherwise.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Semaphore::try_acquire_many`] and [`Mutex::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`Mutex::run`].
+    pub async fn try_run_many<F, Fut, T>(&self, permits: u32, work: F) -> Result<Attempt<T>, Error>
+    where
+        F: FnOnce(PermitHeld) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        self.permits(permits).try_run(|held| work(PermitHeld::new(held, permits))).await
+    }
+
     /// Sets the stored limit for all clients, regardless of this handle's limit.
     ///
     /// Held permits stay valid. If they exceed the new limit, no more are granted until enough are

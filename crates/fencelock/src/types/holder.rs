@@ -95,7 +95,7 @@ impl HolderView {
         Self::one(holder, sharing.is_none_or(|sharing| sharing.owner.is_some()))
     }
 
-    fn one(holder: &Holder, has_fence: bool) -> Self {
+    pub(super) fn one(holder: &Holder, has_fence: bool) -> Self {
         let fields = metadata::read(&holder.metadata);
         Self {
             kind: holder.kind,

@@ -1,5 +1,6 @@
 //! Errors, options and other plain values that every layer uses.
 
+mod details;
 mod error;
 pub(crate) mod holder;
 pub(crate) mod limits;
@@ -11,8 +12,8 @@ mod shared_token;
 pub(crate) mod sync;
 mod ticket;
 
-pub(crate) use self::{error::rounded, holder::hash, options::Order};
 pub use self::{
+    details::{DetailsView, WaiterView},
     error::{Error, ErrorKind, RetryAdvice},
     holder::{BusyView, HolderView, Inspection, Position, SharingView, display_safe},
     options::{Renew, Wait},
@@ -20,3 +21,4 @@ pub use self::{
     shared_token::SharedToken,
     ticket::Ticket,
 };
+pub(crate) use self::{error::rounded, holder::hash, options::Order};

@@ -5,7 +5,7 @@ mod background;
 use std::{fmt, slice::from_ref, sync::Arc};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
     RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest,
@@ -13,7 +13,7 @@ use fencelock_core::{
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Modes, Outcome,
-    Reply, Store, StoreError, StoreResult, Subscription, WakeupSink,
+    Reply, ShareRequest, Store, StoreError, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
     transactional::Call,
 };
@@ -291,6 +291,28 @@ impl Store for PostgresStore {
     fn if_held<'a>(
         &'a self,
         request: &'a ConditionalRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        let own = request.clone();
+        self.operate(Call::Admin, from_ref(&request.name), by, move |rows| {
+            own.apply_to(&mut rows.table, rows.now)
+        })
+    }
+
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        let own = request.clone();
+        self.operate(Call::Read, from_ref(&request.name), by, move |rows| {
+            rows.table.details(&own, rows.now)
+        })
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         let own = request.clone();

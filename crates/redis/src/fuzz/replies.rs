@@ -94,5 +94,6 @@ fn operations(store: &RedisStore, replies: &[Value]) {
     let conditional = ConditionalRequest::new(name(), token.into(), Action::Revoke);
     run(replies, store.if_held(&conditional, by));
     run(replies, store.inspect(&InspectRequest::new(name()), by));
+    run(replies, store.details(&InspectRequest::new(name()), by));
     run(replies, store.list(&ListRequest::new(""), by));
 }

@@ -271,7 +271,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a length with this many digits.
-    fn length(&mut self, digits: usize) -> Result<usize, DecodeError> {
+    pub(crate) fn length(&mut self, digits: usize) -> Result<usize, DecodeError> {
         usize::try_from(self.digits(digits)?)
             .map_err(|_| DecodeError("a number that is out of range"))
     }

@@ -6,7 +6,7 @@ mod builder;
 use std::{fmt, sync::Arc};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Moment, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest,
     Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
@@ -14,7 +14,7 @@ use fencelock_core::{
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, RestartState,
-    Store, StoreError, StoreResult, Subscription, WakeupSink,
+    ShareRequest, Store, StoreError, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
 };
 
@@ -309,6 +309,31 @@ impl Store for RedisStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
         dispatch!(self, if_held(request, by))
+    }
+
+    fn details<'a>(
+        &'a self,
+        request: &'a InspectRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Details>> {
+        Box::pin(async move {
+            if self.dialect == Dialect::Native {
+                let reply = native::details(&self.executor, request, by).await?;
+                // A plain inspection also identifies the format of a foreign value.
+                if !matches!(reply.answer.state, Inspection::Foreign(_)) {
+                    return Ok(reply);
+                }
+            }
+            Ok(self.inspect(request, by).await?.map(Details::from))
+        })
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        request: &'a ShareRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Conditional>> {
+        dispatch!(self, if_shared(request, by))
     }
 
     fn diagnose<'a>(

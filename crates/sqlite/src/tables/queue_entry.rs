@@ -82,6 +82,20 @@ pub(crate) fn all(transaction: &Transaction<'_>, name: &LockName) -> rusqlite::R
     rows.collect()
 }
 
+/// Returns the first `count` entries whose waiters are neither gone nor expired.
+pub(crate) fn live(
+    transaction: &Transaction<'_>,
+    name: &LockName,
+    count: usize,
+) -> rusqlite::Result<Vec<QueueEntry>> {
+    let mut select = transaction.sql.prepare_cached(ALL)?;
+    let rows = select.query_map([name.as_bytes()], |row| {
+        let entry = Stored::of(row, transaction)?.place;
+        Ok(entry.filter(|entry| !entry.is_expired(transaction.now.lease)))
+    })?;
+    rows.filter_map(Result::transpose).take(count).collect()
+}
+
 pub(crate) fn find(
     transaction: &Transaction<'_>,
     name: &LockName,

@@ -105,6 +105,11 @@ macro_rules! conformance_suite {
                 excessive_fencing_token_is_refused [writes_fences]
                 a_heal_after_its_deadline_is_refused [store_time]
             }
+            details {
+                every_share_and_the_limit_are_listed [all_modes]
+                the_first_waiters_are_listed_in_order [all_modes]
+                an_action_on_one_share_spares_the_others [all_modes]
+            }
             force {
                 held_name_is_freed_and_its_holder_reported
                 a_free_name_stays_free

@@ -35,6 +35,7 @@ use crate::Store;
 pub mod acquire;
 pub mod bounds;
 mod compat;
+pub mod details;
 pub mod differential;
 pub mod exchange;
 pub mod fence;

@@ -12,8 +12,8 @@ use fencelock_core::{
     ShortenRequest, Shortened,
 };
 use fencelock_store::{
-    BoxFuture, Capabilities, Conditional, ConditionalRequest, StoreError, StoreResult,
-    Subscription, WakeupSink,
+    BoxFuture, Capabilities, Conditional, ConditionalRequest, ShareRequest, StoreError,
+    StoreResult, Subscription, WakeupSink,
 };
 
 use super::inspection::Inspect;
@@ -161,6 +161,15 @@ pub(crate) trait DialectOps: Inspect + fmt::Debug + Send {
         _: Moment,
     ) -> Call<'a, Conditional> {
         self.unsupported(executor, "conditional actions")
+    }
+
+    fn if_shared<'a>(
+        &'a self,
+        executor: &'a Executor,
+        _: &'a ShareRequest,
+        _: Moment,
+    ) -> Call<'a, Conditional> {
+        self.unsupported(executor, "acting on one shared holder")
     }
 
     /// Subscribes to wakeups, by default through the other library's release notifications.

@@ -6,6 +6,7 @@
 
 mod acquire;
 mod calls;
+mod details;
 mod downgrade;
 mod exchange_token;
 mod force_release;
@@ -31,16 +32,28 @@ use fencelock_core::{
     RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened, StoreTime,
 };
 use fencelock_store::{
-    BoxFuture, Capabilities, Conditional, ConditionalRequest, Modes, Reply, StoreError,
-    Subscription, WakeupSink, fork::Lazy,
+    BoxFuture, Capabilities, Conditional, ConditionalRequest, Modes, Reply, ShareRequest,
+    StoreError, Subscription, WakeupSink, fork::Lazy,
 };
 
 pub use self::initialise::{IfUsed, Initialised};
-pub(crate) use self::initialise::{initialise, restart_state};
 use self::{
-    acquire::acquire, downgrade::downgrade, exchange_token::exchange_token,
-    force_release::force_release, heal::heal, if_held::if_held, raise_fence::raise_fence,
-    release::release, renew::renew, revoke::revoke, set_limit::set_limit, shorten::shorten,
+    acquire::acquire,
+    downgrade::downgrade,
+    exchange_token::exchange_token,
+    force_release::force_release,
+    heal::heal,
+    if_held::{if_held, if_shared},
+    raise_fence::raise_fence,
+    release::release,
+    renew::renew,
+    revoke::revoke,
+    set_limit::set_limit,
+    shorten::shorten,
+};
+pub(crate) use self::{
+    details::details,
+    initialise::{initialise, restart_state},
 };
 use super::common::ops::{DialectOps, operations};
 use crate::{
@@ -120,6 +133,7 @@ impl DialectOps for Native {
         raise_fence(request: &RaiseFenceRequest) -> Raised;
         heal(request: &HealRequest) -> Healed;
         if_held(request: &ConditionalRequest) -> Conditional;
+        if_shared(request: &ShareRequest) -> Conditional;
         revoke(request: &RevokeRequest) -> Revoked;
     );
 }
