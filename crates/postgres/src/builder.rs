@@ -106,6 +106,12 @@ impl Builder {
         self.config.discovery
     }
 
+    /// Returns the URL's `request_timeout`. The store's caller applies it, by choosing deadlines.
+    #[must_use]
+    pub fn request_timeout(&self) -> Option<Duration> {
+        self.config.request_timeout
+    }
+
     /// Builds the store without connecting.
     ///
     /// # Errors

@@ -111,6 +111,8 @@ pub(crate) fn split_query(url: &str) -> (&str, &str) {
 /// Returns whether `url` selects the PostgreSQL store.
 pub(crate) fn is_postgres(url: &str) -> bool {
     let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+    // SQLAlchemy's URLs also name a driver.
+    let scheme = scheme.split_once('+').map_or(scheme, |(name, _driver)| name);
     ["postgres", "postgresql"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
 }
 
@@ -181,6 +183,7 @@ mod tests {
             ("rediss://h:1?ca=/a@b", "rediss://h:1?ca=/a@b"),
             ("postgres://me:s3?c#ret@a,b/db?schema=s", "postgres://me@a,b/db?schema=s"),
             ("postgresql://me@h?password=s3@cret&port=1", "postgresql://me@h?port=1"),
+            ("postgresql+psycopg://me:s3?cret@h", "postgresql+psycopg://me@h"),
             ("postgres:///db?host=/run&user=a@b", "postgres:///db?host=/run&user=a@b"),
             ("sqlite:/var/lib/a@b:c.db", "sqlite:/var/lib/a@b:c.db"),
         ] {

@@ -100,11 +100,8 @@ fn store(text: &str) -> Result<String, String> {
         {
             return Err(format!("is not a store URL: {error}"));
         }
-        // JDBC's and SQLAlchemy's URLs, and libpq's keywords.
-        if ["jdbc:postgres", "postgresql+", "host=", "dbname="]
-            .iter()
-            .any(|it| text.starts_with(it))
-        {
+        // JDBC's URLs, and libpq's keywords.
+        if ["jdbc:postgres", "host=", "dbname="].iter().any(|it| text.starts_with(it)) {
             return Err("is not a store URL; write `postgres://USER@HOST:PORT/DATABASE`".to_owned());
         }
         let is_url = scheme.bytes().all(|byte| byte.is_ascii_lowercase())
@@ -166,6 +163,7 @@ fn scheme_of(url: &str) -> String {
     let scheme = scheme.to_ascii_lowercase();
     // In a host list, `valkey:6379` and `postgres:5432` are hosts.
     match rest.starts_with('/') {
+        true if is_postgres(url) => "postgres".to_owned(),
         true => scheme.replace("valkey", "redis"),
         false if is_postgres(url) => String::new(),
         false => scheme,

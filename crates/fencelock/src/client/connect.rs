@@ -202,6 +202,9 @@ impl ClientBuilder {
         #[cfg(feature = "postgres")]
         if let Ok(builder) = fencelock_postgres::PostgresStore::builder(&self.url) {
             self.settings.discovery = builder.discovery_time();
+            if let Some(limit) = builder.request_timeout().filter(|_| !self.has_request_timeout) {
+                self.settings.request_timeout = limit;
+            }
             // A login takes several round trips and a new server process.
             self.settings.needs_warm_up = true;
         }

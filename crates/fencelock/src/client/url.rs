@@ -36,6 +36,10 @@ impl<'a> Address<'a> {
             "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis+cluster"
             | "rediss+cluster" | "redis+unix" | "redis+socket" | "unix" => Ok(Self::Redis(url)),
             "postgres" | "postgresql" => Ok(Self::Postgres(url)),
+            // SQLAlchemy's URLs also name a driver.
+            name if name.starts_with("postgresql+") || name.starts_with("postgres+") => {
+                Ok(Self::Postgres(url))
+            }
             "sqlite" => {
                 // Only three slashes are an absolute path; two would make the first folder a host.
                 let path = match rest.strip_prefix("//") {
@@ -97,7 +101,7 @@ mod tests {
         {
             assert_eq!(Address::parse(url).ok(), Some(Address::Redis(url)));
         }
-        for url in ["postgres://a,b/db", "PostgreSQL://"] {
+        for url in ["postgres://a,b/db", "PostgreSQL://", "postgresql+psycopg://h"] {
             assert_eq!(Address::parse(url).ok(), Some(Address::Postgres(url)));
         }
     }

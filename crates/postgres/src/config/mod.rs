@@ -48,6 +48,8 @@ pub(crate) struct Config {
     pub(crate) connect_timeout: Duration,
     /// How much longer than other requests the first one may take.
     pub(crate) discovery: Duration,
+    /// The limit for a request, which the store's caller applies.
+    pub(crate) request_timeout: Option<Duration>,
     pub(crate) tcp: Tcp,
     schema: Option<String>,
 }
@@ -128,6 +130,7 @@ impl Config {
             options: text("options"),
             connect_timeout,
             discovery: discovery.min(DISCOVERY_MAX),
+            request_timeout: given.duration("request_timeout")?,
             tcp: Tcp::new(&given)?,
             schema: text("schema"),
         })

@@ -1,6 +1,6 @@
 //! The connection parameters, their environment variables and their values.
 
-use std::{collections::BTreeMap, ffi::OsString, str::FromStr};
+use std::{collections::BTreeMap, ffi::OsString, str::FromStr, time::Duration};
 
 use fencelock_store::StoreError;
 
@@ -14,10 +14,12 @@ enum Support {
     Ignored,
     /// Cannot be honoured, except for these values.
     Only(&'static [&'static str]),
+    /// Cannot be honoured. The text says what to do instead.
+    Replaced(&'static str),
 }
-use Support::{Ignored, Only, Used};
+use Support::{Ignored, Only, Replaced, Used};
 
-/// Each parameter with its variable, if it has one. All except `schema` are libpq's.
+/// Each parameter with its variable, if it has one. Most are libpq's.
 const TABLE: &[(&str, &str, Support)] = &[
     ("application_name", "PGAPPNAME", Used),
     ("channel_binding", "PGCHANNELBINDING", Used),
@@ -43,22 +45,27 @@ const TABLE: &[(&str, &str, Support)] = &[
     ("password", "PGPASSWORD", Used),
     ("port", "PGPORT", Used),
     ("replication", "", Only(&["0", "false", "no", "off"])),
-    ("require_auth", "PGREQUIREAUTH", Only(&[])),
-    ("requirepeer", "PGREQUIREPEER", Only(&[])),
+    ("request_timeout", "", Used),
+    (
+        "require_auth",
+        "PGREQUIREAUTH",
+        Replaced("use channel_binding=require or sslmode=verify-full"),
+    ),
+    ("requirepeer", "PGREQUIREPEER", Replaced("use TCP with sslmode=verify-full")),
     ("requiressl", "PGREQUIRESSL", Only(&["0"])),
     ("schema", "", Used),
-    ("service", "PGSERVICE", Only(&[])),
+    ("service", "PGSERVICE", Replaced("copy the service's settings into the URL")),
     ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Used),
     ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Used),
     ("sslcert", "PGSSLCERT", Used),
     ("sslcertmode", "PGSSLCERTMODE", Only(&["allow"])),
     ("sslcompression", "", Ignored),
     ("sslcrl", "PGSSLCRL", Used),
-    ("sslcrldir", "PGSSLCRLDIR", Only(&[])),
+    ("sslcrldir", "PGSSLCRLDIR", Replaced("join the lists into one file, and use sslcrl")),
     ("sslkey", "PGSSLKEY", Used),
     ("sslmode", "PGSSLMODE", Used),
     ("sslnegotiation", "PGSSLNEGOTIATION", Used),
-    ("sslpassword", "", Only(&[])),
+    ("sslpassword", "", Replaced("give sslkey an unencrypted key")),
     ("sslrootcert", "PGSSLROOTCERT", Used),
     ("sslsni", "PGSSLSNI", Used),
     // Only a writable primary is ever used, and it satisfies each of these.
@@ -69,10 +76,36 @@ const TABLE: &[(&str, &str, Support)] = &[
     ),
     ("tcp_user_timeout", "", Used),
     ("user", "PGUSER", Used),
+    // These only tune the pool or the statement cache of another client.
+    ("connection_limit", "", Ignored),
+    ("max_connection_lifetime", "", Ignored),
+    ("max_idle_connection_lifetime", "", Ignored),
+    ("pgbouncer", "", Ignored),
+    ("pool", "", Ignored),
+    ("pool_max_conns", "", Ignored),
+    ("pool_min_conns", "", Ignored),
+    ("pool_timeout", "", Ignored),
+    ("prepared_statement_cache_size", "", Ignored),
+    ("statement_cache_size", "", Ignored),
+    ("supa", "", Ignored),
 ];
 
 pub(super) fn known(name: &str) -> Option<&'static str> {
     TABLE.iter().map(|(known, ..)| *known).find(|known| *known == name)
+}
+
+/// Returns what replaces another client's parameter that verifies or selects the server.
+pub(super) fn replacement(name: &str) -> Option<&'static str> {
+    Some(match &*name.to_ascii_lowercase() {
+        "sslaccept" | "sslfactory" | "sslhostnameverifier" | "sslverify" => {
+            "sslmode=verify-full and sslrootcert, which verify the server"
+        }
+        "sslca" | "ssl_ca" => "sslrootcert and sslmode=verify-full",
+        "sslidentity" => "sslcert and sslkey",
+        "socket" | "unix_sock" | "unix_socket" => "host=DIRECTORY, the directory of the socket",
+        "targetservertype" => "target_session_attrs",
+        _ => return None,
+    })
 }
 
 /// Returns the parameter that `name` probably means.
@@ -111,7 +144,9 @@ impl Parameters {
                 self.0.insert(name, (value, Some(variable)));
             }
             match (support, self.text(name)) {
-                (Only([]), Some(_)) => return Err(self.error(name, "is not supported; remove it")),
+                (Replaced(advice), Some(_)) => {
+                    return Err(self.error(name, &format!("is not supported; {advice}")));
+                }
                 (Only(allowed), Some(value)) if !allowed.contains(&value) => {
                     let allowed = allowed.join(", ");
                     return Err(self.error(name, &format!("is supported only as: {allowed}")));
@@ -140,6 +175,19 @@ impl Parameters {
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, StoreError> {
         let number = self.text(name).map(|value| value.trim().parse()).transpose();
         number.map_err(|_| self.error(name, "must be a whole number in the valid range"))
+    }
+
+    /// Parses `250ms` or `2.5s`, as in a Redis URL. A bare number counts seconds.
+    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, StoreError> {
+        let Some(text) = self.raw(name) else { return Ok(None) };
+        let seconds = match text.strip_suffix("ms") {
+            Some(number) => number.parse().map(|millis: f64| millis / 1e3),
+            None => text.strip_suffix('s').unwrap_or(text).parse(),
+        };
+        match seconds {
+            Ok(seconds @ 0.001..=3600.0) => Ok(Some(Duration::from_secs_f64(seconds))),
+            _ => Err(self.error(name, "must be a duration from 1ms to 3600s, or be omitted")),
+        }
     }
 
     pub(super) fn choice<T: Copy>(

@@ -75,7 +75,10 @@ fn first_request_has_time_for_silent_hosts() {
 fn invalid_parameters_are_refused_by_name() {
     let long_schema = format!("schema={}", "x".repeat(64));
     for (query, expected) in [
-        ("pgbouncer=true", "\"pgbouncer\""),
+        ("colour=red", "\"colour\""),
+        ("request_timeout=0", "1ms to 3600s"),
+        ("request_timeout=NaN", "1ms to 3600s"),
+        ("request_timeout=", "1ms to 3600s"),
         ("sslmod=require", "did you mean sslmode"),
         ("password=x&sslmod=require", "\"sslmod\""),
         ("currentSchema=s", "did you mean schema"),
@@ -100,6 +103,46 @@ fn invalid_parameters_are_refused_by_name() {
         let error = parse(&format!("postgres://h/db?{query}"), &[]).expect_err(query);
         assert_eq!(error.kind(), StoreErrorKind::Config);
         assert!(error.to_string().contains(expected), "{query}: {error}");
+    }
+}
+
+#[test]
+fn request_timeout_is_a_duration() {
+    assert_eq!(valid("postgres://h", &[]).request_timeout, None);
+    for (text, millis) in [("250ms", 250), ("2.5s", 2_500), ("3", 3_000)] {
+        let config = valid(&format!("postgres://h?request_timeout={text}"), &[]);
+        assert_eq!(config.request_timeout, Some(Duration::from_millis(millis)));
+    }
+}
+
+#[test]
+fn an_applications_url_works_as_it_is() {
+    for url in [
+        "postgresql+psycopg://me@h/db",
+        "postgresql+psycopg2_cffi://me@h/db?pool=5",
+        "postgres://me@h/db?pgbouncer=true&connection_limit=1&pool_timeout=0",
+        "postgres://me@h/db?supa=base-pooler.x",
+    ] {
+        assert_eq!(valid(url, &[]).to_string(), "postgres://h:5432/db");
+    }
+}
+
+#[test]
+fn advice_keeps_what_verifies_or_selects_the_server() {
+    for (query, replacement) in [
+        ("sslaccept=strict", "verify-full"),
+        ("password=x&sslaccept=strict", "verify-full"),
+        ("sslidentity=client.p12", "sslkey"),
+        ("unix_sock=/run/.s.PGSQL.5432", "host="),
+        ("socket=/run", "host="),
+        ("require_auth=scram-sha-256", "channel_binding"),
+        ("requirepeer=postgres", "verify-full"),
+        ("service=main", "copy"),
+        ("sslcrldir=/crl", "use sslcrl"),
+        ("cloudSqlInstance=a:b:c", "equivalent"),
+    ] {
+        let error = parse(&format!("postgres://h/db?{query}"), &[]).expect_err(query).to_string();
+        assert!(error.contains(replacement) && !error.contains("remove"), "{error}");
     }
 }
 

@@ -15,7 +15,6 @@ const ESCAPE: &str = "percent-encode special characters in the user name and pas
                       %40 for @, %2F for /, %3F for ?, %26 for & and %25 for %";
 
 pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
-    let is_ours = |scheme: &str| matches!(&*scheme.to_ascii_lowercase(), "postgres" | "postgresql");
     let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_ours(scheme)) else {
         return Err(invalid("a PostgreSQL URL must start with postgres:// or postgresql://"));
     };
@@ -50,6 +49,13 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
     }
     add_query(&mut found, query)?;
     Ok(found)
+}
+
+/// Accepts SQLAlchemy's `postgresql+driver` too.
+fn is_ours(scheme: &str) -> bool {
+    let (name, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
+    matches!(&*name.to_ascii_lowercase(), "postgres" | "postgresql")
+        && driver.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 fn host_and_port(text: &str) -> Result<(&str, &str), StoreError> {
@@ -100,12 +106,15 @@ fn without_password(name: &str, value: String) -> Result<String, StoreError> {
 
 fn unknown(name: &str, may_be_secret: bool) -> StoreError {
     let subject = "the PostgreSQL URL has an unknown parameter";
-    invalid(match parameters::similar(name) {
-        Some(similar) => format!("{subject} {name:?}; did you mean {similar}?"),
-        None if may_be_secret => {
-            format!("{subject}, which may be part of a password; remove it, or {ESCAPE}")
-        }
-        None => format!("{subject} {name:?}; remove it"),
+    invalid(match (parameters::replacement(name), parameters::similar(name)) {
+        (Some(ours), _) => format!("{subject} {name:?}; replace it with {ours}"),
+        (_, Some(similar)) => format!("{subject} {name:?}; did you mean {similar}?"),
+        _ if may_be_secret => format!("{subject}, which may be part of a password; {ESCAPE}"),
+        // Without a parameter that verifies or selects the server, the URL would still connect.
+        _ => format!(
+            "{subject} {name:?}; use psql's equivalent, such as sslmode or host, unless it only \
+             tunes another client"
+        ),
     })
 }
 

@@ -50,7 +50,9 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
             let keys = load::<PrivateKeyDer<'_>>(tls.key.as_ref(), "unencrypted private key")?;
             let key = keys.into_iter().flatten().next();
             let key = (provider.key_provider)
-                .load_private_key(key.ok_or("the client certificate needs an sslkey")?)
+                .load_private_key(key.ok_or(
+                    "the client certificate needs an sslkey; an authority belongs in sslrootcert",
+                )?)
                 .map_err(|error| format!("cannot use the client's key: {error}"))?;
             let identity = CertifiedKey::new(chain, key);
             // Other errors only mean that webpki cannot parse a certificate of X.509 version 1.
@@ -77,7 +79,9 @@ fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, S
         }
     };
     read.map_err(|error: io::Error| format!("cannot read {pem:?}: {error}"))?;
-    match T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>() {
+    // Some Windows editors start a file with a byte order mark, which OpenSSL skips.
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    match T::pem_slice_iter(bytes).collect::<Result<Vec<T>, _>>() {
         Ok(items) if !items.is_empty() => Ok(Some(items)),
         _ => Err(format!("found no {what} in PEM format in {pem:?}")),
     }

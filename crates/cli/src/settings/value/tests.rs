@@ -38,7 +38,8 @@ fn invalid_store_error_omits_the_password() {
 
 #[test]
 fn other_postgres_forms_are_shown_the_url() {
-    for text in ["jdbc:postgresql://h/db", "postgresql+psycopg://h/db", "host=h password=s3cret"] {
+    assert!(store("postgresql+psycopg://h/db").is_ok());
+    for text in ["jdbc:postgresql://h/db", "host=h password=s3cret"] {
         let message = store(text).expect_err(text);
         assert!(message.ends_with("write `postgres://USER@HOST:PORT/DATABASE`"), "{message}");
     }

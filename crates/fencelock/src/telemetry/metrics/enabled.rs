@@ -208,7 +208,7 @@ fn quietly<T>(record: impl FnOnce() -> T) -> Option<T> {
 
 /// Derives the `store` label from the store's display name.
 fn kind_of(display: &str) -> &'static str {
-    const KINDS: [&str; 4] = ["redis", "sqlite", "quorum", "memory"];
+    const KINDS: [&str; 5] = ["redis", "postgres", "sqlite", "quorum", "memory"];
     KINDS.into_iter().find(|kind| display.starts_with(kind)).unwrap_or("other")
 }
 
@@ -241,6 +241,7 @@ mod tests {
             ("redis+cluster://a,b/ (native)", "redis"),
             ("sqlite:/run/locks.db", "sqlite"),
             ("quorum(3: redis://a, redis://b, memory:)", "quorum"),
+            ("postgres://host:5432/shop", "postgres"),
             ("memory:", "memory"),
             ("etcd://host", "other"),
             ("", "other"),
