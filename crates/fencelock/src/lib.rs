@@ -272,6 +272,27 @@ pub mod sync {
 /// `memory:` follows Tokio's paused clock, as in `#[tokio::test(start_paused = true)]`. Start with
 /// [`TestStore`](testing::TestStore) for contention, a lost lock or an outage. The other types
 /// inject faults into single requests, and control time without Tokio.
+///
+/// To fail or delay one request, wrap a [`testing::MemoryStore`] in a
+/// [`testing::FaultyStore`] and pass it to [`Client::with_store`].
+///
+/// # The paused clock
+///
+/// - Retries have random jitter. Assert a range for the moment at which a waiter notices an expired
+///   lease or the end of an outage.
+/// - Prefer `start_paused`. `tokio::time::pause()` also works, but a release or renewal that began
+///   before it finishes in real time, and Tokio may then add a millisecond to a duration.
+/// - Give each test its own store. A store follows one paused runtime until that runtime shuts
+///   down, and then continues in real time. Meanwhile, its time is also paused for other runtimes
+///   and for blocking clients.
+/// - A holder's start time and age come from the wall clock, which does not pause.
+///
+/// # Blocking code
+///
+/// The blocking API has no Tokio clock to pause. `blocking::Client::new(store.client())` supports
+/// `lose` in real time. To control time there, create the store with `MemoryStore::manual` and
+/// advance its [`testing::ManualClock`]. If a test mixes a blocking client with a
+/// paused runtime, use the store from that runtime first.
 pub mod testing {
     pub use fencelock_store::{Fault, FaultyStore, ManualClock, MemoryStore, Operation};
 

@@ -48,6 +48,24 @@ impl Access {
 
 impl ClientBuilder {
     /// Takes the store's credentials from `provider`, overriding any fixed password.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// use fencelock::{
+    ///     Client,
+    ///     config::{Credentials, CredentialsProvider},
+    /// };
+    ///
+    /// let provider = CredentialsProvider::new(|| async {
+    ///     let token = std::fs::read_to_string("/run/secrets/redis-token")?;
+    ///     std::io::Result::Ok(Credentials::new(token.trim()).expires_in(Duration::from_secs(900)))
+    /// });
+    /// let locks = Client::builder("rediss://app@locks.example").credentials(provider).build()?;
+    /// # Ok::<(), fencelock::Error>(())
+    /// ```
     pub fn credentials(mut self, provider: CredentialsProvider) -> Self {
         self.access.provider = Some(provider);
         self

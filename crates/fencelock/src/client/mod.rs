@@ -63,7 +63,37 @@ use crate::{
 /// A child of `fork` must create its own runtime and client, and may do so even if other threads
 /// were using clients at the fork. Inherited clients fail with [`Closed`](crate::ErrorKind::Closed),
 /// and inherited guards are lost. Dropping either does not affect the parent. Never use or drop an
-/// inherited runtime.
+/// inherited runtime, because it shares its I/O driver with the parent. Inherited connections and
+/// wakeup sockets are closed, so that a dead parent does not look like a live waiter.
+///
+/// `fork` waits for running SQLite transactions and checkpoints, and up to 250 ms for DNS lookups.
+/// If SQLite is still busy after 10 s, or a callback forks in the middle of a transaction, the fork
+/// proceeds and the child's SQLite clients fail with `Config`. A child that calls `exec` is
+/// unaffected.
+///
+/// Fencelock can protect only its own state, and only when the C library's `fork` is used. A child
+/// can hang on a lock that the application's other threads held. Examples are the locks of a
+/// `tracing` subscriber, a metrics recorder, Tokio's `parking_lot` feature and the application's
+/// own SQLite connections. Rust's standard library also takes a lock whenever a thread starts or
+/// ends, including a thread of Tokio's blocking pool.
+///
+/// # Without a Tokio runtime
+///
+/// Use the `blocking` module in programs without Tokio. Under another executor, or on a runtime
+/// that was built without `enable_all`, the calls below fail with a `Config` error that says what
+/// is missing.
+///
+/// | Store | Outside a runtime | On a runtime without timers |
+/// |---|---|---|
+/// | Memory, PostgreSQL | A call fails if it must wait for a lock. | The same. |
+/// | SQLite | Acquiring and releasing fail. Inspection can succeed. | A call fails if it must wait for a lock. |
+/// | Redis | Every request fails. | The same as SQLite. If I/O is disabled, every request fails. |
+///
+/// An unlimited wait behind another task of the same client can still succeed, because that task
+/// hands the lock over directly. A memory store with a `ManualClock` needs no runtime at all.
+///
+/// Tokio reveals that timers or I/O are disabled only by panicking. Fencelock catches that panic,
+/// but its message is still printed, and a program built with `panic = "abort"` exits.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,

@@ -302,8 +302,8 @@ impl Mutex {
     /// position.
     ///
     /// A future that is neither polled nor dropped (after `std::mem::forget`, or in an idle
-    /// runtime) keeps its position and any lock handed to it. Local waiters behind it are blocked
-    /// until their wait limits expire. Other processes are blocked only if it was granted the lock.
+    /// runtime) delays the client's other waiters until they pass it, which takes a few seconds. A
+    /// request that it has already sent can still be granted the lock, so drop such a future.
     ///
     /// # Examples
     ///

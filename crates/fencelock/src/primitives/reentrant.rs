@@ -20,7 +20,12 @@ use crate::{
 /// The owner is an identifier of 1 to 64 bytes that you choose, such as a job, order or request ID.
 /// It is not tied to a thread or process: any caller that presents the current owner enters
 /// immediately, ahead of the queue. Use distinct owners for distinct jobs, and unguessable ones if
-/// callers do not trust each other.
+/// callers do not trust each other. The owner is visible to any client that inspects the lock.
+///
+/// Other owners wait in the same queue as the mutexes and read-write locks of that name. When an
+/// owner acquires the lock, its other waiters in the same client enter at once. In the native
+/// format, one in another process that is queued behind a different owner enters at its next
+/// heartbeat.
 ///
 /// Each hold has its own lease, but all share *one fencing token*, because the owner counts as a
 /// single writer. Another owner can acquire the lock when the hold count reaches zero. Holds of a

@@ -30,6 +30,10 @@ impl Mutex {
     /// you stop early. Items are forwarded as they are; to stop at the first `Err`, use
     /// [`Mutex::run_try_stream`].
     ///
+    /// `work` is called once the lock is held, so create the stream there to protect its set-up.
+    /// Renewal continues while the consumer processes an item, and the release completes before the
+    /// consumer receives `None`.
+    ///
     /// Locking the same name from the inner stream fails with `AlreadyHeld`. Locking it from the
     /// consumer is not detected and deadlocks.
     ///

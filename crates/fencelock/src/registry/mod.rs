@@ -2,6 +2,25 @@
 //!
 //! A [`RegistryLock`] is a polling [`Mutex`](crate::Mutex) with the registry's prefix, ttl and wait.
 //! The registry caches one object per name, and a background task evicts the idle ones.
+//! Eviction does not touch the store.
+//!
+//! The tasks of one registry queue for a name, and only the first polls the store. An expired or
+//! force-released guard does not block that queue. Unlike a mutex, a registry lock is not renewed
+//! unless its [`RegistrySettings`] say so, and work that outlasts the ttl is cancelled.
+//!
+//! | Reactive JVM registry | Fencelock |
+//! |---|---|
+//! | `obtain(key)`, `getLockKey()` | [`Registry::obtain`], [`RegistryLock::name`] |
+//! | `acquireOnce()` | [`RegistryLock::try_lock`] |
+//! | `acquire()`, `acquire(wait)` | [`RegistryLock::lock`], [`RegistryLock::lock_within`] |
+//! | `release()` | [`RegistryGuard::release`], which reports whether the lease had expired |
+//! | `acquireAndExecute`, `lockThenExecute` | [`RegistryLock::run`], [`RegistryLock::run_within`] |
+//! | `tryLockThenExecute` | [`RegistryLock::try_run`], which does not call the work if the lock is busy |
+//! | `acquireAndExecuteMany` | `run_stream`, `run_stream_within`, and the `run_try_stream` forms, which stop at the first error |
+//! | `CannotAcquireLockException` | [`Error::is_wait_expired`](crate::Error::is_wait_expired) |
+//!
+//! [`Registry::new`] explains how to share keys with a JVM registry. `examples/registry.rs` loads
+//! the settings from the `lock.redis.reactive` section of an `application.yml`.
 
 mod guard;
 mod idle;

@@ -14,8 +14,13 @@
 //! therefore acquire the lock. A streamed body is not protected; to protect one, lock in the
 //! handler and move the guard into the stream.
 //!
-//! A waiting request keeps its ready inner service, so it counts towards that service's limits. To
-//! bound the number of waiters, add a limit outside this layer.
+//! A waiting request keeps its ready inner service, so one busy name can exhaust an inner
+//! `ConcurrencyLimit`. To bound the number of waiters, add a limit and `LoadShed` outside this
+//! layer.
+//!
+//! Always prefix a name that is taken from a request, so that callers cannot select unrelated
+//! locks. [`LockError::status`] and [`LockError::retry_after`] suggest a response to each error. In
+//! axum, add a `HandleErrorLayer` and extract `Extension<Held>`, as `examples/axum.rs` does.
 //!
 //! # Examples
 //!

@@ -210,6 +210,8 @@ impl Election {
     ///
     /// `work` may be an async closure that keeps state across terms. In a spawned task it must own
     /// that state (`async move`), because the compiler cannot prove a borrowing one to be `Send`.
+    /// Capture a `String` or an `Arc` instead of any reference, even a `&'static str`, or the
+    /// compiler reports that "implementation of `Send` is not general enough".
     ///
     /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
     ///
