@@ -7,7 +7,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -26,6 +26,9 @@ use crate::{
     rt,
 };
 
+/// The fewest operations between two sweeps for names whose retention has ended.
+const SWEEP_INTERVAL: usize = 1_024;
+
 /// A store that keeps locks in this process's memory. Clones share the locks and are closed
 /// together.
 #[derive(Clone, Debug)]
@@ -36,6 +39,8 @@ pub struct MemoryStore {
 
 struct Inner {
     table: Mutex<LockTable>,
+    /// The operations left until the next sweep. It changes only while the table is locked.
+    until_sweep: AtomicUsize,
     clock: Clock,
     incarnation: Incarnation,
     subscribers: Mutex<HashMap<ListenerId, Arc<dyn WakeupSink>>>,
@@ -63,6 +68,7 @@ impl MemoryStore {
         Self {
             inner: Arc::new(Inner {
                 table: Mutex::new(LockTable::default()),
+                until_sweep: AtomicUsize::new(SWEEP_INTERVAL),
                 clock,
                 incarnation: Incarnation::new(&rt::fresh_token().reveal()),
                 subscribers: Mutex::default(),
@@ -113,6 +119,10 @@ impl MemoryStore {
             let mut table = inner.table();
             let now = inner.now();
             let answer = step(&mut table, now);
+            if inner.until_sweep.fetch_sub(1, Ordering::Relaxed) == 1 {
+                // A larger table is swept less often, so the cost for each operation is constant.
+                inner.until_sweep.store(table.sweep(now).max(SWEEP_INTERVAL), Ordering::Relaxed);
+            }
             let mail = table.take_wakeups();
             drop(table);
             inner.deliver(mail);

@@ -52,6 +52,19 @@ fn leases_use_the_monotonic_clock_and_tokens_the_wall_clock() {
 }
 
 #[test]
+fn unused_names_are_forgotten_after_their_retention() {
+    let clock = ManualClock::new();
+    let store = MemoryStore::manual(clock.clone());
+    take(&store, &["old"]);
+    clock.advance(Duration::from_secs(3_600));
+    for number in 0..2_000 {
+        take(&store, &[&format!("new:{number}")]);
+    }
+    assert!(store.with_table(|table| table.record(&name("old")).is_none()));
+    assert!(store.with_table(|table| table.record(&name("new:0")).is_some()));
+}
+
+#[test]
 fn store_is_dyn_compatible_send_and_sync() {
     fn is_a_store(_: &(dyn Store + Send + Sync)) {}
     is_a_store(&store());
