@@ -49,6 +49,15 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
             path.display()
         );
     }
+    // Expanding this would part new clients from released ones, which use the folder `~`.
+    if bytes.starts_with(b"~") {
+        tracing::warn!(
+            target: "fencelock_sqlite::path",
+            "the lock file path {:?} is relative to the current folder, because `~` is not \
+             expanded; give all clients the same absolute path",
+            path.display()
+        );
+    }
     // The process may change its working directory later.
     std::path::absolute(path)
         .map_err(|error| config("cannot determine the current directory").with_source(error))
