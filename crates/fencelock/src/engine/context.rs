@@ -454,6 +454,10 @@ impl Context {
     /// Logs and counts a loss. Call this once per lease.
     pub(crate) fn report_loss(&self, cell: &LeaseCell, reason: LossReason) {
         cell.local.meter.get().lost(reason);
+        // The program asked for this, and `close` reports the locks that it cannot release.
+        if reason == LossReason::Closed {
+            return;
+        }
         // A subscriber is the user's code: its panic must not stop the renewal of other leases.
         let report = AssertUnwindSafe(|| {
             tracing::warn!(
