@@ -9,15 +9,16 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Error, LockName, admin::Inspection, store::rt};
+use fencelock::{Error, LockName, store::rt, testing::TestStore};
 use pyo3::{
+    IntoPyObjectExt as _,
     exceptions::{PyTypeError, PyValueError},
     prelude::*,
     types::{PyBytes, PyString},
 };
 
 use crate::{
-    error,
+    error, inspection,
     lease::Lease,
     log,
     nesting::StoreId,
@@ -85,9 +86,12 @@ pub(crate) struct Session {
 impl Session {
     fn open(py: Python<'_>, settings: &Settings) -> PyResult<Local<Arc<Self>>> {
         // The process's log must exist first, because building a client can warn.
-        let process = Process::current(py);
-        let client = settings.build().map_err(|failure| error::convert(py, &failure))?;
-        Ok(Local::new(process, Arc::new(Self { client, leases: Mutex::default() })))
+        Process::current(py);
+        Ok(Self::of(py, settings.build().map_err(|failure| error::convert(py, &failure))?))
+    }
+
+    fn of(py: Python<'_>, client: fencelock::Client) -> Local<Arc<Self>> {
+        Local::new(Process::current(py), Arc::new(Self { client, leases: Mutex::default() }))
     }
 
     /// Records a lease for `close`.
@@ -108,6 +112,8 @@ pub(crate) struct Client {
     pub(crate) store: Arc<StoreId>,
     /// `None` once the client is closed.
     session: Mutex<Option<Local<Arc<Session>>>>,
+    /// The sessions that test stores have replaced, oldest first.
+    replaced: Mutex<Vec<Option<Local<Arc<Session>>>>>,
 }
 
 impl Client {
@@ -117,6 +123,10 @@ impl Client {
             let current = locked(&self.session).as_ref().map(|session| session.get().cloned());
             match current {
                 Some(Some(session)) => return Ok(session),
+                // A test's child process must not reach the real store.
+                Some(None) if !locked(&self.replaced).is_empty() => {
+                    *locked(&self.session) = Some(Session::of(py, TestStore::new().client()));
+                }
                 Some(None) => {
                     let session = Session::open(py, &self.settings)?;
                     *locked(&self.session) = Some(session);
@@ -128,6 +138,12 @@ impl Client {
             }
         }
     }
+
+    /// Sends all later calls to `client`, until `restore`.
+    pub(crate) fn redirect(&self, py: Python<'_>, client: fencelock::Client) {
+        let replaced = locked(&self.session).replace(Session::of(py, client));
+        locked(&self.replaced).push(replaced);
+    }
 }
 
 #[pymethods]
@@ -138,7 +154,7 @@ impl Client {
         let display = session.get().map(|it| it.client.store_display()).unwrap_or_default();
         let store = Arc::new(StoreId { display, namespace: settings.namespace() });
         log::flush(py)?;
-        Ok(Self { settings, store, session: Mutex::new(Some(session)) })
+        Ok(Self { settings, store, session: Mutex::new(Some(session)), replaced: Mutex::default() })
     }
 
     fn __repr__(&self) -> String {
@@ -150,15 +166,30 @@ impl Client {
     fn start_inspect(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
         let (name, session) = (parse_name(name)?, self.session(py)?);
         let inspect = async move { (session.client.inspect(name.clone()).await, name) };
-        Operation::new(py, inspect, |py, (seen, name)| match seen {
-            Ok(Inspection::Free { .. }) => Ok(py.None()),
-            Ok(Inspection::Held(holder)) => Ok(error::fields(py, &holder)?.into_any().unbind()),
-            Ok(Inspection::Foreign(kind)) => {
-                Err(error::new(py, "Error", &format!("the key of `{name}` contains {kind}")))
-            }
-            Ok(_) => Err(error::new(py, "Error", "unexpected reply from the store")),
-            Err(failure) => Err(error::convert(py, &failure)),
+        Operation::new(py, inspect, |py, (seen, name)| {
+            let state = seen.map_err(|failure| error::convert(py, &failure))?;
+            let holder = inspection::held(py, &name, &state)?;
+            holder.map(|holder| inspection::holder(py, holder)).transpose()?.into_py_any(py)
         })
+    }
+
+    /// Returns an operation whose result is the fields of `fencelock.Details`.
+    #[pyo3(name = "_start_details")]
+    fn start_details(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Operation> {
+        let (name, session) = (parse_name(name)?, self.session(py)?);
+        let read = async move { (session.client.details(name.clone()).await, name) };
+        Operation::new(py, read, |py, (seen, name)| {
+            let details = seen.map_err(|failure| error::convert(py, &failure))?;
+            inspection::details(py, &name, &details)?.into_py_any(py)
+        })
+    }
+
+    /// Returns the client to the store that it used before the last test store.
+    #[pyo3(name = "_restore")]
+    fn restore(&self) {
+        if let Some(replaced) = locked(&self.replaced).pop() {
+            *locked(&self.session) = replaced;
+        }
     }
 
     /// Closes the client, and returns the remaining work if this process has any.

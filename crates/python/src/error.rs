@@ -1,15 +1,15 @@
-//! Converts the library's errors and holder descriptions to Python objects.
+//! Converts the library's errors to Python exceptions.
 
-use std::{error::Error as _, iter, time::SystemTime};
+use std::{error::Error as _, iter};
 
-use fencelock::{Error, ErrorKind, LossReason, admin::HolderView, error::RetryAdvice};
-use pyo3::{exceptions::PyValueError, prelude::*, types::PyDict};
+use fencelock::{Error, ErrorKind, LossReason, error::RetryAdvice};
+use pyo3::{exceptions::PyValueError, prelude::*};
 
-use crate::package::Package;
+use crate::{inspection, package};
 
 /// Creates an exception of the class `fencelock.<class>`.
 pub(crate) fn new(py: Python<'_>, class: &str, message: &str) -> PyErr {
-    let created = Package::get().and_then(|it| it.errors.bind(py).call_method1(class, (message,)));
+    let created = package::error_class(py, class).and_then(|class| class.call1((message,)));
     created.map_or_else(|error| error, PyErr::from_value)
 }
 
@@ -36,28 +36,9 @@ pub(crate) fn convert(py: Python<'_>, error: &Error) -> PyErr {
     };
     let converted = new(py, class, &message);
     let Some(holder) = error.holder() else { return converted };
-    let described = fields(py, holder).and_then(|it| converted.value(py).setattr("_holder", it));
+    let described =
+        inspection::holder(py, holder).and_then(|it| converted.value(py).setattr("_holder", it));
     described.err().unwrap_or(converted)
-}
-
-/// Returns the arguments of `fencelock.Holder`.
-pub(crate) fn fields<'py>(py: Python<'py>, holder: &HolderView) -> PyResult<Bound<'py, PyDict>> {
-    let since = holder.since.and_then(|since| since.duration_since(SystemTime::UNIX_EPOCH).ok());
-    let sharing = holder.sharing.as_deref();
-    let fields = PyDict::new(py);
-    fields.set_item("kind", holder.kind.as_str())?;
-    fields.set_item("host", &holder.host)?;
-    fields.set_item("pid", holder.pid)?;
-    fields.set_item("label", &holder.label)?;
-    fields.set_item("metadata", &holder.metadata)?;
-    fields.set_item("fencing_token", holder.fencing_token.map(u64::from))?;
-    fields.set_item("since", since.map(|since| since.as_secs_f64()))?;
-    fields.set_item("remaining", holder.remaining.map(|left| left.as_secs_f64()))?;
-    fields.set_item("waiting", holder.waiting)?;
-    fields.set_item("holders", sharing.map_or(1, |sharing| sharing.holders))?;
-    fields.set_item("used", sharing.map(|sharing| sharing.used))?;
-    fields.set_item("limit", sharing.and_then(|sharing| sharing.limit))?;
-    Ok(fields)
 }
 
 fn reason_name(reason: LossReason) -> &'static str {

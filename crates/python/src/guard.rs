@@ -3,35 +3,36 @@
 //! `__enter__` and `__exit__` are native because a signal handler can raise an exception at the
 //! first instruction of a Python method, which would skip the release.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use fencelock::LossReason;
-use pyo3::prelude::*;
+use fencelock::{Held, LossReason};
+use pyo3::{IntoPyObjectExt as _, prelude::*};
 
 use crate::{
-    error,
+    error, exit,
     lease::{Holding, Lease},
     log,
-    nesting::{self, Owner},
+    nesting::{self, Mode, Owner},
     operation::Operation,
-    package::Package,
 };
 
 /// The argument of the guard's constructor, which Python code cannot create.
 #[pyclass(frozen, module = "fencelock._native")]
-struct Grant(Arc<Lease>);
+pub(crate) struct Grant {
+    pub(crate) lease: Arc<Lease>,
+    /// The line that acquired the lock.
+    pub(crate) origin: String,
+    pub(crate) min_hold_on_error: bool,
+}
 
 #[pyclass(frozen, subclass, module = "fencelock._native")]
 pub(crate) struct Guard {
     pub(crate) lease: Arc<Lease>,
+    origin: String,
+    min_hold_on_error: bool,
 }
 
 impl Guard {
-    /// Creates an instance of the public subclass.
-    pub(crate) fn create(py: Python<'_>, lease: Arc<Lease>) -> PyResult<Py<PyAny>> {
-        Package::get()?.guard.call1(py, (Grant(lease),))
-    }
-
     fn lost(&self, py: Python<'_>, reason: LossReason) -> PyErr {
         let key = &self.lease.key;
         let message = match reason {
@@ -41,8 +42,21 @@ impl Guard {
         error::lost(py, &message, reason)
     }
 
+    /// Starts a block, unless the lock is already lost.
+    pub(crate) fn begin_block(&self, py: Python<'_>, owner: Owner) -> PyResult<()> {
+        if let Some(reason) = self.lease.loss() {
+            let error = self.lost(py, reason);
+            self.abandon();
+            return Err(error);
+        }
+        nesting::enter(py, &self.lease, owner)
+    }
+
     /// Releases the lock and waits for the result.
     pub(crate) fn exit(&self, py: Python<'_>, is_failing: bool) -> PyResult<()> {
+        if is_failing {
+            self.record_failure();
+        }
         self.start_release(py, is_failing)?.map(|release| release.block(py)).transpose().map(drop)
     }
 }
@@ -51,13 +65,32 @@ impl Guard {
 impl Guard {
     #[new]
     fn new(grant: &Grant) -> Self {
-        Self { lease: Arc::clone(&grant.0) }
+        let Grant { lease, origin, min_hold_on_error } = grant;
+        Self {
+            lease: Arc::clone(lease),
+            origin: origin.clone(),
+            min_hold_on_error: *min_hold_on_error,
+        }
     }
 
     /// The number to send with each protected write, or `None` if the grant has none.
     #[getter]
     fn fencing_token(&self) -> Option<u64> {
-        self.lease.fencing_token
+        self.lease.number.filter(|_| matches!(self.lease.key.mode, Mode::Exclusive | Mode::Write))
+    }
+
+    /// A reader's number, or `None`. A resource rejects the read if it has seen a higher fencing
+    /// token, and never stores this number.
+    #[getter]
+    fn shared_token(&self) -> Option<u64> {
+        self.lease.number.filter(|_| self.lease.key.mode == Mode::Read)
+    }
+
+    /// Whether `fencelock revoke` has asked for a release. Unless `wait_revoked` has been called,
+    /// the request can take until the next renewal to arrive.
+    #[getter]
+    fn is_revoked(&self) -> bool {
+        self.lease.view().is_some_and(Held::is_revoked)
     }
 
     /// Whether the lock is still held. This reads the clock and performs no I/O.
@@ -73,7 +106,7 @@ impl Guard {
     }
 
     /// Raises `Lost` unless the lock is still held.
-    fn check(&self, py: Python<'_>) -> PyResult<()> {
+    pub(crate) fn check(&self, py: Python<'_>) -> PyResult<()> {
         // Logging can be slow, so it must not come between the check and the caller's next step.
         log::flush(py)?;
         self.lease.loss().map_or(Ok(()), |reason| Err(self.lost(py, reason)))
@@ -101,19 +134,21 @@ impl Guard {
 
     fn __repr__(&self) -> String {
         let state = if self.is_valid() { "held" } else { "not held" };
-        let token = self.lease.fencing_token.map(|token| format!(", fencing token {token}"));
+        let token = self.fencing_token().map(|token| format!(", fencing token {token}"));
         format!("<fencelock.Guard of {}: {state}{}>", self.lease.key, token.unwrap_or_default())
     }
 
-    /// Starts a block, unless the lock is already lost.
     #[pyo3(name = "_enter")]
-    pub(crate) fn enter(&self, py: Python<'_>, task: Option<usize>) -> PyResult<()> {
-        if let Some(reason) = self.lease.loss() {
-            let error = self.lost(py, reason);
-            self.abandon();
-            return Err(error);
+    fn enter(&self, py: Python<'_>, task: Option<usize>) -> PyResult<()> {
+        self.begin_block(py, Owner::of_block(py, task)?)
+    }
+
+    /// Records that the block has raised an exception.
+    #[pyo3(name = "_record_failure")]
+    fn record_failure(&self) {
+        if !self.min_hold_on_error && self.lease.is_active() {
+            self.lease.view().inspect(|view| view.waive_min_hold());
         }
-        nesting::enter(py, &self.lease, Owner::current(py, task)?)
     }
 
     /// Ends validity and returns the release, if there is anything to release. If `is_failing`,
@@ -129,10 +164,7 @@ impl Guard {
         };
         let convert = move |py: Python<'_>, released| match released {
             Err(lost) if !is_failing => Err(error::convert(py, &lost)),
-            Err(lost) if !is_logged => {
-                tracing::warn!("{lost}");
-                log::flush(py).map(|()| py.None())
-            }
+            Err(lost) if !is_logged => log::warn(py, &lost.to_string()).map(|()| py.None()),
             _ => Ok(py.None()),
         };
         Operation::new(py, run, convert).map(Some)
@@ -144,27 +176,56 @@ impl Guard {
         drop(self.lease.release());
     }
 
-    /// Returns an operation that completes when the lock is lost.
+    /// Returns an operation that waits until the lock is lost or released, or optionally revoked.
+    /// Its result is `False` if the timeout comes first.
     #[pyo3(name = "_watch")]
-    fn watch(&self, py: Python<'_>) -> PyResult<Operation> {
-        let view = self.lease.view().ok_or_else(|| self.lost(py, LossReason::Forked))?;
-        Operation::new(py, view.clone().lost(), |py, _reason| Ok(py.None()))
+    fn watch(&self, py: Python<'_>, or_revoked: bool, timeout: Option<f64>) -> PyResult<Operation> {
+        let ended = self.lease.ended(or_revoked);
+        let wait = async move {
+            match timeout.map(Duration::from_secs_f64) {
+                Some(timeout) => tokio::time::timeout(timeout, ended).await.is_ok(),
+                None => {
+                    ended.await;
+                    true
+                }
+            }
+        };
+        let lease = Arc::downgrade(&self.lease);
+        Operation::new(py, wait, move |py, has_ended| {
+            // After a pause, the clock knows of a loss before the keeper reports it.
+            (has_ended || lease.upgrade().is_none_or(|it| it.loss().is_some())).into_py_any(py)
+        })
     }
 
-    #[getter(_is_active)]
-    fn is_active(&self) -> bool {
-        self.lease.is_active()
+    #[getter(_is_in_block)]
+    fn is_in_block(&self) -> bool {
+        self.lease.block_owner().is_some()
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if self.lease.is_active() {
-            tracing::warn!(
-                "{}: released because its guard was garbage-collected; keep the guard until the \
-                 work has finished, then release it",
-                self.lease.key
-            );
+        if !self.lease.is_active() {
+            return;
         }
+        Python::try_attach(|py| {
+            // The interpreter's exit releases the guards that the program has kept.
+            if exit::has_begun(py) {
+                return;
+            }
+            let warning = format!(
+                "{}: released because its guard, acquired at {}, was garbage-collected; keep the \
+                 guard until the work has finished, then release it",
+                self.lease.key, self.origin
+            );
+            // A finaliser can run while an exception is on its way.
+            let pending = PyErr::take(py);
+            if let Err(error) = log::warn(py, &warning) {
+                error.write_unraisable(py, None);
+            }
+            if let Some(pending) = pending {
+                pending.restore(py);
+            }
+        });
     }
 }

@@ -1,4 +1,4 @@
-//! A granted lock, kept as a suspended call of `Mutex::run` or `Semaphore::run_many`.
+//! A granted lock, kept as a suspended call of `Mutex::run` or its equivalent for a shared lock.
 //!
 //! To the library, the Python code is scoped work in a long synchronous step. It therefore keeps a
 //! lost lock until that code has finished, and reports a loss that only the release reveals.
@@ -7,100 +7,87 @@ use std::{
     future::poll_fn,
     mem,
     pin::Pin,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     task::Poll,
     time::Duration,
 };
 
-use fencelock::{
-    Error, Held, LossReason, Semaphore,
-    sync::{LeaseState, PermitHeld},
-};
+use fencelock::{Error, Held, LossReason, RwLock, Semaphore, store::rt, sync::LeaseState};
+use tokio::sync::SetOnce;
 
 use crate::{
-    nesting::{Key, Owner},
+    nesting::{Key, Mode, Owner},
     process::{Local, Process, locked},
 };
 
 /// Polling this to completion releases the lock. Dropping it does so in the background.
 pub(crate) type Run = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
-pub(crate) enum Request {
-    Mutex(fencelock::Mutex),
-    Permits(Semaphore, u32),
-}
-
-impl Request {
-    pub(crate) async fn acquire(self) -> Result<Unclaimed, Error> {
-        let granted = Arc::new(OnceLock::new());
-        let slot = Arc::clone(&granted);
-        // The work ends at its second poll.
-        let work = move |view: View| {
-            let mut view = Some(view);
-            poll_fn(move |_| match view.take() {
-                Some(view) => {
-                    slot.get_or_init(|| view);
-                    Poll::Pending
-                }
-                None => Poll::Ready(()),
-            })
-        };
-        let mut run: Run = match self {
-            Self::Mutex(mutex) => {
-                Box::pin(async move { mutex.run(|held| work(View::Mutex(held))).await })
+pub(crate) async fn acquire(mutex: fencelock::Mutex, mode: Mode) -> Result<Unclaimed, Error> {
+    let granted = Arc::new(OnceLock::new());
+    let slot = Arc::clone(&granted);
+    // The work ends at its second poll.
+    let work = move |view: Held| {
+        let mut view = Some(view);
+        poll_fn(move |_| match view.take() {
+            Some(view) => {
+                slot.get_or_init(|| view);
+                Poll::Pending
             }
-            Self::Permits(semaphore, permits) => Box::pin(async move {
-                semaphore.run_many(permits, |held| work(View::Permits(held))).await
-            }),
-        };
-        let view = poll_fn(|cx| match run.as_mut().poll(cx) {
-            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            _ => granted.get().map_or(Poll::Pending, |view| Poll::Ready(Ok(view.clone()))),
-        });
-        Ok(Unclaimed { view: view.await?, run: Some(run) })
-    }
+            None => Poll::Ready(()),
+        })
+    };
+    let mut run: Run = match mode {
+        Mode::Exclusive => Box::pin(async move { mutex.run(work).await }),
+        Mode::Write => Box::pin(async move { RwLock::from_mutex(mutex).run_write(work).await }),
+        Mode::Read => Box::pin(async move {
+            RwLock::from_mutex(mutex).run_read(|held| work(held.into_held())).await
+        }),
+        Mode::Permits { limit, permits } => Box::pin(async move {
+            let semaphore = Semaphore::from_mutex(mutex, limit);
+            semaphore.run_many(permits, |held| work(held.into_held())).await
+        }),
+    };
+    let view = poll_fn(|cx| match run.as_mut().poll(cx) {
+        Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+        _ => granted.get().map_or(Poll::Pending, |view| Poll::Ready(Ok(view.clone()))),
+    });
+    Ok(Unclaimed { view: view.await?, run: Some(run) })
 }
 
 /// A grant that has not reached Python. If its caller is cancelled now, no work was done, so
 /// `min_hold` must not keep the lock.
 pub(crate) struct Unclaimed {
-    view: View,
+    view: Held,
     run: Option<Run>,
 }
 
 impl Drop for Unclaimed {
     fn drop(&mut self) {
-        match &self.view {
-            _ if self.run.is_none() => {}
-            View::Mutex(held) => held.waive_min_hold(),
-            View::Permits(held) => held.waive_min_hold(),
-        }
-    }
-}
-
-/// The state of a grant.
-#[derive(Clone)]
-pub(crate) enum View {
-    Mutex(Held),
-    Permits(PermitHeld),
-}
-
-impl View {
-    pub(crate) async fn lost(self) -> LossReason {
-        match self {
-            Self::Mutex(held) => held.lost().await,
-            Self::Permits(held) => held.lost().await,
+        if self.run.is_some() {
+            self.view.waive_min_hold();
         }
     }
 }
 
 pub(crate) struct Lease {
     pub(crate) key: Key,
-    pub(crate) fencing_token: Option<u64>,
+    /// The grant's number, which is a fencing token if the lock is exclusive.
+    pub(crate) number: Option<u64>,
     /// Set when a `with` block takes the lease.
     pub(crate) owner: OnceLock<Owner>,
-    view: Local<View>,
-    run: Local<Mutex<Holding>>,
+    /// Set if that block has probably ended, although the lease must be kept.
+    has_block_ended: AtomicBool,
+    state: Local<State>,
+}
+
+struct State {
+    view: Held,
+    holding: Mutex<Holding>,
+    released: Arc<SetOnce<()>>,
 }
 
 pub(crate) enum Holding {
@@ -112,56 +99,78 @@ pub(crate) enum Holding {
 
 impl Lease {
     pub(crate) fn new(process: &'static Process, key: Key, mut grant: Unclaimed) -> Self {
-        let fencing_token = match &grant.view {
-            View::Mutex(held) => held.fencing_token().map(u64::from),
-            View::Permits(_) => None,
-        };
-        let view = Local::new(process, grant.view.clone());
-        let run = Mutex::new(grant.run.take().map_or(Holding::Released, Holding::Held));
-        Self { key, fencing_token, owner: OnceLock::new(), view, run: Local::new(process, run) }
+        let holding = Mutex::new(grant.run.take().map_or(Holding::Released, Holding::Held));
+        let state = State { view: grant.view.clone(), holding, released: Arc::default() };
+        Self {
+            key,
+            number: grant.view.fencing_token().map(u64::from),
+            owner: OnceLock::new(),
+            has_block_ended: AtomicBool::new(false),
+            state: Local::new(process, state),
+        }
     }
 
     /// Returns the view, or `None` in a forked child.
-    pub(crate) fn view(&self) -> Option<&View> {
-        self.view.get()
+    pub(crate) fn view(&self) -> Option<&Held> {
+        self.state.get().map(|state| &state.view)
     }
 
     /// Returns `true` until the holder releases the lease, even if it is lost.
     pub(crate) fn is_active(&self) -> bool {
-        self.run.get().is_some_and(|run| matches!(*locked(run), Holding::Held(_)))
+        self.state.get().is_some_and(|state| matches!(*locked(&state.holding), Holding::Held(_)))
+    }
+
+    /// Returns the code that is running a block under this lease, if any is.
+    pub(crate) fn block_owner(&self) -> Option<Owner> {
+        let is_running = self.is_active() && !self.has_block_ended.load(Ordering::Relaxed);
+        self.owner.get().copied().filter(|_| is_running)
+    }
+
+    pub(crate) fn end_block(&self) {
+        self.has_block_ended.store(true, Ordering::Relaxed);
     }
 
     /// Returns why the lease is not valid, or `None` if it is.
     pub(crate) fn loss(&self) -> Option<LossReason> {
-        let state = match self.view() {
-            None => return Some(LossReason::Forked),
-            Some(View::Mutex(held)) => held.state(),
-            Some(View::Permits(held)) => held.state(),
-        };
-        match state {
-            LeaseState::Lost(reason) => Some(reason),
-            LeaseState::Held | LeaseState::Suspect if self.is_active() => None,
-            _ => Some(LossReason::Released),
+        match self.view().map(Held::state) {
+            None => Some(LossReason::Forked),
+            Some(LeaseState::Lost(reason)) => Some(reason),
+            Some(LeaseState::Held | LeaseState::Suspect) if self.is_active() => None,
+            Some(_) => Some(LossReason::Released),
         }
     }
 
     pub(crate) fn validity_left(&self) -> Duration {
-        match self.view().filter(|_| self.is_active()) {
-            None => Duration::ZERO,
-            Some(View::Mutex(held)) => held.validity_left(),
-            Some(View::Permits(held)) => held.validity_left(),
+        self.view().filter(|_| self.is_active()).map_or(Duration::ZERO, Held::validity_left)
+    }
+
+    /// Returns a future that completes when the lease is lost or released, or optionally revoked.
+    /// It does not keep the lease.
+    pub(crate) fn ended(&self, or_revoked: bool) -> impl Future<Output = ()> + use<> {
+        let parts = self.state.get().map(|it| (it.view.clone(), Arc::clone(&it.released)));
+        let parts = parts.filter(|_| self.loss().is_none());
+        async move {
+            let Some((view, released)) = parts else { return };
+            rt::select! {
+                _ = view.lost() => {}
+                _ = released.wait() => {}
+                () = view.revoked(), if or_revoked => {}
+            }
         }
     }
 
     /// Ends the lease for its holder, and returns what it held. A forked child holds nothing.
     pub(crate) fn release(&self) -> Holding {
-        let release = |run| mem::replace(&mut *locked(run), Holding::Released);
-        self.run.get().map_or(Holding::Released, release)
+        let Some(state) = self.state.get() else { return Holding::Released };
+        let holding = mem::replace(&mut *locked(&state.holding), Holding::Released);
+        let _first = state.released.set(());
+        holding
     }
 
     /// Takes the lease from its holder, unless a `with` block is using it.
     pub(crate) fn close(&self) -> Option<Run> {
-        let mut holding = locked(self.run.get().filter(|_| self.owner.get().is_none())?);
+        let state = self.state.get().filter(|_| self.owner.get().is_none())?;
+        let mut holding = locked(&state.holding);
         match mem::replace(&mut *holding, Holding::Closed) {
             Holding::Held(run) => Some(run),
             other => {

@@ -5,16 +5,19 @@
 //! - **Rust threads never touch Python.** Leases are renewed whoever holds the GIL, and an exiting
 //!   interpreter has no foreign thread to stop.
 //! - **Python bytecode rarely runs below a Rust frame.** Before Python 3.14, an exiting interpreter
-//!   ends daemon threads with `pthread_exit`, which aborts if it unwinds through Rust. The
-//!   exceptions are in `log` and `gevent`.
+//!   ends daemon threads with `pthread_exit`, which aborts if it unwinds through Rust. Such calls
+//!   go through `exit::guarded`, except for a wait on a gevent hub.
 //! - **A forked child neither uses nor drops what it inherited.** State that Rust threads share is
 //!   wrapped in a `Local`. Other mutexes are locked only while the GIL is held, as it is for a fork.
 #![forbid(unsafe_code)]
 
+mod blocks;
 mod client;
 mod error;
+mod exit;
 mod gevent;
 mod guard;
+mod inspection;
 mod lease;
 mod lock;
 mod log;
@@ -22,19 +25,26 @@ mod nesting;
 mod operation;
 mod package;
 mod process;
+mod site;
+mod testing;
 
 use pyo3::prelude::*;
 
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    package::check_interpreter(module.py())?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<client::Client>()?;
     module.add_class::<guard::Guard>()?;
     module.add_class::<lock::Lock>()?;
     module.add_class::<operation::Notifier>()?;
     module.add_class::<operation::Operation>()?;
+    module.add_class::<testing::Connection>()?;
+    module.add_class::<testing::TestStore>()?;
     module.add_function(wrap_pyfunction!(package::install, module)?)?;
-    module.add_function(wrap_pyfunction!(log::flush_at_exit, module)?)?;
+    module.add_function(wrap_pyfunction!(package::share_errors, module)?)?;
+    module.add_function(wrap_pyfunction!(log::flush, module)?)?;
+    module.add_function(wrap_pyfunction!(exit::prepare_exit, module)?)?;
     log::subscribe();
     Ok(())
 }

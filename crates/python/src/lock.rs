@@ -1,23 +1,21 @@
-//! The native half of `fencelock.Lock`: a name and its options, which any number of threads and
-//! tasks can acquire.
+//! The native half of `fencelock.Lock`: names and options, which any number of threads and tasks
+//! can acquire.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use fencelock::{Semaphore, Wait};
-use pyo3::{exceptions::PyRuntimeError, prelude::*};
+use fencelock::{FencingToken, Wait, sync::Names};
+use pyo3::{PyTraverseError, PyVisit, exceptions::PyValueError, intern, prelude::*};
 
 use crate::{
+    blocks::{Blocks, Ending},
     client::{Client, parse_name},
     error,
-    guard::Guard,
-    lease::{Lease, Request},
-    nesting::{self, Key, Owner},
+    guard::{Grant, Guard},
+    lease::{self, Lease},
+    nesting::{self, Key, Mode, Owner},
     operation::Operation,
-    process::{Process, locked},
+    process::Process,
+    site::{self, Site},
 };
 
 /// The fields of `fencelock._arguments.Options`, which has checked their types.
@@ -30,10 +28,23 @@ struct Options {
     metadata: BTreeMap<String, String>,
     /// The limit and the number of permits.
     semaphore: Option<(u32, u32)>,
+    /// For a read-write lock, whether this is the read lock.
+    is_reader: Option<bool>,
+    min_hold_on_error: bool,
+    floor: u64,
 }
 
 impl Options {
-    fn request(&self, mutex: fencelock::Mutex, once: bool) -> Request {
+    fn mode(&self) -> Mode {
+        match (self.semaphore, self.is_reader) {
+            (Some((limit, permits)), _) => Mode::Permits { limit, permits },
+            (None, Some(true)) => Mode::Read,
+            (None, Some(false)) => Mode::Write,
+            (None, None) => Mode::Exclusive,
+        }
+    }
+
+    fn apply(&self, mutex: fencelock::Mutex, once: bool) -> fencelock::Mutex {
         let mut mutex = mutex.ttl(Duration::from_secs_f64(self.ttl));
         if once {
             mutex = mutex.wait(Wait::Never);
@@ -46,15 +57,11 @@ impl Options {
         if let Some(max_hold) = self.max_hold {
             mutex = mutex.max_hold(Duration::from_secs_f64(max_hold));
         }
-        for (key, value) in &self.metadata {
-            mutex = mutex.metadata(key, value);
+        // Zero is no floor, and `Options` has checked the upper limit.
+        if let Ok(floor) = FencingToken::new(self.floor) {
+            mutex = mutex.floor(floor);
         }
-        match self.semaphore {
-            None => Request::Mutex(mutex),
-            Some((limit, permits)) => {
-                Request::Permits(Semaphore::from_mutex(mutex, limit), permits)
-            }
-        }
+        self.metadata.iter().fold(mutex, |mutex, (key, value)| mutex.metadata(key, value))
     }
 }
 
@@ -63,33 +70,45 @@ pub(crate) struct Lock {
     client: Py<Client>,
     key: Key,
     options: Options,
-    /// The guards of the `with` blocks that are open on this object, oldest first.
-    entered: Mutex<Vec<Py<Guard>>>,
+    blocks: Blocks,
 }
 
 #[pymethods]
 impl Lock {
     #[new]
-    fn new(client: Py<Client>, name: &Bound<'_, PyAny>, options: Options) -> PyResult<Self> {
-        let store = Arc::clone(&client.get().store);
-        let key = Key { store, name: parse_name(name)?, is_semaphore: options.semaphore.is_some() };
-        Ok(Self { client, key, options, entered: Mutex::default() })
+    fn new(
+        client: Py<Client>,
+        name: &Bound<'_, PyAny>,
+        options: &Bound<'_, PyAny>,
+    ) -> PyResult<Self> {
+        let mut names = vec![parse_name(name)?];
+        for name in options.getattr(intern!(name.py(), "more_names"))?.try_iter()? {
+            names.push(parse_name(&name?)?);
+        }
+        let options: Options = options.extract()?;
+        let names = Names::new(names).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let key = Key { store: Arc::clone(&client.get().store), names, mode: options.mode() };
+        Ok(Self { client, key, options, blocks: Blocks::default() })
     }
 
     /// Waits for the lock and returns its guard. Raises `Busy` if the wait limit expires.
-    fn acquire(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.start_acquire(py, false, None)?.block(py)
+    fn acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
+        Self::start_acquire(this, false, None)?.block(this.py())
     }
 
     /// Makes one attempt. Returns the guard, or `None` if the lock is busy.
-    fn try_acquire(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.start_acquire(py, true, None)?.block(py)
+    ///
+    /// Keep the guard: `if lock.try_acquire():` discards it, which releases the lock at once.
+    fn try_acquire(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
+        Self::start_acquire(this, true, None)?.block(this.py())
     }
 
-    fn __enter__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, Guard>> {
-        let guard = self.acquire(py)?.into_bound(py).cast_into::<Guard>()?;
-        guard.get().enter(py, None)?;
-        self.push(guard.clone().unbind());
+    fn __enter__<'py>(this: &Bound<'py, Self>) -> PyResult<Bound<'py, Guard>> {
+        let py = this.py();
+        let (site, owner) = (Site::current(py)?, Owner::of_block(py, None)?);
+        let guard = Self::acquire(this)?.into_bound(py).cast_into::<Guard>()?;
+        guard.get().begin_block(py, owner)?;
+        this.get().blocks.push(site, guard.clone().unbind());
         Ok(guard)
     }
 
@@ -100,32 +119,45 @@ impl Lock {
         _value: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        self.pop(kind.py(), None)?.get().exit(kind.py(), !kind.is_none())
+        let (py, is_failing) = (kind.py(), !kind.is_none());
+        let Ending(guard, may_release, lost) = self.blocks.pop(py, None)?;
+        if let Some(guard) = guard.filter(|_| may_release) {
+            guard.get().exit(py, is_failing)?;
+        }
+        lost.filter(|_| !is_failing).map_or(Ok(()), |lost| lost.get().check(py))
     }
 
     fn __repr__(&self) -> String {
         format!("<fencelock.Lock for {}>", self.key)
     }
 
+    fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
+        visit.call(&self.client)?;
+        self.blocks.traverse(&visit)
+    }
+
     #[pyo3(name = "_start_acquire")]
     fn start_acquire(
-        &self,
-        py: Python<'_>,
+        this: &Bound<'_, Self>,
         once: bool,
         task: Option<usize>,
     ) -> PyResult<Operation> {
-        let session = self.client.get().session(py)?;
-        // One attempt at further permits can succeed, and cannot deadlock.
-        if !(self.key.is_semaphore && (once || self.options.wait == Some(0.0))) {
-            nesting::check(py, &self.key, task)?;
-        }
-        let request = self.options.request(session.client.mutex(self.key.name.clone()), once);
-        let key = self.key.clone();
-        Operation::new(py, request.acquire(), move |py, granted| match granted {
+        let (py, Self { client, key, options, .. }) = (this.py(), this.get());
+        let session = client.get().session(py)?;
+        // One attempt at a further share can succeed, and cannot deadlock.
+        let is_waiting = !once && options.wait != Some(0.0);
+        nesting::check(py, key, is_waiting, task)?;
+        let mutex = options.apply(session.client.mutexes(&key.names), once);
+        // Each copy of the package has its own class.
+        let class = this.getattr(intern!(py, "_guard_class"))?.unbind();
+        // An asynchronous call comes through a method of the package.
+        let origin = site::line(py, usize::from(task.is_some()))?;
+        let (key, min_hold_on_error) = (key.clone(), options.min_hold_on_error);
+        Operation::new(py, lease::acquire(mutex, key.mode), move |py, granted| match granted {
             Ok(grant) => {
                 let lease = Arc::new(Lease::new(Process::current(py), key, grant));
                 session.register(&lease);
-                Guard::create(py, lease)
+                class.call1(py, (Grant { lease, origin, min_hold_on_error },))
             }
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
@@ -134,20 +166,14 @@ impl Lock {
 
     /// Keeps the guard of a block that has started.
     #[pyo3(name = "_push")]
-    fn push(&self, guard: Py<Guard>) {
-        locked(&self.entered).push(guard);
+    fn push(&self, py: Python<'_>, guard: Py<Guard>) -> PyResult<()> {
+        self.blocks.push(Site::current(py)?, guard);
+        Ok(())
     }
 
-    /// Takes the guard of the caller's innermost block. A generator can leave its block in another
-    /// thread or task, and then gets the oldest guard.
+    /// Ends the caller's block.
     #[pyo3(name = "_pop")]
-    fn pop(&self, py: Python<'_>, task: Option<usize>) -> PyResult<Py<Guard>> {
-        let owner = Owner::current(py, task)?;
-        let mut entered = locked(&self.entered);
-        if entered.is_empty() {
-            return Err(PyRuntimeError::new_err("the lock has no open `with` block"));
-        }
-        let own = entered.iter().rposition(|guard| guard.get().lease.owner.get() == Some(&owner));
-        Ok(entered.remove(own.unwrap_or(0)))
+    fn pop(&self, py: Python<'_>, task: usize) -> PyResult<Ending> {
+        self.blocks.pop(py, Some(task))
     }
 }

@@ -1,83 +1,103 @@
 //! Buffers the library's warnings until a Python thread passes them to `logging`.
+//!
+//! Each call of this module does so, and a socket wakes the package's own thread for the rest.
 
 use std::{
     collections::VecDeque,
     fmt::{self, Write as _},
+    io::Write as _,
+    net::Shutdown,
+    os::{fd::AsRawFd as _, unix::net::UnixStream},
     sync::{
         Mutex, OnceLock,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    thread::{self, ThreadId},
-    time::{Duration, Instant},
 };
 
 use pyo3::prelude::*;
 use tracing::{Event, Level, Metadata, Subscriber, field::Field, level_filters::LevelFilter, span};
 
 use crate::{
+    exit,
     package::Package,
     process::{Process, locked},
 };
 
 /// Warnings beyond this many are counted instead of kept.
 const MAX_BUFFERED: usize = 1_000;
-/// How long the exit waits for other threads to return from `logging`.
-const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Log {
     warnings: Mutex<VecDeque<String>>,
     dropped: AtomicUsize,
-    /// The number of calls into `logging` that have not returned.
-    calls: AtomicUsize,
-    /// The thread that is shutting down the interpreter. No other may call `logging` any more.
-    exiting: OnceLock<ThreadId>,
+    /// The reading and writing ends of the socket that announces warnings.
+    wakeup: OnceLock<(UnixStream, UnixStream)>,
+    is_forwarding: AtomicBool,
 }
 
 impl Log {
     fn push(&self, warning: String) {
         let mut warnings = locked(&self.warnings);
-        if warnings.len() < MAX_BUFFERED {
-            warnings.push_back(warning);
-        } else {
+        if warnings.len() >= MAX_BUFFERED {
             self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        warnings.push_back(warning);
+        drop(warnings);
+        if let Some((_, writer)) = self.wakeup.get() {
+            // A full socket is already readable.
+            let _written = (&*writer).write(&[0]);
         }
     }
 
     fn pop(&self) -> Option<String> {
-        if self.exiting.get().is_some_and(|exiting| *exiting != thread::current().id()) {
-            return None;
-        }
         locked(&self.warnings).pop_front().or_else(|| {
             let dropped = self.dropped.swap(0, Ordering::Relaxed);
             (dropped > 0).then(|| format!("{dropped} more warnings were dropped"))
         })
     }
+
+    /// Starts the package's thread, unless it is running.
+    pub(crate) fn start_forwarding(&self, py: Python<'_>) -> PyResult<()> {
+        if self.is_forwarding.swap(true, Ordering::Relaxed) || exit::has_begun(py) {
+            return Ok(());
+        }
+        let start = || {
+            let pair = UnixStream::pair()?;
+            pair.1.set_nonblocking(true)?;
+            let descriptor = self.wakeup.get_or_init(|| pair).0.as_raw_fd();
+            Package::get()?.forward_warnings.call1(py, (descriptor,))
+        };
+        let started = exit::guarded(py, start);
+        self.is_forwarding.store(started.is_ok(), Ordering::Relaxed);
+        started.map(drop)
+    }
+
+    pub(crate) fn stop_forwarding(&self) {
+        if let Some((_, writer)) = self.wakeup.get() {
+            let _closed = writer.shutdown(Shutdown::Write);
+        }
+    }
 }
 
 /// Logs the buffered warnings. A handler or a signal can make this raise an exception.
+#[pyfunction(name = "flush_warnings")]
 pub(crate) fn flush(py: Python<'_>) -> PyResult<()> {
     let log = &Process::current(py).log;
-    while let Some(warning) = log.pop() {
-        let warn = &Package::get()?.warn;
-        log.calls.fetch_add(1, Ordering::Relaxed);
-        let logged = warn.call1(py, (warning,));
-        log.calls.fetch_sub(1, Ordering::Relaxed);
-        logged?;
-    }
+    let next = || log.pop().map_or(Ok(false), |warning| emit(py, &warning).map(|()| true));
+    while exit::guarded(py, next)? == Some(true) {}
     Ok(())
 }
 
-/// Logs the remaining warnings, and gets daemon threads out of `logging` before they are stopped.
-#[pyfunction]
-pub(crate) fn flush_at_exit(py: Python<'_>) -> PyResult<()> {
-    let log = &Process::current(py).log;
-    log.exiting.get_or_init(|| thread::current().id());
-    let start = Instant::now();
-    while log.calls.load(Ordering::Relaxed) > 0 && start.elapsed() < EXIT_LIMIT {
-        py.detach(|| thread::sleep(Duration::from_millis(1)));
-    }
-    flush(py)
+/// Logs a warning on this thread, before returning.
+pub(crate) fn warn(py: Python<'_>, warning: &str) -> PyResult<()> {
+    exit::guarded(py, || emit(py, warning)).map(drop)
+}
+
+fn emit(py: Python<'_>, warning: &str) -> PyResult<()> {
+    // The logger is not cached, because `logging` may have been imported again with the package.
+    let logger = py.import("logging")?.call_method1("getLogger", ("fencelock",))?;
+    logger.call_method1("warning", (warning,)).map(drop)
 }
 
 /// Starts collecting warnings. This module has its own copy of `tracing`, so no other Rust

@@ -9,17 +9,43 @@ use std::{
     thread::{self, ThreadId},
 };
 
-use fencelock::LockName;
+use fencelock::sync::Names;
 use pyo3::{intern, prelude::*};
 
-use crate::{error, gevent, lease::Lease, package::Package};
+use crate::{
+    error, exit, gevent,
+    lease::Lease,
+    package::{Package, call_if_imported},
+};
 
 /// Identifies a lock among all clients of the process.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) struct Key {
     pub(crate) store: Arc<StoreId>,
-    pub(crate) name: LockName,
-    pub(crate) is_semaphore: bool,
+    pub(crate) names: Names,
+    pub(crate) mode: Mode,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Exclusive,
+    Read,
+    Write,
+    Permits { limit: u32, permits: u32 },
+}
+
+impl Key {
+    /// Returns `true` if holding this lock can keep a request for `other` from ever succeeding.
+    fn blocks(&self, other: &Self, is_waiting: bool) -> bool {
+        let conflicts = match (self.mode, other.mode) {
+            (Mode::Read, Mode::Read) | (Mode::Permits { .. }, Mode::Permits { .. }) => is_waiting,
+            // The store rejects the wrong kind of lock.
+            (Mode::Permits { .. }, _) | (_, Mode::Permits { .. }) => false,
+            _ => true,
+        };
+        let is_held = |name| self.names.as_slice().binary_search(name).is_ok();
+        conflicts && self.store == other.store && other.names.iter().any(is_held)
+    }
 }
 
 #[derive(PartialEq, Eq)]
@@ -32,7 +58,7 @@ pub(crate) struct StoreId {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "lock `{}` in {}", self.name, self.store.display)
+        write!(f, "lock `{}` in {}", self.names, self.store.display)
     }
 }
 
@@ -41,13 +67,25 @@ impl fmt::Display for Key {
 pub(crate) struct Owner {
     thread: ThreadId,
     greenlet: usize,
-    /// The `id` of the asyncio task, or `None` for a synchronous call.
+    /// The `id` of the asyncio task, or `None` if there is none or a wait blocks the whole thread.
     task: Option<usize>,
 }
 
 impl Owner {
-    pub(crate) fn current(py: Python<'_>, task: Option<usize>) -> PyResult<Self> {
+    fn current(py: Python<'_>, task: Option<usize>) -> PyResult<Self> {
         Ok(Self { thread: thread::current().id(), greenlet: gevent::greenlet(py)?, task })
+    }
+
+    /// Returns the owner of a block. A synchronous block in a coroutine belongs to its task.
+    pub(crate) fn of_block(py: Python<'_>, mut task: Option<usize>) -> PyResult<Self> {
+        let asyncio = intern!(py, "asyncio");
+        if task.is_none() && call_if_imported(asyncio, intern!(py, "_get_running_loop"))?.is_some()
+        {
+            let current =
+                exit::guarded(py, || call_if_imported(asyncio, intern!(py, "current_task")));
+            task = current?.flatten().map(|task| task.as_ptr().addr());
+        }
+        Self::current(py, task)
     }
 
     /// Returns `true` if this owner's block cannot end while `waiter` waits.
@@ -60,12 +98,12 @@ impl Owner {
 /// The value of the context variable. Leaving a block does not update it, because that can happen
 /// in another context.
 #[pyclass(frozen, module = "fencelock._native")]
-struct Blocks(Vec<Weak<Lease>>);
+struct Enclosing(Vec<Weak<Lease>>);
 
 fn enclosing(py: Python<'_>) -> PyResult<Vec<Arc<Lease>>> {
     let variable = Package::get()?.enclosing.bind(py);
     let value = variable.call_method1(intern!(py, "get"), (py.None(),))?;
-    let Ok(blocks) = value.cast::<Blocks>() else { return Ok(Vec::new()) };
+    let Ok(blocks) = value.cast::<Enclosing>() else { return Ok(Vec::new()) };
     Ok(blocks.get().0.iter().filter_map(Weak::upgrade).filter(|it| it.is_active()).collect())
 }
 
@@ -75,16 +113,21 @@ pub(crate) fn enter(py: Python<'_>, lease: &Arc<Lease>, owner: Owner) -> PyResul
         let message = format!("{}: its guard was already used in a `with` block", lease.key);
         return Err(error::new(py, "AlreadyHeld", &message));
     }
-    let blocks = Blocks(enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect());
+    let blocks = Enclosing(enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect());
     Package::get()?.enclosing.call_method1(py, intern!(py, "set"), (blocks,))?;
     Ok(())
 }
 
-/// Fails if a block that encloses the caller holds `key`.
-pub(crate) fn check(py: Python<'_>, key: &Key, task: Option<usize>) -> PyResult<()> {
-    for lease in enclosing(py)?.iter().filter(|lease| lease.key == *key) {
+/// Fails if a block that encloses the caller holds a lock that blocks `key`.
+pub(crate) fn check(
+    py: Python<'_>,
+    key: &Key,
+    is_waiting: bool,
+    task: Option<usize>,
+) -> PyResult<()> {
+    for lease in enclosing(py)?.iter().filter(|lease| lease.key.blocks(key, is_waiting)) {
         let waiter = Owner::current(py, task)?;
-        if lease.owner.get().is_some_and(|owner| owner.is_blocked_by(waiter)) {
+        if lease.block_owner().is_some_and(|owner| owner.is_blocked_by(waiter)) {
             let message = format!(
                 "{key}: already held by an enclosing `with` block; reuse its guard instead of \
                  locking again"

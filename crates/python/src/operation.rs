@@ -26,12 +26,12 @@ use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
 use crate::{
-    error, gevent, log,
+    error, exit, gevent, log,
     package::Package,
     process::{Local, Process, locked},
 };
 
-/// How often a waiting thread runs signal handlers and logs warnings.
+/// How often a waiting thread runs signal handlers and looks for an exception that was set on it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Converts a future's output to a Python object, on the caller's thread.
@@ -125,6 +125,7 @@ impl Operation {
         let runtime = process.runtime(py).map_err(|cause| {
             error::new(py, "Error", &format!("failed to start the I/O thread: {cause}"))
         })?;
+        process.log.start_forwarding(py)?;
         let task = Task {
             runtime,
             state: Mutex::new(State { future: Some(future), ..State::default() }),
@@ -135,7 +136,7 @@ impl Operation {
     }
 
     /// Runs the operation while other threads and greenlets continue. An exception from a signal
-    /// handler cancels it.
+    /// handler or from `PyThreadState_SetAsyncExc` cancels it.
     pub(crate) fn block(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         Self::run(&Bound::new(py, self)?)
     }
@@ -145,6 +146,7 @@ impl Operation {
         let mut is_complete = py.detach(|| task.start(None) || task.wait());
         while !is_complete {
             py.check_signals()?;
+            exit::guarded(py, || Package::get()?.checkpoint.call0(py))?;
             log::flush(py)?;
             // A signal handler may have forked.
             let task = self.task(py)?;

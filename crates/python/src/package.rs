@@ -1,32 +1,74 @@
 //! The objects that the package's Python half provides.
+//!
+//! The package can be imported again after it was removed from `sys.modules`, and both copies then
+//! share this module. What the first import provides must therefore suit every copy.
 
 use std::sync::OnceLock;
 
-use pyo3::{exceptions::PyImportError, prelude::*, types::PyDict};
+use pyo3::{
+    exceptions::PyImportError,
+    prelude::*,
+    types::{PyDict, PyString},
+};
 
 static PACKAGE: OnceLock<Package> = OnceLock::new();
+static ERRORS: OnceLock<Py<PyDict>> = OnceLock::new();
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub(crate) struct Package {
-    /// The module that defines the exception classes.
-    pub(crate) errors: Py<PyAny>,
-    /// The public subclass of the native guard.
-    pub(crate) guard: Py<PyAny>,
-    /// Logs one warning.
-    pub(crate) warn: Py<PyAny>,
     /// A `ContextVar` for the blocks that enclose the running code.
     pub(crate) enclosing: Py<PyAny>,
+    /// Calls `flush_warnings` whenever the given descriptor is readable.
+    pub(crate) forward_warnings: Py<PyAny>,
     /// Waits for an operation on a gevent hub.
     pub(crate) wait_on_hub: Py<PyAny>,
+    /// An empty Python function. The interpreter raises pending exceptions only in bytecode.
+    pub(crate) checkpoint: Py<PyAny>,
+    /// `sys._getframe`.
+    pub(crate) get_frame: Py<PyAny>,
     /// `sys.modules`.
-    pub(crate) modules: Py<PyDict>,
+    modules: Py<PyDict>,
 }
 
 impl Package {
     pub(crate) fn get() -> PyResult<&'static Self> {
-        PACKAGE.get().ok_or_else(|| PyImportError::new_err("fencelock is not fully imported"))
+        PACKAGE.get().ok_or_else(incomplete)
     }
+}
+
+fn incomplete() -> PyErr {
+    PyImportError::new_err("fencelock is not fully imported")
+}
+
+/// Returns the exception class `fencelock.<name>`.
+pub(crate) fn error_class<'py>(py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
+    ERRORS.get().ok_or_else(incomplete)?.bind(py).as_any().get_item(name)
+}
+
+/// Calls a function if its module has been imported, and returns its result unless that is `None`.
+pub(crate) fn call_if_imported<'py>(
+    module: &Bound<'py, PyString>,
+    function: &Bound<'py, PyString>,
+) -> PyResult<Option<Bound<'py, PyAny>>> {
+    let Some(module) = Package::get()?.modules.bind(module.py()).get_item(module)? else {
+        return Ok(None);
+    };
+    let Some(function) = module.getattr_opt(function)? else { return Ok(None) };
+    Ok(Some(function.call0()?).filter(|result| !result.is_none()))
+}
+
+/// Fails if another interpreter has imported this module, because statics hold its objects.
+pub(crate) fn check_interpreter(py: Python<'_>) -> PyResult<()> {
+    static SYS: OnceLock<Py<PyModule>> = OnceLock::new();
+    let sys = py.import("sys")?;
+    if SYS.get_or_init(|| sys.clone().unbind()).is(&sys) {
+        return Ok(());
+    }
+    Err(PyImportError::new_err(
+        "fencelock cannot be imported by a second interpreter of one process; use processes \
+         instead of subinterpreters",
+    ))
 }
 
 /// Connects this module to the package. Only the first call has an effect.
@@ -37,4 +79,10 @@ pub(crate) fn install(parts: Option<&Bound<'_, PyDict>>) -> PyResult<()> {
         let _first = PACKAGE.set(parts.extract()?);
     }
     Ok(())
+}
+
+/// Records the exception classes by name, and returns those of the first call.
+#[pyfunction]
+pub(crate) fn share_errors(py: Python<'_>, classes: Py<PyDict>) -> Py<PyDict> {
+    ERRORS.get_or_init(|| classes).clone_ref(py)
 }

@@ -11,7 +11,7 @@ use fencelock::store::rt;
 use pyo3::Python;
 use tokio::runtime::{Builder, Handle};
 
-use crate::log::Log;
+use crate::{exit::Exit, log::Log};
 
 static FIRST: OnceLock<Process> = OnceLock::new();
 
@@ -21,6 +21,7 @@ pub(crate) struct Process {
     id: u32,
     runtime: OnceLock<Handle>,
     pub(crate) log: Log,
+    pub(crate) exit: Exit,
     child: OnceLock<Box<Self>>,
 }
 

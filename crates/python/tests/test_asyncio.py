@@ -269,6 +269,34 @@ def test_nesting_is_detected_per_task(locks: Client, name: str) -> None:
         asyncio.run(lock.acquire_async())
 
 
+def test_task_started_in_a_synchronous_block_waits(locks: Client, name: str) -> None:
+    lock = locks.lock(name, wait=LIMIT)
+
+    async def main() -> None:
+        with lock:
+            with pytest.raises(fencelock.AlreadyHeld):
+                await lock.acquire_async()
+            child = asyncio.create_task(lock.acquire_async())
+            await asyncio.sleep(0)
+        await (await child).release_async()
+
+    asyncio.run(main())
+
+
+def test_loss_in_a_generator_cancels_its_consumer(locks: Client, name: str) -> None:
+    async def rows() -> AsyncIterator[int]:
+        async with locks.lock(name, max_hold=1):
+            yield 1
+
+    async def main() -> None:
+        async with aclosing(rows()) as generator:
+            async for _ in generator:
+                await asyncio.sleep(LONG_TTL)
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+
+
 @only_redis
 def test_closing_a_generator_waits_for_the_release(server: Redis, locks: Client, name: str) -> None:
     async def rows() -> AsyncIterator[int]:
@@ -285,11 +313,12 @@ def test_closing_a_generator_waits_for_the_release(server: Redis, locks: Client,
     asyncio.run(main())
 
 
-def test_abandoned_task_releases_its_lock(locks: Client, name: str) -> None:
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_abandoned_task_releases_its_lock(locks: Client, name: str, is_shared: bool) -> None:
     lock = locks.lock(name, ttl=LONG_TTL)
 
     async def hold(inside: asyncio.Event) -> None:
-        async with lock:
+        async with lock if is_shared else locks.lock(name, ttl=LONG_TTL):
             inside.set()
             await asyncio.Future()
 

@@ -1,8 +1,11 @@
 """Signals, greenlets and the exit of the interpreter."""
 
+import ctypes
 import signal
 import subprocess
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -23,6 +26,17 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_queue(
         assert time.monotonic() - start < 5
         eventually(lambda: waiting(locks, name) == 0)
         assert waiter.poll() is None
+
+
+def test_exception_set_on_a_thread_ends_its_wait(locks: Client, other: Client, name: str) -> None:
+    """Dramatiq enforces its time limit with this call."""
+    with ThreadPoolExecutor(1) as pool, other.lock(name):
+        thread = ctypes.c_ulong(pool.submit(threading.get_ident).result())
+        waiter = pool.submit(locks.lock(name).acquire)
+        eventually(lambda: waiting(other, name))
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(TimeoutError))
+        assert isinstance(waiter.exception(LIMIT), TimeoutError)
+        eventually(lambda: waiting(other, name) == 0)
 
 
 def test_interrupt_at_any_point_leaks_nothing(url: str, name: str) -> None:

@@ -3,7 +3,6 @@
 import contextvars
 import ctypes
 import gc
-import logging
 import os
 import threading
 import time
@@ -169,17 +168,6 @@ def test_generator_leaves_its_block_on_another_thread(locks: Client, name: str) 
     with ThreadPoolExecutor(1) as pool:
         pool.submit(next, steps, None).result()
     assert locks.inspect(name) is None
-
-
-def test_collected_guard_is_released_with_a_warning(
-    locks: Client, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    locks.lock(name, ttl=LONG_TTL).acquire()
-    eventually(lambda: locks.inspect(name) is None)
-    [record] = [record for record in caplog.records if name in record.getMessage()]
-    assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
-    assert record.thread == threading.get_ident()
-    assert "garbage-collected" in record.getMessage()
 
 
 def test_lease_survives_holding_the_gil_for_three_ttls(url: str, locks: Client, name: str) -> None:

@@ -92,7 +92,7 @@ impl Held {
         }
     }
 
-    /// Makes the release ignore `min_hold`, for a binding whose caller never received the grant.
+    /// Makes the release ignore `min_hold`, for a binding whose work failed or never started.
     #[doc(hidden)]
     pub fn waive_min_hold(&self) {
         self.cell.limits.set_min_hold_enabled(false);

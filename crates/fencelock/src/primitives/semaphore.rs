@@ -427,6 +427,13 @@ impl PermitHeld {
         self.held.fencing_token().map(u64::from)
     }
 
+    /// Returns the general view, for a binding. Its fencing token does not authorise writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_held(self) -> Held {
+        self.held
+    }
+
     /// See [`Held::waive_min_hold`].
     #[doc(hidden)]
     pub fn waive_min_hold(&self) {

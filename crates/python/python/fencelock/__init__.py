@@ -10,14 +10,13 @@ Start with `connect`::
 
 import atexit
 import contextvars
-import logging
 import sys
 
-from . import _errors, _loops, _native
+from . import _log, _loops, _native
 from ._client import Client, connect
 from ._errors import AlreadyHeld, Busy, Closed, Denied, Error, Lost, Unavailable, Unsupported
-from ._holder import Holder
-from ._lock import Guard, Lock
+from ._holder import Details, Holder, Waiter
+from ._lock import Guard, Lock, RwLock
 from ._native import __version__
 
 __all__ = [
@@ -26,13 +25,16 @@ __all__ = [
     "Client",
     "Closed",
     "Denied",
+    "Details",
     "Error",
     "Guard",
     "Holder",
     "Lock",
     "Lost",
+    "RwLock",
     "Unavailable",
     "Unsupported",
+    "Waiter",
     "__version__",
     "connect",
 ]
@@ -42,11 +44,11 @@ for _name in set(__all__) - {"__version__"}:
     globals()[_name].__module__ = __name__
 
 _native.install(
-    errors=_errors,
-    guard=Guard,
-    warn=logging.getLogger(__name__).warning,
     enclosing=contextvars.ContextVar("fencelock.enclosing"),
+    forward_warnings=_log.forward_warnings,
     wait_on_hub=_loops.wait_on_hub,
+    checkpoint=lambda: None,
+    get_frame=sys._getframe,
     modules=sys.modules,
 )
-atexit.register(_native.flush_at_exit)
+atexit.register(_log.prepare_exit)

@@ -1,7 +1,7 @@
 """Checks the types of arguments. The Rust client checks their limits."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
 from numbers import Real
 from typing import NamedTuple
@@ -11,6 +11,7 @@ Duration = float | timedelta
 
 _MAX_SECONDS = 100 * 365 * 86_400
 _MAX_COUNT = 2**32 - 1
+_MAX_FENCING_TOKEN = 2**53 - 1
 
 
 class Settings(NamedTuple):
@@ -31,14 +32,20 @@ class Settings(NamedTuple):
 
 
 class Options(NamedTuple):
-    """The options of a lock. `semaphore` is the limit and the number of permits."""
+    """The options of a lock."""
 
     ttl: float
     wait: float | None
     min_hold: float | None
     max_hold: float | None
     metadata: dict[str, str]
-    semaphore: tuple[int, int] | None
+    semaphore: tuple[int, int] | None = None
+    """The limit and the number of permits."""
+    is_reader: bool | None = None
+    """For a read-write lock, whether this is the read lock."""
+    min_hold_on_error: bool = True
+    floor: int = 0
+    more_names: tuple[str | bytes, ...] = ()
 
 
 def options(
@@ -47,15 +54,19 @@ def options(
     min_hold: Duration | None,
     max_hold: Duration | None,
     metadata: Mapping[str, str] | None,
-    semaphore: tuple[int, int] | None = None,
+    min_hold_on_error: bool,
+    floor: int | None = None,
 ) -> Options:
+    if not isinstance(min_hold_on_error, bool):
+        raise _wrong_type("min_hold_on_error", "bool", min_hold_on_error)
     return Options(
         _seconds("ttl", ttl),
         optional_seconds("wait", wait),
         optional_seconds("min_hold", min_hold),
         optional_seconds("max_hold", max_hold),
         {} if metadata is None else _metadata(metadata),
-        semaphore,
+        min_hold_on_error=min_hold_on_error,
+        floor=0 if floor is None else _integer("floor", floor, 0, _MAX_FENCING_TOKEN),
     )
 
 
@@ -68,13 +79,15 @@ def optional_text(argument: str, value: str | None) -> str | None:
 
 
 def count(argument: str, value: int) -> int:
-    if isinstance(value, bool) or not isinstance(value, int):
-        raise _wrong_type(argument, "int", value)
-    if value < 1:
-        raise ValueError(f"{argument} must be at least 1, not {value}")
-    if value > _MAX_COUNT:
-        raise ValueError(f"{argument} is too large")
-    return value
+    return _integer(argument, value, 1, _MAX_COUNT)
+
+
+def names(value: Iterable[str | bytes]) -> tuple[str | bytes, ...]:
+    if isinstance(value, (str, bytes)) or not isinstance(value, Iterable):
+        raise _wrong_type("names", "a list of names", value)
+    if not (listed := tuple(value)):
+        raise ValueError("the list of names is empty")
+    return listed
 
 
 def urls(value: str | Sequence[str]) -> tuple[str, ...]:
@@ -95,13 +108,23 @@ def anchored(url: str) -> str:
     return f"{scheme}:{os.path.join(os.getcwd(), path)}"
 
 
+def _integer(argument: str, value: int, lowest: int, highest: int) -> int:
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise _wrong_type(argument, "int", value)
+    if value < lowest:
+        raise ValueError(f"{argument} must be at least {lowest}, not {value}")
+    if value > highest:
+        raise ValueError(f"{argument} is too large")
+    return value
+
+
 def _seconds(argument: str, value: Duration) -> float:
     if isinstance(value, timedelta):
         value = value.total_seconds()
     elif isinstance(value, bool) or not isinstance(value, (int, float, Real)):
         raise _wrong_type(argument, "a number of seconds or a timedelta", value)
     if value > _MAX_SECONDS:
-        hint = "" if argument not in ("wait", "max_hold") else "; use None for no limit"
+        hint = "" if argument not in ("wait", "max_hold", "timeout") else "; use None for no limit"
         raise ValueError(f"{argument} is too large{hint}")
     if not value >= 0:  # NaN fails every comparison.
         raise ValueError(f"{argument} must be zero or more seconds, not {value}")

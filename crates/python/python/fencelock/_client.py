@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, overload
 
-from . import _arguments, _loops, _native
+from . import _arguments, _holder, _loops, _native
 from ._arguments import Duration, Settings
-from ._holder import Holder
-from ._lock import Lock
+from ._decorator import Decorator, Name, SkippingDecorator, decorate
+from ._holder import Details, Holder
+from ._lock import Lock, RwLock
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class _LockOptions(TypedDict, total=False):
+    ttl: Duration
+    wait: Duration | None
+    min_hold: Duration | None
+    min_hold_on_error: bool
+    max_hold: Duration | None
+    metadata: Mapping[str, str] | None
+    floor: int | None
 
 
 def connect(
@@ -64,8 +79,6 @@ class Client(_native.Client):
     unpickles it, opens connections of its own. A pickle includes the password.
     """
 
-    __slots__ = ("_settings",)
-
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
 
@@ -76,8 +89,10 @@ class Client(_native.Client):
         ttl: Duration = 30,
         wait: Duration | None = None,
         min_hold: Duration | None = None,
+        min_hold_on_error: bool = True,
         max_hold: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
+        floor: int | None = None,
     ) -> Lock:
         """Returns a mutex, without acquiring it.
 
@@ -85,12 +100,64 @@ class Client(_native.Client):
             name: The lock's name. Text is encoded as UTF-8.
             ttl: How long the store keeps the lock without a renewal, from 10 ms to 24 h.
             wait: How long to wait before raising `Busy`. The default is no limit, and zero makes
-                one attempt.
+                one attempt. Once the client has reached its store, a wait outlasts an outage.
             min_hold: Keeps the lock for this long after the grant, even if it is released sooner.
+                The maximum is 24 h. A killed holder's lock still expires with its TTL.
+            min_hold_on_error: If `False`, a `with` block that raises an exception releases the
+                lock at once despite `min_hold`, so that a retry can run.
             max_hold: Ends the lock this long after the grant, even if the holder has hung.
             metadata: Text that describes the holder, which `inspect` returns.
+            floor: The highest fencing token that the resource has seen. The grant's token is
+                higher, even on a store that is new or has lost its data.
+
+        Raises:
+            TypeError, ValueError: An argument is invalid. Limits are checked by the acquire.
         """
-        return Lock(self, name, _arguments.options(ttl, wait, min_hold, max_hold, metadata))
+        options = _arguments.options(
+            ttl, wait, min_hold, max_hold, metadata, min_hold_on_error, floor
+        )
+        return Lock(self, name, options)
+
+    def lock_all(
+        self,
+        names: Iterable[str | bytes],
+        *,
+        ttl: Duration = 30,
+        wait: Duration | None = None,
+        min_hold: Duration | None = None,
+        min_hold_on_error: bool = True,
+        max_hold: Duration | None = None,
+        metadata: Mapping[str, str] | None = None,
+        floor: int | None = None,
+    ) -> Lock:
+        """Returns a mutex that acquires up to 64 names, all or none, with one fencing token.
+
+        The order of the names does not matter, so two callers cannot deadlock. On Redis Cluster,
+        the names need a common hash tag. The other arguments are those of `lock`.
+        """
+        options = _arguments.options(
+            ttl, wait, min_hold, max_hold, metadata, min_hold_on_error, floor
+        )
+        listed = _arguments.names(names)
+        return Lock(self, listed[0], options._replace(more_names=listed[1:]))
+
+    def rwlock(
+        self,
+        name: str | bytes,
+        *,
+        ttl: Duration = 30,
+        wait: Duration | None = None,
+        min_hold: Duration | None = None,
+        min_hold_on_error: bool = True,
+        max_hold: Duration | None = None,
+        metadata: Mapping[str, str] | None = None,
+        floor: int | None = None,
+    ) -> RwLock:
+        """Returns a lock for many readers or one writer. The arguments are those of `lock`."""
+        options = _arguments.options(
+            ttl, wait, min_hold, max_hold, metadata, min_hold_on_error, floor
+        )
+        return RwLock(self, name, options)
 
     def semaphore(
         self,
@@ -101,6 +168,7 @@ class Client(_native.Client):
         ttl: Duration = 30,
         wait: Duration | None = None,
         min_hold: Duration | None = None,
+        min_hold_on_error: bool = True,
         max_hold: Duration | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> Lock:
@@ -110,7 +178,44 @@ class Client(_native.Client):
         those of `lock`.
         """
         size = (_arguments.count("limit", limit), _arguments.count("permits", permits))
-        return Lock(self, name, _arguments.options(ttl, wait, min_hold, max_hold, metadata, size))
+        options = _arguments.options(ttl, wait, min_hold, max_hold, metadata, min_hold_on_error)
+        return Lock(self, name, options._replace(semaphore=size))
+
+    @overload
+    def locked(
+        self,
+        name: Name,
+        *,
+        if_busy: Literal["wait", "raise"] = ...,
+        **options: Unpack[_LockOptions],
+    ) -> Decorator: ...
+    @overload
+    def locked(
+        self, name: Name, *, if_busy: Literal["skip"], **options: Unpack[_LockOptions]
+    ) -> SkippingDecorator: ...
+    def locked(self, name: Name, *, if_busy: str = "wait", **options: Unpack[_LockOptions]) -> Any:
+        """Returns a decorator that runs each call of a function or coroutine under a mutex.
+
+        The call behaves as if its body were in `with` or `async with`. Use those directly in a
+        generator, or if the work needs its guard for the fencing token or to check for a loss.
+
+        Args:
+            name: A format string whose fields are parameters, such as `"order:{order.id}"`, or a
+                function that takes the call's arguments and returns the name.
+            if_busy: `"wait"` waits, `"raise"` raises `Busy`, and `"skip"` returns `None`. The last
+                two make one attempt unless `wait` is given. An outage is never skipped.
+            options: Those of `lock`.
+        """
+        if not isinstance(name, (str, bytes)) and not callable(name):
+            raise TypeError(f"name must be str, bytes or a function, not {type(name).__name__}")
+        if if_busy not in ("wait", "raise", "skip"):
+            raise ValueError(f"if_busy must be 'wait', 'raise' or 'skip', not {if_busy!r}")
+        if if_busy != "wait" and options.get("wait") is None:
+            options["wait"] = 0
+        self.lock("locked", **options)  # Reports a wrong option before the first call.
+        return functools.partial(
+            decorate, lambda name: self.lock(name, **options), name, if_busy == "skip"
+        )
 
     def inspect(self, name: str | bytes) -> Holder | None:
         """Returns the holder of a lock or semaphore, or `None` if it is free."""
@@ -121,6 +226,17 @@ class Client(_native.Client):
         """Works like `inspect`."""
         fields = await _loops.run(self._start_inspect(name))
         return None if fields is None else Holder(**fields)
+
+    def details(self, name: str | bytes) -> Details:
+        """Returns every holder of a lock and its waiters, which costs more than `inspect`.
+
+        A quorum and the dialects of other libraries list no waiters, and only the newest holders.
+        """
+        return _holder.details(self._start_details(name).run())
+
+    async def details_async(self, name: str | bytes) -> Details:
+        """Works like `details`."""
+        return _holder.details(await _loops.run(self._start_details(name)))
 
     def close(self) -> None:
         """Ends the client's locks and closes its connections. A second call does nothing.

@@ -1,8 +1,13 @@
 """The exceptions. The native module creates them, so none may define `__init__`."""
 
-from typing import Any
+from __future__ import annotations
 
-from ._holder import Holder
+from typing import TYPE_CHECKING, Any
+
+from . import _native
+
+if TYPE_CHECKING:
+    from ._holder import Holder
 
 
 class Error(Exception):
@@ -17,6 +22,8 @@ class Busy(Error):
     @property
     def holder(self) -> Holder | None:
         """The holder when the wait ended, if it is known."""
+        from ._holder import Holder  # This class outlives a second import of the package.
+
         return None if self._holder is None else Holder(**self._holder)
 
 
@@ -45,3 +52,8 @@ class Unsupported(Error, ValueError):
 
 class Closed(Error):
     """The client is closed."""
+
+
+# A second import of the package keeps the first classes, so that `except` works with either copy.
+_classes: list[type] = [Error, *Error.__subclasses__()]
+globals().update(_native.share_errors({it.__name__: it for it in _classes}))

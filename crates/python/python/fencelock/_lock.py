@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Any, NoReturn
 
 from . import _loops, _native
-from ._arguments import Options
+from ._arguments import Duration, Options, optional_seconds
 
 
 class Guard(_native.Guard):
@@ -19,8 +19,26 @@ class Guard(_native.Guard):
     and tasks. If it is garbage-collected, the lock is released and a warning is logged.
     """
 
-    __slots__ = ("__weakref__", "_loss_watch")
-    _loss_watch: _LossWatch
+    _loss_watch: _LossWatch | None = None
+
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Waits until the lock is lost or released. Returns `False` if the timeout comes first."""
+        return self._watch(False, optional_seconds("timeout", timeout)).run()
+
+    async def wait_lost_async(self, timeout: Duration | None = None) -> bool:
+        """Works like `wait_lost`."""
+        return await _loops.run(self._watch(False, optional_seconds("timeout", timeout)))
+
+    def wait_revoked(self, timeout: Duration | None = None) -> bool:
+        """Works like `wait_lost`, but also ends when `fencelock revoke` asks for a release.
+
+        A revoked lock stays held until you release it, so the work can stop in good order.
+        """
+        return self._watch(True, optional_seconds("timeout", timeout)).run()
+
+    async def wait_revoked_async(self, timeout: Duration | None = None) -> bool:
+        """Works like `wait_revoked`."""
+        return await _loops.run(self._watch(True, optional_seconds("timeout", timeout)))
 
     async def release_async(self) -> None:
         """Works like `release`. If the task is cancelled, the release continues."""
@@ -42,15 +60,22 @@ class Guard(_native.Guard):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        watch = self._loss_watch
-        del self._loss_watch
-        is_cancelled_by_loss = watch.stop() and isinstance(error, asyncio.CancelledError)
-        if kind is GeneratorExit and watch.task() is None:
-            # The garbage collector is closing the coroutine, which cannot await any more.
-            self._abandon()
-            return
-        if release := self._start_release(kind is not None and not is_cancelled_by_loss):
-            await _loops.run(release)
+        await self._leave(kind, error, may_release=True)
+
+    async def _leave(
+        self, kind: type[BaseException] | None, error: BaseException | None, *, may_release: bool
+    ) -> None:
+        watch, self._loss_watch = self._loss_watch, None
+        has_cancelled = watch is not None and watch.stop()
+        is_cancelled_by_loss = has_cancelled and isinstance(error, asyncio.CancelledError)
+        if may_release:
+            if kind is not None:
+                self._record_failure()
+            if kind is GeneratorExit and watch is not None and watch.task() is None:
+                # The garbage collector is closing the coroutine, which cannot await any more.
+                self._abandon()
+            elif release := self._start_release(kind is not None and not is_cancelled_by_loss):
+                await _loops.run(release)
         if is_cancelled_by_loss:
             self.check()
 
@@ -59,16 +84,27 @@ class Guard(_native.Guard):
 
 
 class Lock(_native.Lock):
-    """A mutex or semaphore with its options. Create one with `Client.lock` or `Client.semaphore`.
-
-    Any number of threads and tasks can share the object, and each gets its own guard.
+    """A lock with its options. Create one with a method of `Client`, such as `lock`.
 
     `with` and `async with` wait for the lock, and wait for its release on leaving the block. They
-    raise `Lost` there if the lock was lost, unless the block raised another exception. Under
-    `async with`, a loss also cancels the block.
+    raise `Lost` there if the lock was lost, unless the block raised another exception, in which
+    case the loss is logged. If the store does not confirm the release within two seconds, a warning
+    is logged and retries continue in the background.
+
+    Under `async with`, a loss also cancels the block. An outside cancellation stays a
+    `CancelledError`, except that Python 3.10 raises `Lost` if both happen together.
+
+    Any number of threads and tasks can share the object. Each block releases its own guard, even if
+    it ends on another thread, provided that one `with` statement, function call or `ExitStack`
+    both enters and leaves it. Otherwise, as after `ExitStack.pop_all`, the release waits until the
+    object's other blocks have ended, and leaving raises `Lost` if any of them has lost its lock.
+
+    Locks are not re-entrant. Acquiring a name inside its own block raises `AlreadyHeld`, also with
+    `try_acquire` or through another client of the store. A second permit or read lock may be tried,
+    but not waited for.
     """
 
-    __slots__ = ("_arguments",)
+    _guard_class = Guard
 
     def __init__(self, client: _native.Client, name: str | bytes, options: Options) -> None:
         self._arguments = (client, name, options)
@@ -96,10 +132,38 @@ class Lock(_native.Lock):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self._pop(_task_id()).__aexit__(kind, error, traceback)
+        guard, may_release, lost = self._pop(_task_id())
+        if guard is not None:
+            await guard._leave(kind, error, may_release=may_release)
+        if lost is not None and kind is None:
+            lost.check()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), self._arguments
+
+
+class RwLock:
+    """A lock for many readers or one writer. Create one with `Client.rwlock`.
+
+    Waiters are served in order, so a new reader queues behind a waiting writer. A reader cannot
+    upgrade. A mutex of the same name is equivalent to the write lock.
+    """
+
+    def __init__(self, client: _native.Client, name: str | bytes, options: Options) -> None:
+        self._arguments = (client, name, options)
+        self.write()  # Reports a wrong name.
+
+    def read(self) -> Lock:
+        """Returns the shared lock, without acquiring it. Its guard has a `shared_token`."""
+        return self._lock(is_reader=True)
+
+    def write(self) -> Lock:
+        """Returns the exclusive lock, without acquiring it."""
+        return self._lock(is_reader=False)
+
+    def _lock(self, *, is_reader: bool) -> Lock:
+        client, name, options = self._arguments
+        return Lock(client, name, options._replace(is_reader=is_reader))
 
 
 class _LossWatch:
@@ -110,13 +174,14 @@ class _LossWatch:
         if task is None:
             raise RuntimeError("`async with` needs an asyncio task to cancel if the lock is lost")
         # A strong reference would keep an abandoned task, and so its lock, alive for ever.
-        self.task = weakref.ref(task)
+        # Without a callback, Python 3.15 clears the reference only after closing the coroutine.
+        self.task = weakref.ref(task, lambda _: None)
         self._guard = weakref.ref(guard)
         self._has_cancelled = False
         if sys.version_info >= (3, 11):
             self._cancelling = task.cancelling()
         dispatcher = _loops.dispatcher_of(task.get_loop())
-        self._dispatcher, self._loss = dispatcher, guard._watch()
+        self._dispatcher, self._loss = dispatcher, guard._watch(False, None)
         self._key = dispatcher.start(self._loss, self._cancel)
         if self._key is None:
             task.get_loop().call_soon(self._cancel)
@@ -124,7 +189,7 @@ class _LossWatch:
     def _cancel(self) -> None:
         task, guard = self.task(), self._guard()
         # The block may have released the lock early.
-        if task is not None and guard is not None and guard._is_active:
+        if task is not None and guard is not None and guard._is_in_block:
             self._has_cancelled = task.cancel()
 
     def stop(self) -> bool:

@@ -10,18 +10,24 @@ _T_co = TypeVar("_T_co", covariant=True)
 
 __all__ = [
     "Client",
+    "Connection",
     "Guard",
     "Lock",
     "Notifier",
     "Operation",
+    "TestStore",
     "__version__",
-    "flush_at_exit",
+    "flush_warnings",
     "install",
+    "prepare_exit",
+    "share_errors",
 ]
 __version__: str
 
 def install(**parts: object) -> None: ...
-def flush_at_exit() -> None: ...
+def share_errors(classes: dict[str, type]) -> dict[str, type]: ...
+def flush_warnings() -> None: ...
+def prepare_exit() -> None: ...
 
 @final
 class Notifier:
@@ -42,6 +48,8 @@ class Operation(Generic[_T_co]):
 class Client:
     def __new__(cls, settings: Settings) -> Self: ...
     def _start_inspect(self, name: str | bytes) -> Operation[dict[str, Any] | None]: ...
+    def _start_details(self, name: str | bytes) -> Operation[dict[str, Any]]: ...
+    def _restore(self) -> None: ...
     def _start_close(self) -> Operation[None] | None: ...
 
 @disjoint_base
@@ -51,7 +59,10 @@ class Lock:
         """Waits for the lock and returns its guard. Raises `Busy` if the wait limit expires."""
 
     def try_acquire(self) -> _lock.Guard | None:
-        """Makes one attempt. Returns the guard, or `None` if the lock is busy."""
+        """Makes one attempt. Returns the guard, or `None` if the lock is busy.
+
+        Keep the guard: `if lock.try_acquire():` discards it, which releases the lock at once.
+        """
 
     def __enter__(self) -> _lock.Guard: ...
     def __exit__(
@@ -66,7 +77,7 @@ class Lock:
     @overload
     def _start_acquire(self, once: Literal[True], task: int) -> Operation[_lock.Guard | None]: ...
     def _push(self, guard: _lock.Guard) -> None: ...
-    def _pop(self, task: int) -> _lock.Guard: ...
+    def _pop(self, task: int) -> tuple[_lock.Guard | None, bool, _lock.Guard | None]: ...
 
 @disjoint_base
 class Guard:
@@ -74,6 +85,20 @@ class Guard:
     @property
     def fencing_token(self) -> int | None:
         """The number to send with each protected write, or `None` if the grant has none."""
+
+    @property
+    def shared_token(self) -> int | None:
+        """A reader's number, or `None`.
+
+        A resource rejects the read if it has seen a higher fencing token, and never stores this.
+        """
+
+    @property
+    def is_revoked(self) -> bool:
+        """Whether `fencelock revoke` has asked for a release.
+
+        Unless `wait_revoked` has been called, the request may arrive only with the next renewal.
+        """
 
     @property
     def is_valid(self) -> bool:
@@ -98,8 +123,20 @@ class Guard:
         /,
     ) -> None: ...
     @property
-    def _is_active(self) -> bool: ...
+    def _is_in_block(self) -> bool: ...
     def _enter(self, task: int) -> None: ...
     def _start_release(self, is_failing: bool) -> Operation[None] | None: ...
     def _abandon(self) -> None: ...
-    def _watch(self) -> Operation[None]: ...
+    def _record_failure(self) -> None: ...
+    def _watch(self, or_revoked: bool, timeout: float | None) -> Operation[bool]: ...
+
+@final
+class TestStore:
+    def __new__(cls) -> Self: ...
+    def attach(self, client: Client) -> Connection: ...
+    def lose(self, name: str | bytes) -> bool: ...
+    def start_revoke(self, name: str | bytes) -> Operation[bool]: ...
+
+@final
+class Connection:
+    def set_reachable(self, is_reachable: bool) -> None: ...

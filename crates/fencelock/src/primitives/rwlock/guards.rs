@@ -184,6 +184,13 @@ impl ReadHeld {
         Self { held }
     }
 
+    /// Returns the general view, for a binding. Its fencing token does not authorise writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_held(self) -> Held {
+        self.held
+    }
+
     /// Returns the reader's token, or `None` if the dialect has none.
     #[must_use]
     pub fn shared_token(&self) -> Option<SharedToken> {

@@ -1,0 +1,66 @@
+"""Logs the native module's warnings while the program waits or works."""
+
+import _thread
+import os
+import sys
+import time
+import traceback
+from contextlib import suppress
+from types import BuiltinFunctionType
+
+from . import _native
+
+_running: dict[int, _thread.LockType] = {}
+"""By process, a lock that the thread holds until it ends."""
+_watchers: list[object] = []
+
+
+def forward_warnings(descriptor: int) -> None:
+    """Logs the buffered warnings whenever the descriptor is readable."""
+    if isinstance(_thread.start_new_thread, BuiltinFunctionType):
+        running = _thread.allocate_lock()
+        running.acquire()
+        # If no thread can start, the package's next call still logs the warnings. `Thread.start`
+        # would wait for the thread, in code that a signal can leave broken.
+        with suppress(RuntimeError):
+            _thread.start_new_thread(_run, (descriptor, running))
+            _running[os.getpid()] = running
+    elif "gevent.monkey" in sys.modules:
+        _watch_on_hub(descriptor)
+
+
+def prepare_exit() -> None:
+    _native.prepare_exit()
+    # A subinterpreter cannot end while it has another thread.
+    if running := _running.pop(os.getpid(), None):
+        running.acquire(timeout=1)
+
+
+def _run(descriptor: int, running: _thread.LockType) -> None:
+    with suppress(OSError):
+        while os.read(descriptor, 4096):
+            # A call that caused a warning should log it itself, before it returns.
+            time.sleep(0.05)
+            try:
+                _native.flush_warnings()
+            except Exception:
+                traceback.print_exc()
+    running.release()
+
+
+def _watch_on_hub(descriptor: int) -> None:
+    """After monkey patching, threads are greenlets, and handlers expect to run in one."""
+    import gevent
+
+    pid = os.getpid()
+    watcher = gevent.get_hub().loop.io(descriptor, 1, ref=False)
+
+    def wake() -> None:
+        # A forked child inherits the watcher, and must leave its parent's socket alone.
+        if os.getpid() == pid and os.read(descriptor, 4096):
+            gevent.spawn(_native.flush_warnings)
+        else:
+            watcher.stop()
+
+    watcher.start(wake)
+    _watchers.append(watcher)

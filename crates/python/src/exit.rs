@@ -1,0 +1,57 @@
+//! Keeps an exiting interpreter from stopping a thread that runs bytecode below a Rust frame.
+
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread::{self, ThreadId},
+    time::{Duration, Instant},
+};
+
+use pyo3::prelude::*;
+
+use crate::{log, process::Process};
+
+/// How long the exit waits for other threads to return from Python code.
+const LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct Exit {
+    /// The number of calls into Python code that have not returned.
+    calls: AtomicUsize,
+    /// The thread that is shutting down the interpreter. No other may call Python code any more.
+    thread: OnceLock<ThreadId>,
+}
+
+pub(crate) fn has_begun(py: Python<'_>) -> bool {
+    Process::current(py).exit.thread.get().is_some()
+}
+
+/// Runs `call`, which may run bytecode, unless another thread is shutting down the interpreter.
+pub(crate) fn guarded<T>(
+    py: Python<'_>,
+    call: impl FnOnce() -> PyResult<T>,
+) -> PyResult<Option<T>> {
+    let exit = &Process::current(py).exit;
+    if exit.thread.get().is_some_and(|exiting| *exiting != thread::current().id()) {
+        return Ok(None);
+    }
+    exit.calls.fetch_add(1, Ordering::Relaxed);
+    let result = call();
+    exit.calls.fetch_sub(1, Ordering::Relaxed);
+    result.map(Some)
+}
+
+/// Waits for other threads to return from Python code, and logs the remaining warnings.
+#[pyfunction]
+pub(crate) fn prepare_exit(py: Python<'_>) -> PyResult<()> {
+    let process = Process::current(py);
+    process.exit.thread.get_or_init(|| thread::current().id());
+    process.log.stop_forwarding();
+    let start = Instant::now();
+    while process.exit.calls.load(Ordering::Relaxed) > 0 && start.elapsed() < LIMIT {
+        py.detach(|| thread::sleep(Duration::from_millis(1)));
+    }
+    log::flush(py)
+}

@@ -1,0 +1,137 @@
+"""`Client.locked`, on functions and coroutines."""
+
+import asyncio
+import inspect
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+import fencelock
+from fencelock import Client
+from fencelock.testing import TestStore
+from support import LIMIT, LONG_TTL, eventually, run, waiting
+
+
+@pytest.fixture
+def store() -> TestStore:
+    return TestStore()
+
+
+@pytest.fixture
+def locks(store: TestStore) -> Client:
+    return store.client()
+
+
+@pytest.fixture(params=["function", "coroutine"])
+def wrap(request: pytest.FixtureRequest) -> Callable:
+    """Decorates a function of `order` and `step`, or its asynchronous twin, for a direct call."""
+
+    def apply(decorator: Callable, work: Callable[[], object]) -> Callable:
+        def function(order: object, step: str = "pay") -> object:
+            return work()
+
+        async def coroutine(order: object, step: str = "pay") -> object:
+            return work()
+
+        if request.param == "function":
+            return decorator(function)
+        decorated = decorator(coroutine)
+        assert inspect.iscoroutinefunction(decorated)
+        assert inspect.signature(decorated) == inspect.signature(coroutine)
+        return lambda *args, **kwargs: asyncio.run(decorated(*args, **kwargs))
+
+    return apply
+
+
+@pytest.mark.parametrize(
+    "name", ["{order.id}:{step}", lambda order, step="pay": f"{order.id}:{step}", b"7:pay"]
+)
+def test_name_is_built_from_the_arguments(locks: Client, wrap: Callable, name: str) -> None:
+    call = wrap(locks.locked(name, metadata={"a": "b"}), lambda: locks.inspect("7:pay").metadata)
+    order = SimpleNamespace(id=7)
+    assert call(order) == call(step="pay", order=order) == {"a": "b"}
+    assert locks.inspect("7:pay") is None
+
+
+def test_argument_is_not_a_format_string(locks: Client, wrap: Callable) -> None:
+    assert wrap(locks.locked("{order}"), lambda: locks.inspect("{step}"))("{step}")
+
+
+def test_busy_lock_waits_raises_or_skips(store: TestStore, locks: Client, wrap: Callable) -> None:
+    def call(if_busy: str) -> object:
+        return wrap(locks.locked("{order}", if_busy=if_busy), lambda: "ran")("a")
+
+    with ThreadPoolExecutor(1) as pool, store.hold("a"):
+        assert call("skip") is None
+        with pytest.raises(fencelock.Busy):
+            call("raise")
+        waiter = pool.submit(call, "wait")
+        eventually(lambda: waiting(locks, "a"))
+    assert waiter.result(LIMIT) == call("skip") == call("raise") == "ran"
+
+
+def test_skip_hides_no_other_failure(store: TestStore, locks: Client, wrap: Callable) -> None:
+    skipping = locks.locked("a", if_busy="skip")
+    with store.hold("inner"), pytest.raises(fencelock.Busy, match="inner"):
+        wrap(skipping, locks.lock("inner", wait=0).acquire)(1)
+    with pytest.raises(fencelock.Lost):
+        wrap(skipping, lambda: store.lose("a"))(1)
+    with store.outage(), pytest.raises(fencelock.Unavailable):
+        wrap(skipping, lambda: None)(1)
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_failure_can_waive_min_hold(locks: Client, wrap: Callable, is_kept: bool) -> None:
+    once = locks.locked("a", if_busy="skip", min_hold=LONG_TTL, min_hold_on_error=is_kept)
+    with pytest.raises(ZeroDivisionError):
+        wrap(once, lambda: 1 / 0)(1)
+    retry = wrap(once, lambda: "ran")
+    assert [retry(1), retry(1)] == [None if is_kept else "ran", None]
+
+
+def test_mistakes_are_reported_early(locks: Client) -> None:
+    def rows() -> Iterator[int]:
+        yield 1
+
+    async def rows_async() -> AsyncIterator[int]:
+        yield 1
+
+    for function in (rows, rows_async):
+        with pytest.raises(TypeError, match="generator"):
+            locks.locked("a")(function)
+    for name in ("{typo}", "{}"):
+        with pytest.raises(ValueError, match="not a parameter"):
+            locks.locked(name)(lambda order: None)
+    with pytest.raises(ValueError, match="if_busy"):
+        locks.locked("a", if_busy="ignore")
+    with pytest.raises(TypeError, match="tll"):
+        locks.locked("a", tll=5)
+    with pytest.raises(TypeError, match="its address"):
+        locks.locked("{order}")(lambda order: None)(object())
+    with pytest.raises(TypeError, match="after the release"):
+        locks.locked("a")(lambda: asyncio.sleep(0))()
+
+
+def test_type_checker_sees_the_signature(tmp_path: Path) -> None:
+    source = """
+import fencelock
+from typing_extensions import assert_type
+locks = fencelock.connect("memory:")
+@locks.locked("{day}", ttl=5)
+def waits(day: str) -> int: return 1
+@locks.locked("{day}", if_busy="skip")
+def skips(day: str) -> int: return 1
+@locks.locked("{day}", if_busy="skip")
+async def skips_async(day: str) -> int: return 1
+async def main() -> None:
+    assert_type(waits(day="a"), int)
+    assert_type(skips("a"), int | None)
+    assert_type(await skips_async("a"), int | None)
+    waits(1)  # type: ignore[arg-type]
+    locks.locked("a", tll=5)  # type: ignore[call-overload]
+"""
+    assert "Success" in run([sys.executable, "-m", "mypy", "--strict", "-c", source], cwd=tmp_path)

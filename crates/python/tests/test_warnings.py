@@ -1,0 +1,81 @@
+"""When warnings reach `logging`."""
+
+import asyncio
+import inspect
+import logging
+import subprocess
+import threading
+from pathlib import Path
+
+import pytest
+
+import fencelock
+from fencelock import Client
+from support import LONG_TTL, eventually, program, started
+
+
+def test_dropped_guard_warns_at_once_with_its_line(
+    locks: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    line = inspect.currentframe().f_lineno + 1
+    assert locks.lock(name, ttl=LONG_TTL).try_acquire()
+    [record] = [record for record in caplog.records if name in record.getMessage()]
+    assert (record.name, record.levelno) == ("fencelock", logging.WARNING)
+    assert record.thread == threading.get_ident()
+    assert f"acquired at {__file__}:{line}, was garbage-collected" in record.getMessage()
+    eventually(lambda: locks.inspect(name) is None)
+
+
+def test_dropped_async_guard_warns_before_the_work(
+    locks: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> bool:
+        line = inspect.currentframe().f_lineno + 1
+        if await locks.lock(name).try_acquire_async():
+            return f"{__file__}:{line}," in caplog.text
+        return False
+
+    assert asyncio.run(main())
+
+
+def test_guard_dropped_by_an_exception_keeps_the_exception(
+    locks: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.raises(ZeroDivisionError):
+        _ = (locks.lock(name).acquire(), 1 / 0)
+    assert "garbage-collected" in caplog.text
+
+
+@pytest.mark.parametrize("how", ["sleep", "compute", "asyncio", "fork", "gevent"])
+def test_loss_is_logged_without_another_call(how: str) -> None:
+    with started(program("idle", "lose_lock", how), stderr=subprocess.STDOUT) as process:
+        assert "a lock was lost" in process.stdout.readline()
+        assert process.poll() is None
+
+
+def test_close_does_not_report_a_loss(
+    locks: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    held = locks.lock(name).acquire()
+    locks.close()
+    assert held.wait_lost(0)
+    # Warnings are logged in order, so any from `close` would come before this one.
+    with fencelock.connect("memory:") as other:
+        marker = other.lock(f"{name}:marker", max_hold=0.5).acquire()
+        eventually(lambda: f"{name}:marker" in caplog.text)
+        with pytest.raises(fencelock.Lost):
+            marker.release()
+    assert [
+        message for message in caplog.messages if name in message and "marker" not in message
+    ] == []
+
+
+def test_tilde_in_a_path_warns_and_moves_no_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    locks = fencelock.connect("sqlite:~/x.db")
+    eventually(lambda: "`~` is not expanded" in caplog.text)
+    assert not list(tmp_path.iterdir())
+    with locks.lock("a"):
+        assert fencelock.connect(f"sqlite:{tmp_path}/~/x.db").inspect("a")
