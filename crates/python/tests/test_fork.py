@@ -26,6 +26,10 @@ def test_child_never_releases_its_parents_lock(url: str, name: str) -> None:
     run(program("forks", "leave_blocks_in_children", url, name))
 
 
+def test_fork_waits_for_the_logging_thread() -> None:
+    run(program("forks", "fork_while_logging"))
+
+
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_multiprocessing(environment: dict[str, str], tmp_path: Path, method: str) -> None:
     run(program("shared", "use_pool", method), env=environment)

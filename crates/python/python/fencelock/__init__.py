@@ -51,4 +51,6 @@ _native.install(
     get_frame=sys._getframe,
     modules=sys.modules,
 )
+# This follows the import of `logging`, so that it runs before that module locks itself for a fork.
+_log.pause_for_forks()
 atexit.register(_log.prepare_exit)

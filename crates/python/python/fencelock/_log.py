@@ -6,12 +6,15 @@ import sys
 import time
 import traceback
 from contextlib import suppress
+from functools import partial
 from types import BuiltinFunctionType
 
 from . import _native
 
 _running: dict[int, _thread.LockType] = {}
 """By process, a lock that the thread holds until it ends."""
+_logging = _thread.RLock()
+"""Held while the thread runs handlers."""
 _watchers: list[object] = []
 
 
@@ -29,6 +32,15 @@ def forward_warnings(descriptor: int) -> None:
         _watch_on_hub(descriptor)
 
 
+def pause_for_forks() -> None:
+    """Keeps a child from inheriting a lock that a handler holds, such as that of `sys.stderr`."""
+    os.register_at_fork(
+        before=partial(_logging.acquire, timeout=2),
+        after_in_parent=_logging.release,
+        after_in_child=_logging._at_fork_reinit,  # type: ignore[attr-defined]
+    )
+
+
 def prepare_exit() -> None:
     _native.prepare_exit()
     # A subinterpreter cannot end while it has another thread.
@@ -42,7 +54,8 @@ def _run(descriptor: int, running: _thread.LockType) -> None:
             # A call that caused a warning should log it itself, before it returns.
             time.sleep(0.05)
             try:
-                _native.flush_warnings()
+                with _logging:
+                    _native.flush_warnings()
             except Exception:
                 traceback.print_exc()
     running.release()

@@ -3,9 +3,11 @@
 import asyncio
 import faulthandler
 import gc
+import logging
 import os
 import sys
 import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
@@ -45,6 +47,22 @@ def leave_blocks_in_children(url: str, name: str) -> None:
         gc.collect()
         sys.exit()
     loose.release()
+
+
+def fork_while_logging() -> None:
+    stream, is_logging = threading.Lock(), threading.Event()
+
+    class SlowHandler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            with stream:
+                is_logging.set()
+                time.sleep(0.2)
+
+    logging.getLogger("fencelock").addHandler(SlowHandler())
+    held = fencelock.connect("memory:").lock("a", max_hold=1).acquire()
+    assert is_logging.wait(LIMIT)
+    assert not held.is_valid
+    join(os.fork() or os._exit(stream.locked()))
 
 
 def fork_under_load(url: str, name: str, forks: int) -> None:
