@@ -6,7 +6,7 @@ use fencelock_core::{
     InspectRequest, Inspection, LossReason, Moment, Proof, RenewRequest, Renewed, RetryStrategy,
     ShortenRequest, Shortened, Ttl,
 };
-use fencelock_store::{Outcome, StoreError, StoreResult, rt};
+use fencelock_store::{Outcome, StoreError, StoreErrorKind, StoreResult, rt};
 
 use super::{Guard, TokenLease};
 use crate::{
@@ -22,7 +22,8 @@ impl Guard {
     /// so use [`Guard::validity_left`] to decide how long it is safe to work.
     ///
     /// # Errors
-    /// Fails if the store does not reply. The guard stays valid until its deadline.
+    /// Fails if the store does not reply, or if the replicas or disks that must acknowledge a grant
+    /// do not confirm the lease. The guard stays valid until its deadline.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -119,7 +120,7 @@ impl TokenLease {
     /// the token holds every name.
     ///
     /// # Errors
-    /// Fails if the client is closed or the store does not reply.
+    /// Fails if the client is closed, and otherwise like [`Guard::ttl`].
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -177,8 +178,14 @@ async fn stored_ttl(
     context: &Context,
     mut lease: RenewRequest,
 ) -> Result<Result<Duration, LossReason>, StoreError> {
-    if let Some(left) = inspected_ttl(context, &lease).await? {
-        return Ok(Ok(left));
+    match inspected_ttl(context, &lease, Evidence::Confirmed).await {
+        Ok(Some(left)) => return Ok(Ok(left)),
+        Ok(None) => {}
+        // The unconfirmed holder may be another one, and a loss needs no confirmation.
+        Err(error)
+            if error.kind() == StoreErrorKind::NotAcknowledged
+                && inspected_ttl(context, &lease, Evidence::Seen).await?.is_none() => {}
+        Err(error) => return Err(error),
     }
     // An inspection can miss a shared holder, or one on a degraded quorum, and gives no reason for
     // a loss. A renewal is definite, and the shortest one extends a lease only in its last 10 ms.
@@ -190,15 +197,23 @@ async fn stored_ttl(
     }
 }
 
+/// Whether a holder counts only once it would survive a failover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    Seen,
+    Confirmed,
+}
+
 /// Returns the shortest ttl if the lease is the sole holder of every name. Changes no lease.
 async fn inspected_ttl(
     context: &Context,
     lease: &RenewRequest,
+    evidence: Evidence,
 ) -> Result<Option<Duration>, StoreError> {
     let mut shortest = Duration::MAX;
     for name in &lease.names {
         let mut request = InspectRequest::new(name.clone());
-        request.confirm = true;
+        request.confirm = evidence == Evidence::Confirmed;
         let by = context.call_limit(Moment::NEVER);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
         let Inspection::Held(holder) = reply.answer else { return Ok(None) };

@@ -232,7 +232,7 @@ impl ReentrantGuard {
     ///
     /// # Errors
     ///
-    /// Fails if the store does not reply. The guard stays valid until its deadline.
+    /// Same as [`Guard::ttl`].
     ///
     /// # Cancel safety
     ///

@@ -13,7 +13,7 @@ use crate::{
     quorum::Quorum,
     requests::round::{Ignored, NodeResult},
     voting::{
-        merge::{is_decided, merge},
+        merge::{is_decided, merge, merge_confirmed},
         tally::{answered, answers, count, failed, no_quorum, outcome},
     },
 };
@@ -40,7 +40,8 @@ pub(crate) async fn inspect(
         };
         return Err(no_quorum(quorum, results, fencelock_store::Outcome::NotDone, describe));
     }
-    Ok(Reply::new(merge(quorum, results)))
+    let combine = if request.confirm { merge_confirmed } else { merge };
+    Ok(Reply::new(combine(quorum, results)))
 }
 
 /// Lists the locks that are not free. Scans one node after another and inspects each name on all

@@ -60,6 +60,17 @@ pub(crate) fn merge(quorum: &Quorum, views: &Views) -> Inspection {
     Inspection::Free { fencing_token: fences.max() }
 }
 
+/// Works like [`merge`], but identifies a holder only if a majority reported it. A silent node may
+/// have a successor instead.
+pub(crate) fn merge_confirmed(quorum: &Quorum, views: &Views) -> Inspection {
+    match merge(quorum, views) {
+        Inspection::Held(_) if leading(views).len() < quorum.needed => {
+            Inspection::Held(unidentified(quorum, views))
+        }
+        state => state,
+    }
+}
+
 /// Counts the nodes that could grant the lock.
 fn free(quorum: &Quorum, views: &Views) -> usize {
     let now = quorum.clock.now();

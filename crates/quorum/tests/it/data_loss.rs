@@ -221,3 +221,22 @@ async fn partly_lost_set_keeps_its_other_names() {
     assert!(matches!(reply.answer[..], [Renewed::NotHeld(_)]));
     assert!(fixture.nodes.iter().all(|node| node.calls(Operation::Release) == 0));
 }
+
+/// The silent node may have the same holder, or its successor.
+#[tokio::test]
+async fn holder_is_confirmed_only_by_a_majority() {
+    let fixture = Fixture::new(3);
+    fixture.hold(rt::fresh_token()).await;
+    let is_identified = async |confirm| {
+        let mut inspect = InspectRequest::new(name());
+        inspect.confirm = confirm;
+        let seen = fixture.store.inspect(&inspect, fixture.by()).await.expect("two nodes reply");
+        let Inspection::Held(holder) = seen.answer else { panic!("expected a holder: {seen:?}") };
+        holder.proof.is_some()
+    };
+    fixture.break_nodes([2], &Fault::Fail(StoreErrorKind::Unavailable));
+    assert!(is_identified(true).await);
+    fixture.nodes[1].inner().forget();
+    assert!(is_identified(false).await);
+    assert!(!is_identified(true).await);
+}

@@ -1,4 +1,4 @@
-//! Adds acknowledgement to the operations that grant or extend a lease.
+//! Adds acknowledgement to the operations that grant, extend or confirm a lease.
 //!
 //! Releases are not acknowledged. A release lost in a failover leaves the lock held until it
 //! expires, which does not violate mutual exclusion.
@@ -7,8 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
     AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, Grant,
-    HealRequest, Healed, LockName, Mode, Moment, Novelty, RaiseFenceRequest, Raised,
-    ReleaseRequest, RenewRequest, Renewed, Wakeup,
+    HealRequest, Healed, InspectRequest, Inspection, LockName, Mode, Moment, Novelty,
+    RaiseFenceRequest, Raised, ReleaseRequest, RenewRequest, Renewed, Wakeup,
 };
 use fencelock_store::{Outcome, Reply, Store, StoreError, StoreErrorKind, StoreResult, WakeupSink};
 use futures_util::future::try_join_all;
@@ -171,6 +171,21 @@ impl Acknowledged<'_> {
         let reply = self.store.heal(request, by).await?;
         if matches!(reply.answer, Healed::Healed) {
             self.confirm(&reply, request.names.first(), by).await.map_err(unknown)?;
+        }
+        Ok(reply)
+    }
+
+    /// Inspects a name for a caller that will rely on its holder.
+    pub(crate) async fn inspect(
+        self,
+        request: &InspectRequest,
+        by: Moment,
+    ) -> StoreResult<Inspection> {
+        let reply = self.store.inspect(request, by).await?;
+        if matches!(reply.answer, Inspection::Held(_)) {
+            // The reply stays true if the lease ends meanwhile.
+            let server = reply.incarnation.as_ref();
+            self.by.confirm(self.executor, &request.name, Key::Optional, server, by).await?;
         }
         Ok(reply)
     }

@@ -267,6 +267,13 @@ impl Store for RedisStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
         Box::pin(async move {
+            if request.confirm
+                && let Some((store, acknowledgement)) = self.acknowledged()
+            {
+                let executor = &store.executor;
+                let confirmed = Acknowledged { store: &store, executor, by: &acknowledgement };
+                return confirmed.inspect(request, by).await;
+            }
             let seen =
                 inspection::inspect(self.dialect.ops(), &self.executor, &request.name, by).await?;
             detect::describe(&self.executor, &request.name, seen, foreign_in!(Inspection), by).await

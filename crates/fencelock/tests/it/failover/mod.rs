@@ -1,5 +1,6 @@
 //! Tests replication and failovers of Redis.
 
+mod ownership;
 mod planned;
 mod replication;
 mod unacknowledged;
