@@ -65,6 +65,28 @@ impl RegistryGuard {
         self.guard.lost().await
     }
 
+    /// See [`Guard::ttl`].
+    ///
+    /// # Errors
+    /// See [`Guard::ttl`].
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn ttl(&self) -> Result<Option<Duration>, Error> {
+        self.guard.ttl().await
+    }
+
+    /// See [`Guard::is_owned`].
+    ///
+    /// # Errors
+    /// See [`Guard::ttl`].
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn is_owned(&self) -> Result<bool, Error> {
+        self.guard.is_owned().await
+    }
+
     /// See [`Guard::renew`].
     ///
     /// # Errors

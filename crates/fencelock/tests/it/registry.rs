@@ -348,6 +348,18 @@ async fn stream_waits_only_as_long_as_given() {
     }
 }
 
+#[tokio::test]
+async fn guard_asks_the_store_about_its_lease() {
+    let store = MemoryStore::manual(ManualClock::new());
+    let locks = Client::with_store(Arc::new(store));
+    let guard = locks.registry("reg").obtain("k").lock().await.unwrap();
+    assert_eq!(guard.ttl().await.unwrap(), Some(RegistrySettings::default().expire_after));
+    assert!(guard.is_owned().await.unwrap());
+    locks.danger().force_release(guard.name().clone()).await.unwrap();
+    assert!(!guard.is_owned().await.unwrap());
+    assert_eq!(guard.ttl().await.unwrap(), None);
+}
+
 #[path = "../../examples/registry.rs"]
 #[allow(dead_code)] // Its `main` is not called.
 mod example;
