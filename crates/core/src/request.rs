@@ -181,6 +181,9 @@ pub struct RenewRequest {
     /// The value that the holder wrote. A store that compares whole values checks it instead of
     /// `token`; other stores ignore it.
     pub value: Option<Arc<Proof>>,
+    /// How the lease was held, if the caller knows. A store that forgets tokens uses this to tell
+    /// holders that could share the name with the lease from those that took it.
+    pub mode: Option<Mode>,
 }
 
 impl RenewRequest {
@@ -198,6 +201,7 @@ impl RenewRequest {
             reserve: 0,
             unattended: false,
             value: None,
+            mode: None,
         }
     }
 }
@@ -284,12 +288,15 @@ pub struct ReleaseRequest {
     /// The value that the holder wrote. A store that compares whole values checks it instead of
     /// `token`; other stores ignore it.
     pub value: Option<Arc<Proof>>,
+    /// How the lease was held, if the caller knows. A store that forgets tokens uses this to tell
+    /// holders that could share the name with the lease from those that took it.
+    pub mode: Option<Mode>,
 }
 
 impl ReleaseRequest {
     /// Creates a request with the default retention.
     pub fn new(names: impl Into<Names>, token: Token) -> Self {
-        Self { names: names.into(), token, retain: Retain::DEFAULT, value: None }
+        Self { names: names.into(), token, retain: Retain::DEFAULT, value: None, mode: None }
     }
 }
 

@@ -52,6 +52,7 @@ async fn keep(
     let mut last = RenewRequest::new(request.names.clone(), request.token, ttl);
     last.retain = request.retain;
     last.value.clone_from(&request.value);
+    last.mode.clone_from(&request.mode);
     last.unattended = true;
     let reply = context.renew(&last, by).await.result?;
     let answered = |answer| Reply::new(answer).with_incarnation(reply.incarnation.clone());

@@ -9,13 +9,13 @@ use std::{
     panic::{self, AssertUnwindSafe},
     sync::{
         OnceLock, PoisonError,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use fencelock_core::{
-    Drift, FencingToken, Holder, Lease, LeaseState, LossReason, Moment, ReleaseRequest, Ttl,
+    Drift, FencingToken, Holder, Lease, LeaseState, LossReason, Mode, Moment, ReleaseRequest, Ttl,
 };
 use fencelock_store::{Clock, rt};
 
@@ -47,6 +47,8 @@ pub(crate) struct LeaseCell {
     /// How long the granting request took. After a hand-off, this includes some of the wait.
     pub(crate) round_trip: Duration,
     pub(crate) work: Work,
+    /// Whether a write lock has become a read lock.
+    pub(crate) downgraded: AtomicBool,
     /// The published deadline. A reader that finds it in the past resets it to [`Moment::START`],
     /// after which no renewal can move it.
     pub(super) deadline: AtomicU64,
@@ -106,6 +108,7 @@ impl LeaseCell {
             granted,
             round_trip: answered.saturating_since(sent),
             work: Work::new(),
+            downgraded: AtomicBool::new(false),
             deadline: AtomicU64::new(lease.deadline().as_nanos()),
             state: AtomicU8::new(encode(lease.state())),
             lease: Mutex::new(Tracked {
@@ -234,7 +237,13 @@ impl LeaseCell {
         let mut request = ReleaseRequest::new(self.info.names.clone(), self.info.token);
         request.retain = self.info.retain;
         request.value.clone_from(&self.info.value);
+        request.mode = Some(self.mode());
         request
+    }
+
+    /// Returns how the store holds the lease now.
+    pub(super) fn mode(&self) -> Mode {
+        if self.downgraded.load(Ordering::Relaxed) { Mode::Shared } else { self.info.mode.clone() }
     }
 
     pub(crate) fn ttl(&self) -> Ttl {

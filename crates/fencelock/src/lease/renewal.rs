@@ -111,6 +111,7 @@ impl LeaseCell {
         let mut request = RenewRequest::new(self.info.names.clone(), self.info.token, ttl);
         request.retain = self.info.retain;
         request.value.clone_from(&self.info.value);
+        request.mode = Some(self.mode());
         request.unattended = self.limits.is_unattended();
         request
     }

@@ -108,12 +108,13 @@ async fn renew(
 ) -> StoreResult<Vec<Renewed>> {
     driver::renew(executor, batch, by, tagged::renewed, |part| {
         let names = part.iter().flat_map(|request| request.names.iter());
-        let mut call = executor.script_on(&MOVE, names, 1 + 3 * part.len(), 64 * part.len());
+        let mut call = executor.script_on(&MOVE, names, 1 + 4 * part.len(), 64 * part.len());
         call.arg(b"l");
         for request in part {
             call.arg(request.names.len());
             call.arg(&member(&request.token));
             call.arg(request.ttl.as_millis());
+            call.arg(tagged::reader_argument(request.mode.as_ref()));
         }
         call
     })
@@ -125,10 +126,11 @@ async fn shorten(
     request: &ShortenRequest,
     by: Moment,
 ) -> StoreResult<Shortened> {
-    let mut call = executor.script(&MOVE, &request.names, 4, 64);
+    let mut call = executor.script(&MOVE, &request.names, 5, 64);
     call.arg(b"n").arg(request.names.len());
     call.arg(&member(&request.token));
     call.arg(request.ttl.as_millis());
+    call.arg(tagged::reader_argument(None));
     driver::shorten(executor, call, request, by).await
 }
 
@@ -178,8 +180,9 @@ async fn release(
     request: &ReleaseRequest,
     by: Moment,
 ) -> StoreResult<Released> {
-    let mut call = executor.script(&RELEASE, &request.names, 1, 32);
+    let mut call = executor.script(&RELEASE, &request.names, 2, 32);
     call.arg(&member(&request.token));
+    call.arg(tagged::reader_argument(request.mode.as_ref()));
     driver::release(executor, call, by).await
 }
 

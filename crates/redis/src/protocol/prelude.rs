@@ -43,7 +43,7 @@ macro_rules! lua {
     };
     // Checks the holder of a Redisson lock, and tracks its re-entrant holds.
     (REDISSON_LEASE) => {
-        lua!("redisson/is_lock.lua", "redisson/lock/held.lua", "acl.lua", "redisson/lock/holds.lua")
+        lua!("redisson/is_lock.lua", "acl.lua", "redisson/lock/holds.lua", "redisson/lock/held.lua")
     };
     // Checks the holder of a Redisson read-write lock.
     (REDISSON_RW_LEASE) => {

@@ -89,7 +89,7 @@ async fn downgraded_writer_expires_independently_of_other_readers() {
     let renewed = store.renew(&batch, soon(&store)).await.expect("a reply").answer;
     assert!(matches!(renewed[..], [Renewed::Extended { .. }]), "{renewed:?}");
     server.clock().advance(Duration::from_secs(25));
-    assert_eq!(release(&store, "n", holder).await.expect("a reply"), Released::Taken);
+    assert_eq!(release(&store, "n", holder).await.expect("a reply"), Released::Expired);
     let busy = acquire(&store, "n", token()).await.expect("a reply").answer;
     assert!(matches!(busy, Acquired::Busy(_)), "{busy:?}");
     assert_eq!(release(&store, "n", other).await.expect("a reply"), Released::Held);

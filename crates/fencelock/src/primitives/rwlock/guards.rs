@@ -1,6 +1,9 @@
 //! The guards and scoped view of a read-write lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use fencelock_core::{DowngradeRequest, Downgraded, FencingToken, Token};
 
@@ -149,7 +152,10 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
         let response = context.call(context.store.downgrade(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             // The store may still have the lease after its local deadline.
-            Ok(Downgraded::Shared { .. }) => return guard.check_live(),
+            Ok(Downgraded::Shared { .. }) => {
+                guard.cell().downgraded.store(true, Ordering::Relaxed);
+                return guard.check_live();
+            }
             Ok(Downgraded::NotHeld(why)) => {
                 context.lose(guard.cell(), loss_reason(&why));
                 guard.check_live()?;

@@ -1,5 +1,6 @@
 //! Tests read-write locks, semaphores, re-entrant mutexes, latches, barriers and composites.
 
+mod ended_shares;
 mod latch_barrier;
 mod leases;
 mod model;

@@ -2,7 +2,7 @@
 
 use fencelock_core::{
     AcquireRequest, Acquired, Busy, Fence, FencingToken, Foreign, Grant, Holder, Inspection,
-    LockName, Names, NotHeld, Novelty, Refusal, Released, RenewRequest, Renewed,
+    LockName, Mode, Names, NotHeld, Novelty, Refusal, Released, RenewRequest, Renewed,
 };
 use fencelock_store::{Reply, StoreError, StoreResult};
 use redis::Value;
@@ -145,6 +145,12 @@ pub(crate) fn fencing_token(value: &Value) -> Result<Option<FencingToken>, Decod
     let text = std::str::from_utf8(bytes(value)?).ok();
     let number = text.and_then(|text| text.parse().ok());
     Ok(number.and_then(|number| FencingToken::new(number).ok()))
+}
+
+/// Returns 1 if a lease may have been a read lock, so that other readers have not taken its name.
+/// An unknown mode counts as one, as it does on stores that remember tokens.
+pub(crate) fn reader_argument(mode: Option<&Mode>) -> u64 {
+    u64::from(mode.is_none_or(|mode| *mode == Mode::Shared))
 }
 
 /// Encodes the floor for a fencing token. The argument is empty if there is none.

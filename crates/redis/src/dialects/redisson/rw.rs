@@ -167,6 +167,7 @@ async fn renew(
             call.arg(request.names.len());
             call.arg(&own_field(&request.token));
             call.arg(request.ttl.as_millis());
+            call.arg(tagged::reader_argument(request.mode.as_ref()));
         }
         call
     })
@@ -252,6 +253,7 @@ async fn release(
         let key = executor.key(name);
         call.arg(&channel(&key)).arg(&suffixed(&key, ""));
     }
+    call.arg(tagged::reader_argument(request.mode.as_ref()));
     driver::release(executor, call, by).await
 }
 

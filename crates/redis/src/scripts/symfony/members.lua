@@ -31,6 +31,12 @@ local function last(key, now)
   return score > now and score or nil
 end
 
+-- Returns whether another holder excludes a token whose lease has ended. Readers do not exclude one
+-- that `may_read`.
+local function is_taken(key, now, may_read)
+  return last(key, now) and (not may_read or ends(key, WRITE, now))
+end
+
 -- Those whose lease is over go; the key ends with those who are left.
 local function settle(key, now)
   redis.call('ZREMRANGEBYSCORE', key, '-inf', now)

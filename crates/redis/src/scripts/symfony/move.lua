@@ -2,7 +2,8 @@
 -- members.lua.
 --
 -- KEYS  the names of all leases, one lease after the other
--- ARGV  1 'l' later, 'n' nearer; then for each lease: how many names it has, token, ttl_ms
+-- ARGV  1 'l' later, 'n' nearer; then for each lease: how many names it has, token, ttl_ms,
+--       1 if it may be a reader
 --
 -- Reply: a list, for each lease a number, the least (nearer: the most) time left in ms, or a string: 'a' it
 -- is over, or nothing is known of it, 't' somebody else holds it, 'f' and the type of what is no sorted set,
@@ -11,7 +12,7 @@
 -- Atomic: all of it. Of each lease all keys are read and checked before the first write.
 
 local replies, now, first = {}, clock(), 1
-for argument = 2, #ARGV, 3 do
+for argument = 2, #ARGV, 4 do
   local to, token, ttl = first + ARGV[argument] - 1, ARGV[argument + 1], tonumber(ARGV[argument + 2])
   local why
   for i = first, to do
@@ -21,7 +22,7 @@ for argument = 2, #ARGV, 3 do
     elseif other then
       why = 'f' .. other
     elseif not own then
-      why = why or (last(KEYS[i], now) and 't' or 'a')
+      why = why or (is_taken(KEYS[i], now, ARGV[argument + 3] == '1') and 't' or 'a')
     end
   end
   local reply = why

@@ -1,7 +1,7 @@
 -- release (symfony): end the hold of every name that is still ours. Begins with members.lua.
 --
 -- KEYS  the names, in order, none twice
--- ARGV  1 token
+-- ARGV  1 token, 2 1 if it may be a reader
 --
 -- Reply, the worst letter over all names
 --   h  ended now   x  nothing was there, or its lease was over   t  somebody else's, and untouched
@@ -20,7 +20,7 @@ for i = 1, #KEYS do
   elseif own then
     redis.call('ZREM', KEYS[i], ARGV[1], WRITE)
     settle(KEYS[i], now)
-  elseif last(KEYS[i], now) then
+  elseif is_taken(KEYS[i], now, ARGV[2] == '1') then
     worst = 't'
   elseif worst == 'h' then
     worst = 'x'

@@ -6,7 +6,7 @@ use fencelock_core::{
 };
 use fencelock_store::{StoreResult, fork::Lazy};
 
-use super::Lock;
+use super::{Lock, owner_argument};
 use crate::{
     dialects::{
         common::{
@@ -40,6 +40,7 @@ pub(crate) async fn renew(
             call.arg(&own_field(&request.token));
             call.arg(request.ttl.as_millis());
             call.arg(u64::from(request.unattended));
+            call.arg(owner_argument(request.mode.as_ref()));
         }
         call
     })

@@ -122,6 +122,11 @@ fn field_of(mode: &Mode) -> Result<&[u8], &'static str> {
     }
 }
 
+/// Returns the owner of a re-entrant hold, or nothing for another or unknown mode.
+fn owner_argument(mode: Option<&Mode>) -> &[u8] {
+    mode.and_then(|mode| field_of(mode).ok()).unwrap_or_default()
+}
+
 impl DialectOps for Lock {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal(self.name);

@@ -3,7 +3,7 @@
 use fencelock_core::{ForceReleaseRequest, Forced, Moment, ReleaseRequest, Released};
 use fencelock_store::{StoreResult, fork::Lazy};
 
-use super::{Lock, fair, inspect::decode_inspection};
+use super::{Lock, fair, inspect::decode_inspection, owner_argument};
 use crate::{
     dialects::{
         common::{driver, ops::DialectOps},
@@ -37,6 +37,7 @@ pub(crate) async fn release(
     let mut call = keys.call(&SCRIPT);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     lock.push_channel(&mut call, executor, request.names.iter());
+    call.arg(owner_argument(request.mode.as_ref()));
     driver::release(executor, call, by).await
 }
 

@@ -29,7 +29,7 @@ local function reply(letter, owned)
   return { letter, least, fenced and digits(highest(counters)) or '' }
 end
 
-local why, owners = why_not_held(1, count, ARGV[2])
+local why, owners = why_not_held(1, count, ARGV[2], 3 * count + 1)
 if why and string.sub(why, 1, 1) == 'f' or why and string.sub(why, 1, 1) == 'e' then
   return { 'n', why }
 end

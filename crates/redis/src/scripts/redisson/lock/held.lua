@@ -4,7 +4,9 @@
 -- token of its own is the field `own`, one of an owner is a hold whose value is the field.
 -- Why it does not: 'a' nothing there, 't' somebody else, 'f' and the type of what is no hash, 'e' and
 -- an error; nothing when it does, and then the owner by the index of each key, or false.
-local function why_not_held(first, count, own)
+-- A hold that has ended is 'a' while its owner has the lock. `indexes` is the position in KEYS of the
+-- first name's index, and `known_owner` is optional. Requires holds.lua.
+local function why_not_held(first, count, own, indexes, known_owner)
   local why, owners = nil, {}
   for i = first, first + count - 1 do
     local hold = redis.pcall('GET', KEYS[i + count])
@@ -24,7 +26,8 @@ local function why_not_held(first, count, own)
       if exists and not is_lock(KEYS[i], 'HGETALL') then
         return 'fhash'
       end
-      why = why or (exists and 't' or 'a')
+      local is_taken = exists and not has_same_owner(KEYS[i], KEYS[i + count], KEYS[indexes + i - first], known_owner)
+      why = why or (is_taken and 't' or 'a')
     end
     owners[i] = owner
   end

@@ -90,6 +90,21 @@ local function remove_expired_hold(key, hold, index)
   return true
 end
 
+-- Returns whether the owner of `hold`, which has ended, has the lock. If the caller does not know
+-- `owner`, a live hold in the same index names it.
+local function has_same_owner(key, hold, index, owner)
+  if owner and owner ~= '' then
+    return redis.call('HEXISTS', key, owner) == 1
+  end
+  for _, other in ipairs(redis.call('HGET', index, hold) and counted_holds(index) or {}) do
+    owner = redis.call('GET', other)
+    if owner then
+      return redis.call('HEXISTS', key, owner) == 1
+    end
+  end
+  return false
+end
+
 -- Ends the holds of a lock that is gone, so that they cannot act on the owner's next lock.
 local function clear_holds(index)
   local fields = redis.call('HGETALL', index)

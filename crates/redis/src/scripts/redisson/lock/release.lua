@@ -2,7 +2,8 @@
 -- acl.lua and holds.lua.
 --
 -- KEYS  the names, in order, none twice; then a hold of each; then the index of each (holds.lua)
--- ARGV  1 how many names, 2 the token's own field, 3 how to tell (free.lua), then the channel of each
+-- ARGV  1 how many names, 2 the token's own field, 3 how to tell (free.lua), then the channel of each,
+--       then the token's owner or ''
 --
 -- Reply, the worst letter over all names
 --   h  ended now   x  nothing was there, or the hold had expired   t  somebody else's, and untouched
@@ -36,7 +37,8 @@ for i = 1, count do
         clear_holds(index)
       end
     end
-  elseif redis.call('EXISTS', KEYS[i]) == 1 and not remove_expired_hold(KEYS[i], KEYS[count + i], index) then
+  elseif redis.call('EXISTS', KEYS[i]) == 1 and not remove_expired_hold(KEYS[i], KEYS[count + i], index)
+    and not has_same_owner(KEYS[i], KEYS[count + i], index, ARGV[4 + count]) then
     worst = 't'
   elseif worst == 'h' then
     worst = 'x'

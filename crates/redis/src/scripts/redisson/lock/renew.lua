@@ -2,7 +2,8 @@
 -- acl.lua and holds.lua.
 --
 -- KEYS  of each lease the names, then a hold of each, then the index of each (holds.lua)
--- ARGV  for each lease: how many names it has, the token's own field, ttl_ms, 1 if unattended
+-- ARGV  for each lease: how many names it has, the token's own field, ttl_ms, 1 if unattended,
+--       its owner or ''
 --
 -- Reply: a list, for each lease a number, the least time left in ms (-1: for ever), or a string,
 -- why it is not held (held.lua; nothing changed for this lease)
@@ -11,9 +12,9 @@
 
 local replies = {}
 local first = 1
-for argument = 1, #ARGV, 4 do
+for argument = 1, #ARGV, 5 do
   local count = tonumber(ARGV[argument])
-  local why, owners = why_not_held(first, count, ARGV[argument + 1])
+  local why, owners = why_not_held(first, count, ARGV[argument + 1], first + 2 * count, ARGV[argument + 4])
   local reply = why
   if not why then
     local least, ttl = -1, tonumber(ARGV[argument + 2])

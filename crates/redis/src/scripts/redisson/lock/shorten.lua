@@ -10,7 +10,7 @@
 -- holds, the lock lasts as long as they do.
 
 local count = tonumber(ARGV[1])
-local why, owners = why_not_held(1, count, ARGV[2])
+local why, owners = why_not_held(1, count, ARGV[2], 2 * count + 1)
 if why then
   return why
 end

@@ -5,8 +5,9 @@
 
 -- How a token holds KEYS[first..first+count-1]: 'w' it writes, 'r' it reads; the key of a reader's lease
 -- follows those of the names. Else why it does not: 'a' nothing there, or its lease is over, 't' somebody
--- else, 'f' and the type of what is no hash, 'e' and an error.
-local function how_held(first, count, own)
+-- else, 'f' and the type of what is no hash, 'e' and an error. If the token `may_read`, other readers
+-- are not somebody else.
+local function how_held(first, count, own, may_read)
   local how
   for i = first, first + count - 1 do
     local writes = redis.pcall('HEXISTS', KEYS[i], own .. ':write')
@@ -25,6 +26,9 @@ local function how_held(first, count, own)
       one = redis.call('EXISTS', KEYS[i]) == 1 and 't' or 'a'
       if one == 't' and not is_lock(KEYS[i], 'HKEYS') then
         return 'fhash'
+      end
+      if may_read and redis.call('HGET', KEYS[i], 'mode') == 'read' then
+        one = 'a'
       end
     end
     if not how or one ~= 'w' and one ~= 'r' then

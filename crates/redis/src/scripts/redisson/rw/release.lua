@@ -2,7 +2,7 @@
 --
 -- KEYS  the names, in order, none twice; then the key of a reader's lease for each
 -- ARGV  1 how many names, 2 the token's own field, 3 how to tell (free.lua), then for each name its
---       channel and what the keys of readers' leases begin with
+--       channel and what the keys of readers' leases begin with, then 1 if the token may be a reader
 --
 -- Reply, the worst letter over all names
 --   h  ended now   x  nothing was there, or its lease was over   t  somebody else's, and untouched
@@ -10,7 +10,7 @@
 -- Atomic: all of it. Each key is read before it is changed.
 
 local count, own, how = tonumber(ARGV[1]), ARGV[2], ARGV[3]
-local worst = 'h'
+local worst, may_read = 'h', ARGV[4 + 2 * count] == '1'
 need(KEYS[1], 'DEL', 'EXISTS', 'HDEL', 'HGET', 'HKEYS', 'HLEN', 'HSET', 'PEXPIRE', 'PTTL')
 for i = 1, count do
   local channel, before = ARGV[2 + 2 * i], ARGV[3 + 2 * i]
@@ -28,7 +28,7 @@ for i = 1, count do
       worst = 'x'
     end
     after_reader(KEYS[i], before, released, how, channel)
-  elseif redis.call('EXISTS', KEYS[i]) == 1 then
+  elseif redis.call('EXISTS', KEYS[i]) == 1 and not (may_read and redis.call('HGET', KEYS[i], 'mode') == 'read') then
     worst = 't'
   elseif worst == 'h' then
     worst = 'x'

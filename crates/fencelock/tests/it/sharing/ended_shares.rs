@@ -1,0 +1,104 @@
+//! Tests the reason given for a share that has ended, in dialects that forget their tokens. Only a
+//! holder that excludes the share has taken the lock.
+
+use std::time::Duration;
+
+use fencelock::{
+    Client, Error, LossReason, Released,
+    config::{QuorumBuilder, Renew},
+};
+use fencelock_testkit::RedisServer;
+
+use crate::support::{name, quorum_builder, quorum_servers, secs};
+
+const SHORT: Duration = secs(25);
+const LONG: Duration = QuorumBuilder::MAX_TTL;
+
+/// Returns a client of one server and a client of a quorum. Each needs its own lock name.
+fn clients(servers: &[RedisServer], dialect: &str) -> [(Client, String); 2] {
+    let single = Client::builder(servers[0].url()).request_timeout(secs(20)).dialect(dialect);
+    [
+        (single.build().unwrap(), format!("{dialect}-single")),
+        (quorum_builder(servers).dialect(dialect).build().unwrap(), format!("{dialect}-quorum")),
+    ]
+}
+
+fn expire_short_leases(servers: &[RedisServer]) {
+    servers.iter().for_each(|server| server.clock().advance(SHORT + secs(1)));
+}
+
+fn reason<T: std::fmt::Debug>(renewal: Result<T, Error>) -> Option<LossReason> {
+    renewal.unwrap_err().loss_reason()
+}
+
+#[tokio::test]
+async fn inner_hold_is_taken_only_by_another_owner() {
+    let servers = quorum_servers(LONG).await;
+    for dialect in ["redisson", "redisson-spin", "redisson-fenced"] {
+        // A quorum cannot use Redisson's fencing tokens.
+        let count = if dialect == "redisson-fenced" { 1 } else { 2 };
+        for (locks, key) in clients(&servers, dialect).into_iter().take(count) {
+            let lock = |owner| locks.reentrant(key.clone(), owner).renewal(Renew::Manual);
+            let inner = async || lock("a").ttl(SHORT).lock().await.unwrap();
+            let outer = lock("a").ttl(LONG).lock().await.unwrap();
+            let (renewed, released) = (inner().await, inner().await);
+            let (by_token, cleaned, displaced) = (inner().await, inner().await, inner().await);
+            // The keeper does this once a guard's deadline has passed.
+            for hold in [&cleaned, &displaced] {
+                let lease = locks.lease(name(&key).into(), hold.token());
+                assert_eq!(lease.release().await.unwrap(), Released::Held, "{key}");
+            }
+            assert_eq!(cleaned.release().await, Released::Expired, "{key}");
+
+            expire_short_leases(&servers);
+            let gone = Some(LossReason::Disappeared);
+            assert_eq!(reason(renewed.renew(SHORT).await), gone, "{key}");
+            let lease = locks.lease(name(&key).into(), by_token.token());
+            assert_eq!(reason(lease.renew(SHORT).await), gone, "{key}");
+            for hold in [renewed, released, by_token] {
+                assert_eq!(hold.release().await, Released::Expired, "{key}");
+            }
+            assert_eq!(outer.release().await, Released::Held, "{key}");
+
+            let rival = lock("b").ttl(LONG).lock().await.unwrap();
+            assert_eq!(displaced.release().await, Released::Taken, "{key}");
+            assert_eq!(rival.release().await, Released::Held, "{key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn reader_is_taken_only_by_a_writer() {
+    let server = [RedisServer::builder().clock().start()];
+    for dialect in ["redisson-rw", "symfony"] {
+        let builder = Client::builder(server[0].url()).request_timeout(secs(20));
+        let locks = builder.dialect(dialect).build().unwrap();
+        let short = locks.rwlock(dialect).ttl(SHORT).renewal(Renew::Manual);
+        let long = short.clone().ttl(LONG);
+        let writer = short.write().await.unwrap();
+        expire_short_leases(&server);
+        let downgraded = short.write().await.unwrap().downgrade().await.unwrap();
+        let read = async || short.read().await.unwrap();
+        let (renewed, released, displaced) = (read().await, read().await, read().await);
+        let last = long.read().await.unwrap();
+        expire_short_leases(&server);
+        // A release removes the traces of expired readers in some dialects.
+        assert_eq!(read().await.release().await, Released::Held, "{dialect}");
+        let lease = locks.lease(name(dialect).into(), released.token());
+        for _ in 0..2 {
+            assert_eq!(lease.release().await.unwrap(), Released::Expired, "{dialect}");
+        }
+        let _ = locks.lease(name(dialect).into(), renewed.token()).release().await.unwrap();
+
+        assert_eq!(reason(renewed.renew(SHORT).await), Some(LossReason::Disappeared), "{dialect}");
+        for reader in [renewed, released, downgraded] {
+            assert_eq!(reader.release().await, Released::Expired, "{dialect}");
+        }
+        assert_eq!(writer.release().await, Released::Taken, "{dialect}");
+        assert_eq!(last.release().await, Released::Held, "{dialect}");
+
+        let rival = long.write().await.unwrap();
+        assert_eq!(displaced.release().await, Released::Taken, "{dialect}");
+        assert_eq!(rival.release().await, Released::Held, "{dialect}");
+    }
+}
