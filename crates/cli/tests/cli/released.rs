@@ -1,4 +1,4 @@
-//! Reads the stores, tickets, configuration and JSON output of releases 0.1.0 and 0.1.1.
+//! Reads the stores, tickets, configuration and JSON output of every release.
 //!
 //! Each release wrote its folder in `testing/fixtures`; never regenerate them. With the
 //! `fencelock.toml` there, it ran the commands in [`ACQUIRED`], detached a guard of `detached`, and
@@ -7,6 +7,9 @@
 //! Release 0.1.1 also left a latch and a detached lease with a chosen token. On Redis it added a
 //! re-entrant lock, a waiter for `permits`, and a chosen token in each redislock dialect. Its `json`
 //! folder has the output of the other commands.
+//!
+//! Release 0.1.2 did the same, and wrote a run report. On PostgreSQL it left what it did on Redis,
+//! except for the dialects, and `pg_dump` saved the table.
 
 use std::{
     fs,
@@ -15,7 +18,7 @@ use std::{
 };
 
 use fencelock::{Client, Released, token::Ticket};
-use fencelock_testkit::RedisServer;
+use fencelock_testkit::{Postgres, RedisServer, ServerClock};
 use serde_json::Value;
 
 use crate::support::{Fixture, LIMIT, objects};
@@ -33,6 +36,7 @@ struct Release(&'static str);
 
 const V0_1_0: Release = Release("0.1.0");
 const V0_1_1: Release = Release("0.1.1");
+const V0_1_2: Release = Release("0.1.2");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -61,12 +65,29 @@ impl Release {
         let server = RedisServer::builder().clock().start();
         server.kill();
         fs::copy(self.path("redis/dump.rdb"), server.directory().join("dump.rdb")).unwrap();
-        match self.age_us() {
-            age @ 0.. => server.clock().step_back(Duration::from_micros(age.unsigned_abs())),
-            age => server.clock().advance(Duration::from_micros(age.unsigned_abs())),
-        }
+        self.rewind(server.clock());
         server.restart();
         server
+    }
+
+    /// Starts a server with the release's table, and its clock at the time of the dump.
+    fn postgres(self) -> Postgres {
+        let server = Postgres::builder().clock().start();
+        server.sql(&self.read("postgres/dump.sql"));
+        self.rewind(server.clock());
+        server
+    }
+
+    fn rewind(self, clock: &ServerClock) {
+        match self.age_us() {
+            age @ 0.. => clock.step_back(Duration::from_micros(age.unsigned_abs())),
+            age => clock.advance(Duration::from_micros(age.unsigned_abs())),
+        }
+    }
+
+    /// Returns the objects that the release printed.
+    fn recorded(self, name: &str) -> Vec<Value> {
+        objects(&self.read(&format!("{name}.jsonl")))
     }
 
     /// Copies the release's database into `folder` and returns its URL.
@@ -118,7 +139,7 @@ fn assert_covers(new: &Value, old: &Value, varying: &[&str]) {
 /// Asserts that the restored locks are shown as before, exclude others, and can be released.
 async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
     let fixture = release.fixture(url);
-    let recorded = |command| objects(&release.read(&format!("{store}/{command}.jsonl")));
+    let recorded = |command| release.recorded(&format!("{store}/{command}"));
     // The start of a hold is derived from the times that the tests shift.
     let varying = ["ttl_ms", "since"];
     assert_covers(
@@ -173,6 +194,24 @@ async fn redis_records_of_0_1_1_are_fully_read() {
 }
 
 #[tokio::test]
+async fn redis_records_of_0_1_2_are_fully_read() {
+    let server = V0_1_2.redis();
+    check(V0_1_2, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn table_of_0_1_2_is_fully_read_needs_postgres() {
+    let server = V0_1_2.postgres();
+    check(V0_1_2, "postgres", &server.url(), &["ticket", "ticket-chosen"]).await;
+
+    let fixture = V0_1_2.fixture(&server.url());
+    let init = fixture.run(["init", "--json"]).objects();
+    assert_covers(&init.into(), &V0_1_2.recorded("postgres/init").into(), &["store", "state"]);
+    assert_keeps_checks(&fixture, V0_1_2.recorded("postgres/doctor"));
+}
+
+#[tokio::test]
 async fn sqlite_file_of_0_1_0_is_fully_read() {
     let folder = tempfile::tempdir().unwrap();
     check(V0_1_0, "sqlite", &V0_1_0.sqlite(folder.path()), &["ticket"]).await;
@@ -185,23 +224,50 @@ async fn sqlite_file_of_0_1_1_is_fully_read() {
 }
 
 #[tokio::test]
-async fn version_2_tickets_of_0_1_1_are_adopted() {
-    let server = V0_1_1.redis();
-    for dialect in ["redislock", "redislock-fenced"] {
-        let ticket = V0_1_1.ticket(&format!("redis/ticket-{dialect}"));
-        assert_eq!(ticket.version(), 2);
-        let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
-        let guard = client.adopt(ticket).await.unwrap();
-        assert_eq!(guard.release().await, Released::Held, "{dialect}");
-        assert!(!client.is_locked(dialect).await.unwrap(), "{dialect}");
+async fn sqlite_file_of_0_1_2_is_fully_read() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_2, "sqlite", &V0_1_2.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
+async fn version_2_tickets_are_adopted() {
+    for release in [V0_1_1, V0_1_2] {
+        let server = release.redis();
+        for dialect in ["redislock", "redislock-fenced"] {
+            let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
+            assert_eq!(ticket.version(), 2);
+            let client = Client::builder(server.url()).dialect(dialect).build().unwrap();
+            let guard = client.adopt(ticket).await.unwrap();
+            assert_eq!(guard.release().await, Released::Held, "{dialect}");
+            assert!(!client.is_locked(dialect).await.unwrap(), "{dialect}");
+        }
     }
 }
 
 #[test]
 fn json_keeps_the_fields_of_0_1_1() {
+    check_json(V0_1_1);
+}
+
+#[test]
+fn json_keeps_the_fields_of_0_1_2() {
+    check_json(V0_1_2);
+}
+
+#[test]
+fn run_report_keeps_the_fields_of_0_1_2() {
     let server = RedisServer::start();
-    let fixture = V0_1_1.fixture(&server.url());
-    let recorded = |command: &str| objects(&V0_1_1.read(&format!("json/{command}.jsonl")));
+    let fixture = V0_1_2.fixture(&server.url());
+    assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
+    let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
+    let report = objects(&fixture.read("report"));
+    assert_covers(&report.into(), &V0_1_2.recorded("json/report").into(), &varying);
+}
+
+fn check_json(release: Release) {
+    let server = RedisServer::start();
+    let fixture = release.fixture(&server.url());
+    let recorded = |command: &str| release.recorded(&format!("json/{command}"));
     let check = |command: &str, output: &str| {
         let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
         let varying = [&grant[..], &["host", "pid", "since", "at", "store"]].concat();
@@ -218,10 +284,13 @@ fn json_keeps_the_fields_of_0_1_1() {
     check("run", &fixture.run(["run", "job", "--json", "--", "true"]).stderr);
     check("revoke", &fixture.run(["revoke", "job", "--json"]).stdout);
     check("init", &fixture.run(["init", "--yes", "--json"]).stdout);
+    assert_keeps_checks(&fixture, recorded("doctor"));
+}
 
-    // New checks may appear between the old ones.
+/// Asserts that `doctor` still makes each recorded check. New ones may appear between them.
+fn assert_keeps_checks(fixture: &Fixture, recorded: Vec<Value>) {
     let report = fixture.run(["doctor", "--json"]).objects();
-    for old in recorded("doctor") {
+    for old in recorded {
         let new = report.iter().find(|new| new["check"] == old["check"]);
         let new = new.unwrap_or_else(|| panic!("{} is missing", old["check"]));
         // The values depend on the machine.

@@ -1,6 +1,7 @@
-//! Checks the source tree: dependencies, layers, documentation links and the safety table.
+//! Checks the source tree: dependencies, layers, documentation links, releases and the safety table.
 
 mod boundaries;
 mod layers;
 mod links;
+mod releases;
 mod safety;
