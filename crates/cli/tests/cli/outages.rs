@@ -216,25 +216,22 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
     let urls = servers.each_ref().map(RedisServer::url).join(" ");
     let (single, quorum) = (Fixture::on(&servers[0]), Fixture::new().set("FENCELOCK_STORE", &urls));
     eventually(LIMIT, "init", || quorum.run(["init"]).code == 0);
-    let require_replicas = |count| {
-        for server in &servers {
-            server.cli(&["CONFIG", "SET", "min-replicas-to-write", count]);
-        }
-    };
-    for (fixture, lock) in [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")] {
+    let cases = [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")];
+    let waiters = cases.map(|(fixture, lock)| {
         let acquire = |wait| fixture.start(format!("acquire {lock} --ttl 1m -w {wait}").split(' '));
         assert_eq!(finish(&mut acquire("20s")).code, 0);
-        // A loaded machine can miss the last check.
-        eventually(LIMIT, lock, || {
-            let mut waiter = acquire("1.5s");
-            eventually(LIMIT, "a first reply", || !waiter.stderr().is_empty());
-            // Let the waiter subscribe and fall asleep.
-            std::thread::sleep(Duration::from_millis(300));
-            require_replicas("1");
-            let ended = finish(&mut waiter);
-            require_replicas("0");
-            ended.code == 69 && ended.stderr.contains("too few replicas")
-        });
+        // This outlasts each store's polling interval, so the result does not depend on the timing of
+        // the last check. The library's tests check that on a manual clock.
+        let mut waiter = acquire("14s");
+        wait_for_stderr(&mut waiter, "waiting for");
+        waiter
+    });
+    for server in &servers {
+        server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    }
+    for mut waiter in waiters {
+        let ended = finish(&mut waiter);
+        assert!(ended.code == 69 && ended.stderr.contains("too few replicas"), "{ended:?}");
     }
 }
 

@@ -82,14 +82,20 @@ async fn first_wait_outlasts_a_locked_row_needs_postgres() {
     let first = builder(&server.url()).build().unwrap();
     first.mutex("job").run(|_| async {}).await.unwrap();
     let mut psql = server.psql();
-    psql.args(["-c", "SELECT FROM fencelock_locks FOR UPDATE; SELECT pg_sleep(5)"]);
+    psql.args(["-c", "SELECT FROM fencelock_locks FOR UPDATE; SELECT pg_sleep(600)"]);
     let _blocker = Process::spawn(psql);
     let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     eventually(LONG_TIMEOUT, "the row is locked", || server.sql(sleepers) == "1");
 
-    // The default connect timeout is 2 s.
     let client = Client::builder(server.url()).build().unwrap();
-    assert_eq!(client.mutex("job").run(|_| async { 7 }).await.unwrap(), 7);
+    let job = client.mutex("job");
+    let mut run = Box::pin(job.run(|_| async { 7 }));
+    // The default connect timeout is 2 s.
+    let early = tokio::time::timeout(Duration::from_secs(4), &mut run).await;
+    assert!(early.is_err(), "the row is still locked: {early:?}");
+    server
+        .sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+    assert_eq!(run.await.unwrap(), 7);
 }
 
 #[tokio::test]

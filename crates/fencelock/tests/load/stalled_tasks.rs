@@ -19,10 +19,12 @@ const CLAIM: Duration = Duration::from_secs(2);
 
 #[tokio::test]
 async fn blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
+    // A wait of two claims ends before a second one could, and leaves a margin for a busy machine.
+    let claim = 2 * CLAIM;
     for store in TestStore::with_queue() {
         let (client, holder) = (store.tolerant_client(), store.tolerant_client());
         let guard = holder.mutex("job").lock().await.unwrap();
-        let mutex = client.mutex("job").ttl(TTL).claim(CLAIM);
+        let mutex = client.mutex("job").ttl(TTL).claim(claim);
         let ((blocked, is_blocked), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
         let stalled = mutex.clone();
         let worker = thread::spawn(move || {
@@ -37,7 +39,7 @@ async fn blocked_runtime_at_the_head_delays_other_runtimes_by_one_claim() {
         });
         is_blocked.recv().unwrap();
         guard.release().await;
-        mutex.wait(WAIT).run(|_| async {}).await.unwrap();
+        mutex.wait(2 * claim).run(|_| async {}).await.unwrap();
         drop(resume);
         worker.join().unwrap();
     }

@@ -35,6 +35,7 @@ struct State {
     ahead_micros: AtomicU64,
     late: Mutex<Option<Vec<AcquireRequest>>>,
     binding: AtomicBool,
+    hints: AtomicBool,
     renewals: Mutex<Vec<Batch>>,
     /// The number of leases in the next batch that get a reply.
     answers: Mutex<Option<usize>>,
@@ -55,6 +56,12 @@ impl SkewedStore {
     /// Advertises process-bound leases, so that leaking or detaching one exchanges its token.
     pub(crate) fn with_binding(self) -> Self {
         self.state.binding.store(true, Ordering::SeqCst);
+        self
+    }
+
+    /// Advertises notifications without a queue, as the Redisson dialect does.
+    pub(crate) fn with_hints(self) -> Self {
+        self.state.hints.store(true, Ordering::SeqCst);
         self
     }
 
@@ -114,6 +121,9 @@ impl Store for SkewedStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.memory.capabilities();
         capabilities.binding |= self.state.binding.load(Ordering::SeqCst);
+        if self.state.hints.load(Ordering::SeqCst) {
+            (capabilities.queue, capabilities.hints) = (false, fencelock_store::Hints::All);
+        }
         capabilities
     }
 

@@ -11,7 +11,7 @@ use fencelock::{
 use fencelock_quorum::QuorumStore;
 use tokio::task::JoinHandle;
 
-use crate::support::{Simulation, millis, name, secs, take, until};
+use crate::support::{Simulation, SkewedStore, millis, name, secs, take, until};
 
 fn start(mutex: Mutex) -> JoinHandle<Result<Guard, fencelock::Error>> {
     tokio::spawn(async move { mutex.lock().await })
@@ -222,6 +222,39 @@ async fn last_check_reports_a_refusal_but_not_a_slow_reply() {
             sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
             assert_eq!(waiter.await.unwrap().unwrap_err().kind(), expected, "{is_follower}");
         }
+    }
+}
+
+#[tokio::test]
+async fn last_check_is_made_without_hand_offs_too() {
+    let (single, quorum) = (Simulation::connected().await, Simulation::quorum(3));
+    let hinted = FaultyStore::new(SkewedStore::new(single.memory.clone()).with_hints());
+    single.hold_as_other("job");
+    let _holder = take(quorum.quorum_client().mutex("job")).await;
+    let refuse = || Some(Fault::Fail(StoreErrorKind::Unavailable));
+    let cases: [(_, _, &dyn Fn(), _); 2] = [
+        (
+            &single,
+            Client::with_store(Arc::new(hinted.clone())),
+            &|| hinted.inject_all(refuse()),
+            ErrorKind::Unavailable,
+        ),
+        (
+            &quorum,
+            quorum.client.clone(),
+            &|| quorum.nodes.iter().for_each(|node| node.inject_all(refuse())),
+            ErrorKind::NoQuorum,
+        ),
+    ];
+    for (sim, client, break_store, expected) in cases {
+        let asleep = sim.clock.now().saturating_add(secs(1));
+        // The wait ends before the first periodic request.
+        let waiter = start(client.mutex("job").wait(secs(3)));
+        until("the waiter subscribes", || sim.is_subscribed("job")).await;
+        sim.advance_until(secs(2), "the waiter sleeps", || sim.clock.now() >= asleep).await;
+        break_store();
+        sim.advance_until(secs(5), "the wait ends", || waiter.is_finished()).await;
+        assert_eq!(waiter.await.unwrap().unwrap_err().kind(), expected);
     }
 }
 

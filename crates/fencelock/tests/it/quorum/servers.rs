@@ -5,10 +5,13 @@ use std::time::{Duration, Instant};
 use fencelock::{
     Attempt, Client, ErrorKind, Guard, Released,
     admin::{IfUsed, Initialised, Inspection},
+    config::ClientBuilder,
 };
 use fencelock_testkit::{Proxy, RedisServer};
 
-use crate::support::{TIMEOUT, millis, quorum_builder, take, until_async, within};
+use crate::support::{
+    TIMEOUT, millis, quorum_builder, quorum_builder_at, take, until_async, within,
+};
 
 struct Fixture {
     servers: Vec<RedisServer>,
@@ -33,22 +36,32 @@ impl Fixture {
 async fn servers(count: usize) -> Vec<RedisServer> {
     let servers: Vec<_> = (0..count).map(|_| RedisServer::start()).collect();
     for server in &servers {
-        let new = Client::builder(server.url());
-        let new = new.initialise(Duration::from_secs(60), IfUsed::Refuse).await;
+        let new = patient(server).initialise(Duration::from_secs(60), IfUsed::Refuse).await;
         assert!(matches!(new, Ok(Initialised::Written { .. })), "{new:?}");
     }
     servers
 }
 
 fn connect(servers: &[RedisServer]) -> Client {
-    Client::quorum_builder(servers.iter().map(RedisServer::url)).build().expect("valid URLs")
+    quorum_builder(servers).build().expect("valid URLs")
+}
+
+/// Prepares a client of one server, whose requests do not time out on a loaded machine.
+fn patient(server: &RedisServer) -> ClientBuilder {
+    Client::builder(server.url()).request_timeout(TIMEOUT).connect_timeout(TIMEOUT)
+}
+
+/// Returns a client with the default timeouts, once it has connected.
+async fn with_default_timeouts(urls: &[String]) -> Client {
+    let client = fencelock::connect_quorum(urls).await.expect("valid URLs");
+    until_async("the client connects", async || client.connect_now().await.is_ok()).await;
+    client
 }
 
 #[tokio::test]
 async fn lock_survives_two_of_five_servers_dying() {
     let fixture = Fixture::start().await;
-    // Every remaining server must reply, so these clients use a long node timeout.
-    let [client, other] = [(); 2].map(|()| quorum_builder(&fixture.servers).build().unwrap());
+    let (client, other) = (&fixture.client, connect(&fixture.servers));
     fixture.kill([0]);
     let guard = within(take(client.mutex("job").ttl(millis(900)))).await;
     let fence = guard.fencing_token().expect("the nodes have fencing tokens");
@@ -71,14 +84,15 @@ async fn lock_survives_two_of_five_servers_dying() {
 #[tokio::test]
 async fn lost_majority_is_reported_promptly_and_names_each_server() {
     let fixture = Fixture::start().await;
-    let guard = within(take(fixture.client.mutex("job").ttl(millis(900)))).await;
+    let urls: Vec<_> = fixture.servers.iter().map(RedisServer::url).collect();
+    let client = with_default_timeouts(&urls).await;
+    let guard = within(take(fixture.client.mutex("job").ttl(millis(3_000)))).await;
     fixture.kill([0, 2]);
     // A server that accepts requests but never replies is the worst case.
     fixture.servers[4].freeze();
     let started = Instant::now();
-    let error = within(fixture.client.mutex("other").try_lock())
-        .await
-        .expect_err("only two servers are left");
+    let error =
+        within(client.mutex("other").try_lock()).await.expect_err("only two servers are left");
     assert!(started.elapsed() < millis(3_000), "a request times out after one second");
     assert_eq!(error.kind(), ErrorKind::NoQuorum, "{error}");
     let text = error.to_string();
@@ -92,7 +106,7 @@ async fn lost_majority_is_reported_promptly_and_names_each_server() {
     // The failed attempt leaves nothing on the remaining servers.
     let end = Instant::now() + TIMEOUT;
     for server in [1, 3, 4] {
-        let one = Client::builder(fixture.servers[server].url()).build().expect("a valid URL");
+        let one = patient(&fixture.servers[server]).build().expect("a valid URL");
         while !matches!(one.inspect("other").await, Ok(Inspection::Free { .. })) {
             assert!(Instant::now() < end, "the lock was not freed in time");
             tokio::time::sleep(millis(5)).await;
@@ -118,25 +132,25 @@ async fn two_contenders_on_two_nodes_never_hang() {
     second.expect("the task does not panic");
 }
 
-/// Mirrors Redisson's `tryLock(500 ms, 10 s)` with one server that discards all traffic. The wait
-/// must not be spent on that server. See Redisson #1175 and #1292.
+/// One server discards all traffic. Its timeout is so long that waiting for it would use up half of
+/// the lease. See Redisson #1175 and #1292.
 #[tokio::test]
 async fn silent_server_does_not_delay_a_majority() {
     let servers = servers(5).await;
     let proxy = Proxy::start(&servers[0]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[0] = proxy.url();
-    let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");
+    let client = quorum_builder_at(urls).build().expect("valid URLs");
     within(client.connect_now()).await.expect("all nodes reply");
     proxy.blackhole();
-    let mutex = client.mutex("job").ttl(Duration::from_secs(10)).wait(millis(500));
+    let mutex = client.mutex("job").ttl(Duration::from_secs(60));
     let guard = within(mutex.lock()).await.expect("four servers are left");
     let left = guard.validity_left();
-    assert!(left > millis(9_300), "the silent server used up part of the lease: {left:?}");
+    assert!(left > millis(54_000), "the silent server used up part of the lease: {left:?}");
     assert_eq!(within(guard.release()).await, Released::Held);
     // The unanswered request leaves nothing on that server.
     proxy.heal();
-    let behind = Client::builder(servers[0].url()).build().expect("a valid URL");
+    let behind = patient(&servers[0]).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
         assert!(Instant::now() < end, "the lock was not freed in time");
@@ -152,17 +166,16 @@ async fn failed_ballot_releases_a_grant_whose_reply_was_lost() {
     let proxy = Proxy::start(&servers[2]);
     let mut urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     urls[2] = proxy.url();
-    let client = fencelock::connect_quorum(&urls).await.expect("valid URLs");
-    within(client.connect_now()).await.expect("all nodes reply");
+    let client = with_default_timeouts(&urls).await;
     let mut held = Vec::new();
     for server in &servers[..2] {
-        let one = Client::builder(server.url()).build().expect("a valid URL");
+        let one = patient(server).build().expect("a valid URL");
         held.push(within(take(one.mutex("job").ttl(Duration::from_secs(30)))).await);
     }
     proxy.drop_replies();
     let attempt = within(client.mutex("job").try_lock()).await.expect("four servers reply");
     assert!(matches!(attempt, Attempt::Busy(_)), "{attempt:?}");
-    let behind = Client::builder(servers[2].url()).build().expect("a valid URL");
+    let behind = patient(&servers[2]).build().expect("a valid URL");
     let end = Instant::now() + millis(1_000);
     while !matches!(behind.inspect("job").await, Ok(Inspection::Free { .. })) {
         assert!(Instant::now() < end, "the lock was not freed within a second");
@@ -181,7 +194,7 @@ async fn restarted_server_is_healed_but_quarantined() {
     let guard = within(take(client.mutex("job").ttl(millis(1_500)))).await;
     fixture.servers[0].kill();
     fixture.servers[0].restart();
-    let one = Client::builder(fixture.servers[0].url()).build().expect("a valid URL");
+    let one = patient(&fixture.servers[0]).build().expect("a valid URL");
     let end = Instant::now() + TIMEOUT;
     loop {
         if let Ok(Inspection::Held(holder)) = one.inspect("job").await {
@@ -214,7 +227,7 @@ fn subscribed_servers(servers: &[RedisServer]) -> usize {
 async fn queue_entries(servers: &[RedisServer]) -> u32 {
     let mut queue_entries = 0;
     for server in servers {
-        let one = Client::builder(server.url()).build().expect("a valid URL");
+        let one = patient(server).build().expect("a valid URL");
         if let Inspection::Held(holder) = one.inspect("job").await.expect("the store replies") {
             queue_entries += holder.waiting;
         }

@@ -274,14 +274,24 @@ async fn lease_bound_to_another_process_is_not_passed() {
     let mut fields = stat.rsplit_once(')').unwrap().1.split_ascii_whitespace();
     let started = fields.nth(19).unwrap().parse().unwrap();
     let first = Binding::Processes(vec![ProcessId { pid: 1, started }]);
-    let guard = client.mutex("job").bind(first).lock().await.unwrap();
-    let token = guard.token_hash();
-    let mutex = client.mutex("job");
-    let waiter = tokio::spawn(async move { mutex.lock().await.unwrap() });
-    // Allow time for the reservation of fencing tokens that a pass would need.
-    tokio::time::sleep(millis(100)).await;
-    guard.release().await;
-    assert_ne!(within(waiter).await.unwrap().token_hash(), token);
+    let mutex = |name| client.mutex(name).ttl(secs(600));
+    let guards =
+        [mutex("bound").bind(first).lock().await.unwrap(), mutex("control").lock().await.unwrap()];
+    let before = guards[1].deadline();
+    let waiters = ["bound", "control"].map(|name| {
+        let mutex = mutex(name);
+        tokio::spawn(async move { mutex.lock().await.unwrap() })
+    });
+    // A pass needs reserved fencing tokens, and the request that reserves them also renews the lease.
+    // The first waiter would have sent its request earlier.
+    until("the control has reserved tokens", || guards[1].deadline() > before).await;
+    let mut passed = Vec::new();
+    for (guard, waiter) in guards.into_iter().zip(waiters) {
+        let token = guard.token_hash();
+        guard.release().await;
+        passed.push(within(waiter).await.unwrap().token_hash() == token);
+    }
+    assert_eq!(passed, [false, true]);
 }
 
 #[tokio::test]
