@@ -13,8 +13,15 @@ use crate::config::Config;
 /// The kind of an error, and the words that follow the store's name.
 type Class = (StoreErrorKind, &'static str);
 
+/// A pooler accepts the login, and then queues each statement until a server connection is free.
+pub(crate) const FULL_POOL: &str = "behind a pooler, the pool may be full";
+
 const LOGIN: Class = (Denied, "rejected the login; check the user, the password and pg_hba.conf");
 const NO_DATABASE: Class = (Invalid, "has no such database; create it, or correct the URL");
+const TOO_MANY: Class = (
+    Unavailable,
+    "has too many connections; raise the limit, use a pooler or queue fewer processes",
+);
 
 /// Converts the driver's error. `outcome` says whether the request may have taken effect.
 pub(crate) fn from_driver(
@@ -25,7 +32,10 @@ pub(crate) fn from_driver(
     if let Some(reply) = error.as_db_error() {
         // The reply's detail is omitted because it can quote a row, including a holder's token.
         let cause = format!("{} (SQLSTATE {})", reply.message(), reply.code().code());
-        return classified(config, of_reply(reply), outcome, cause).reachable();
+        return match of_reply(reply) {
+            TOO_MANY => crowded(config, cause),
+            class => classified(config, class, outcome, cause).reachable(),
+        };
     }
     let summary = error.to_string();
     let is_broken = error.is_closed() || error.source().is_some_and(|it| it.is::<io::Error>());
@@ -48,6 +58,11 @@ pub(crate) fn from_driver(
 /// Returns the error for a server that could not be contacted.
 pub(crate) fn unreachable(config: &Config, cause: impl fmt::Display) -> StoreError {
     classified(config, (Unavailable, "can't be reached"), Outcome::NotDone, cause.to_string())
+}
+
+/// Returns the error for a server without a connection to spare. Every waiter keeps waiting.
+pub(crate) fn crowded(config: &Config, cause: impl Into<String>) -> StoreError {
+    classified(config, TOO_MANY, Outcome::NotDone, cause.into()).partial()
 }
 
 /// Returns the text of `error`, followed by that of each cause.
@@ -84,7 +99,8 @@ fn of_reply(reply: &DbError) -> Class {
         }
         ("42", _) => (Invalid, "rejected a statement; check that Fencelock's table is unchanged"),
         (_, "53100" | "53200") => (Full, "is out of disk space or memory; free some"),
-        (_, "53300") => (Unavailable, "has too many connections; raise the limit or use a pooler"),
+        (_, "53300") => TOO_MANY,
+        (_, "08P01") if says("no more connections allowed") => TOO_MANY,
         (_, "25006") => (Unavailable, "is read-only; list the primary in the URL"),
         ("0A", _) => (Unsupported, "lacks a feature that Fencelock needs"),
         ("08" | "25" | "40" | "53" | "55" | "57" | "58" | "72" | "XX", _) => {

@@ -81,6 +81,8 @@ impl Visit for Note {
 
 /// The `tracing` targets of the warnings that are shown by default.
 const WARNINGS: &[&str] = &[
+    "fencelock_postgres::table",
+    "fencelock_postgres::tls",
     "fencelock_quorum::max_ttl",
     "fencelock_redis::eviction",
     "fencelock_redis::prefix",

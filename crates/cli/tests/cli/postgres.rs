@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use fencelock_testkit::{Postgres, eventually};
+use fencelock_testkit::{Authority, Postgres, eventually};
 
 use crate::support::{Fixture, LIMIT, finish};
 
@@ -24,12 +24,23 @@ fn with_password() -> (Postgres, String) {
 fn run_works_on_an_empty_database_needs_postgres() {
     let (server, fixture) = (Postgres::start(), Fixture::new());
     let script = "echo $FENCELOCK_FENCING_TOKEN";
-    let tokens = [server.url(), server.url().replace("postgres:", "postgresql:")].map(|url| {
-        let run =
-            fixture.run(["run", "job", "--distributed", "--store", &url, "--", "sh", "-c", script]);
-        assert_eq!((run.code, &*run.stderr), (0, ""));
-        run.stdout.trim().parse::<u64>().unwrap()
-    });
+    let tokens =
+        [server.url(), server.url().replace("postgres:", "postgresql+psycopg:")].map(|url| {
+            let url = url + "?schema=fencelock&pgbouncer=true";
+            let run = fixture.run([
+                "run",
+                "job",
+                "--distributed",
+                "--store",
+                &url,
+                "--",
+                "sh",
+                "-c",
+                script,
+            ]);
+            assert_eq!((run.code, &*run.stderr), (0, ""));
+            run.stdout.trim().parse::<u64>().unwrap()
+        });
     assert!(tokens[0] < tokens[1], "{tokens:?}");
     assert!(!server.log().contains("ERROR"), "{}", server.log());
 }
@@ -115,6 +126,7 @@ fn init_creates_the_table_once_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 fn each_password_source_logs_in_needs_postgres() {
     let (server, url) = with_password();
+    assert_eq!(Fixture::at(&server.url()).run(["init"]).code, 0);
     let fixture = Fixture::at(&url);
     fixture.run(["ls"]).assert_refused(77, &["requires a password"]);
     fixture.run_with(&[("PGPASSWORD", "wrong")], &["ls"]).assert_refused(77, &["rejected"]);
@@ -180,4 +192,66 @@ fn unsuitable_settings_are_refused_without_connecting() {
     refuse("postgres://app:a/s3cret@127.0.0.1:1/db", &[], "percent-encode");
     let finished = fixture.run_with(&[("PGREQUIRESSL", "1")], &["ls", "--store", url]);
     finished.assert_refused(64, &["PGREQUIRESSL"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn creating_a_table_in_public_or_in_a_publication_warns_needs_postgres() {
+    let server = Postgres::start();
+    let run = |url: &str| Fixture::at(url).run(["run", "job", "--", "true"]).stderr;
+    assert!(run(&server.url()).contains("add ?schema=fencelock"));
+    assert_eq!(run(&server.url()), "");
+
+    server.sql("CREATE PUBLICATION everything FOR ALL TABLES");
+    let warning = run(&format!("{}?schema=fencelock", server.url()));
+    assert!(
+        warning.contains("publication everything") && !warning.contains("migration"),
+        "{warning}"
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_fallback_to_plain_text_is_reported_needs_postgres() {
+    let (authority, stranger) = (Authority::new(), Authority::new());
+    let server = Postgres::builder().tls(&authority.issue()).start();
+    for (root, is_plain) in [(authority.file(), false), (stranger.file(), true)] {
+        let url = format!("{}?schema=fencelock&sslrootcert={}", server.url(), root.display());
+        let run = Fixture::at(&url).run(["run", "job", "--", "true"]);
+        assert_eq!((run.code, run.stderr.contains("not encrypted")), (0, is_plain), "{run:?}");
+        let report = Fixture::at(&url).run(["doctor"]).stdout;
+        let line = report.lines().find(|line| line.contains(" encryption ")).unwrap();
+        assert_eq!(line.starts_with("warn"), is_plain, "{line}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn request_timeout_allows_a_slow_commit_needs_postgres() {
+    let server = Postgres::start();
+    let fixture = Fixture::at(&format!("{}?request_timeout=30s", server.url()));
+    assert_eq!(fixture.run(["init"]).code, 0);
+    server.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN PERFORM pg_sleep(2.5); RETURN NULL; END';
+         CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON fencelock_locks
+             INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()",
+    );
+    assert_eq!(fixture.run(["acquire", "job", "-n", "--ttl", "60s"]).code, 0);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_documented_fencing_script_fails_for_a_stale_token_needs_postgres() {
+    let guide = include_str!("../../../../docs/concepts/fencing.md");
+    let script = guide.split("```sql").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let (server, fixture) = (Postgres::start(), Fixture::new());
+    server.sql("CREATE TABLE fences (name text PRIMARY KEY, token bigint NOT NULL)");
+    let file = fixture.write("post.sql", script);
+    let codes = ["token=2", "token=1"].map(|token| {
+        let mut psql = std::process::Command::new(server.psql().get_program());
+        psql.args(["-X", "-d", &server.url(), "-v", token, "-f"]).arg(&file);
+        psql.output().unwrap().status.code()
+    });
+    assert_eq!(codes, [Some(0), Some(3)]);
 }

@@ -13,6 +13,7 @@ use std::{
     ffi::OsString,
     fmt,
     net::IpAddr,
+    num::NonZeroU16,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -35,6 +36,8 @@ const SCHEMA_BYTES_MAX: usize = 63;
 pub(crate) struct Config {
     /// Never empty.
     pub(crate) hosts: Vec<Host>,
+    /// The hosts for notifications, if they differ.
+    notify_hosts: Option<Vec<Host>>,
     pub(crate) database: String,
     pub(crate) user: String,
     pub(crate) password: Option<Password>,
@@ -115,6 +118,7 @@ impl Config {
         let discovery =
             slow_hosts.fold(Duration::ZERO, |sum, _| sum.saturating_add(connect_timeout));
         Ok(Self {
+            notify_hosts: notify_hosts(&given, &hosts)?,
             hosts,
             database: text("dbname").unwrap_or_else(|| user.clone()),
             user,
@@ -134,6 +138,11 @@ impl Config {
             tcp: Tcp::new(&given)?,
             schema: text("schema"),
         })
+    }
+
+    /// Returns the settings of the connection for notifications, if it has its own address.
+    pub(crate) fn for_notifications(&self) -> Option<Self> {
+        Some(Self { hosts: self.notify_hosts.clone()?, ..self.clone() })
     }
 
     /// Returns the unquoted name of the table's schema, or `None` for `public`.
@@ -214,6 +223,22 @@ fn hosts(given: &Parameters) -> Result<Vec<Host>, StoreError> {
         })
     };
     (0..count).map(host).collect()
+}
+
+/// Returns `hosts` with the names in `notify_host` and the port in `notify_port`, if either is set.
+fn notify_hosts(given: &Parameters, hosts: &[Host]) -> Result<Option<Vec<Host>>, StoreError> {
+    let port = given.number::<NonZeroU16>("notify_port")?.map(NonZeroU16::get);
+    let named = |name: &&str| Host { name: (*name).to_owned(), address: None, port: hosts[0].port };
+    let mut hosts = match &*given.list("notify_host") {
+        [] if port.is_none() => return Ok(None),
+        [] => hosts.to_vec(),
+        names if names.contains(&"") => return Err(given.error("notify_host", "has an empty name")),
+        names => names.iter().map(named).collect(),
+    };
+    for host in &mut hosts {
+        host.port = port.unwrap_or(host.port);
+    }
+    Ok(Some(hosts))
 }
 
 /// libpq's default is fixed when it is built: Linux distributions use the first, and others `/tmp`.

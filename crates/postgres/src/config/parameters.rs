@@ -40,6 +40,8 @@ const TABLE: &[(&str, &str, Support)] = &[
     ("load_balance_hosts", "", Ignored),
     ("max_protocol_version", "", Ignored),
     ("min_protocol_version", "PGMINPROTOCOLVERSION", Only(&["3.0"])),
+    ("notify_host", "", Used),
+    ("notify_port", "", Used),
     ("options", "PGOPTIONS", Used),
     ("passfile", "PGPASSFILE", Used),
     ("password", "PGPASSWORD", Used),

@@ -1,6 +1,11 @@
 //! An open connection and the task that drives its socket.
 
-use std::{future::poll_fn, time::Duration};
+use std::{
+    collections::HashMap,
+    future::poll_fn,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use fencelock_store::rt::{
     self,
@@ -14,14 +19,33 @@ use super::backend_key;
 /// How long [`Connection::close`] waits for unfinished requests and the last write.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// How a connection is protected.
+#[derive(Debug)]
+pub(crate) enum Transport {
+    Plain,
+    /// Plain text after a TLS handshake that failed for this reason.
+    FailedTls(String),
+    Tls,
+    Unix,
+}
+
+/// The receiver of the payloads on each channel. Removing one breaks its subscription.
+type Channels = HashMap<String, mpsc::UnboundedSender<String>>;
+
 /// A session on the primary. Dropping it closes the socket without waiting for replies.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
-    /// Notices and notifications, in order. The channel closes when the connection ends.
+    /// Notices, and notifications without a receiver. This closes when the connection ends.
     pub(crate) messages: mpsc::UnboundedReceiver<AsyncMessage>,
     /// The process ID that the server, or a pooler, announced at login.
     pub(crate) announced_pid: Option<i32>,
+    /// The process that ran the first statement.
+    pub(crate) first_pid: Option<i32>,
+    /// The [statements](super::overrides) to append to each `BEGIN`.
+    pub(crate) overrides: String,
+    pub(crate) transport: Transport,
+    channels: Arc<Mutex<Channels>>,
     /// Ends the task when dropped.
     _task: oneshot::Sender<()>,
 }
@@ -38,22 +62,57 @@ impl Connection {
     {
         let announced_pid = backend_key::announced_pid(&client).await;
         let ((sender, messages), (task, dropped)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let channels = Arc::<Mutex<Channels>>::default();
+        let routes = Arc::clone(&channels);
         let drive = async move {
             while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
                 match message {
-                    Ok(message) => drop(sender.send(message)),
+                    Ok(message) => {
+                        if let AsyncMessage::Notification(it) = &message
+                            && let Some(receiver) = lock(&routes).get(it.channel())
+                        {
+                            let _ = receiver.send(it.payload().to_owned());
+                        } else {
+                            let _ = sender.send(message);
+                        }
+                    }
                     Err(error) => {
                         let sqlstate = error.code().map(|code| code.code());
-                        return tracing::debug!(%error, sqlstate, "a PostgreSQL connection ended");
+                        tracing::debug!(%error, sqlstate, "a PostgreSQL connection ended");
+                        break;
                     }
                 }
             }
+            lock(&routes).clear();
         };
         rt::try_spawn(async move {
             // The drop is checked first, so that no queued request is sent after it.
             rt::first(dropped, drive).await;
         });
-        Self { client, messages, announced_pid, _task: task }
+        Self {
+            client,
+            messages,
+            announced_pid,
+            first_pid: None,
+            overrides: String::new(),
+            transport: Transport::Plain,
+            channels,
+            _task: task,
+        }
+    }
+
+    pub(super) fn over(self, transport: Transport) -> Self {
+        Self { transport, ..self }
+    }
+
+    /// Returns whether the first statement ran in the announced process. A pooler usually announces
+    /// an ID of its own.
+    pub(crate) fn seems_direct(&self) -> bool {
+        self.first_pid.is_some() && self.first_pid == self.announced_pid
+    }
+
+    pub(crate) fn channels(&self) -> MutexGuard<'_, Channels> {
+        lock(&self.channels)
     }
 
     /// Ends the session in a way that adds nothing to the server's log.
@@ -61,4 +120,8 @@ impl Connection {
         drop(self.client);
         rt::timeout(CLOSE_TIMEOUT, async { while self.messages.recv().await.is_some() {} }).await;
     }
+}
+
+fn lock(channels: &Mutex<Channels>) -> MutexGuard<'_, Channels> {
+    channels.lock().unwrap_or_else(PoisonError::into_inner)
 }

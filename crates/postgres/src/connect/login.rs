@@ -15,7 +15,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{
-    Connection,
+    Connection, Transport, overrides,
     socket::{self, Address},
     tls,
 };
@@ -26,9 +26,6 @@ use crate::{
 
 /// The protocol's `SSLRequest`: its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
-
-const WRITABLE: &str =
-    "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only')";
 
 pub(super) struct Login<'a> {
     pub(super) config: &'a Config,
@@ -56,7 +53,8 @@ impl Login<'_> {
             // libpq ignores `sslmode` on a Unix socket.
             Address::Unix(path) => {
                 let stream = fork::connect_unix(path).await.map_err(|it| self.unreachable(&it))?;
-                self.start(stream, NoTls, SslMode::Disable).await
+                let connection = self.start(stream, NoTls, SslMode::Disable).await;
+                connection.map(|it| it.over(Transport::Unix))
             }
         };
         self.require_writable(connection.map_err(|failure| failure.error)?).await
@@ -72,8 +70,12 @@ impl Login<'_> {
         if mode >= Mode::Prefer && self.offers_tls(&mut stream).await? {
             return match self.start_tls(stream).await {
                 Err(first) if first.depends_on_tls && mode == Mode::Prefer => {
-                    let second = self.start(open().await?, NoTls, SslMode::Disable).await;
-                    second.map_err(|second| if second.depends_on_tls { first } else { second })
+                    match self.start(open().await?, NoTls, SslMode::Disable).await {
+                        // The server itself has rejected TLS for this user.
+                        Ok(connection) if first.error.is_reachable() => Ok(connection),
+                        Ok(connection) => Ok(connection.over(self.fell_back(&first.error))),
+                        Err(second) => Err(if second.depends_on_tls { first } else { second }),
+                    }
                 }
                 result => result,
             };
@@ -90,6 +92,18 @@ impl Login<'_> {
             }
             result => result,
         }
+    }
+
+    /// Warns that a failed handshake has left the connection unencrypted.
+    fn fell_back(&self, error: &StoreError) -> Transport {
+        let cause = super::cause(error);
+        tracing::warn!(
+            target: "fencelock_postgres::tls",
+            store = %self.config,
+            "the TLS handshake failed ({cause}), so the connection is not encrypted; correct the \
+             certificates, and set sslmode=verify-full to rule this out"
+        );
+        Transport::FailedTls(cause)
     }
 
     async fn offers_tls(&self, stream: &mut TcpStream) -> Result<bool, StoreError> {
@@ -117,7 +131,7 @@ impl Login<'_> {
             &mut rustls,
             &self.host.name,
         );
-        self.start(stream, tls, SslMode::Require).await
+        Ok(self.start(stream, tls, SslMode::Require).await?.over(Transport::Tls))
     }
 
     /// Sends the startup message and authenticates. TLS has already been negotiated.
@@ -156,16 +170,27 @@ impl Login<'_> {
         Err(Failure { error, depends_on_tls })
     }
 
-    async fn require_writable(&self, connection: Connection) -> Result<Connection, StoreError> {
-        let reply = (connection.client.simple_query(WRITABLE).await)
+    /// Reads the session's settings, and fails unless it can write.
+    async fn require_writable(&self, mut connection: Connection) -> Result<Connection, StoreError> {
+        let query = format!(
+            "SET LOCAL statement_timeout = 0; SELECT pg_catalog.pg_is_in_recovery(), \
+             pg_catalog.current_setting('transaction_read_only'), pg_catalog.pg_backend_pid(), {}",
+            overrides::expression()
+        );
+        let reply = (connection.client.simple_query(&query).await)
             .map_err(|error| error::from_driver(self.config, error, Outcome::NotDone))?;
-        let state = reply.iter().find_map(|message| match message {
-            SimpleQueryMessage::Row(row) => Some((row.try_get(0).ok()??, row.try_get(1).ok()??)),
+        let row = reply.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         });
-        let (cause, remedy) = match state {
-            Some(("f", "off")) => return Ok(connection),
-            Some(("t", _)) => ("the server is a standby", "list the primary in the URL"),
+        let column = |index: usize| row?.try_get(index).ok()?;
+        let (cause, remedy) = match (column(0), column(1)) {
+            (Some("f"), Some("off")) => {
+                connection.first_pid = column(2).and_then(|pid| pid.parse().ok());
+                column(3).unwrap_or_default().clone_into(&mut connection.overrides);
+                return Ok(connection);
+            }
+            (Some("t"), _) => ("the server is a standby", "list the primary in the URL"),
             _ => ("default_transaction_read_only is on", "use a server and a role that can write"),
         };
         connection.close().await;

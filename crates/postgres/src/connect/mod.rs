@@ -3,6 +3,7 @@
 mod backend_key;
 mod connection;
 mod login;
+mod overrides;
 mod socket;
 mod tls;
 
@@ -13,7 +14,7 @@ use std::{
 
 use fencelock_store::{Credentials, StoreError, rt};
 
-pub(crate) use self::connection::Connection;
+pub(crate) use self::connection::{Connection, Transport};
 use self::{login::Login, socket::Resolver};
 use crate::{config::Config, error};
 
@@ -101,7 +102,8 @@ impl Connector {
                         return result;
                     }
                     None => {
-                        let cause = format!("no reply within {:?}", config.connect_timeout);
+                        let limit = config.connect_timeout;
+                        let cause = format!("no reply within {limit:?}; {}", error::FULL_POOL);
                         failures.push((host, error::unreachable(config, cause)));
                     }
                 }
@@ -114,7 +116,8 @@ impl Connector {
             failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
         Err(if failures.iter().any(|(_, error)| error.is_reachable()) {
             let message = format!("{config} has no host that accepts writes now");
-            StoreError::unavailable(message).with_source(causes.join("; ")).reachable()
+            let error = StoreError::unavailable(message).with_source(causes.join("; ")).reachable();
+            if failures.iter().any(|(_, it)| it.is_partial()) { error.partial() } else { error }
         } else {
             error::unreachable(config, causes.join("; "))
         })

@@ -1,16 +1,25 @@
 //! The queue between callers and the worker thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{
     Outcome, StoreError, StoreErrorKind, StoreResult,
-    rt::sync::{Notify, oneshot, watch},
+    rt::{
+        self,
+        sync::{Notify, oneshot, watch},
+    },
     transactional::{Call, Number, RequestQueue},
 };
 
 use super::job::{Job, Status, Ticket, Work};
-use crate::sql::session::Settings;
+use crate::{error, sql::session::Settings};
+
+/// A waiter stays away from a crowded server for this long, and for up to as long again.
+const CROWDED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inbox {
     pub(crate) settings: Arc<Settings>,
@@ -28,6 +37,8 @@ struct State {
     activity: Activity,
     /// Whether a commit has timed out since the last request that succeeded.
     is_commit_stuck: bool,
+    /// Until when waiters do not connect.
+    paused_until: Moment,
     is_closed: bool,
 }
 
@@ -102,8 +113,13 @@ impl Inbox {
                 "because another transaction keeps the lock's row or its table locked"
             }
         };
-        let message =
+        let mut message =
             format!("a request to {} timed out {cause}", self.settings.connector.config());
+        if activity == Activity::Connecting
+            || activity == Activity::Working && self.settings.is_pooled()
+        {
+            message = format!("{message}; {}", error::FULL_POOL);
+        }
         let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
         match activity {
             // The first attempt has its own limit for each host, which a waiter must not cut short.
@@ -114,6 +130,21 @@ impl Inbox {
             // The primary is merely busy, so even a client that has just started keeps waiting.
             Activity::Working | Activity::Blocked => error.partial(),
         }
+    }
+
+    /// Keeps waiters from connecting for a while, which leaves room for holders.
+    pub(crate) fn pause_waiters(&self) {
+        let pause = CROWDED_PAUSE.mul_f64(1.0 + f64::from(rt::chance()) / f64::from(u32::MAX));
+        self.state().paused_until = rt::monotonic_now().saturating_add(pause);
+    }
+
+    /// Fails during that pause.
+    pub(crate) fn admit_waiter(&self) -> Result<(), StoreError> {
+        if rt::monotonic_now() >= self.state().paused_until {
+            return Ok(());
+        }
+        let cause = "a waiter leaves the last ones to holders and other applications";
+        Err(error::crowded(self.settings.connector.config(), cause))
     }
 
     /// Removes the job to run next.

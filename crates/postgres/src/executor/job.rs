@@ -3,10 +3,10 @@
 use std::{
     any::Any,
     error::Error,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, PoisonError},
 };
 
-use fencelock_core::{LockName, Moment};
+use fencelock_core::{Acquired, LockName, Moment, Renewed};
 use fencelock_store::{
     Outcome, Reply, StoreError, StoreResult,
     rt::sync::oneshot,
@@ -31,7 +31,22 @@ pub(crate) type Query = Box<
 /// A lock operation, which can share a transaction with others.
 pub(crate) struct Operation {
     pub(crate) names: Vec<LockName>,
+    /// Whether this is an acquire that would wait for a busy lock, and can do so outside the queue.
+    pub(crate) may_wait: bool,
     pub(crate) apply: Box<dyn Fn(&mut Rows) -> Answer + Send>,
+}
+
+impl Operation {
+    pub(crate) fn new<A: Send + 'static>(
+        names: &[LockName],
+        apply: impl Fn(&mut Rows) -> A + Send + 'static,
+    ) -> Self {
+        Self {
+            names: names.to_vec(),
+            may_wait: false,
+            apply: Box::new(move |rows| Box::new(apply(rows))),
+        }
+    }
 }
 
 pub(crate) enum Work {
@@ -56,7 +71,12 @@ pub(crate) struct Ticket {
 impl Ticket {
     /// Returns whether the caller has given up.
     pub(crate) fn is_abandoned(&self, now: Moment) -> bool {
-        now >= self.by && self.status.withdraw() || self.status.is(Fate::Withdrawn)
+        now >= self.by && self.status.withdraw() || self.status.advance(&[]) == Fate::Withdrawn
+    }
+
+    /// Returns whether the request is still wanted and may be applied.
+    pub(crate) fn claim(&self, now: Moment) -> bool {
+        !self.is_abandoned(now) && self.status.claim()
     }
 
     pub(crate) fn succeed(self, reply: Reply<Answer>) {
@@ -72,6 +92,9 @@ impl Ticket {
         if error.is_reachable() {
             copy = copy.reachable();
         }
+        if error.is_partial() {
+            copy = copy.partial();
+        }
         if error.is_login_rejected() {
             copy = copy.login_rejected();
         }
@@ -79,29 +102,39 @@ impl Ticket {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Fate {
-    Applied,
+    #[default]
+    Waiting,
+    Claimed,
+    /// The caller gave up after the request was claimed.
+    TooLate,
     Withdrawn,
 }
 
 /// Decides the race between a caller that gives up and the worker that applies its request.
 #[derive(Debug, Default)]
-pub(crate) struct Status(OnceLock<Fate>);
+pub(crate) struct Status(Mutex<Fate>);
 
 impl Status {
     /// Returns `true` if the request may be applied.
     pub(crate) fn claim(&self) -> bool {
-        *self.0.get_or_init(|| Fate::Applied) == Fate::Applied
+        self.advance(&[(Fate::Waiting, Fate::Claimed)]) != Fate::Withdrawn
+    }
+
+    /// Undoes the claim of a request that certainly had no effect.
+    pub(crate) fn unclaim(&self) {
+        self.advance(&[(Fate::Claimed, Fate::Waiting), (Fate::TooLate, Fate::Withdrawn)]);
     }
 
     /// Returns `true` if the request will never be applied.
     pub(crate) fn withdraw(&self) -> bool {
-        *self.0.get_or_init(|| Fate::Withdrawn) == Fate::Withdrawn
+        let steps = [(Fate::Waiting, Fate::Withdrawn), (Fate::Claimed, Fate::TooLate)];
+        self.advance(&steps) == Fate::Withdrawn
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
-        self.is(Fate::Applied)
+        matches!(self.advance(&[]), Fate::Claimed | Fate::TooLate)
     }
 
     /// Withdraws the request if possible, and returns the outcome to report with a failure.
@@ -109,8 +142,11 @@ impl Status {
         if self.withdraw() { Outcome::NotDone } else { Outcome::Unknown }
     }
 
-    fn is(&self, fate: Fate) -> bool {
-        self.0.get() == Some(&fate)
+    /// Takes the step that starts at the current fate, if there is one, and returns the result.
+    fn advance(&self, steps: &[(Fate, Fate)]) -> Fate {
+        let mut fate = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *fate = steps.iter().find(|(from, _)| *from == *fate).map_or(*fate, |(_, to)| *to);
+        *fate
     }
 }
 
@@ -124,4 +160,11 @@ pub(crate) fn query<A: Send + 'static>(
         let reply = run(session);
         Box::pin(async { Ok(reply.await?.map(|answer| Box::new(answer) as Answer)) })
     }))
+}
+
+/// Returns whether an answer says that its caller holds a lease.
+pub(crate) fn shows_lease(answer: &Answer) -> bool {
+    let is_extended = |all: &Vec<Renewed>| all.iter().any(|it| it.remaining().is_some());
+    matches!(answer.downcast_ref(), Some(Acquired::Granted(_)))
+        || answer.downcast_ref().is_some_and(is_extended)
 }

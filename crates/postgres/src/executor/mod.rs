@@ -1,6 +1,8 @@
 //! Queues requests, and runs them in batches on the store's thread.
 
+mod commit;
 pub(crate) mod inbox;
 pub(crate) mod job;
+mod single;
 mod transaction;
 pub(crate) mod worker;

@@ -3,22 +3,27 @@
 //! 1. Begin, lock the rows in the order of their names, and read them with the server's time.
 //! 2. Apply the rules in memory, write the rows that changed, and commit.
 //!
-//! Wakeups follow in a third round trip, if there are any.
+//! Wakeups follow in a third round trip, if there are any. Reads and most polls need only a plain
+//! read, and an uncontended lock only a [single](super::single) statement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use fencelock_core::{ListenerId, LockName};
 use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, rt, transactional::Call};
-use futures_util::future::{join, join3};
-use tokio_postgres::{AsyncMessage, Row, error::Severity, types::Type};
+use futures_util::future::join3;
+use tokio_postgres::{Row, error::SqlState, types::Type};
 
-use super::job::{Answer, Job, Operation};
+use super::{
+    commit,
+    job::{Answer, Job, Operation},
+    single,
+};
 use crate::{
     sql::{
         notify,
         session::{Backend, Failure, Session},
     },
-    table::rows::{Changes, Rows},
+    table::rows::{self, Changes, Rows},
 };
 
 /// The names that a batch uses.
@@ -68,128 +73,149 @@ pub(crate) async fn run(
             if rows.is_empty() {
                 return Ok(Committed { replies, new_rows: 0 });
             }
-            session.create_table().await?;
+            session.create_table_for_lock().await?;
         }
     }
-    let (mut rows, first) = read(session, scope).await?;
-    let replies = apply(session, batch, &mut rows);
-    if scope.written.is_empty() {
+    if let ([job], 1) = (batch, scope.written.len())
+        && let Some(reply) = single::run(session, job).await?
+    {
+        return Ok(Committed { replies: vec![Some(reply)], new_rows: 0 });
+    }
+    if batch.iter().all(|job| may_only_read(session, job))
+        && let Some(replies) = without_writing(session, batch, scope).await?
+    {
         return Ok(Committed { replies, new_rows: 0 });
     }
-    commit(session, &rows.changes(), &first).await?;
+    let (mut rows, first) = read(session, scope, Access::Lock).await?;
+    if !scope.written.iter().all(|name| rows.contains(name)) {
+        return Err(hidden_rows(session));
+    }
+    // The wait for the rows may have outlasted a deadline.
+    let now = session.settings.clock.now();
+    let apply = |job: &Job<Operation>| {
+        job.ticket.claim(now).then(|| session.reply((job.work.apply)(&mut rows), &rows))
+    };
+    let replies = batch.iter().map(apply).collect();
+    write(session, &rows, &first).await?;
     // Notify before replying, because the caller's process may exit as soon as it has the reply.
     notify::wake(session, &rows.take_wakeups()).await;
     Ok(Committed { replies, new_rows: rows.count_empty() })
 }
 
-/// Locks and reads the rows. Also returns the first result, which describes the transaction.
-async fn read(session: &mut Session, scope: &Scope) -> Result<(Rows, Row), Failure> {
+/// Returns whether a job is a read, or the poll of a waiter behind a pooler.
+fn may_only_read(session: &Session, job: &Job<Operation>) -> bool {
+    match *job.ticket.call {
+        Call::Read => true,
+        Call::Acquire(token) => {
+            session.settings.is_pooled() && session.known.is_polling(&job.work.names, token)
+        }
+        _ => false,
+    }
+}
+
+/// Answers from a plain read, unless the rules have something to write or announce.
+async fn without_writing(
+    session: &mut Session,
+    batch: &[Job<Operation>],
+    scope: &Scope,
+) -> Result<Option<Vec<Option<Reply<Answer>>>>, Failure> {
+    let (mut rows, _) = read(session, scope, Access::Read).await?;
+    let reply = |job: &Job<Operation>| Some(session.reply((job.work.apply)(&mut rows), &rows));
+    let replies = batch.iter().map(reply).collect();
+    let is_complete = scope.written.iter().all(|name| rows.contains(name));
+    Ok((is_complete && rows.changes().names.is_empty() && rows.take_wakeups().is_empty())
+        .then_some(replies))
+}
+
+#[derive(Clone, Copy)]
+enum Access {
+    Read,
+    /// Locks the rows to be written, and leaves the transaction open.
+    Lock,
+}
+
+/// Reads the rows. Also returns the first result, which describes the transaction.
+async fn read(
+    session: &mut Session,
+    scope: &Scope,
+    access: Access,
+) -> Result<(Rows, Row), Failure> {
     let (client, sql) = (session.client(), &session.settings.sql);
     let written: Vec<_> = scope.written.iter().map(LockName::as_bytes).collect();
     let all: Vec<_> = scope.written.union(&scope.read).map(LockName::as_bytes).collect();
     let (written, all) = ([(&written as _, Type::BYTEA_ARRAY)], [(&all as _, Type::BYTEA_ARRAY)]);
     let sent = rt::monotonic_now();
-    let results = if scope.written.is_empty() {
-        session.without_flush(client.query_typed(&sql.read, &all)).await?
-    } else {
-        // The driver sends each statement when its future is first polled.
-        let begin = session.begin_prepared();
-        let (lock, read) = (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
-        let (begun, locked, results) = join3(client.batch_execute(&begin), lock, read).await;
-        begun.and(locked).and(results)?
+    let results = match access {
+        Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await?,
+        Access::Lock => {
+            // The driver sends each statement when its future is first polled.
+            let begin = session.begin_prepared();
+            let (lock, read) =
+                (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
+            let (begun, locked, results) = join3(client.batch_execute(&begin), lock, read).await;
+            begun.and(locked).and(results)?
+        }
     };
     let first = results.first().cloned().ok_or_else(|| hidden_rows(session))?;
+    session.server_clock.note(rows::store_time(first.try_get("clock")?), rt::monotonic_now());
     session.note_round_trip(sent);
     session.check_backend(first.try_get("pid")?)?;
     let mut rows = session.rows(&first)?;
     for row in &results {
-        rows.load(row)?;
+        rows.load(row, row.try_get::<_, Option<_>>("version")?.unwrap_or_default())?;
         for key in row.try_get::<_, Vec<i64>>("gone")? {
-            rows.set_gone(ListenerId::from_u64(key.cast_unsigned()));
+            // A session's own advisory locks do not stop it.
+            let listener = ListenerId::from_u64(key.cast_unsigned());
+            if !session.connection.channels().contains_key(&notify::channel(listener)) {
+                rows.set_gone(listener);
+            }
         }
-    }
-    if !scope.written.iter().all(|name| rows.contains(name)) {
-        return Err(hidden_rows(session));
     }
     rows.locked.clone_from(&scope.written);
     session.note_boot(&first)?;
     Ok((rows, first))
 }
 
-fn apply(
-    session: &Session,
-    batch: &[Job<Operation>],
-    rows: &mut Rows,
-) -> Vec<Option<Reply<Answer>>> {
-    // The wait for the rows may have outlasted a deadline.
-    let now = session.settings.clock.now();
-    let apply = |job: &Job<Operation>| {
-        let is_wanted = !job.ticket.is_abandoned(now) && job.ticket.status.claim();
-        is_wanted.then(|| session.reply((job.work.apply)(rows), rows))
-    };
-    batch.iter().map(apply).collect()
-}
-
-async fn commit(session: &mut Session, changes: &Changes, first: &Row) -> Result<(), Failure> {
+/// Writes the rows that changed, and ends the transaction.
+async fn write(session: &mut Session, rows: &Rows, first: &Row) -> Result<(), Failure> {
+    let changes = rows.changes();
+    session.commit_level = first.try_get("level")?;
     if changes.names.is_empty() {
+        session.known.update(rows, &changes, &HashMap::new());
         return Ok(session.client().batch_execute("ROLLBACK").await?);
     }
-    // The role may have weakened the setting. Only `remote_apply` is stronger than `on`.
-    let level = match (changes.must_be_durable, first.try_get("level")?) {
-        (false, _) => "off",
-        (true, "remote_apply") => "remote_apply",
-        (true, _) => "on",
-    };
     let backend = Backend { pid: first.try_get("pid")?, started: first.try_get("started")? };
-    let parameters = [
-        (&changes.names as _, Type::BYTEA_ARRAY),
-        (&changes.holders as _, Type::BYTEA_ARRAY),
-        (&changes.fencing_tokens as _, Type::INT8_ARRAY),
-        (&changes.expiries as _, Type::TIMESTAMPTZ_ARRAY),
-        (&changes.deletions as _, Type::TIMESTAMPTZ_ARRAY),
-        (&changes.records as _, Type::BYTEA_ARRAY),
-        (&changes.queues as _, Type::BYTEA_ARRAY),
-        (&changes.listeners as _, Type::TEXT_ARRAY),
-        (&backend.started as _, Type::TIMESTAMPTZ),
-    ];
-    take_warning(session);
-    session.committing = Some(backend);
-    let (client, commit) =
-        (session.client(), format!("SET LOCAL synchronous_commit = {level}; COMMIT"));
-    let write = session.execute(&session.settings.sql.write, &parameters);
-    let (written, committed) = join(write, client.batch_execute(&commit)).await;
-    let written = written.and_then(|count| committed.map(|()| count))?;
-    session.committing = None;
-    if usize::try_from(written) != Ok(changes.names.len()) {
-        return Err(hidden_rows(session));
-    }
-    // A cancelled wait for the synchronous replicas is reported as a success with a warning.
-    match take_warning(session).filter(|_| changes.must_be_durable) {
-        None => Ok(()),
-        Some(warning) => {
-            let message =
-                format!("PostgreSQL did not confirm that the commit is durable: {warning}");
-            Err(StoreError::unknown(message).reachable().into())
-        }
-    }
+    commit::take_warning(session);
+    session.committing.set(Some(backend));
+    let written = send(session, &changes, backend).await?;
+    commit::check_durable(session, &changes)?;
+    let names: Vec<&[u8]> = written.try_get("names")?;
+    let versions: Vec<&[u8]> = written.try_get("versions")?;
+    session.known.update(rows, &changes, &names.into_iter().zip(versions).collect());
+    Ok(())
 }
 
-/// Discards the messages received so far, and returns the last warning among them.
-fn take_warning(session: &mut Session) -> Option<String> {
-    let messages = std::iter::from_fn(|| session.connection.messages.try_recv().ok());
-    let warnings = messages.filter_map(|message| match message {
-        AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
-            Some(notice.message().to_owned())
+async fn send(session: &Session, changes: &Changes, backend: Backend) -> Result<Row, Failure> {
+    let mut parameters = changes.columns();
+    parameters.extend([
+        (&changes.versions as _, Type::BYTEA_ARRAY),
+        (&backend.started as _, Type::TIMESTAMPTZ),
+    ]);
+    let write = session.query(&session.settings.sql.write, &parameters);
+    match commit::after(session, changes, write).await {
+        Ok(mut results) => results.pop().ok_or_else(|| hidden_rows(session)),
+        Err(error) if error.code() == Some(&SqlState::DIVISION_BY_ZERO) => {
+            Err(hidden_rows(session))
         }
-        _ => None,
-    });
-    warnings.last()
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn hidden_rows(session: &Session) -> Failure {
     let message = format!(
-        "a transaction on {} did not see or write all of its rows; remove any trigger or row \
-         security policy from the table, and use a pooler only in session or transaction mode",
+        "a transaction on {} did not see, lock or write all of its rows; remove any trigger or row \
+         security policy from the table, use a pooler only in session or transaction mode, and \
+         check that the server is PostgreSQL",
         session.settings.sql.table
     );
     StoreError::new(StoreErrorKind::Protocol, Outcome::NotDone, message).into()

@@ -3,7 +3,7 @@
 //! The worker has its own thread. On a caller's runtime, a task that blocked between the two round
 //! trips would keep rows locked against every other client and against its own renewals.
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
 
 use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{
@@ -14,7 +14,7 @@ use tokio_postgres::error::SqlState;
 
 use super::{
     inbox::{self, Activity, Inbox},
-    job::{Job, Operation, Query, Work},
+    job::{self, Job, Operation, Query, Work},
     transaction::{self, Scope},
 };
 use crate::sql::{
@@ -28,9 +28,9 @@ const BATCH_NAMES: usize = 256;
 /// After a batch of this many requests, the next one waits up to [`GATHER_TIME`] for their callers.
 const GATHER_FROM: usize = 4;
 const GATHER_TIME: Duration = Duration::from_millis(1);
-/// The worker abandons a silent connection at its requests' last deadline, within these bounds.
-const MIN_PATIENCE: Duration = Duration::from_secs(2);
-const MAX_PATIENCE: Duration = Duration::from_secs(30);
+/// The bounds on how long a connection that has worked may be silent before it is replaced.
+const MIN_SILENCE: Duration = Duration::from_secs(2);
+const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Worker {
     inbox: Arc<Inbox>,
@@ -42,6 +42,8 @@ pub(crate) struct Worker {
     abandoned: Option<Backend>,
     /// Jobs that wait for a stuck row or a new connection. They precede those in the inbox.
     postponed: Vec<Job<Work>>,
+    /// Whether this client has held a lock, which entitles it to a connection on a crowded server.
+    has_held: bool,
     stuck: StuckRows,
     sweeper: Sweeper,
 }
@@ -55,6 +57,7 @@ impl Worker {
             served_by: None,
             abandoned: None,
             postponed: Vec::new(),
+            has_held: false,
             stuck: StuckRows::default(),
             sweeper: Sweeper::new(),
         }
@@ -136,9 +139,18 @@ impl Worker {
     async fn transact(&mut self, batch: Vec<Job<Operation>>) {
         let scope = Scope::of(&batch, |name| self.stuck.contains(name));
         let patience = self.patience(batch.iter().map(|job| job.ticket.by));
-        let run = async |session: &mut Session| transaction::run(session, &batch, &scope).await;
+        let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
+        let run = async |session: &mut Session| {
+            if is_waiter && session.is_crowded.is_none() {
+                session.is_crowded = Some(session.is_among_last().await);
+            }
+            transaction::run(session, &batch, &scope).await
+        };
         let failure = match self.attempt(patience, run).await {
             Ok(committed) => {
+                self.has_held |=
+                    committed.replies.iter().flatten().any(|it| job::shows_lease(&it.answer));
+                self.leave_room();
                 let (size, submitted) = (batch.len(), self.inbox.submitted());
                 for (job, reply) in batch.into_iter().zip(committed.replies) {
                     if let Some(reply) = reply {
@@ -174,6 +186,19 @@ impl Worker {
         })
         .await;
         self.stuck = stuck;
+    }
+
+    /// Closes the connection of a mere waiter on a crowded server, so that a holder can have it.
+    fn leave_room(&mut self) {
+        let Some(session) = self.session.as_mut().filter(|it| it.is_crowded == Some(true)) else {
+            return;
+        };
+        if self.has_held {
+            session.is_crowded = Some(false);
+        } else {
+            self.inbox.pause_waiters();
+            self.disconnect();
+        }
     }
 
     /// Waits briefly for the callers of a batch of `size` requests to send their next ones.
@@ -219,7 +244,7 @@ impl Worker {
     /// Runs housekeeping on the current connection, and returns whether it succeeded.
     async fn maintain(&mut self, work: impl AsyncFnOnce(&Session) -> Result<(), Failure>) -> bool {
         let Some(session) = &self.session else { return false };
-        match rt::timeout(MIN_PATIENCE, work(session)).await {
+        match rt::timeout(MIN_SILENCE, work(session)).await {
             Some(Ok(())) => return true,
             // The transaction has been rolled back, so the connection is still usable.
             Some(Err(Failure::Driver(error))) if error.as_db_error().is_some() => {
@@ -230,12 +255,16 @@ impl Worker {
         false
     }
 
+    /// Returns the time until the last of `deadlines`.
     fn patience(&self, deadlines: impl IntoIterator<Item = Moment>) -> Duration {
         let last = deadlines.into_iter().max().unwrap_or_default();
-        last.saturating_since(self.inbox.settings.clock.now()).clamp(MIN_PATIENCE, MAX_PATIENCE)
+        last.saturating_since(self.inbox.settings.clock.now()).max(MIN_SILENCE)
     }
 
     /// Runs `work`, connecting first if necessary.
+    ///
+    /// A commit gets the whole `patience`. Before that, an old connection gets half, which leaves
+    /// time to try a new one if its server has vanished.
     async fn attempt<T>(
         &mut self,
         patience: Duration,
@@ -250,14 +279,26 @@ impl Worker {
                 session
             }
         };
+        let (committing, start) = (Rc::clone(&session.committing), rt::monotonic_now());
+        let silence = match self.served_by {
+            Some(_) => (patience / 2).clamp(MIN_SILENCE, MAX_SILENCE),
+            None => patience,
+        };
+        let expiry = async {
+            rt::sleep(silence).await;
+            if committing.get().is_some() {
+                let elapsed = rt::monotonic_now().saturating_since(start);
+                rt::sleep(patience.saturating_sub(elapsed)).await;
+            }
+        };
         let attempt = async {
             if let Some(backend) = self.abandoned.take() {
                 session.cancel(backend).await;
             }
             work(session).await
         };
-        let Some(result) = rt::timeout(patience, attempt).await else {
-            let outcome = session.committing.map_or(Outcome::NotDone, |_| Outcome::Unknown);
+        let Some(result) = rt::first(attempt, expiry).await else {
+            let outcome = committing.get().map_or(Outcome::NotDone, |_| Outcome::Unknown);
             return Err(self.inbox.timed_out(outcome).into());
         };
         let result = result?;
@@ -291,6 +332,10 @@ impl Worker {
             }
         }
         if !was_connected {
+            // Only a refusal for too many connections is partial.
+            if error.is_partial() && !self.has_held {
+                self.inbox.pause_waiters();
+            }
             self.fail_waiting(&error);
         }
         self.disconnect();
@@ -304,7 +349,7 @@ impl Worker {
 
     fn disconnect(&mut self) {
         let Some(session) = self.session.take() else { return };
-        self.abandoned = session.committing;
+        self.abandoned = session.committing.get();
         // The next connection may reach a promoted replica, so holders must confirm their leases.
         if self.served_by.take().is_some() {
             self.failovers.record(self.inbox.settings.clock.now());

@@ -1,14 +1,15 @@
-//! Receives wakeups on a connection of their own, which all subscriptions of a store share.
+//! Opens and ends subscriptions, on the request connection unless the URL names another address.
 //!
 //! For each subscription, the connection listens on a channel and holds an advisory lock. The lock
 //! ends with the connection, which tells other clients to skip the waiters of a dead process.
 //!
 //! Both are session state, which a pooler in transaction mode would leave on a connection that other
-//! applications use. The connection is therefore tested first, and waiters poll if it fails.
+//! applications use. A second connection therefore tests a pooler first, and waiters poll if that
+//! fails.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use fencelock_core::{Incarnation, ListenerId, Moment, Wakeup};
+use fencelock_core::{Incarnation, ListenerId, Moment};
 use fencelock_store::{
     Reply, StoreError,
     rt::{
@@ -20,7 +21,7 @@ use fencelock_store::{
 use tokio_postgres::{AsyncMessage, Client};
 
 use crate::{
-    connect::Connection,
+    connect::{Connection, Connector},
     executor::{
         inbox::Inbox,
         job::{self, Work},
@@ -29,10 +30,9 @@ use crate::{
         notify,
         session::{self, Failure},
     },
-    table::rows::advisory_key,
 };
 
-/// The time limit for a statement on the listening connection.
+/// The time limit for a statement on the second connection.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for a statement of the test on the request connection, which renewals also need.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     Subscribe {
         listener: ListenerId,
         /// Dropped if the subscription breaks.
-        wakeups: mpsc::UnboundedSender<Wakeup>,
+        payloads: mpsc::UnboundedSender<String>,
         done: oneshot::Sender<Result<(), StoreError>>,
     },
     Unsubscribe(ListenerId),
@@ -55,47 +55,50 @@ pub(crate) enum Command {
 
 pub(crate) struct Listener {
     inbox: Arc<Inbox>,
-    connection: Option<Connection>,
-    /// The run of the server that the connection leads to.
-    server: Option<Incarnation>,
-    subscriptions: HashMap<ListenerId, mpsc::UnboundedSender<Wakeup>>,
+    /// Leads to the address for notifications, if there is one.
+    own_address: Option<Connector>,
+    /// The connection to that address, and the run of its server.
+    connection: Option<(Connection, Incarnation)>,
+    /// The subscriptions on the request connection. A broken one has no sender left.
+    shared: HashMap<ListenerId, mpsc::WeakUnboundedSender<String>>,
+    /// Whether the pooler has passed the test.
+    keeps_sessions: bool,
     /// Until when notifications are assumed not to arrive.
-    pooled_until: Moment,
+    failed_until: Moment,
 }
 
 impl Listener {
     pub(crate) fn new(inbox: Arc<Inbox>) -> Self {
         Self {
+            own_address: inbox.settings.connector.config().for_notifications().map(Connector::new),
             inbox,
             connection: None,
-            server: None,
-            subscriptions: HashMap::new(),
-            pooled_until: Moment::START,
+            shared: HashMap::new(),
+            keeps_sessions: false,
+            failed_until: Moment::START,
         }
     }
 
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut workers_server = self.inbox.server.subscribe();
         loop {
-            let message = async {
+            let disconnected = async {
                 match &mut self.connection {
-                    Some(connection) => connection.messages.recv().await,
+                    Some((connection, _)) => while connection.messages.recv().await.is_some() {},
                     None => std::future::pending().await,
                 }
             };
             rt::select! {
-                message = message => self.deliver(message),
+                () = disconnected => self.connection = None,
                 // After a failover, a former primary that hangs can keep the connection open. Its
                 // subscribers would receive nothing, and the new primary would skip their waiters.
                 Ok(()) = workers_server.changed() => {
-                    if *workers_server.borrow() != self.server {
-                        self.disconnect();
-                    }
+                    self.connection.take_if(|(_, own)| workers_server.borrow().as_ref() != Some(own));
                 }
                 command = commands.recv() => match command {
                     Some(Command::Subscribe { done, .. }) if done.is_closed() => {}
-                    Some(Command::Subscribe { listener, wakeups, done }) => {
-                        let result = self.subscribe(listener, wakeups).await;
+                    Some(Command::Subscribe { listener, payloads, done }) => {
+                        let result = self.subscribe(listener, payloads).await;
                         let _ = done.send(result.map_err(|it| self.inbox.settings.error(it)));
                     }
                     Some(Command::Unsubscribe(listener)) => self.unsubscribe(listener).await,
@@ -103,77 +106,89 @@ impl Listener {
                 },
             }
         }
-        if let Some(connection) = self.connection {
+        if let Some((connection, _)) = self.connection {
             connection.close().await;
-        }
-    }
-
-    fn deliver(&mut self, message: Option<AsyncMessage>) {
-        match message {
-            Some(AsyncMessage::Notification(notification)) => {
-                let listener = notify::listener(notification.channel());
-                if let Some(wakeups) = listener.and_then(|it| self.subscriptions.get(&it)) {
-                    notify::decode(notification.payload()).for_each(|it| _ = wakeups.send(it));
-                }
-            }
-            Some(_) => {}
-            None => self.disconnect(),
         }
     }
 
     async fn subscribe(
         &mut self,
         listener: ListenerId,
-        wakeups: mpsc::UnboundedSender<Wakeup>,
+        payloads: mpsc::UnboundedSender<String>,
     ) -> Result<(), Failure> {
-        if self.connection.is_none() && rt::monotonic_now() >= self.pooled_until {
-            (self.connection, self.server) = open(&self.inbox).await?.unzip();
-            if self.connection.is_none() {
-                self.pooled_until = rt::monotonic_now().saturating_add(RETEST_AFTER);
-            }
+        if self.own_address.is_none() {
+            return self.subscribe_shared(listener, payloads).await;
         }
-        let (channel, key) = (notify::channel(listener), advisory_key(listener));
-        self.execute(&format!("SELECT pg_advisory_lock('{key}'::bigint); LISTEN {channel}"))
-            .await?;
-        self.subscriptions.insert(listener, wakeups);
+        let (connection, server) = match self.connection.take() {
+            Some(open) => open,
+            None => self.open_tested().await?,
+        };
+        bounded(async { Ok(notify::subscribe(&connection, listener, payloads).await?) }).await?;
+        self.connection = Some((connection, server));
         Ok(())
     }
 
-    async fn unsubscribe(&mut self, listener: ListenerId) {
-        if self.subscriptions.remove(&listener).is_some() {
-            let (channel, key) = (notify::channel(listener), advisory_key(listener));
-            let sql = format!("SELECT pg_advisory_unlock('{key}'::bigint); UNLISTEN {channel}");
-            // A failure ends the connection, which has the same effect.
-            let _ = self.execute(&sql).await;
+    async fn subscribe_shared(
+        &mut self,
+        listener: ListenerId,
+        payloads: mpsc::UnboundedSender<String>,
+    ) -> Result<(), Failure> {
+        self.shared.insert(listener, payloads.downgrade());
+        loop {
+            let (payloads, keeps_sessions) = (payloads.clone(), self.keeps_sessions);
+            let subscribe = job::query(move |session| {
+                let payloads = payloads.clone();
+                Box::pin(async move {
+                    let is_own = keeps_sessions || !session.settings.is_pooled();
+                    if is_own {
+                        notify::subscribe(&session.connection, listener, payloads).await?;
+                    }
+                    Ok(Reply::new(is_own))
+                })
+            });
+            if on_worker(&self.inbox, WORKER_TIMEOUT, subscribe).await? {
+                return Ok(());
+            }
+            self.open_tested().await?.0.close().await;
+            self.keeps_sessions = true;
         }
     }
 
-    async fn execute(&mut self, sql: &str) -> Result<(), Failure> {
-        let Some(connection) = &self.connection else {
-            let message = "notifications do not arrive through this connection pooler";
-            return Err(StoreError::unsupported(message).into());
-        };
-        let result = bounded(async { Ok(connection.client.batch_execute(sql).await?) }).await;
-        result.inspect_err(|_| self.disconnect())
+    async fn unsubscribe(&mut self, listener: ListenerId) {
+        // A failure ends the connection, which has the same effect.
+        if let Some((connection, _)) = &self.connection {
+            let ended =
+                bounded(async { Ok(notify::unsubscribe(connection, listener).await?) }).await;
+            self.connection.take_if(|_| ended.is_err());
+        } else if self.shared.remove(&listener).is_some_and(|it| it.strong_count() > 0) {
+            let unsubscribe = job::query(move |session| {
+                Box::pin(async move {
+                    Ok(Reply::new(notify::unsubscribe(&session.connection, listener).await?))
+                })
+            });
+            let _ = on_worker::<()>(&self.inbox, RETEST_AFTER, unsubscribe).await;
+        }
     }
 
-    /// Drops the connection, which breaks every subscription.
-    fn disconnect(&mut self) {
-        self.connection = None;
-        self.subscriptions.clear();
+    /// Opens a connection that receives notifications from the request connection.
+    async fn open_tested(&mut self) -> Result<(Connection, Incarnation), Failure> {
+        if rt::monotonic_now() >= self.failed_until {
+            let connector = self.own_address.as_ref().unwrap_or(&self.inbox.settings.connector);
+            let mut connection = connector.connect().await?;
+            if bounded(receives_notifications(&self.inbox, &mut connection)).await? {
+                let boot = connection.client.query_typed_one(BOOT, &[]);
+                let server = bounded(async { session::incarnation(&boot.await?) }).await?;
+                return Ok((connection, server));
+            }
+            connection.close().await;
+            self.failed_until = rt::monotonic_now().saturating_add(RETEST_AFTER);
+        }
+        Err(StoreError::unsupported(match self.own_address {
+            Some(_) => "notify_host and notify_port do not lead directly to the same server",
+            None => "notifications do not arrive through this connection pooler",
+        })
+        .into())
     }
-}
-
-/// Opens a connection and identifies its server, or returns `None` if notifications do not reach it.
-async fn open(inbox: &Inbox) -> Result<Option<(Connection, Incarnation)>, Failure> {
-    let mut connection = inbox.settings.connector.connect().await?;
-    if bounded(receives_notifications(inbox, &mut connection)).await? {
-        let boot = connection.client.query_typed_one(BOOT, &[]);
-        let server = bounded(async { session::incarnation(&boot.await?) }).await?;
-        return Ok(Some((connection, server)));
-    }
-    connection.close().await;
-    Ok(None)
 }
 
 async fn receives_notifications(
@@ -186,7 +201,7 @@ async fn receives_notifications(
     let other = job::query(|session| {
         Box::pin(async { Ok(Reply::new(backend_pid(session.client()).await?)) })
     });
-    if own == on_worker::<i32>(inbox, other).await?
+    if own == on_worker::<i32>(inbox, WORKER_TIMEOUT, other).await?
         || own != backend_pid(&connection.client).await?
     {
         return Ok(false);
@@ -199,7 +214,7 @@ async fn receives_notifications(
         let (channels, payloads) = (channels.clone(), [String::new()]);
         Box::pin(async move { Ok(Reply::new(notify::send(session, &channels, &payloads).await?)) })
     });
-    if !on_worker::<bool>(inbox, notify).await? {
+    if !on_worker::<bool>(inbox, WORKER_TIMEOUT, notify).await? {
         return Err(StoreError::unavailable("another transaction blocks notifications").into());
     }
     let first = rt::timeout(TEST_TIMEOUT, connection.messages.recv()).await.flatten();
@@ -214,8 +229,8 @@ async fn backend_pid(client: &Client) -> Result<i32, Failure> {
     Ok(client.query_typed_one("SELECT pg_backend_pid()", &[]).await?.try_get(0)?)
 }
 
-async fn on_worker<A: 'static>(inbox: &Inbox, query: Work) -> Result<A, Failure> {
-    let by = inbox.settings.clock.now().saturating_add(WORKER_TIMEOUT);
+async fn on_worker<A: 'static>(inbox: &Inbox, limit: Duration, query: Work) -> Result<A, Failure> {
+    let by = inbox.settings.clock.now().saturating_add(limit);
     Ok(inbox.submit(Call::Read, by, query).await?.answer)
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fencelock_core::{ListenerId, Wakeup};
+use fencelock_core::ListenerId;
 use fencelock_store::{
     StoreError, Subscription, WakeupSink,
     rt::{
@@ -12,13 +12,13 @@ use fencelock_store::{
 };
 
 use super::listener::Command;
-use crate::executor::inbox;
+use crate::{executor::inbox, sql::notify};
 
 pub(crate) async fn open(
     commands: &mpsc::UnboundedSender<Command>,
     sink: Arc<dyn WakeupSink>,
 ) -> Result<Subscription, StoreError> {
-    let (listener, (wakeups, received)) = (rt::fresh_listener(), mpsc::unbounded_channel());
+    let (listener, (payloads, received)) = (rt::fresh_listener(), mpsc::unbounded_channel());
     let route = Arc::new(Route {
         listener,
         commands: commands.clone(),
@@ -28,7 +28,7 @@ pub(crate) async fn open(
     // Created first, so that a cancelled call also unsubscribes.
     let cancel = Cancel(Arc::clone(&route));
     let (done, result) = oneshot::channel();
-    commands.send(Command::Subscribe { listener, wakeups, done }).map_err(|_| inbox::closed())?;
+    commands.send(Command::Subscribe { listener, payloads, done }).map_err(|_| inbox::closed())?;
     result.await.map_err(|_| inbox::closed())??;
     if !rt::try_spawn(Delivery(route).run(received)) {
         return Err(StoreError::unsupported("wakeups need a Tokio runtime"));
@@ -70,11 +70,11 @@ impl Drop for Cancel {
 struct Delivery(Arc<Route>);
 
 impl Delivery {
-    async fn run(self, mut wakeups: mpsc::UnboundedReceiver<Wakeup>) {
-        while let Some(wakeup) = wakeups.recv().await {
+    async fn run(self, mut payloads: mpsc::UnboundedReceiver<String>) {
+        while let Some(payload) = payloads.recv().await {
             let sink = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).clone();
             if let Some(sink) = sink {
-                sink.wake(wakeup);
+                notify::decode(&payload).for_each(|wakeup| sink.wake(wakeup));
             }
         }
     }

@@ -33,7 +33,7 @@ pub(crate) async fn page(
     let Some(last) = results.last() else { return Ok(Reply::new(Page::default())) };
     let (mut rows, mut locks) = (session.rows(last)?, Vec::new());
     for row in &results {
-        let Some(name) = rows.load(row)? else { continue };
+        let Some(name) = rows.load(row, Vec::new())? else { continue };
         match rows.table.inspect(&InspectRequest::new(name.clone()), rows.now) {
             Inspection::Free { .. } => {}
             state => locks.push((name, state)),

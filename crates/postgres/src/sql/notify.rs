@@ -6,10 +6,14 @@
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use fencelock_core::{ListenerId, Wakeup};
-use fencelock_store::{rt, transactional::message};
+use fencelock_store::{
+    rt::{self, sync::mpsc},
+    transactional::message,
+};
 use tokio_postgres::{Error, error::SqlState, types::Type};
 
 use super::session::{LOCK_TIMEOUT, Session};
+use crate::{connect::Connection, table::rows::advisory_key};
 
 /// Another application's commit can keep the server's notification lock indefinitely. Wakeups are
 /// only hints, so they are dropped before that delays the replies beyond their deadlines.
@@ -25,8 +29,36 @@ pub(crate) fn channel(listener: ListenerId) -> String {
     format!("{CHANNEL_PREFIX}{listener}")
 }
 
-pub(crate) fn listener(channel: &str) -> Option<ListenerId> {
-    ListenerId::from_hex(channel.strip_prefix(CHANNEL_PREFIX)?.as_bytes())
+/// Forwards the payloads for `listener`, and marks it as alive until the connection ends.
+///
+/// This leaves state in the session, so the connection must not be pooled by transaction.
+pub(crate) async fn subscribe(
+    connection: &Connection,
+    listener: ListenerId,
+    payloads: mpsc::UnboundedSender<String>,
+) -> Result<(), Error> {
+    let (channel, key) = (channel(listener), advisory_key(listener));
+    // The server would otherwise end a waiter's idle connection, and with it its place in the queue.
+    let sql = format!(
+        "SET LOCAL statement_timeout = 0; SELECT pg_advisory_lock('{key}'::bigint), \
+         CASE WHEN current_setting('idle_session_timeout', true) <> '0' \
+         THEN set_config('idle_session_timeout', '0', false) END; LISTEN {channel}"
+    );
+    connection.client.batch_execute(&sql).await?;
+    connection.channels().insert(channel, payloads);
+    Ok(())
+}
+
+pub(crate) async fn unsubscribe(
+    connection: &Connection,
+    listener: ListenerId,
+) -> Result<(), Error> {
+    let (channel, key) = (channel(listener), advisory_key(listener));
+    if connection.channels().remove(&channel).is_none() {
+        return Ok(());
+    }
+    let sql = format!("SELECT pg_advisory_unlock('{key}'::bigint); UNLISTEN {channel}");
+    connection.client.batch_execute(&sql).await
 }
 
 /// Sends the wakeups of a transaction that has committed.

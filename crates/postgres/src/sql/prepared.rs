@@ -55,6 +55,11 @@ impl Session {
         self.run(sql, parameters, prepared, self.client().query_typed(sql, parameters)).await
     }
 
+    /// Returns the process in which the prepared statements exist, if there are any.
+    pub(crate) fn prepared_in(&self) -> Option<i32> {
+        self.connection.announced_pid.filter(|_| !self.prepared.by_text.borrow().is_empty())
+    }
+
     /// Works like [`query`](Self::query), but returns the number of affected rows.
     pub(crate) async fn execute(
         &self,
@@ -70,6 +75,11 @@ impl Session {
     /// Fails if statements were prepared in another one, because their names may mean something
     /// else here.
     pub(crate) fn check_backend(&mut self, pid: i32) -> Result<(), Failure> {
+        if self.connection.first_pid != Some(pid) {
+            // Any subscriptions are in the other process.
+            self.connection.first_pid = None;
+            self.connection.channels().clear();
+        }
         let Prepared { by_text, direct_transactions } = &mut self.prepared;
         if self.connection.announced_pid == Some(pid) {
             *direct_transactions = direct_transactions.saturating_add(1);
@@ -84,8 +94,7 @@ impl Session {
     }
 
     fn should_prepare(&self) -> bool {
-        self.prepared.direct_transactions >= WARM_UP_TRANSACTIONS
-            && !self.settings.is_pooled.load(Relaxed)
+        self.prepared.direct_transactions >= WARM_UP_TRANSACTIONS && !self.settings.is_pooled()
     }
 
     async fn run<T>(

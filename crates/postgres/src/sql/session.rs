@@ -1,22 +1,28 @@
 //! The connection that carries requests, and what is known about its server and table.
 
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    cell::Cell,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, SystemTime},
 };
 
 use fencelock_core::{Incarnation, Moment, Rules, StoreTime};
-use fencelock_store::{Clock, Outcome, Reply, StoreError, StoreErrorKind, rt};
-use futures_util::future::try_join3;
+use fencelock_store::{Clock, Outcome, Reply, StoreError, rt};
+use futures_util::future::join3;
 use tokio_postgres::{Client, Row, error::SqlState, types::Type};
 
-use super::prepared::Prepared;
+use super::{clock::ServerClock, prepared::Prepared};
 use crate::{
     connect::{Connection, Connector},
     error,
     table::{
+        known::KnownRows,
         rows::{self, Rows},
-        schema::{KEY_PREFIX, LAYOUT, Sql, TABLE},
+        schema::Sql,
     },
 };
 
@@ -25,8 +31,6 @@ pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The server ends a transaction that is idle for four round trips, within these bounds.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The advisory lock that serialises the creation of tables: `fencelck` in ASCII.
-const CREATION_LOCK: i64 = 0x6665_6e63_656c_636b;
 
 /// The settings of a store, shared by its connections.
 #[derive(Debug)]
@@ -40,6 +44,10 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.is_pooled.load(Relaxed)
+    }
+
     /// Returns the time that replaces the server's if a test controls the clock.
     pub(crate) fn manual_time(&self) -> Option<SystemTime> {
         let time = || StoreTime::from_micros(self.clock.now().as_nanos() / 1_000);
@@ -88,40 +96,45 @@ pub(crate) struct Backend {
     pub(crate) started: SystemTime,
 }
 
-/// What the catalog says about the table.
-pub(crate) struct Catalog {
-    pub(crate) has_schema: bool,
-    pub(crate) has_table: bool,
-    /// The result that this was read from, for [`Session::rows`].
-    pub(crate) row: Row,
-}
-
 pub(crate) struct Session {
     pub(crate) connection: Connection,
     pub(crate) settings: Arc<Settings>,
     /// Whether the table is known to exist in the supported layout.
     pub(crate) has_table: bool,
+    /// Whether this client should give its connection up instead of waiting, once that is known.
+    pub(crate) is_crowded: Option<bool>,
     /// The run of the server that last replied.
     pub(crate) incarnation: Option<Incarnation>,
-    /// The transaction that is committing.
-    pub(crate) committing: Option<Backend>,
+    /// The transaction that is committing, which the worker observes while it runs.
+    pub(crate) committing: Rc<Cell<Option<Backend>>>,
+    /// The session's own `synchronous_commit`, as last read.
+    pub(crate) commit_level: String,
+    pub(crate) known: KnownRows,
+    pub(crate) server_clock: ServerClock,
+    /// The fastest reply so far. A slow one may have waited for a lock, or for a pooler's connection.
+    pub(crate) round_trip: Duration,
     pub(super) prepared: Prepared,
     /// Until when wakeups are dropped, because another transaction blocks notifications.
     pub(super) muted_until: Moment,
-    idle_timeout: Duration,
 }
 
 impl Session {
     pub(crate) async fn open(settings: &Arc<Settings>) -> Result<Self, StoreError> {
+        let connection = settings.connector.connect().await?;
+        settings.is_pooled.fetch_or(!connection.seems_direct(), Relaxed);
         Ok(Self {
-            connection: settings.connector.connect().await?,
+            connection,
             settings: Arc::clone(settings),
             has_table: false,
+            is_crowded: None,
             incarnation: None,
-            committing: None,
+            committing: Rc::default(),
+            commit_level: String::new(),
+            known: KnownRows::default(),
+            server_clock: ServerClock::default(),
+            round_trip: MAX_IDLE_TIMEOUT,
             prepared: Prepared::default(),
             muted_until: Moment::START,
-            idle_timeout: MAX_IDLE_TIMEOUT,
         })
     }
 
@@ -132,11 +145,25 @@ impl Session {
     /// Returns the statements that start a transaction. A pooler may change the server session
     /// between transactions, so every setting is local.
     pub(crate) fn begin(&self) -> String {
+        self.begin_with(
+            LOCK_TIMEOUT,
+            (self.round_trip * 4).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT),
+        )
+    }
+
+    /// Works like [`begin`](Self::begin), without a limit on waiting for locks.
+    pub(super) fn begin_patient(&self) -> String {
+        self.begin_with(Duration::ZERO, MAX_IDLE_TIMEOUT)
+    }
+
+    fn begin_with(&self, lock_timeout: Duration, idle_timeout: Duration) -> String {
         format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL client_min_messages = warning; \
-             SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {}",
-            LOCK_TIMEOUT.as_millis(),
-            self.idle_timeout.as_millis()
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = 0; \
+             SET LOCAL client_min_messages = warning; SET LOCAL lock_timeout = {}; \
+             SET LOCAL idle_in_transaction_session_timeout = {}{}",
+            lock_timeout.as_millis(),
+            idle_timeout.as_millis(),
+            self.connection.overrides
         )
     }
 
@@ -151,13 +178,21 @@ impl Session {
         let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
         let (begin, commit) =
             (self.client().batch_execute(&begin), self.client().batch_execute("COMMIT"));
-        Ok(try_join3(begin, statement, commit).await?.1)
+        // Each must be sent even if another fails, or the transaction would stay open.
+        let (begun, result, committed) = join3(begin, statement, commit).await;
+        Ok(begun.and(result).and_then(|value| committed.map(|()| value))?)
     }
 
     /// Returns an empty set of rows at the time in the `clock` column of `row`.
     pub(crate) fn rows(&self, row: &Row) -> Result<Rows, Failure> {
         let now = self.settings.manual_time().map_or_else(|| row.try_get("clock"), Ok)?;
-        Ok(Rows::new(self.settings.rules, rows::store_time(now)))
+        Ok(self.rows_at(rows::store_time(now)))
+    }
+
+    pub(crate) fn rows_at(&self, now: StoreTime) -> Rows {
+        let mut rows = Rows::new(self.settings.rules, now, self.settings.is_pooled());
+        rows.is_crowded = self.is_crowded == Some(true);
+        rows
     }
 
     /// Records the run of the server from the `boot` column of `row`.
@@ -166,73 +201,32 @@ impl Session {
         Ok(())
     }
 
-    /// Adapts the idle timeout to the fastest reply so far. A slow one may have waited for a lock,
-    /// or for a pooler's connection.
     pub(crate) fn note_round_trip(&mut self, sent: Moment) {
-        let round_trip = rt::monotonic_now().saturating_since(sent);
-        self.idle_timeout = (round_trip * 4).clamp(MIN_IDLE_TIMEOUT, self.idle_timeout);
+        self.round_trip = self.round_trip.min(rt::monotonic_now().saturating_since(sent));
     }
 
     pub(crate) fn reply<A>(&self, answer: A, rows: &Rows) -> Reply<A> {
         Reply::new(answer).at(rows.now.lease).with_incarnation(self.incarnation.clone()).once(true)
     }
 
-    /// Looks the table up, and fails if it has another layout.
-    pub(crate) async fn catalog(&mut self) -> Result<Catalog, Failure> {
-        const QUERY: &str = "SELECT clock_timestamp() AS clock, pg_postmaster_start_time() AS boot, \
-             n.oid IS NOT NULL AS has_schema, c.oid IS NOT NULL AS has_table, k.conname::text AS key \
-             FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname = $1::name \
-             LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = $2::name \
-             LEFT JOIN pg_constraint k ON k.conrelid = c.oid AND k.contype = 'p'";
-        let (sql, sent) = (&self.settings.sql, rt::monotonic_now());
-        let row = self
-            .client()
-            .query_typed_one(QUERY, &[(&sql.schema, Type::TEXT), (&TABLE, Type::TEXT)])
-            .await?;
-        let has_table = row.try_get("has_table")?;
-        if has_table {
-            check_layout(sql, row.try_get("key")?)?;
+    /// Returns whether this connection is among the last tenth that the server, the database or the
+    /// role allows. A pooler decides that for itself.
+    pub(crate) async fn is_among_last(&self) -> bool {
+        const QUERY: &str = "SELECT bool_or(used > most * 0.9 AND used > 1) FROM (\
+             SELECT count(*) AS total, count(*) FILTER (WHERE usename = session_user) AS own, \
+             count(*) FILTER (WHERE datname = current_database()) AS here \
+             FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL) counts, \
+             LATERAL (VALUES (total, current_setting('max_connections')::int \
+             - current_setting('superuser_reserved_connections')::int \
+             - coalesce(current_setting('reserved_connections', true)::int, 0)), \
+             (own, (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user AND NOT rolsuper)), \
+             (here, (SELECT datconnlimit FROM pg_database WHERE datname = current_database()))\
+             ) limits (used, most) WHERE most > 0";
+        if self.settings.is_pooled() {
+            return false;
         }
-        self.note_round_trip(sent);
-        self.has_table = has_table;
-        self.note_boot(&row)?;
-        Ok(Catalog { has_schema: row.try_get("has_schema")?, has_table, row })
-    }
-
-    /// Creates the schema and the table unless they exist. Returns whether it created the table.
-    ///
-    /// `IF NOT EXISTS` would not do: it fails when clients race, and for a role without `CREATE`.
-    pub(crate) async fn create_table(&mut self) -> Result<bool, Failure> {
-        let begin = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; \
-             SET LOCAL idle_in_transaction_session_timeout = {}; \
-             SELECT pg_advisory_xact_lock({CREATION_LOCK})",
-            MAX_IDLE_TIMEOUT.as_millis()
-        );
-        self.client().batch_execute(&begin).await?;
-        let (catalog, sql) = (self.catalog().await?, &self.settings.sql);
-        let statements = [
-            (!catalog.has_schema).then(|| sql.create_schema()),
-            (!catalog.has_table).then(|| sql.create_table()),
-            // The durable commit of the first row covers this one.
-            Some("SET LOCAL synchronous_commit = off; COMMIT".to_owned()),
-        ];
-        let statements: Vec<_> = statements.into_iter().flatten().collect();
-        match self.client().batch_execute(&statements.join("; ")).await {
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                let message = format!(
-                    "the table {} does not exist, and this role may not create it; run `fencelock \
-                     init` as a role that may, or choose another schema with `?schema=NAME`",
-                    sql.table
-                );
-                Err(StoreError::new(StoreErrorKind::Denied, Outcome::NotDone, message).into())
-            }
-            result => {
-                result?;
-                self.has_table = true;
-                Ok(!catalog.has_table)
-            }
-        }
+        let row = self.without_flush(self.client().query_typed_one(QUERY, &[])).await;
+        row.is_ok_and(|row| row.try_get(0).unwrap_or(false))
     }
 
     /// Cancels a commit that an earlier connection abandoned.
@@ -253,20 +247,4 @@ impl Session {
 /// Identifies the run of a server by the `boot` column of `row`.
 pub(crate) fn incarnation(row: &Row) -> Result<Incarnation, Failure> {
     Ok(Incarnation::new(&rows::store_time(row.try_get("boot")?).as_micros().to_string()))
-}
-
-fn check_layout(sql: &Sql, key: Option<&str>) -> Result<(), StoreError> {
-    let table = &sql.table;
-    let message = match key.and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse::<u32>().ok()) {
-        Some(LAYOUT) => return Ok(()),
-        Some(layout) => format!(
-            "the table {table} has layout {layout}, but this version of Fencelock supports only \
-             layout {LAYOUT}; upgrade Fencelock"
-        ),
-        None => format!(
-            "{table} is not a Fencelock table, because it has no primary key named \
-             {KEY_PREFIX}{LAYOUT}; choose another schema with `?schema=NAME`"
-        ),
-    };
-    Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message))
 }

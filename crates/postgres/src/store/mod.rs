@@ -7,7 +7,7 @@ use std::{fmt, slice::from_ref, sync::Arc};
 use fencelock_core::{
     AcquireRequest, Acquired, Details, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, LockName, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
+    ListRequest, LockName, Mode, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
     RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest,
     Shortened, Wakeup,
 };
@@ -33,8 +33,8 @@ const MAX_WAITING: u32 = 2_048;
 
 /// A [`Store`] in a PostgreSQL table.
 ///
-/// The store starts one thread with its first request. It uses one connection, and a second one once
-/// a task has waited for a lock. Clones share all of these and are closed together.
+/// The store starts one thread with its first request. It uses one connection, and a second one if
+/// the URL has an address for notifications. Clones share all of these and are closed together.
 #[derive(Clone)]
 pub struct PostgresStore(Arc<Background>);
 
@@ -80,6 +80,9 @@ impl PostgresStore {
     ) -> BoxFuture<'_, StoreResult<A>> {
         Box::pin(async move {
             self.0.start(by)?;
+            if matches!(&work, Work::Operation(operation) if operation.may_wait) {
+                self.0.inbox.admit_waiter()?;
+            }
             self.0.inbox.submit(call, by, work).await
         })
     }
@@ -92,9 +95,7 @@ impl PostgresStore {
         by: Moment,
         apply: impl Fn(&mut Rows) -> A + Send + 'static,
     ) -> BoxFuture<'_, StoreResult<A>> {
-        let operation =
-            Operation { names: names.to_vec(), apply: Box::new(move |rows| Box::new(apply(rows))) };
-        self.submit(call, by, Work::Operation(operation))
+        self.submit(call, by, Work::Operation(Operation::new(names, apply)))
     }
 }
 
@@ -128,11 +129,12 @@ impl Store for PostgresStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
         let (call, own) = (Call::Acquire(request.token), request.clone());
-        self.operate(call, request.names.as_slice(), by, move |rows| {
-            let answer = rows.table.acquire(&own, rows.now);
-            rows.confirm_if(matches!(answer, Acquired::Granted(_)), own.names.as_slice());
-            answer
-        })
+        let mut operation =
+            Operation::new(request.names.as_slice(), move |rows| rows.acquire(&own));
+        // A barrier opens only if all of its parties are in the queue.
+        operation.may_wait =
+            request.place.is_some() && !matches!(request.mode, Mode::Meeting { .. });
+        self.submit(call, by, Work::Operation(operation))
     }
 
     fn renew<'a>(
@@ -172,9 +174,7 @@ impl Store for PostgresStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
         let (call, own) = (Call::Release(request.token), request.clone());
-        self.operate(call, request.names.as_slice(), by, move |rows| {
-            rows.table.release(&own, rows.now)
-        })
+        self.operate(call, request.names.as_slice(), by, move |rows| rows.release(&own))
     }
 
     fn exchange_token<'a>(

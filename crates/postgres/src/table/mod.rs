@@ -1,5 +1,7 @@
 //! The table's layout, and the conversion between rows and lock state. This layer does no I/O.
 
 mod codec;
+pub(crate) mod known;
+mod polls;
 pub(crate) mod rows;
 pub(crate) mod schema;

@@ -1,22 +1,29 @@
 //! Loads rows into a [`LockTable`], which applies the lock rules, and finds the rows that changed.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     time::{Duration, SystemTime},
 };
 
 use fencelock_core::{
-    ListenerId, LockName, LockTable, Record, RecordState, Rules, StoreNow, StoreTime, Wakeup,
+    AcquireRequest, Acquired, ListenerId, LockName, LockTable, Record, RecordState, ReleaseRequest,
+    Released, Rules, StoreNow, StoreTime, Wakeup,
 };
-use tokio_postgres::{Error, Row};
+use tokio_postgres::{
+    Error, Row,
+    types::{ToSql, Type},
+};
 
-use super::codec;
+use super::{codec, polls::Polls};
 
 /// How many of a queue's listeners each transaction checks for liveness. Each dead one takes an
 /// entry in the server's lock table.
 const CHECKED_LISTENERS: usize = 64;
 /// The last microsecond of the year 9999, which every client can display.
 const LATEST_TIME: u64 = 253_402_300_799_999_999;
+/// A release is durable if a crash would otherwise restore a lease for longer than this.
+const LONGEST_RESTORED_LEASE: Duration = Duration::from_secs(60);
 
 /// The rows of one transaction, at a single store time.
 pub(crate) struct Rows {
@@ -24,16 +31,23 @@ pub(crate) struct Rows {
     pub(crate) now: StoreNow,
     /// The names whose rows the transaction may change.
     pub(crate) locked: BTreeSet<LockName>,
-    loaded: BTreeMap<LockName, Loaded>,
+    /// Whether the server has too few connections for this client to wait in a queue.
+    pub(crate) is_crowded: bool,
+    /// Set behind a pooler, where waiters poll.
+    polls: Option<Polls>,
+    pub(super) loaded: BTreeMap<LockName, Loaded>,
     gone: BTreeSet<ListenerId>,
 }
 
 /// A row as it was read.
-struct Loaded {
-    record: Vec<u8>,
-    queue: Vec<u8>,
-    is_foreign: bool,
+pub(super) struct Loaded {
+    pub(super) record: Vec<u8>,
+    pub(super) queue: Vec<u8>,
+    pub(super) version: Vec<u8>,
+    pub(super) is_foreign: bool,
     is_confirmed: bool,
+    /// Whether a release has ended a short exclusive lease.
+    is_released: bool,
 }
 
 /// The new values of the changed rows, as one array for each column.
@@ -49,32 +63,107 @@ pub(crate) struct Changes {
     pub(crate) queues: Vec<Option<Vec<u8>>>,
     /// Array literals, because an array of arrays would have to be rectangular.
     pub(crate) listeners: Vec<String>,
-    /// Whether a lease changed or was confirmed. Otherwise only queues changed, and waiters restore
-    /// their entries after a crash.
+    /// The versions that were read.
+    pub(crate) versions: Vec<Vec<u8>>,
+    /// Whether a lease changed or was confirmed. Otherwise a crash loses only queue entries, which
+    /// their waiters restore, or a release, which delays the next holder.
     pub(crate) must_be_durable: bool,
 }
 
+impl Changes {
+    /// Returns the first eight parameters of a write.
+    pub(crate) fn columns(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
+        vec![
+            (&self.names, Type::BYTEA_ARRAY),
+            (&self.holders, Type::BYTEA_ARRAY),
+            (&self.fencing_tokens, Type::INT8_ARRAY),
+            (&self.expiries, Type::TIMESTAMPTZ_ARRAY),
+            (&self.deletions, Type::TIMESTAMPTZ_ARRAY),
+            (&self.records, Type::BYTEA_ARRAY),
+            (&self.queues, Type::BYTEA_ARRAY),
+            (&self.listeners, Type::TEXT_ARRAY),
+        ]
+    }
+}
+
 impl Rows {
-    pub(crate) fn new(rules: Rules, now: StoreTime) -> Self {
-        let (table, now) = (LockTable::new(rules), StoreNow::same(now));
-        Self { table, now, locked: BTreeSet::new(), loaded: BTreeMap::new(), gone: BTreeSet::new() }
+    pub(crate) fn new(rules: Rules, now: StoreTime, is_pooled: bool) -> Self {
+        Self {
+            table: LockTable::new(rules),
+            now: StoreNow::same(now),
+            locked: BTreeSet::new(),
+            is_crowded: false,
+            polls: is_pooled.then(Polls::default),
+            loaded: BTreeMap::new(),
+            gone: BTreeSet::new(),
+        }
     }
 
     /// Loads the `name`, `record` and `queue` columns of a result, and returns the name unless it is
     /// null or invalid.
-    pub(crate) fn load(&mut self, row: &Row) -> Result<Option<LockName>, Error> {
+    pub(crate) fn load(&mut self, row: &Row, version: Vec<u8>) -> Result<Option<LockName>, Error> {
         let name = row.try_get::<_, Option<&[u8]>>("name")?;
         let Some(name) = name.and_then(|name| LockName::new(name).ok()) else { return Ok(None) };
         let column = |name| row.try_get::<_, Option<Vec<u8>>>(name).map(Option::unwrap_or_default);
-        let (record, queue) = (column("record")?, column("queue")?);
+        self.insert(&name, column("record")?, column("queue")?, version);
+        Ok(Some(name))
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        name: &LockName,
+        record: Vec<u8>,
+        queue: Vec<u8>,
+        version: Vec<u8>,
+    ) {
         let decoded = (codec::decode_record(&record), codec::decode_queue(&queue));
         let is_foreign = decoded.0.is_err() || decoded.1.is_err();
         match decoded {
-            (Ok(record), Ok(queue)) => self.table.load(&name, record, queue),
+            (Ok(record), Ok(queue)) => self.table.load(name, record, queue),
             (Err(kind), _) | (_, Err(kind)) => self.table.insert_foreign(name.clone(), kind),
         }
-        self.loaded.insert(name.clone(), Loaded { record, queue, is_foreign, is_confirmed: false });
-        Ok(Some(name))
+        let row =
+            Loaded { record, queue, version, is_foreign, is_confirmed: false, is_released: false };
+        self.loaded.insert(name.clone(), row);
+    }
+
+    pub(crate) fn acquire(&mut self, request: &AcquireRequest) -> Acquired {
+        let mut request = Cow::Borrowed(request);
+        if self.is_crowded {
+            request.to_mut().place = None;
+        }
+        if let Some(polls) = &mut self.polls {
+            polls.prolong(&mut request, &self.table, self.now.lease);
+        }
+        let answer = self.table.acquire(&request, self.now);
+        self.confirm_if(matches!(answer, Acquired::Granted(_)), request.names.as_slice());
+        answer
+    }
+
+    pub(crate) fn release(&mut self, request: &ReleaseRequest) -> Released {
+        let latest = self.now.lease.saturating_add(LONGEST_RESTORED_LEASE);
+        for name in request.names.as_slice() {
+            if let (Some(record), Some(row)) = (self.table.record(name), self.loaded.get_mut(name))
+            {
+                row.is_released |= record.state == RecordState::Held
+                    && record.token == Some(request.token)
+                    && record.end <= latest;
+            }
+        }
+        self.table.release(request, self.now)
+    }
+
+    /// Returns whether a lease, or the memory of one, ends after `now` and no later than `until`.
+    pub(crate) fn has_expiry_by(&self, until: StoreTime) -> bool {
+        let mut records = self.loaded.keys().filter_map(|name| self.table.record(name));
+        records.any(|record| {
+            let shares = record.crowd.iter().flat_map(|crowd| &crowd.shares).map(|share| share.end);
+            let end = (record.state != RecordState::Free).then_some(record.end);
+            shares
+                .chain(end)
+                .chain([record.forget_at])
+                .any(|end| self.now.lease < end && end <= until)
+        })
     }
 
     /// Records that a listener's connection has ended, so that its waiters are skipped.
@@ -120,9 +209,17 @@ impl Rows {
             let record = Some(record).filter(|record| *record != before.record);
             let queue = codec::encode_queue(self.table.wait_queue(name));
             let queue = Some(queue).filter(|queue| *queue != before.queue);
-            let is_durable = record.is_some() || before.is_confirmed;
-            if is_durable || queue.is_some() {
-                changes.must_be_durable |= is_durable;
+            let is_free = self.table.record(name).is_none_or(|it| it.state == RecordState::Free);
+            let is_only_polled = |polls: &Polls| {
+                let stored = codec::decode_queue(&before.queue).unwrap_or_default();
+                polls.are_covered_by(&stored, self.table.wait_queue(name))
+            };
+            let needs_queue =
+                || queue.is_some() && !self.polls.as_ref().is_some_and(is_only_polled);
+            if record.is_some() || before.is_confirmed || needs_queue() {
+                changes.must_be_durable |=
+                    before.is_confirmed || record.is_some() && !(before.is_released && is_free);
+                changes.versions.push(before.version.clone());
                 changes.records.push(record);
                 changes.queues.push(queue);
                 self.describe(name, &mut changes);

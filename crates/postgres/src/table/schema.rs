@@ -12,6 +12,13 @@ pub(crate) const KEY_PREFIX: &str = "fencelock_locks_layout_";
 pub(crate) const SCANNED_PER_PAGE: i64 = 5_000;
 /// Matches a record whose version byte is unknown.
 const IS_FOREIGN: &str = "get_byte(nullif(substr(record, 1, 1), ''), 0) <> 1";
+/// The columns of layout 1, as the catalog describes them.
+pub(crate) const COLUMNS: &str = "delete_after timestamptz, expires_at timestamptz, \
+     fencing_token int8, holder bytea, listeners _int8, name bytea, queue bytea, record bytea";
+/// A digest of the row `stored`. A write applies only if this is what was read, so exclusion does
+/// not rest on the row lock. Unlike `xmin`, it exists on every compatible server.
+const VERSION: &str = "sha256(stored.name || sha256(coalesce(stored.record, '')) \
+     || sha256(coalesce(stored.queue, '')))";
 
 /// The statements for one schema. Lock names and metadata are always bound parameters.
 #[derive(Debug)]
@@ -24,8 +31,13 @@ pub(crate) struct Sql {
     pub(crate) lock: String,
     /// Reads the rows of `$1`. It returns at least one result, which may have a null name.
     pub(crate) read: String,
-    /// Writes [`Changes`](crate::rows::Changes), but only in the transaction that started at `$9`.
+    /// Writes [`Changes`](super::rows::Changes) to rows with one of the versions `$9`, and returns
+    /// the new versions. It fails with a division by zero unless it writes them all, in the
+    /// transaction that started at `$10`.
     pub(crate) write: String,
+    /// Writes one existing row if it has the version `$9`, the time is from `$10` to `$11`, the
+    /// session has the `synchronous_commit` level `$12`, and its process is `$13` or that is null.
+    pub(crate) write_one: String,
     /// Returns the names in `$1` that are free to lock, or else the transaction that has locked them.
     pub(crate) lockers: String,
     /// Lists up to `$3` rows from `$1` to `$2` that may be held at `$4`, and the last row examined.
@@ -45,20 +57,39 @@ impl Sql {
         let read = format!(
             "SELECT clock_timestamp() AS clock, now() AS started, pg_backend_pid() AS pid, \
              pg_postmaster_start_time() AS boot, current_setting('synchronous_commit') AS level, \
-             name, record, queue, \
+             name, record, queue, {VERSION} AS version, \
              ARRAY(SELECT id FROM unnest(listeners) id WHERE pg_try_advisory_xact_lock_shared(id)) AS gone \
-             FROM (SELECT) one LEFT JOIN {table} ON name = ANY($1)"
+             FROM (SELECT) one LEFT JOIN {table} stored ON name = ANY($1)"
         );
         // Unlike an update with a join, an upsert always uses the index.
-        let write = format!(
+        let insert = format!(
             "INSERT INTO {table} AS stored \
-             (name, holder, fencing_token, expires_at, delete_after, record, queue, listeners) \
-             SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6), \
-             unnest($7), unnest($8)::bigint[] WHERE now() = $9 \
-             {on_conflict} SET holder = excluded.holder, fencing_token = excluded.fencing_token, \
+             (name, holder, fencing_token, expires_at, delete_after, record, queue, listeners)"
+        );
+        let update = format!(
+            "{on_conflict} SET holder = excluded.holder, fencing_token = excluded.fencing_token, \
              expires_at = excluded.expires_at, delete_after = excluded.delete_after, \
              record = coalesce(excluded.record, stored.record), \
              queue = coalesce(excluded.queue, stored.queue), listeners = excluded.listeners"
+        );
+        // `COMMIT` is already on its way, so only an error can undo a partial write.
+        let write = format!(
+            "WITH written AS ({insert} \
+             SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6), \
+             unnest($7), unnest($8)::bigint[] WHERE now() = $10 \
+             {update} WHERE {VERSION} = ANY($9) RETURNING name, {VERSION} AS version) \
+             SELECT array_agg(name) AS names, array_agg(version) AS versions, \
+             1 / (count(*) = cardinality($1))::int FROM written"
+        );
+        // The version is checked twice, because a row that has gone would cause no conflict.
+        let is_unchanged = format!("{VERSION} = $9 AND clock_timestamp() BETWEEN $10 AND $11");
+        let write_one = format!(
+            "{insert} SELECT $1[1], $2[1], $3[1], $4[1], $5[1], $6[1], $7[1], $8[1]::bigint[] \
+             FROM {table} stored WHERE name = $1[1] AND {is_unchanged} \
+             AND current_setting('synchronous_commit') = $12 \
+             AND pg_backend_pid() = coalesce($13, pg_backend_pid()) {update} WHERE {is_unchanged} \
+             RETURNING {VERSION} AS version, clock_timestamp() AS clock, now() AS started, \
+             pg_backend_pid() AS pid, pg_postmaster_start_time() AS boot"
         );
         let lockers = format!(
             "SELECT name, CASE WHEN name <> ALL(ARRAY(\
@@ -82,7 +113,17 @@ impl Sql {
              WHERE delete_after < coalesce($2, now()) AND ({IS_FOREIGN}) IS NOT TRUE \
              FOR UPDATE SKIP LOCKED))"
         );
-        Self { schema: schema.to_owned(), table, lock, read, write, lockers, list, sweep }
+        Self {
+            schema: schema.to_owned(),
+            table,
+            lock,
+            read,
+            write,
+            write_one,
+            lockers,
+            list,
+            sweep,
+        }
     }
 
     pub(crate) fn create_schema(&self) -> String {

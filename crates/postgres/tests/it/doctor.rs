@@ -6,7 +6,7 @@ use fencelock_store::{
 };
 use fencelock_testkit::{PgBouncer, Postgres};
 
-use crate::support::{name, soon, store, take, wait_for};
+use crate::support::{OpenTransaction, name, soon, store, take, wait_for};
 
 async fn checks(url: &str) -> Vec<Check> {
     let store = store(url);
@@ -40,7 +40,10 @@ async fn the_fixes_for_the_table_work_needs_postgres() {
     }
     assert_eq!(problems(&url).await, []);
     let missing = problems(&format!("{url}&schema=other")).await;
-    assert_eq!(missing, [("connection", Status::Unknown), ("table", Status::Fail)]);
+    assert_eq!(
+        missing,
+        [("connection", Status::Unknown), ("table", Status::Fail), ("schemas", Status::Warn)]
+    );
 }
 
 #[tokio::test]
@@ -71,4 +74,101 @@ async fn fsync_and_replication_are_reported_needs_postgres() {
 async fn a_pooler_is_reported_needs_pgbouncer() {
     let server = sound_server().await;
     assert_eq!(problems(&PgBouncer::start(&server).url()).await, [("notifications", Status::Warn)]);
+}
+
+async fn check(url: &str, name: &str) -> Check {
+    checks(url).await.into_iter().find(|check| check.name == name).unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn publications_are_reported_before_and_after_the_table_exists_needs_postgres() {
+    let server = Postgres::start();
+    assert_eq!(check(&server.url(), "publications").await.status, Status::Ok);
+    server.sql("CREATE PUBLICATION everything FOR ALL TABLES");
+    assert!(check(&server.url(), "publications").await.detail.contains("everything will include"));
+    let _ = take(&store(&server.url()), "job").await;
+    assert!(check(&server.url(), "publications").await.detail.contains("everything includes"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn other_roles_rights_and_transactions_are_reported_needs_postgres() {
+    let server = sound_server().await;
+    server.sql("CREATE ROLE app LOGIN; CREATE ROLE anon; GRANT ALL ON fencelock_locks TO app");
+    assert!(check(&server.url(), "access").await.detail.starts_with("app can also"));
+    server.sql("GRANT ALL ON fencelock_locks TO anon; GRANT SELECT ON fencelock_locks TO PUBLIC");
+    let url = format!("{}?user=app", server.url());
+    assert_eq!(problems(&url).await, [("access", Status::Warn)]);
+    server.sql(&check(&url, "access").await.fix.unwrap());
+    assert_eq!(problems(&url).await, []);
+
+    let _transaction = OpenTransaction::after(&server, "SELECT txid_current()");
+    assert_eq!(problems(&url).await, [("snapshots", Status::Unknown)]);
+    server.sql("DO 'BEGIN FOR n IN 1..1000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END'");
+    assert_eq!(problems(&url).await, [("snapshots", Status::Warn)]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_standbys_that_confirm_every_commit_count_needs_postgres() {
+    let server = Postgres::builder().setting("wal_level", "logical").start();
+    let replication = async |names: &str, states: &str| {
+        server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
+        server.sql("SELECT pg_reload_conf()");
+        let query =
+            "SELECT string_agg(sync_state, ' ' ORDER BY application_name) FROM pg_stat_replication";
+        wait_for(&server, query, states);
+        check(&server.url(), "replication").await
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let tool = |name: &str, arguments: &[&str]| {
+        let program = std::path::Path::new(server.psql().get_program()).with_file_name(name);
+        let mut command = std::process::Command::new(program);
+        command.args(["-d", &server.url()]).args(arguments).current_dir(&folder);
+        fencelock_testkit::Process::spawn(command)
+    };
+    server.sql("SELECT pg_create_logical_replication_slot('feed', 'pgoutput')");
+    let options = ["-o", "proto_version=1", "-o", "publication_names=none"];
+    let _consumer = tool(
+        "pg_recvlogical",
+        &[&["--start", "-S", "feed", "-f", "changes"], &options[..]].concat(),
+    );
+    let _archiver = tool("pg_receivewal", &["--synchronous", "-D", "."]);
+    assert_eq!(replication("", "async async").await.status, Status::Ok);
+    let archived = replication("pg_receivewal", "sync async").await;
+    assert!(archived.detail.contains("cannot take over"), "{archived:?}");
+
+    let _standbys = [server.standby("a"), server.standby("b")];
+    for (names, states, status) in [
+        ("ANY 1 (a, b)", "quorum quorum async async", Status::Warn),
+        ("FIRST 2 (a, b)", "sync sync async async", Status::Ok),
+        ("ANY 2 (a, b)", "quorum quorum async async", Status::Ok),
+        ("ANY 2 (a, b, pg_receivewal)", "quorum quorum quorum async", Status::Warn),
+        ("ANY 2 (a, b, absent)", "quorum quorum async async", Status::Warn),
+        ("ANY 2 (a, absent)", "quorum async async async", Status::Fail),
+    ] {
+        assert_eq!(replication(names, states).await.status, status, "{names}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_clock_the_disk_and_the_product_limit_the_verdict_needs_postgres() {
+    let server = Postgres::builder().clock().start();
+    let store = store(&server.url());
+    let diagnosis = store.diagnose(&DiagnoseRequest::new(name("scratch")), soon(&store)).await;
+    assert!(diagnosis.condition.contains("power failure"), "{}", diagnosis.condition);
+    assert_eq!(check(&server.url(), "clock").await.status, Status::Ok);
+    server.clock().step_back(std::time::Duration::from_secs(600));
+    let clock = check(&server.url(), "clock").await;
+    assert!(clock.status == Status::Warn && clock.detail.contains("behind"), "{clock:?}");
+
+    // A changed function stands in for servers that cannot be installed here.
+    for version in ["PostgreSQL 15.12-YB-2025.2.0.0-b0", "CockroachDB CCL v25.1.0"] {
+        server.sql(&format!(
+            "CREATE OR REPLACE FUNCTION pg_catalog.version() RETURNS text LANGUAGE sql AS $$SELECT '{version}'$$"
+        ));
+        assert_eq!(check(&server.url(), "version").await.status, Status::Warn);
+    }
 }

@@ -119,7 +119,9 @@ async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres(
 async fn a_subscription_to_a_former_primary_breaks_needs_postgres() {
     let primary = Postgres::start();
     let replica = primary.standby("replica");
-    let store = both(&primary, &replica);
+    let hosts = format!("127.0.0.1:{},127.0.0.1:{}", primary.port(), replica.port());
+    let url = format!("postgres://postgres@{hosts}/postgres?notify_port={}", primary.port());
+    let store = store(&url);
     let _ = take(&store, "job").await;
     let (subscriber, _subscription) = Subscriber::listen(&store).await;
     replica.promote();
@@ -146,8 +148,8 @@ async fn another_applications_notification_does_not_block_replies_needs_postgres
     assert_eq!(enqueue(&store, &waiter("job", None)).await, 1);
     assert!(server.log().contains("lock timeout"), "the holder's wakeup was dropped");
 
-    // The test of a new subscription also notifies, on the connection that carries renewals.
-    let fresh = crate::support::store(&server.url());
+    // The test of a second connection also notifies, on the connection that carries renewals.
+    let fresh = crate::support::store(&format!("{}?notify_port={}", server.url(), server.port()));
     let error = fresh.listen(Arc::new(Subscriber::default()), soon(&fresh)).await.unwrap_err();
     assert!(error.to_string().contains("blocks notifications"), "{error}");
     assert_eq!(server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted"), "0");
@@ -204,7 +206,8 @@ async fn a_hand_off_whose_replica_wait_was_cancelled_is_not_announced_needs_post
     let store = store(&server.url());
     let (holder, _) = take(&store, "job").await;
     require_replica(&server, "absent");
-    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let waiting = crate::support::store(&server.url());
+    let (subscriber, subscription) = Subscriber::listen(&waiting).await;
     let next = waiter("job", Some(subscription.listener));
     enqueue(&store, &next).await;
     let release = ReleaseRequest::new(name("job"), holder);
@@ -270,4 +273,51 @@ async fn a_frozen_server_fails_a_request_at_its_deadline_needs_postgres() {
     assert_eq!(error.outcome(), Outcome::NotDone);
     server.thaw();
     let _ = take(&store, "job").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_the_release_of_a_short_lease_skips_the_replica_needs_postgres() {
+    let server = Postgres::start();
+    let (store, mut short) = (store(&server.url()), request("short"));
+    short.ttl = Ttl::from_millis(60_000).unwrap();
+    assert!(matches!(acquire(&store, &short).await.unwrap(), Acquired::Granted(_)));
+    let (long, _) = take(&store, "long").await;
+    require_replica(&server, "absent");
+    let _ = inspect(&store, "short").await;
+    let released = crate::support::release(&store, "short", short.token).await;
+    assert_eq!(released, fencelock_core::Released::Held);
+    cancelled(&server, store.release(&ReleaseRequest::new(name("long"), long), soon(&store))).await;
+    cancelled(&server, store.acquire(&request("short"), soon(&store))).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_slow_commit_has_until_the_deadline_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let (token, _) = take(&store, "job").await;
+    server.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN PERFORM pg_sleep(5); RETURN NULL; END';
+         CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON fencelock_locks
+             INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()",
+    );
+    let renewed = store.renew(&[renewal("job", token)], after(Duration::from_secs(9))).await;
+    assert!(renewed.unwrap().answer[0].remaining().is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_silent_connection_is_replaced_before_the_deadline_needs_postgres() {
+    let server = Postgres::start();
+    let (store, other) = (store(&server.url()), store(&server.url()));
+    let _ = take(&store, "first").await;
+    let pid = server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'fencelock'");
+    let (token, _) = take(&other, "job").await;
+    let pid = rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap();
+    rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
+    let renewed = store.renew(&[renewal("job", token)], after(Duration::from_secs(8))).await;
+    rustix::process::kill_process(pid, rustix::process::Signal::CONT).unwrap();
+    assert!(renewed.unwrap().answer[0].remaining().is_some());
 }

@@ -4,12 +4,16 @@
 mod batching;
 mod conformance;
 mod connecting;
+mod crowding;
 mod doctor;
 mod durability;
 mod growth;
 mod passwords;
 mod paused_client;
+mod polls;
 mod prepared;
+mod role_settings;
+mod single_statement;
 mod support;
 mod table;
 mod tls;

@@ -1,10 +1,7 @@
 //! Tests a client that stops between the two round trips of a transaction.
 
 use std::{
-    io::{Read as _, Write as _},
-    net::{Shutdown, TcpListener, TcpStream},
-    sync::mpsc,
-    thread,
+    sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
 
@@ -12,43 +9,65 @@ use fencelock_core::{Inspection, Released};
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
-use crate::support::{PATIENCE, inspect, release, request, soon, store, take, warm_up};
+use crate::support::{
+    PATIENCE, find, inspect, relay, release, request, soon, store, take, warm_up,
+};
 
-/// Forwards one connection to `port`, and holds its first write of rows until `resume` is dropped.
-///
-/// To the server, this is a client that was paused after it had locked its rows.
-fn pausing_proxy(port: u16, paused: mpsc::Sender<()>, resume: mpsc::Receiver<()>) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let own_port = listener.local_addr().unwrap().port();
-    thread::spawn(move || {
-        let (mut client, _) = listener.accept().unwrap();
-        let mut server = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        let (mut replies, mut to_client) =
-            (server.try_clone().unwrap(), client.try_clone().unwrap());
-        let mut buffer = [0; 16_384];
-        let forward = thread::spawn(move || {
-            let _ = std::io::copy(&mut replies, &mut to_client);
-            let _ = to_client.shutdown(Shutdown::Both);
-        });
-        while let Ok(length @ 1..) = client.read(&mut buffer) {
-            if String::from_utf8_lossy(&buffer[..length]).contains("excluded.holder") {
-                let _ = paused.send(());
-                let _ = resume.recv();
-            }
-            let _ = server.write_all(&buffer[..length]);
+/// Returns a URL whose first write of rows is held until the sender is dropped, and a receiver that
+/// reports that write. To the server, this is a client that was paused after it had read its rows.
+fn pausing_url(port: u16, change: fn(&mut [u8])) -> (String, mpsc::Receiver<()>, mpsc::Sender<()>) {
+    let ((paused, is_paused), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let resumed = Arc::new(Mutex::new(resumed));
+    let url = relay(port, move |bytes| {
+        change(bytes);
+        if find(bytes, "excluded.holder").is_some() {
+            let _ = paused.send(());
+            let _ = resumed.lock().unwrap().recv();
         }
-        let _ = server.shutdown(Shutdown::Both);
-        forward.join().unwrap();
     });
-    own_port
+    (url, is_paused, resume)
+}
+
+/// This stands in for YugabyteDB, which takes no row lock if the update's condition is false.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn exclusion_holds_without_row_locks_needs_postgres() {
+    let server = Postgres::start();
+    let other = store(&server.url());
+    for lock in ["a", "b"] {
+        assert_eq!(release(&other, lock, take(&other, lock).await.0).await, Released::Held);
+    }
+    let (url, is_paused, resume) = pausing_url(server.port(), |bytes| {
+        for (old, new) in [
+            ("DO UPDATE SET holder = NULL WHERE false", "DO NOTHING"),
+            ("idle_in_transaction_session_timeout", "fencelock.unused"),
+        ] {
+            while let Some(start) = find(bytes, old) {
+                bytes[start..][..old.len()]
+                    .copy_from_slice(format!("{new:0$}", old.len()).as_bytes());
+            }
+        }
+    });
+    let (slow, mut both) = (store(&url), request("a"));
+    both.names = fencelock_core::Names::new(["a", "b"].map(crate::support::name)).unwrap();
+    let mut call = slow.acquire(&both, soon(&slow));
+    assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
+    is_paused.recv_timeout(PATIENCE).unwrap();
+    let (_, grant) = take(&other, "b").await;
+    drop(resume);
+
+    let error = call.await.unwrap_err();
+    assert!(error.to_string().contains("did not see, lock or write"), "{error}");
+    assert!(matches!(inspect(&other, "a").await, Inspection::Free { .. }));
+    let Inspection::Held(holder) = inspect(&other, "b").await else { panic!("the lock is free") };
+    assert_eq!(holder.fencing_token, grant.fence.token());
 }
 
 async fn assert_overtaken(server: &Postgres, port: u16) {
     let other = store(&server.url());
     assert_eq!(release(&other, "job", take(&other, "job").await.0).await, Released::Held);
-    let ((paused, is_paused), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
-    let port = pausing_proxy(port, paused, resumed);
-    let slow = store(&format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"));
+    let (url, is_paused, resume) = pausing_url(port, |_| ());
+    let slow = store(&url);
     let request = request("job");
     let mut call = slow.acquire(&request, soon(&slow));
     assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());

@@ -1,6 +1,12 @@
 //! Helpers for the PostgreSQL integration tests.
 
-use std::{io::Write as _, process::Stdio, time::Duration};
+use std::{
+    io::{Read as _, Write as _},
+    net::{Shutdown, TcpListener, TcpStream},
+    process::Stdio,
+    thread,
+    time::Duration,
+};
 
 use fencelock_core::{
     AcquireRequest, Acquired, EnqueueRequest, Grant, InspectRequest, Inspection, ListenerId,
@@ -70,7 +76,9 @@ pub(crate) async fn take(store: &PostgresStore, lock: &str) -> (Token, Grant) {
 /// Runs enough transactions that a direct connection has prepared its statements.
 pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
-        assert_eq!(release(store, "warm-up", take(store, "warm-up").await.0).await, Released::Held);
+        // A new name needs a locking transaction, and its release a single statement.
+        let lock = format!("warm-up:{}", rt::fresh_listener());
+        assert_eq!(release(store, &lock, take(store, &lock).await.0).await, Released::Held);
     }
 }
 
@@ -126,4 +134,42 @@ impl Drop for OpenTransaction {
         drop(self.0.stdin.take());
         let _ = self.0.wait();
     }
+}
+
+/// Counts the transactions that have locked rows, on a server with `log_statement = all`.
+pub(crate) fn locking_transactions(server: &Postgres) -> usize {
+    server.log().matches("SET holder = NULL WHERE false").count()
+}
+
+/// Forwards connections to `port`, and passes what each client sends through `change`.
+pub(crate) fn relay(port: u16, change: impl Fn(&mut [u8]) + Clone + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url =
+        format!("postgres://postgres@{}/postgres?sslmode=disable", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut client in listener.incoming().map(Result::unwrap) {
+            let mut server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let (mut replies, mut to_client) =
+                (server.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || {
+                let _ = std::io::copy(&mut replies, &mut to_client);
+                let _ = to_client.shutdown(Shutdown::Both);
+            });
+            let change = change.clone();
+            thread::spawn(move || {
+                let mut buffer = [0; 16_384];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    change(&mut buffer[..length]);
+                    let _ = server.write_all(&buffer[..length]);
+                }
+                let _ = server.shutdown(Shutdown::Both);
+            });
+        }
+    });
+    url
+}
+
+/// Returns where `text` starts in `bytes`.
+pub(crate) fn find(bytes: &[u8], text: &str) -> Option<usize> {
+    bytes.windows(text.len()).position(|window| window == text.as_bytes())
 }

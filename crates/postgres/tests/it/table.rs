@@ -66,7 +66,7 @@ async fn operations_that_store_nothing_do_not_create_it_needs_postgres() {
 async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
     let server = Postgres::start();
     server.sql("CREATE ROLE app LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC");
-    let app = store(&format!("{}?user=app", server.url()));
+    let app = store(&format!("{}?user=app&schema=fencelock", server.url()));
     let error = acquire(&app, &request("job")).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Denied);
     assert!(error.to_string().contains("fencelock init"), "{error}");
@@ -91,7 +91,7 @@ async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
              ORDER BY ordinal_position"
         ))
     };
-    assert_eq!(describe("public"), describe("generated"));
+    assert_eq!(describe("fencelock"), describe("generated"));
 }
 
 #[tokio::test]
@@ -101,16 +101,21 @@ async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
     let (connected, prepared) = (store(&server.url()), store(&server.url()));
     let _ = take(&connected, "first").await;
     warm_up(&prepared).await;
+    let remembering = store(&server.url());
+    assert_eq!(
+        release(&remembering, "second", take(&remembering, "second").await.0).await,
+        Released::Held
+    );
     server.sql(
         "ALTER TABLE fencelock_locks
          RENAME CONSTRAINT fencelock_locks_layout_1 TO fencelock_locks_layout_2",
     );
-    for store in [connected, prepared, store(&server.url())] {
+    for store in [connected, prepared, remembering, store(&server.url())] {
         let error = acquire(&store, &request("second")).await.unwrap_err();
         assert_eq!(error.kind(), StoreErrorKind::Config);
         assert!(error.to_string().contains("has layout 2"), "{error}");
     }
-    assert_eq!(server.sql("SELECT count(*) FROM fencelock_locks").trim(), "2");
+    assert_eq!(server.sql("SELECT count(holder) FROM fencelock_locks"), "1");
 }
 
 #[tokio::test]
@@ -120,6 +125,20 @@ async fn another_table_of_the_same_name_is_refused_needs_postgres() {
     server.sql("CREATE TABLE fencelock_locks (name bytea PRIMARY KEY)");
     let error = acquire(&store(&server.url()), &request("job")).await.unwrap_err();
     assert!(error.to_string().contains("is not a Fencelock table"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_key_that_lost_its_name_can_be_mended_needs_postgres() {
+    let server = Postgres::start();
+    let _ = take(&store(&server.url()), "first").await;
+    server.sql(
+        "ALTER TABLE fencelock_locks RENAME CONSTRAINT fencelock_locks_layout_1 TO \"a pkey\"",
+    );
+    let store = store(&server.url());
+    let error = acquire(&store, &request("job")).await.unwrap_err().to_string();
+    server.sql(error.split_once("run: ").unwrap().1);
+    let _ = take(&store, "job").await;
 }
 
 #[tokio::test]

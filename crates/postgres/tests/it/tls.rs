@@ -185,3 +185,13 @@ async fn revoked_certificate_is_rejected_needs_postgres() {
     openssl(folder, &format!("{ca} -gencrl -crldays 9 -out root.crl"));
     assert_like_psql(&server, &query, "-").await;
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_authority_may_have_a_byte_order_mark_needs_postgres() {
+    let authority = Authority::new();
+    let server = Postgres::builder().tls(&authority.issue()).start();
+    let pem = ["\u{feff}".as_bytes(), &fs::read(authority.file()).unwrap()].concat();
+    let trusting = builder(&server.url()).certificate_authority_pem(pem);
+    assert_eq!(session(&server, trusting, "ssl").await, "t");
+}

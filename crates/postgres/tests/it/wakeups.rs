@@ -15,7 +15,7 @@ const ADVISORY_LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'ad
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_client_uses_two_connections_for_any_number_of_waiters_needs_postgres() {
+async fn a_client_uses_one_connection_for_any_number_of_waiters_needs_postgres() {
     let server = Postgres::start();
     let store = store(&server.url());
     let _ = take(&store, "job").await;
@@ -23,7 +23,7 @@ async fn a_client_uses_two_connections_for_any_number_of_waiters_needs_postgres(
     let listeners = subscriptions.iter().map(|(_, it)| it.listener).cycle();
     let waiters: Vec<_> = listeners.take(300).map(|it| waiter("job", Some(it))).collect();
     join_all(waiters.iter().map(|it| enqueue(&store, it))).await;
-    assert_eq!(server.sql(CONNECTIONS).trim(), "2");
+    assert_eq!(server.sql(CONNECTIONS).trim(), "1");
     drop(subscriptions);
     wait_for(&server, ADVISORY_LOCKS, "0");
     drop(store);
@@ -119,4 +119,25 @@ async fn pooled_and_direct_waiters_are_served_in_order_needs_pgbouncer() {
     assert!(subscriber.wait_for_grant(last.token).await.fencing_token > fencing_token);
     assert!(matches!(inspect(&pooled[0], "job").await, Inspection::Held(_)));
     assert_eq!(logged_problems(&server), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn notifications_can_bypass_a_pooler_needs_pgbouncer() {
+    let (server, stranger) = (Postgres::start(), Postgres::start());
+    let pooler = PgBouncer::start(&server);
+    let notified_by =
+        |port| store(&format!("{}?notify_host=127.0.0.1&notify_port={port}", pooler.url()));
+    let store = notified_by(server.port());
+    let (holder, _) = take(&store, "job").await;
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    let next = waiter("job", Some(subscription.listener));
+    enqueue(&store, &next).await;
+    assert_eq!(release(&store, "job", holder).await, Released::Held);
+    subscriber.wait_for_grant(next.token).await;
+
+    for store in [stranger.port(), pooler.port()].map(notified_by) {
+        let error = store.listen(std::sync::Arc::new(Subscriber::default()), soon(&store)).await;
+        assert!(error.unwrap_err().to_string().contains("notify_host"));
+    }
 }

@@ -1,0 +1,170 @@
+//! Checks the server itself: its product, encryption, disk, clock and old snapshots.
+
+use std::time::Duration;
+
+use fencelock_core::StoreTime;
+use fencelock_store::{doctor::Check, rt};
+use tokio_postgres::SimpleQueryMessage;
+
+use super::query_one;
+use crate::{
+    config::tls::Mode,
+    connect::Transport,
+    sql::session::{Failure, Session},
+    table::rows,
+};
+
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
+/// A snapshot older than this many seconds noticeably slows a busy lock.
+const OLD_SNAPSHOT_SECONDS: i64 = 60;
+/// Of another role's snapshot, only the number of later transactions is visible.
+const OLD_SNAPSHOT_AGE: i32 = 1_000;
+/// What servers that only speak PostgreSQL's protocol put in their version.
+const OTHER_PRODUCTS: [&str; 9] = [
+    "-yb-",
+    "cloudberry",
+    "cockroach",
+    "cratedb",
+    "gauss",
+    "greenplum",
+    "materialize",
+    "questdb",
+    "redshift",
+];
+
+/// Returns a warning if the server reports itself as another product.
+pub(super) async fn other_product(session: &Session) -> Result<Option<Check>, Failure> {
+    let reply = session.client().simple_query("SELECT pg_catalog.version()").await?;
+    let version = reply.iter().find_map(|message| match message {
+        SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
+        _ => None,
+    });
+    let (version, lower) =
+        (version.unwrap_or_default(), version.unwrap_or_default().to_lowercase());
+    let is_other =
+        !lower.starts_with("postgresql ") || OTHER_PRODUCTS.iter().any(|it| lower.contains(it));
+    Ok(is_other.then(|| {
+        let detail =
+            format!("the server is another product, which is not supported: {version:.100}");
+        Check::warn("version", detail, "keep locks in PostgreSQL")
+    }))
+}
+
+pub(super) fn encryption(session: &Session) -> Check {
+    const NAME: &str = "encryption";
+    let mode = session.settings.connector.config().tls.mode();
+    match &session.connection.transport {
+        Transport::Tls if mode == Mode::VerifyFull => {
+            Check::ok(NAME, "TLS, with a verified server")
+        }
+        Transport::Tls => Check::ok(NAME, "TLS, without verifying the server's name"),
+        Transport::Unix => Check::ok(NAME, "none is needed on a Unix socket"),
+        Transport::Plain => {
+            Check::ok(NAME, "none; use sslmode=verify-full on an untrusted network")
+        }
+        Transport::FailedTls(cause) => Check::warn(
+            NAME,
+            format!("none, because the TLS handshake failed: {cause}"),
+            "correct the certificates, and set sslmode=verify-full",
+        ),
+    }
+}
+
+pub(super) struct Facts {
+    pub(super) version: String,
+    fsync: bool,
+    full_page_writes: bool,
+    /// The server's time, between two readings of this machine's.
+    times: [StoreTime; 3],
+    /// The duration of the longest transaction that this role may see.
+    oldest_seconds: Option<i64>,
+    /// The age of the oldest snapshot among the other sessions.
+    hidden_age: Option<i32>,
+}
+
+impl Facts {
+    pub(super) async fn read(session: &Session) -> Result<Self, Failure> {
+        const QUERY: &str = "SELECT current_setting('server_version') AS version, \
+             current_setting('fsync')::bool AS fsync, clock_timestamp() AS clock, \
+             current_setting('full_page_writes')::bool AS full_page_writes, \
+             extract(epoch FROM now() - min(xact_start))::bigint AS oldest_seconds, \
+             max(greatest(age(backend_xmin), age(backend_xid))) FILTER (WHERE xact_start IS NULL) AS hidden_age \
+             FROM pg_stat_activity WHERE datname = current_database() AND usesysid IS NOT NULL \
+             AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)";
+        let before = rt::wall_now();
+        let row = query_one(session, QUERY).await?;
+        Ok(Self {
+            version: row.try_get("version")?,
+            fsync: row.try_get("fsync")?,
+            full_page_writes: row.try_get("full_page_writes")?,
+            times: [before, rows::store_time(row.try_get("clock")?), rt::wall_now()],
+            oldest_seconds: row.try_get("oldest_seconds")?,
+            hidden_age: row.try_get("hidden_age")?,
+        })
+    }
+
+    pub(super) fn durability(&self) -> Check {
+        const NAME: &str = "durability";
+        let fix =
+            |setting| format!("ALTER SYSTEM SET {setting} = on; then SELECT pg_reload_conf()");
+        if !self.fsync {
+            Check::warn(NAME, "fsync is off, so a power failure can lose locks", fix("fsync"))
+        } else if !self.full_page_writes {
+            let detail =
+                "full_page_writes is off, which is safe only on storage with atomic page writes";
+            Check::warn(NAME, detail, fix("full_page_writes"))
+        } else {
+            Check::ok(NAME, "each grant is flushed to disk before it is reported")
+        }
+    }
+
+    pub(super) fn clock(&self) -> Check {
+        const NAME: &str = "clock";
+        // Only the part of the offset that the round trip cannot explain counts.
+        let [before, server, after] = self.times;
+        let (offset, direction) = match server > after {
+            true => (server.saturating_since(after), "ahead of"),
+            false => (before.saturating_since(server), "behind"),
+        };
+        let detail = format!("{offset:.1?} {direction} this machine");
+        if offset.is_zero() {
+            Check::ok(NAME, "matches this machine to within a round trip")
+        } else if offset <= MAX_CLOCK_OFFSET {
+            Check::ok(NAME, detail)
+        } else {
+            Check::warn(
+                NAME,
+                detail + "; a clock step or failover can end leases early",
+                "on both machines, while no lock is held: timedatectl set-ntp true",
+            )
+        }
+    }
+
+    pub(super) fn snapshots(&self) -> Check {
+        const NAME: &str = "snapshots";
+        let warn = |what: String| {
+            let detail = format!("{what}, so old row versions accumulate and slow busy locks");
+            Check::warn(
+                NAME,
+                detail,
+                "end that transaction, or keep locks in a database of their own",
+            )
+        };
+        match (self.oldest_seconds, self.hidden_age) {
+            (Some(seconds @ OLD_SNAPSHOT_SECONDS..), _) => {
+                warn(format!("a transaction has been open for {seconds} s"))
+            }
+            (_, Some(age @ OLD_SNAPSHOT_AGE..)) => {
+                warn(format!("another role's transaction has outlasted {age} later ones"))
+            }
+            (_, Some(age)) => Check::unknown(
+                NAME,
+                format!(
+                    "another role's transaction has outlasted {age} later ones, and its duration is hidden"
+                ),
+                "run this as a member of pg_monitor",
+            ),
+            _ => Check::ok(NAME, "no long transaction is open"),
+        }
+    }
+}

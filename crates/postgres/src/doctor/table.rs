@@ -1,0 +1,141 @@
+//! Checks the table: its privileges, its publications, and tables in other schemas.
+
+use fencelock_store::doctor::Check;
+use tokio_postgres::Row;
+
+use super::{query, query_one};
+use crate::{
+    sql::{
+        catalog::PUBLISHED_FIX,
+        session::{Failure, Session},
+    },
+    table::schema::{LAYOUT, TABLE, quote},
+};
+
+const OWN: &str = "SELECT current_user::text AS role, c.relpersistence = 'p' AS is_logged, \
+     CASE WHEN n.oid IS NULL THEN has_database_privilege(current_database(), 'CREATE') \
+      ELSE has_schema_privilege(n.oid, 'CREATE') END AS may_create, \
+     has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') \
+      AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'UPDATE') \
+      AND has_table_privilege(c.oid, 'DELETE') AS may_use \
+     FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname = $1::name \
+     LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = $2::name";
+/// The other roles with a privilege on the table, and whether each looks like a Fencelock client.
+const GRANTEES: &str = "SELECT coalesce(quote_ident(r.rolname), 'PUBLIC') AS role, \
+     coalesce(r.rolcanlogin, false) AND bool_or(acl.privilege_type = 'UPDATE') AS is_client \
+     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+     CROSS JOIN aclexplode(c.relacl) acl LEFT JOIN pg_roles r ON r.oid = acl.grantee \
+     WHERE n.nspname = $1::name AND c.relname = $2::name AND acl.grantee <> c.relowner \
+     AND (r.oid IS NULL OR r.rolname <> current_user \
+      AND (current_setting('is_superuser')::bool OR NOT pg_has_role(r.oid, 'USAGE'))) \
+     GROUP BY r.rolname, r.rolcanlogin ORDER BY 1";
+const OTHER_SCHEMAS: &str = "SELECT n.nspname::text AS schema, \
+     has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AS may_read \
+     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+     WHERE n.nspname <> $1::name AND c.relname = $2::name AND c.relkind = 'r' ORDER BY 1 LIMIT 50";
+
+pub(super) async fn checks(session: &Session) -> Result<Vec<Check>, Failure> {
+    let mut checks = Vec::new();
+    for facts in query(session, OWN).await? {
+        checks.push(table(session, &facts)?);
+    }
+    if session.has_table {
+        checks.push(access(session).await?);
+    }
+    checks.extend([other_schemas(session).await?, publications(session).await?]);
+    Ok(checks)
+}
+
+fn table(session: &Session, facts: &Row) -> Result<Check, Failure> {
+    const NAME: &str = "table";
+    let (sql, role) = (&session.settings.sql, quote(facts.try_get("role")?));
+    let (table, schema) = (&sql.table, quote(&sql.schema));
+    Ok(match facts.try_get("is_logged")? {
+        None if facts.try_get("may_create")? => {
+            Check::ok(NAME, format!("the first lock will create {table}"))
+        }
+        None => Check::fail(
+            NAME,
+            format!("{table} does not exist, and {role} may not create it"),
+            "run `fencelock init` as a role that may",
+        ),
+        Some(false) => Check::fail(
+            NAME,
+            format!("{table} is unlogged, so a crash or failover empties it"),
+            format!("ALTER TABLE {table} SET LOGGED"),
+        ),
+        Some(true) if !facts.try_get("may_use")? => Check::fail(
+            NAME,
+            format!("{role} lacks a privilege on {table}"),
+            format!(
+                "GRANT USAGE ON SCHEMA {schema} TO {role}; \
+                 GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO {role}"
+            ),
+        ),
+        Some(true) => Check::ok(NAME, format!("{table} has layout {LAYOUT}")),
+    })
+}
+
+async fn access(session: &Session) -> Result<Check, Failure> {
+    const NAME: &str = "access";
+    let (mut clients, mut others) = (Vec::new(), Vec::new());
+    for row in query(session, GRANTEES).await? {
+        let roles = if row.try_get("is_client")? { &mut clients } else { &mut others };
+        roles.push(row.try_get::<_, String>("role")?);
+    }
+    let (clients, others) = (clients.join(", "), others.join(", "));
+    Ok(if !others.is_empty() {
+        Check::warn(
+            NAME,
+            format!("{others} can read the holders' tokens or change locks"),
+            format!("REVOKE ALL ON {} FROM {others}", session.settings.sql.table),
+        )
+    } else if clients.is_empty() {
+        Check::ok(NAME, "the table has no grant to another role")
+    } else {
+        Check::ok(NAME, format!("{clients} can also use and break these locks"))
+    })
+}
+
+async fn other_schemas(session: &Session) -> Result<Check, Failure> {
+    const NAME: &str = "schemas";
+    const FIX: &str = "give every client of the same locks the same ?schema=NAME";
+    let (mut live, mut hidden) = (Vec::new(), Vec::new());
+    for row in query(session, OTHER_SCHEMAS).await? {
+        let schema = quote(row.try_get("schema")?);
+        // A free lock's row shows that it was used within the retention time.
+        let is_live =
+            format!("SELECT EXISTS (SELECT FROM {schema}.{TABLE} WHERE delete_after > now())");
+        let found =
+            if row.try_get("may_read")? { query_one(session, &is_live).await.ok() } else { None };
+        match found {
+            Some(found) if found.try_get(0)? => live.push(schema),
+            Some(_) => {}
+            None => hidden.push(schema),
+        }
+    }
+    let (live, hidden) = (live.join(", "), hidden.join(", "));
+    Ok(if !live.is_empty() {
+        Check::warn(
+            NAME,
+            format!("locks are also in use in the schema {live}, and do not exclude these"),
+            FIX,
+        )
+    } else if !hidden.is_empty() {
+        Check::unknown(NAME, format!("this role cannot read the locks in the schema {hidden}"), FIX)
+    } else {
+        Check::ok(NAME, "no other schema has locks in use")
+    })
+}
+
+async fn publications(session: &Session) -> Result<Check, Failure> {
+    const NAME: &str = "publications";
+    let Some(names) = session.publications().await? else {
+        return Ok(Check::ok(NAME, "none includes the table"));
+    };
+    let verb = if session.has_table { "includes" } else { "will include" };
+    let detail = format!(
+        "the publication {names} {verb} the table, which halts each subscriber that lacks it"
+    );
+    Ok(Check::warn(NAME, detail, PUBLISHED_FIX))
+}

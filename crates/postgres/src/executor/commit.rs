@@ -1,0 +1,51 @@
+//! Sends a write together with its commit, and decides whether that was durable.
+
+use fencelock_store::StoreError;
+use futures_util::future::join;
+use tokio_postgres::{AsyncMessage, Error, error::Severity};
+
+use crate::{
+    sql::session::{Failure, Session},
+    table::rows::Changes,
+};
+
+/// Runs `write` and commits, in one round trip.
+pub(super) async fn after<T>(
+    session: &Session,
+    changes: &Changes,
+    write: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    // The role may have weakened the setting. Only `remote_apply` is stronger than `on`.
+    let level = match (changes.must_be_durable, &*session.commit_level) {
+        (false, _) => "off",
+        (true, "remote_apply") => "remote_apply",
+        (true, _) => "on",
+    };
+    let commit = format!("SET LOCAL synchronous_commit = {level}; COMMIT");
+    let (written, committed) = join(write, session.client().batch_execute(&commit)).await;
+    let written = written.and_then(|value| committed.map(|()| value))?;
+    session.committing.set(None);
+    Ok(written)
+}
+
+/// Fails if the wait for the synchronous replicas was cancelled, which the server reports as a
+/// success with a warning.
+pub(super) fn check_durable(session: &mut Session, changes: &Changes) -> Result<(), Failure> {
+    let Some(warning) = take_warning(session).filter(|_| changes.must_be_durable) else {
+        return Ok(());
+    };
+    let message = format!("PostgreSQL did not confirm that the commit is durable: {warning}");
+    Err(StoreError::unknown(message).reachable().into())
+}
+
+/// Discards the messages received so far, and returns the last warning among them.
+pub(super) fn take_warning(session: &mut Session) -> Option<String> {
+    let messages = std::iter::from_fn(|| session.connection.messages.try_recv().ok());
+    let warnings = messages.filter_map(|message| match message {
+        AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
+            Some(notice.message().to_owned())
+        }
+        _ => None,
+    });
+    warnings.last()
+}

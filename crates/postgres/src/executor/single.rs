@@ -1,0 +1,140 @@
+//! Acquires, renews or releases an uncontended lock in one round trip.
+//!
+//! The rules run on the row as this client last saw it, at an estimate of the server's time. One
+//! conditional statement then writes the result. It applies only if
+//!
+//! - the row is unchanged, and
+//! - the server's time is at the estimate or slightly after it. Nothing in the row expires in that
+//!   range, so the rules would decide the same at any time in it.
+//!
+//! A lease then counts from the estimate, so the reply deducts the difference. In any other case
+//! nothing is written, and the request runs in a transaction.
+
+use std::{collections::HashMap, time::Duration};
+
+use fencelock_core::{Acquired, Moment, Renewed, StoreTime};
+use fencelock_store::{Reply, rt, transactional::Call};
+use futures_util::future::join;
+use tokio_postgres::{Error, Row, error::Severity, types::Type};
+
+use super::{
+    commit,
+    job::{Answer, Job, Operation},
+};
+use crate::{
+    sql::session::{Backend, Failure, Session},
+    table::rows::{self, Changes},
+};
+
+/// A lease must outlast the uncertainty of the time by this factor, which bounds the deduction.
+const SHORTEST_LEASE: u32 = 20;
+
+/// Returns the reply, or `None` if the job had no effect and needs a transaction.
+pub(super) async fn run(
+    session: &mut Session,
+    Job { work, ticket }: &Job<Operation>,
+) -> Result<Option<Reply<Answer>>, Failure> {
+    let ([name], Call::Acquire(_) | Call::Renew(_) | Call::Release(_)) =
+        (&*work.names, &*ticket.call)
+    else {
+        return Ok(None);
+    };
+    let Some((earliest, slack)) =
+        session.server_clock.range(rt::monotonic_now(), session.round_trip)
+    else {
+        return Ok(None);
+    };
+    let manual_time = session.settings.manual_time().map(rows::store_time);
+    let mut rows = session.rows_at(manual_time.unwrap_or(earliest));
+    let horizon = rows.now.lease.saturating_add(slack * SHORTEST_LEASE);
+    if !session.known.take(name, &mut rows) || rows.has_expiry_by(horizon) {
+        return Ok(None);
+    }
+    rows.locked.insert(name.clone());
+    let mut answer = (work.apply)(&mut rows);
+    let changes = rows.changes();
+    // Without a write, nothing would check the prediction. A waiter needs the exact time.
+    let is_suitable = !changes.names.is_empty()
+        && rows.table.waiting(name) == 0
+        && rows.take_wakeups().is_empty()
+        && !rows.has_expiry_by(horizon);
+    if !is_suitable || !ticket.claim(session.settings.clock.now()) {
+        return Ok(None);
+    }
+    commit::take_warning(session);
+    let mut is_unwritten = false;
+    let range = [earliest, earliest.saturating_add(slack)];
+    let written = write(session, &changes, range, &mut is_unwritten).await;
+    if is_unwritten {
+        ticket.status.unclaim();
+    }
+    let Some((row, received)) = written? else {
+        session.server_clock.forget();
+        return Ok(None);
+    };
+    commit::check_durable(session, &changes)?;
+    session.check_backend(row.try_get("pid")?)?;
+    session.note_boot(&row)?;
+    let time = rows::store_time(row.try_get("clock")?);
+    session.server_clock.note(time, received);
+    session.known.update(
+        &rows,
+        &changes,
+        &HashMap::from([(name.as_bytes(), row.try_get("version")?)]),
+    );
+    let executed = session.rows(&row)?;
+    deduct(&mut answer, executed.now.lease.saturating_since(rows.now.lease));
+    Ok(Some(session.reply(answer, &executed)))
+}
+
+/// Sends the whole transaction at once, and returns the write's result with its time of arrival.
+/// Sets `is_unwritten` if it certainly has no effect.
+async fn write(
+    session: &Session,
+    changes: &Changes,
+    range: [StoreTime; 2],
+    is_unwritten: &mut bool,
+) -> Result<Option<(Row, Moment)>, Error> {
+    let ([from, to], pid) = (range.map(rows::timestamp), session.prepared_in());
+    let mut parameters = changes.columns();
+    parameters.extend([
+        (&changes.versions[0] as _, Type::BYTEA),
+        (&from as _, Type::TIMESTAMPTZ),
+        (&to as _, Type::TIMESTAMPTZ),
+        (&session.commit_level as _, Type::TEXT),
+        (&pid as _, Type::INT4),
+    ]);
+    let write = async {
+        let result = session.query(&session.settings.sql.write_one, &parameters).await;
+        *is_unwritten = match &result {
+            Ok(rows) => rows.is_empty(),
+            // Anything worse than `ERROR` ends the session, perhaps after the commit.
+            Err(error) => {
+                error.as_db_error().is_some_and(|it| it.parsed_severity() == Some(Severity::Error))
+            }
+        };
+        let row = result?.pop();
+        if let Some(row) = &row {
+            session
+                .committing
+                .set(Some(Backend { pid: row.try_get("pid")?, started: row.try_get("started")? }));
+        }
+        Ok(row.map(|row| (row, rt::monotonic_now())))
+    };
+    let begin = session.begin_prepared();
+    let (begun, row) =
+        join(session.client().batch_execute(&begin), commit::after(session, changes, write)).await;
+    begun.and(row)
+}
+
+/// Corrects the remaining time in an answer that was computed `lag` before the write.
+fn deduct(answer: &mut Answer, lag: Duration) {
+    if let Some(Acquired::Granted(grant)) = answer.downcast_mut() {
+        grant.remaining = grant.remaining.saturating_sub(lag);
+    }
+    if let Some([Renewed::Extended { remaining, .. }]) =
+        answer.downcast_mut::<Vec<Renewed>>().map(Vec::as_mut_slice)
+    {
+        *remaining = remaining.saturating_sub(lag);
+    }
+}

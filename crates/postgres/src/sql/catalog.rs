@@ -1,0 +1,154 @@
+//! Looks the table up and creates it.
+
+use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
+use tokio_postgres::{Row, error::SqlState, types::Type};
+
+use super::session::{Failure, Session};
+use crate::table::schema::{COLUMNS, KEY_PREFIX, LAYOUT, Sql, TABLE, quote};
+
+/// The advisory lock that serialises the creation of tables: `fencelck` in ASCII.
+const CREATION_LOCK: i64 = 0x6665_6e63_656c_636b;
+
+const LOOK_UP: &str = "SELECT clock_timestamp() AS clock, pg_postmaster_start_time() AS boot, \
+     n.oid IS NOT NULL AS has_schema, c.oid AS relation, k.conname::text AS key \
+     FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname = $1::name \
+     LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = $2::name \
+     LEFT JOIN pg_constraint k ON k.conrelid = c.oid AND k.contype = 'p'";
+/// Whether the table `$1` has the columns `$2`, and the name as its primary key.
+const HAS_COLUMNS: &str = "SELECT string_agg(attname || ' ' || typname, ', ' ORDER BY attname) = $2 \
+     AND bool_and((attname = 'name') = (attnum = ANY(conkey))) \
+     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+     JOIN pg_constraint ON conrelid = attrelid AND contype = 'p' WHERE attrelid = $1 AND attnum > 0";
+/// The publications that include the table `$2` of the schema `$1`, or that will.
+const PUBLICATIONS: &str = "SELECT string_agg(pubname, ', ' ORDER BY pubname) FROM (\
+     SELECT pubname FROM pg_publication WHERE puballtables UNION SELECT pubname \
+     FROM pg_publication_tables WHERE schemaname = $1::name AND tablename = $2::name) found";
+pub(crate) const PUBLISHED_FIX: &str =
+    "run `fencelock init` on each subscriber, or keep locks in a database that is not published";
+
+/// What the catalog says about the table.
+pub(crate) struct Catalog {
+    pub(crate) has_schema: bool,
+    pub(crate) has_table: bool,
+    /// The result that this was read from, for [`Session::rows`].
+    pub(crate) row: Row,
+}
+
+impl Session {
+    /// Looks the table up, and fails if it has another layout.
+    pub(crate) async fn catalog(&mut self) -> Result<Catalog, Failure> {
+        let sent = rt::monotonic_now();
+        let row = self.without_flush(self.look_up()).await?;
+        self.note_round_trip(sent);
+        self.read_catalog(row).await
+    }
+
+    async fn look_up(&self) -> Result<Row, tokio_postgres::Error> {
+        let parameters = [(&self.settings.sql.schema as _, Type::TEXT), (&TABLE as _, Type::TEXT)];
+        self.client().query_typed_one(LOOK_UP, &parameters).await
+    }
+
+    async fn read_catalog(&mut self, row: Row) -> Result<Catalog, Failure> {
+        let (relation, key): (Option<u32>, Option<&str>) =
+            (row.try_get("relation")?, row.try_get("key")?);
+        let layout = key.and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse::<u32>().ok());
+        if let Some(relation) = relation.filter(|_| layout != Some(LAYOUT)) {
+            let parameters = [(&relation as _, Type::OID), (&COLUMNS as _, Type::TEXT)];
+            let compared = self.client().query_typed_one(HAS_COLUMNS, &parameters).await?;
+            let has_columns = compared.try_get::<_, Option<bool>>(0)? == Some(true);
+            return Err(
+                wrong_layout(&self.settings.sql, layout, key.filter(|_| has_columns)).into()
+            );
+        }
+        self.has_table = relation.is_some();
+        self.note_boot(&row)?;
+        Ok(Catalog { has_schema: row.try_get("has_schema")?, has_table: self.has_table, row })
+    }
+
+    /// Creates the schema and the table unless they exist. Returns whether it created the table.
+    ///
+    /// `IF NOT EXISTS` would not do: it fails when clients race, and for a role without `CREATE`.
+    pub(crate) async fn create_table(&mut self) -> Result<bool, Failure> {
+        let begin =
+            format!("{}; SELECT pg_advisory_xact_lock({CREATION_LOCK})", self.begin_patient());
+        self.client().batch_execute(&begin).await?;
+        let row = self.look_up().await?;
+        let (catalog, sql) = (self.read_catalog(row).await?, &self.settings.sql);
+        let statements = [
+            (!catalog.has_schema).then(|| sql.create_schema()),
+            (!catalog.has_table).then(|| sql.create_table()),
+            // The durable commit of the first row covers this one.
+            Some("SET LOCAL synchronous_commit = off; COMMIT".to_owned()),
+        ];
+        let statements: Vec<_> = statements.into_iter().flatten().collect();
+        match self.client().batch_execute(&statements.join("; ")).await {
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                let message = format!(
+                    "the table {} does not exist, and this role may not create it; run `fencelock \
+                     init` as a role that may, or choose another schema with `?schema=NAME`",
+                    sql.table
+                );
+                return Err(
+                    StoreError::new(StoreErrorKind::Denied, Outcome::NotDone, message).into()
+                );
+            }
+            result => result?,
+        }
+        self.has_table = true;
+        if !catalog.has_table
+            && let Ok(Some(names)) = self.publications().await
+        {
+            self.warn(&format!(
+                "the new table is in the publication {names}, so logical replication halts at each \
+                 subscriber that lacks it; {PUBLISHED_FIX}"
+            ));
+        }
+        Ok(!catalog.has_table)
+    }
+
+    /// Creates the table for a lock, whose user may not expect that.
+    pub(crate) async fn create_table_for_lock(&mut self) -> Result<(), Failure> {
+        if self.create_table().await? && self.settings.sql.schema == "public" {
+            self.warn(&format!(
+                "created the table public.{TABLE}, which migration tools may reject or drop; add \
+                 ?schema=fencelock to the URL of every client, or exclude the table in the tool. If \
+                 it existed before, its locks are lost and their holders may still be running"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the publications that include the table, or that will once it exists.
+    pub(crate) async fn publications(&self) -> Result<Option<String>, Failure> {
+        let parameters = [(&self.settings.sql.schema as _, Type::TEXT), (&TABLE as _, Type::TEXT)];
+        let query = self.client().query_typed_one(PUBLICATIONS, &parameters);
+        Ok(self.without_flush(query).await?.try_get(0)?)
+    }
+
+    fn warn(&self, message: &str) {
+        let store = self.settings.connector.config();
+        // The command line shows this target by default.
+        tracing::warn!(target: "fencelock_postgres::table", %store, "{message}");
+    }
+}
+
+/// `renamed_key` is set if the table is otherwise of the supported layout.
+fn wrong_layout(sql: &Sql, layout: Option<u32>, renamed_key: Option<&str>) -> StoreError {
+    let table = &sql.table;
+    let message = match (layout, renamed_key) {
+        (Some(layout), _) => format!(
+            "the table {table} has layout {layout}, but this version of Fencelock supports only \
+             layout {LAYOUT}; upgrade Fencelock"
+        ),
+        (None, Some(key)) => format!(
+            "the primary key of {table} has lost its name, as happens in Rails' schema.rb; run: \
+             ALTER TABLE {table} RENAME CONSTRAINT {} TO {KEY_PREFIX}{LAYOUT}",
+            quote(key)
+        ),
+        (None, None) => format!(
+            "{table} is not a Fencelock table, because it has no primary key named \
+             {KEY_PREFIX}{LAYOUT}; choose another schema with `?schema=NAME`"
+        ),
+    };
+    StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message)
+}

@@ -1,0 +1,37 @@
+//! Estimates the server's time from earlier replies.
+
+use std::time::Duration;
+
+use fencelock_core::{Moment, StoreTime};
+
+/// NTP changes the rate of a clock by at most one part in this many.
+const SLEW: u32 = 2_000;
+/// The allowance for scheduling delays.
+const JITTER: Duration = Duration::from_millis(20);
+
+/// The server's time in the most useful reply so far, and when that arrived.
+#[derive(Default)]
+pub(crate) struct ServerClock(Option<(StoreTime, Moment)>);
+
+impl ServerClock {
+    pub(crate) fn note(&mut self, time: StoreTime, received: Moment) {
+        // A reply that was delayed on its way, or a clock that has stepped back, shows less.
+        let is_worse = |(earliest, _)| time < earliest && earliest.saturating_since(time) < JITTER;
+        if !self.range(received, Duration::ZERO).is_some_and(is_worse) {
+            self.0 = Some((time, received));
+        }
+    }
+
+    pub(crate) fn forget(&mut self) {
+        self.0 = None;
+    }
+
+    /// Returns the earliest time at which a statement sent `now` should run, and how much later it
+    /// may be.
+    pub(crate) fn range(&self, now: Moment, round_trip: Duration) -> Option<(StoreTime, Duration)> {
+        let (time, received) = self.0?;
+        let elapsed = now.saturating_since(received);
+        let drift = elapsed / SLEW;
+        Some((time.saturating_add(elapsed - drift), JITTER + round_trip * 2 + drift * 2))
+    }
+}

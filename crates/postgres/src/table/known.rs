@@ -1,0 +1,71 @@
+//! Remembers recent rows, to predict which requests need no locking transaction.
+//!
+//! Everything here may be out of date. A wrong prediction costs a round trip.
+
+use std::collections::HashMap;
+
+use fencelock_core::{LockName, Token};
+
+use super::rows::{Changes, Rows};
+
+/// Everything is forgotten at this many names.
+const MAX_NAMES: usize = 4_096;
+const MAX_RECORD_BYTES: usize = 2_048;
+
+#[derive(Default)]
+pub(crate) struct KnownRows(HashMap<LockName, Known>);
+
+enum Known {
+    /// A row without waiters.
+    Quiet { record: Vec<u8>, version: Vec<u8> },
+    /// The waiters without notifications.
+    Polled(Vec<Token>),
+}
+
+impl KnownRows {
+    /// Remembers `rows`, whose `changes` were written. `written` has each name's new version.
+    pub(crate) fn update(
+        &mut self,
+        rows: &Rows,
+        changes: &Changes,
+        written: &HashMap<&[u8], &[u8]>,
+    ) {
+        if self.0.len() >= MAX_NAMES {
+            self.0.clear();
+        }
+        let names = changes.names.iter().map(Vec::as_slice);
+        let records: HashMap<_, _> = names.zip(&changes.records).collect();
+        for (name, row) in &rows.loaded {
+            let record = records.get(name.as_bytes()).and_then(|new| new.as_ref());
+            let record = record.unwrap_or(&row.record);
+            let version = written.get(name.as_bytes()).copied().unwrap_or(&row.version);
+            let has_stored_queue = !row.queue.is_empty() && !written.contains_key(name.as_bytes());
+            let is_quiet = rows.table.waiting(name) == 0 && !has_stored_queue && !row.is_foreign;
+            let known = if is_quiet && record.len() <= MAX_RECORD_BYTES {
+                Known::Quiet { record: record.clone(), version: version.to_vec() }
+            } else {
+                let polling = rows.table.wait_queue(name).filter(|entry| entry.listener.is_none());
+                Known::Polled(polling.map(|entry| entry.token).collect())
+            };
+            self.0.insert(name.clone(), known);
+        }
+    }
+
+    /// Loads the row of `name` into `rows` and forgets it. Returns `false` if it is unknown or had
+    /// waiters.
+    pub(crate) fn take(&mut self, name: &LockName, rows: &mut Rows) -> bool {
+        if matches!(self.0.get(name), Some(Known::Quiet { .. }))
+            && let Some(Known::Quiet { record, version }) = self.0.remove(name)
+        {
+            rows.insert(name, record, Vec::new(), version);
+            return true;
+        }
+        false
+    }
+
+    /// Returns whether `token` was waiting for one of `names` without notifications.
+    pub(crate) fn is_polling(&self, names: &[LockName], token: Token) -> bool {
+        let is_there = |known: &Known| matches!(known, Known::Polled(all) if all.contains(&token));
+        names.iter().filter_map(|name| self.0.get(name)).any(is_there)
+    }
+}
