@@ -1,6 +1,7 @@
 """The PostgreSQL store beside other locks on the same server, with durable commits."""
 
 from collections.abc import Sequence
+from urllib.parse import urlsplit
 
 from ..measure import (
     CLIENT_CPU,
@@ -23,6 +24,7 @@ ADVISORY = rust("Advisory lock", "advisory")
 LEASE = rust("One-statement lease", "row-lease")
 PGLOCK = Library("pglock", [f"{BUILD}/worker-go", "pglock"])
 POOLED = rust("Fencelock, PgBouncer", "mutex")
+NOTIFIED = rust("Fencelock, PgBouncer, notify_port", "mutex")
 TRANSACTION = rust("Minimal transaction", "row-transaction")
 LIBRARIES = [FENCELOCK, POOLED, LEASE, PGLOCK, ADVISORY]
 
@@ -38,10 +40,12 @@ def measure(testbed: Testbed, store: Store) -> list[str]:
     leases = "CREATE TABLE leases (name text PRIMARY KEY, owner int, expires_at timestamptz)"
     testbed.run("psql", store.url, "--command", leases)
     pooler = testbed.pgbouncer(store)
+    notified = pooler._replace(url=f"{pooler.url}&notify_port={urlsplit(store.url).port}")
+    stores = {POOLED.label: pooler, NOTIFIED.label: notified}
 
     def run(libraries: list[Library], names: Sequence[str], processes: int = 1) -> Results:
         groups = [
-            testbed.start(library, pooler if library is POOLED else store, processes=processes)
+            testbed.start(library, stores.get(library.label, store), processes=processes)
             for library in libraries
         ]
         warm_up(testbed, groups, names)
@@ -56,7 +60,7 @@ def measure(testbed: Testbed, store: Store) -> list[str]:
         ratio = add_ratio(results, CYCLES, LEASE.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
 
-    results = run(LIBRARIES, ["job"], processes=4)
+    results = run([FENCELOCK, POOLED, NOTIFIED, LEASE, PGLOCK, ADVISORY], ["job"], processes=4)
     ratio = add_ratio(results, HAND_OFFS, PGLOCK.label)
     tables.append(table("4 processes, one name", results, CYCLES, HAND_OFFS, ratio, LONGEST_WAIT))
     return tables
