@@ -100,6 +100,7 @@ async fn drive(
     let (stop, stops) = watch::channel(None);
     let pid = child.pid().as_raw_nonzero();
     let controls = Controls {
+        reports_daemons: false,
         kill_at: deadlines,
         stop: stops,
         still_valid: &|| invalid_at.is_none_or(|deadline| !deadline.is_past()),

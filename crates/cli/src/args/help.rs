@@ -2,8 +2,58 @@
 //!
 //! Keep lines within 80 columns, because they are printed as written.
 
+use clap::{Arg, Command};
+
 use crate::base::exit;
 use crate::settings::Key;
+
+/// The headings of the commands that acquire a lock, with the options under each.
+const HEADINGS: [(&str, &str); 4] = [
+    (
+        "Lock",
+        "ttl min-hold max-hold floor allow-unfenced shared exclusive permits limit meta label \
+         chosen-token raw-meta",
+    ),
+    ("Waiting", "wait no-wait conflict-exit-code foreign-exit-code connect-timeout claim"),
+    (
+        "Running the command",
+        "command restart on-lost grace kill forward-to export-token health-cmd health-interval \
+         health-timeout health-retries health-start-period",
+    ),
+    (
+        "Store",
+        "store store-password-file store-password-command dialect key-prefix max-ttl distributed \
+         config no-config",
+    ),
+];
+
+/// Lays out the help for a terminal: examples follow the summary, and long lists get headings.
+pub(super) fn arrange(program: Command) -> Command {
+    examples_first(program).mut_subcommands(|command| match command.get_name() {
+        "run" | "elect" | "acquire" => examples_first(command).mut_args(with_heading),
+        _ => examples_first(command),
+    })
+}
+
+fn with_heading(option: Arg) -> Arg {
+    let lists = |options: &str| options.split(' ').any(|name| Some(name) == option.get_long());
+    match HEADINGS.iter().find(|(_, options)| lists(options)) {
+        Some((heading, _)) => option.help_heading(*heading),
+        None => option,
+    }
+}
+
+/// Moves the examples, which are the first closing section, to the top of the long help.
+fn examples_first(command: Command) -> Command {
+    let closing = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
+    let Some((examples, rest)) = closing.split_once("\n\n") else { return command };
+    let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
+    let about = match about.split_once("\n\n") {
+        Some((summary, description)) => format!("{summary}\n\n{examples}\n\n{description}"),
+        None => format!("{about}\n\n{examples}"),
+    };
+    command.long_about(about).after_long_help(rest.to_owned())
+}
 
 /// Appends the table of exit codes to a help section.
 pub(crate) fn with_codes(text: &str) -> String {
@@ -40,17 +90,19 @@ pub(crate) fn elect() -> String {
   export FENCELOCK_STORE=redis://locks.example
   fencelock elect scheduler -- ./scheduler
   fencelock elect api --ttl 5s --meta info=10.0.0.7:8080 -- ./api --port 8080
+  fencelock elect api --health-cmd 'curl -fsS localhost:8080/health' -- ./api
   fencelock show scheduler      # show the leader and its metadata
   fencelock revoke scheduler    # ask the leader to step down
 
 With --restart on-failure, the next step depends on why COMMAND ended:
   fencelock received a signal       exit, as `run` does
   leadership was lost or revoked    campaign again immediately
+  the health check kept failing     campaign again after a delay
   code 0, or HUP, INT, TERM, PIPE   exit with the command's code
   any other code or signal          campaign again after a delay
 The delay doubles from 100ms to 30s. The leader resigns first, so that another
 candidate can take over. `always` also campaigns after a successful exit.
-`never` exits after one term, with code 79 if leadership was lost.
+`never` exits after one term, with code 79 if it was lost or unhealthy.
 
 A store error at start-up is fatal (69 or 77). After that, a candidate waits
 for the store to recover. Library observers see --meta info=VALUE as the

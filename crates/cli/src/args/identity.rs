@@ -1,4 +1,4 @@
-//! Options of `run` and `acquire` that identify the holder.
+//! Options that describe one grant: the holder's identity, and a floor for its fencing token.
 //!
 //! They are deliberately not settings: a chosen token in a shared file or an inherited variable
 //! would let unrelated processes take over each other's locks.
@@ -7,9 +7,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
-use fencelock::{Mutex, token::ChosenToken};
+use fencelock::{FencingToken, Mutex, token::ChosenToken};
 
 use crate::base::failure::Failure;
+use crate::settings::LockMode;
 
 #[derive(Debug, Args)]
 pub(crate) struct IdentityArgs {
@@ -45,5 +46,32 @@ impl IdentityArgs {
             mutex = mutex.raw_metadata(text.as_bytes());
         }
         Ok(mutex)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FloorArgs {
+    /// Get a fencing token greater than N
+    ///
+    /// Pass the highest token that the resource has seen, or the token of the same lock in another
+    /// store while you move between them. Tokens are times in microseconds, and N may be at most 10s
+    /// ahead of the store's clock. Never read from a file or the environment.
+    #[arg(long, value_name = "N", allow_hyphen_values = true, hide_short_help = true)]
+    floor: Option<u64>,
+}
+
+impl FloorArgs {
+    /// Returns the floor. Fails if it is too large, or if `mode` has no fencing tokens.
+    pub(crate) fn parse(&self, mode: Option<LockMode>) -> Result<Option<FencingToken>, Failure> {
+        match self.floor {
+            Some(_) if mode.is_some() => Err(Failure::usage(
+                "--floor needs an exclusive lock; shared locks and semaphores have no fencing token",
+            )),
+            // Every token is greater than zero.
+            None | Some(0) => Ok(None),
+            Some(floor) => FencingToken::new(floor)
+                .map(Some)
+                .map_err(|error| Failure::usage(format!("--floor: {error}"))),
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! two lines per option at 80 columns.
 
 mod flags;
+mod health;
 mod help;
 mod identity;
 mod operator;
@@ -11,15 +12,18 @@ mod options;
 pub(crate) mod usage;
 
 pub(crate) use flags::Flags;
+pub(crate) use health::HealthCheck;
 pub(crate) use identity::IdentityArgs;
-pub(crate) use operator::{Doctor, Top, Watch};
+pub(crate) use operator::{Doctor, Resize, Top, Watch};
 pub(crate) use options::TokenArgs;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
+use self::health::HealthArgs;
+use self::identity::FloorArgs;
 use self::options::{
     MetaArgs, ModeArgs, NameArgs, OutageArgs, OutputArgs, SignalArgs, StoreArgs, TtlArgs, WaitArgs,
 };
@@ -54,6 +58,7 @@ pub(crate) enum Command {
     Top(Top),
     Watch(Watch),
     Revoke(Revoke),
+    Resize(Resize),
     Doctor(Doctor),
     Init(Init),
     Completions(Completions),
@@ -71,7 +76,7 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     if is_run && let Ok(OnlyRun { command: OnlyRunCommand::Run(run) }) = OnlyRun::try_parse() {
         return Ok(Cli { command: Command::Run(run.expand_script()?) });
     }
-    Cli::try_parse()
+    Cli::from_arg_matches(&help::arrange(Cli::command()).try_get_matches()?)
 }
 
 /// The part of [`Cli`] that scripts start most often.
@@ -121,6 +126,8 @@ pub(crate) struct Run {
     outage: OutageArgs,
     #[command(flatten)]
     pub(crate) identity: IdentityArgs,
+    #[command(flatten)]
+    pub(crate) floor: FloorArgs,
     /// Action if the lock is lost [default: term]
     ///
     /// `term` stops the command. `ignore` prints a warning and lets it continue.
@@ -208,6 +215,10 @@ pub(crate) struct Elect {
     #[arg(long, value_name = "POLICY")]
     pub(crate) restart: Option<String>,
     #[command(flatten)]
+    pub(crate) health: HealthArgs,
+    #[command(flatten)]
+    pub(crate) floor: FloorArgs,
+    #[command(flatten)]
     pub(crate) ttl: TtlArgs,
     #[command(flatten)]
     pub(crate) meta: MetaArgs,
@@ -267,6 +278,8 @@ pub(crate) struct Acquire {
     #[command(flatten)]
     pub(crate) identity: IdentityArgs,
     #[command(flatten)]
+    pub(crate) floor: FloorArgs,
+    #[command(flatten)]
     pub(crate) name: NameArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
@@ -317,6 +330,7 @@ pub(crate) struct Renew {
   FENCELOCK_TOKEN=$token fencelock release nightly
   fencelock release nightly --force          # asks for confirmation
   fencelock release nightly --force --yes    # for scripts
+  fencelock release encode --force --holder 1767225600000042   # one permit
 "))]
 pub(crate) struct Release {
     /// All lock names that were acquired together
@@ -325,8 +339,16 @@ pub(crate) struct Release {
     #[command(flatten)]
     pub(crate) token: TokenArgs,
     /// Release the lock without its token
+    ///
+    /// This ends every reader or permit of a shared lock, unless you pass --holder.
     #[arg(long, conflicts_with = "token")]
     pub(crate) force: bool,
+    /// With --force, end only this holder
+    ///
+    /// NUMBER is a shared holder's number in `show`, or the fencing token of an exclusive one.
+    /// Exits with 79 if there is no such holder.
+    #[arg(long, value_name = "NUMBER", requires = "force")]
+    pub(crate) holder: Option<u64>,
     /// Skip the confirmation for --force
     #[arg(long, requires = "force")]
     pub(crate) yes: bool,
@@ -338,11 +360,11 @@ pub(crate) struct Release {
     pub(crate) output: OutputArgs,
 }
 
-/// Show who holds a lock
+/// Show who holds a lock, and who waits
 ///
-/// Exits with 1 if the lock is free. Lists up to 16 holders of a shared lock. On Redis, only the
-/// native and plain dialects are checked by default. Pass --dialect to check any other: each key
-/// format has its own locks.
+/// Exits with 1 if the lock is free. Lists every holder, the first 100 waiters in order, and a
+/// semaphore's stored limit. On Redis, only the native and plain dialects are checked by default.
+/// Pass --dialect to check any other: each key format has its own locks.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock show nightly
@@ -403,6 +425,12 @@ pub(crate) struct Revoke {
     /// A bare number means seconds. Alias: --timeout.
     #[arg(short, long, alias = "timeout", value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) wait: Option<String>,
+    /// Ask only this holder
+    ///
+    /// NUMBER is a shared holder's number in `show`, or the fencing token of an exclusive one.
+    /// Exits with 79 if there is no such holder.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "wait")]
+    pub(crate) holder: Option<u64>,
     #[command(flatten)]
     pub(crate) names: NameArgs,
     #[command(flatten)]

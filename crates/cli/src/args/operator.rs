@@ -1,8 +1,9 @@
-//! Arguments of `doctor`, `top` and `watch`.
+//! Arguments of `doctor`, `resize`, `top` and `watch`.
 
 use std::ffi::OsString;
 
 use clap::Args;
+use fencelock::Semaphore;
 
 use super::flags::{Flags, add_all};
 use super::help;
@@ -27,6 +28,29 @@ pub(crate) struct Doctor {
     pub(crate) strict: bool,
     #[command(flatten)]
     ttl: TtlArgs,
+    #[command(flatten)]
+    store: StoreArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Change the limit of a semaphore
+///
+/// Permits that are held stay valid, even above a lower limit. From now on, clients must pass the
+/// new --limit: any other value is an error, also for those that are already waiting.
+#[derive(Debug, Args)]
+#[command(after_long_help = help::with_codes("Examples:
+  fencelock resize encode 6
+"))]
+pub(crate) struct Resize {
+    /// Semaphore name
+    #[arg(value_name = "NAME")]
+    pub(crate) name: OsString,
+    /// New number of permits, from 1 to 1000000
+    #[arg(value_name = "LIMIT", value_parser = clap::value_parser!(u32).range(1..=i64::from(Semaphore::MAX_LIMIT)))]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) names: NameArgs,
     #[command(flatten)]
     store: StoreArgs,
     #[command(flatten)]
@@ -86,6 +110,12 @@ impl Flags for Doctor {
     fn add_to(&self, layer: &mut Layer) {
         add_all(layer, &[&self.ttl, &self.store, &self.output]);
         layer.lists_sources = true;
+    }
+}
+
+impl Flags for Resize {
+    fn add_to(&self, layer: &mut Layer) {
+        add_all(layer, &[&self.store, &self.output]);
     }
 }
 

@@ -93,10 +93,16 @@ fn short_in_the_other_case(option: &str, scope: &clap::Command) -> Option<char> 
     shorts.into_iter().find(|short| short.eq_ignore_ascii_case(&letter))
 }
 
+/// The names that other tools give to our commands.
+const SYNONYMS: [(&str, &str); 5] =
+    [("status", "show"), ("list", "ls"), ("unlock", "release"), ("lock", "run"), ("exec", "run")];
+
 fn unknown_command(error: &Error, command: &clap::Command) -> String {
     let written = context(error, ContextKind::InvalidSubcommand).unwrap_or_default();
     let shown = quote(&written);
-    match suggest(&written, command.get_subcommands().map(clap::Command::get_name)) {
+    let synonym = SYNONYMS.iter().find(|(word, _)| *word == written).map(|(_, ours)| *ours);
+    let ours = command.get_subcommands().map(clap::Command::get_name);
+    match synonym.or_else(|| suggest(&written, ours)) {
         Some(near) => format!("unknown command {shown} (did you mean `{near}`?)"),
         None => format!("unknown command {shown}"),
     }

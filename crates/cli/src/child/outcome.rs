@@ -14,6 +14,8 @@ pub(crate) enum StopReason {
     Lost,
     /// The command ran for as long as `--max-hold` allows.
     MaxHold,
+    /// The health check failed repeatedly.
+    Unhealthy,
     /// The watchdog killed the command at the end of the lease, as the wrapper was frozen.
     Deadline,
     /// The wrapper was stopped, and the lease is no longer valid on its return.
@@ -55,6 +57,8 @@ pub(crate) enum Notice {
     LeftBehind(usize),
     /// The command failed, and this many processes outside its group continue without the lock.
     Detached(usize),
+    /// The leader's command succeeded, and this many processes outside its group continue.
+    Daemons(usize),
     /// This many processes have not stopped, and the release waits for them.
     WaitingFor(usize),
     /// This many processes could not be killed and continue without the lock.
@@ -82,6 +86,12 @@ impl fmt::Display for Notice {
                 f,
                 "the command failed and left {} outside its process group, running without the \
                  lock (stop or wait for background work in the command)",
+                processes(count),
+            ),
+            Notice::Daemons(count) => write!(
+                f,
+                "the command exited and left {} running without the lock, so the next leader may \
+                 run at the same time (keep the command in the foreground)",
                 processes(count),
             ),
             Notice::WaitingFor(count) => write!(

@@ -42,6 +42,8 @@ pub(crate) struct Controls<'a> {
     pub(crate) left_behind_grace: Duration,
     /// Whether this process runs under another `run`, whose TERM can arrive by several routes.
     pub(crate) is_nested: bool,
+    /// Whether to warn about the daemons of a successful command, which `run` takes as deliberate.
+    pub(crate) reports_daemons: bool,
 }
 
 /// Waits for `child` to end, and then for the processes that it left running (see `drain.rs`).

@@ -4,7 +4,7 @@
 
 use fencelock::{Client, Released, config::Binding, sync::Names};
 
-use crate::args::{Acquire, IdentityArgs};
+use crate::args::Acquire;
 use crate::base::failure::Failure;
 use crate::base::{duration, names};
 use crate::child::Signals;
@@ -23,7 +23,7 @@ pub(super) fn execute(arguments: &Acquire) -> Result<u8, Failure> {
     let signals = Signals::install()
         .map_err(|error| Failure::internal(format!("can't install signal handlers: {error}")))?;
     context.with_client(async |client| {
-        acquire(&context, client, &names, &arguments.identity, mode, &signals).await
+        acquire(&context, client, &names, arguments, mode, &signals).await
     })
 }
 
@@ -31,15 +31,17 @@ async fn acquire(
     context: &Context,
     client: &Client,
     names: &Names,
-    identity: &IdentityArgs,
+    arguments: &Acquire,
     mode: Option<LockMode>,
     signals: &Signals,
 ) -> Result<u8, Failure> {
     let store = client.store_display();
+    let (identity, floor) = (&arguments.identity, arguments.floor.parse(mode)?);
     // The lease outlives this process, which renews nothing.
     let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
     let mutex = mutex.bind(Binding::Unbound).unattended();
-    let request = Request { mutex, names, mode, has_chosen_token: identity.has_chosen_token() };
+    let request =
+        Request { mutex, names, mode, has_chosen_token: identity.has_chosen_token(), floor };
     let detach = async |guard: AnyGuard| {
         let records = guard.records(&context.settings, client, names, mode, context.ttl());
         Ok((records, guard.detach().await.map_err(|error| context.failure(&error))?))

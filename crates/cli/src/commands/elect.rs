@@ -13,7 +13,7 @@ use self::restart::{Backoff, Next};
 use crate::args::Elect;
 use crate::base::failure::Failure;
 use crate::base::{duration, names};
-use crate::child::{CommandCount, Signals, Watchdog};
+use crate::child::{CommandCount, Signals, StopReason, Watchdog};
 use crate::locking::context::Context;
 use crate::locking::waiting;
 use crate::runner::{self, Job, Runner};
@@ -26,11 +26,14 @@ pub(super) fn execute(arguments: &Elect) -> Result<u8, Failure> {
     let encoding = arguments.name.encoding();
     let names = context.names(std::slice::from_ref(&arguments.election), encoding)?;
     let restart = context.settings.restart;
+    let health = arguments.health.parse()?;
     let job = Job {
         names: &names,
         encoding,
         mode: None,
         has_chosen_token: false,
+        floor: arguments.floor.parse(None)?,
+        health: health.as_ref(),
         command: &arguments.command,
     };
     runner::with_runner(&context, job, CommandCount::Many, async |runner, watchdog, signals| {
@@ -100,7 +103,12 @@ impl Candidate<'_> {
                         Next::CampaignAfterPause => {
                             let status = ended.outcome.status;
                             console.notice(&format!("{what}: the command ended with {status}"));
-                            pauses.after(clock.now().saturating_since(began))
+                            let pause = pauses.after(clock.now().saturating_since(began));
+                            // Without a queue, a standby needs time to notice the vacancy.
+                            let is_unhealthy =
+                                ended.outcome.stopped_by_us == Some(StopReason::Unhealthy);
+                            let check = self.runner.job.health.filter(|_| is_unhealthy);
+                            check.map_or(pause, |check| pause.max(check.interval))
                         }
                     }
                 }

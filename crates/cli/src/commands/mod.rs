@@ -5,10 +5,12 @@ mod doctor;
 mod elect;
 mod init;
 mod ls;
+mod one_holder;
 mod other_dialect;
 mod pages;
 mod release;
 mod renew;
+mod resize;
 mod revoke;
 mod run;
 mod show;
@@ -32,6 +34,7 @@ pub(crate) fn execute(command: Command) -> Result<u8, Failure> {
         Command::Top(top) => top::execute(&top),
         Command::Watch(watch) => watch::execute(&watch),
         Command::Revoke(revoke) => revoke::execute(&revoke),
+        Command::Resize(resize) => resize::execute(&resize),
         Command::Doctor(doctor) => doctor::execute(&doctor),
         Command::Init(init) => init::execute(&init),
         Command::Completions(completions) => pages::completions(&completions),

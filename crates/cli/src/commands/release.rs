@@ -7,6 +7,7 @@ use fencelock::{
     Client, ErrorKind, LockName, Released, admin::Inspection, sync::Names, token::TokenLease,
 };
 
+use super::one_holder::{self, Action};
 use super::other_dialect::{self, Other};
 use super::token;
 use crate::args::Release;
@@ -24,10 +25,19 @@ pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
     let context = Context::load_for(arguments, valid)?;
     let names = context.names(&arguments.names, arguments.name.encoding())?;
     let Some(token) = token else {
-        if !arguments.yes {
-            confirm(&names)?;
+        if arguments.holder.is_some() && names.len() > 1 {
+            return Err(Failure::usage("--holder takes exactly one lock name"));
         }
-        return context.with_warm_client(async |client| force(&context, client, &names).await);
+        if !arguments.yes {
+            confirm(&names, arguments.holder)?;
+        }
+        return context.with_warm_client(async |client| match arguments.holder {
+            Some(number) => {
+                one_holder::apply(&context, client, names.first(), number, Action::ForceRelease)
+                    .await
+            }
+            None => force(&context, client, &names).await,
+        });
     };
     let token = token?;
     context.with_warm_client(async |client| {
@@ -140,7 +150,7 @@ async fn refuse_other_dialects(context: &Context, name: &LockName) -> Result<(),
 }
 
 /// Asks the user to retype each name on the terminal, since standard input may be a script.
-fn confirm(names: &Names) -> Result<(), Failure> {
+fn confirm(names: &Names, holder: Option<u64>) -> Result<(), Failure> {
     let terminal = std::fs::File::options().read(true).write(true).open("/dev/tty");
     let Ok(terminal) = terminal else {
         return Err(Failure::usage(
@@ -148,8 +158,10 @@ fn confirm(names: &Names) -> Result<(), Failure> {
         ));
     };
     let mut lines = BufReader::new(&terminal).lines();
+    let holder = holder.map_or(String::new(), |number| format!("holder {number} of "));
     for name in names {
-        let prompt = format!("fencelock: force-release lock `{name}`? Type its name to confirm: ");
+        let prompt =
+            format!("fencelock: force-release {holder}lock `{name}`? Type its name to confirm: ");
         (&terminal).write_all(prompt.as_bytes()).map_err(cannot_ask)?;
         let answer = lines.next().transpose().map_err(cannot_ask)?.unwrap_or_default();
         if answer.trim_end() != name.to_string() {

@@ -6,6 +6,7 @@ use fencelock::{
     sync::Names,
 };
 
+use super::one_holder::{self, Action};
 use super::other_dialect::{self, Other};
 use crate::args::Revoke;
 use crate::base::exit::Exit;
@@ -18,7 +19,12 @@ use crate::view::{self, Record};
 pub(super) fn execute(arguments: &Revoke) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let names = context.names(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
-    context.with_warm_client(async |client| revoke(&context, client, &names).await)
+    context.with_warm_client(async |client| match arguments.holder {
+        Some(number) => {
+            one_holder::apply(&context, client, names.first(), number, Action::Revoke).await
+        }
+        None => revoke(&context, client, &names).await,
+    })
 }
 
 async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8, Failure> {

@@ -1,5 +1,6 @@
 //! `run`: runs a command while holding a lock.
 
+mod missing_separator;
 mod report;
 
 use std::time::Instant;
@@ -27,7 +28,11 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let encoding = arguments.name.encoding();
     let names = context.names(&arguments.names, encoding)?;
+    if let Some(warning) = missing_separator::warning(&arguments.names, &arguments.command) {
+        context.console.warning(&warning);
+    }
     let mode = guard::mode_of(&context.settings, &names)?;
+    let floor = arguments.floor.parse(mode)?;
     let has_chosen_token = arguments.identity.has_chosen_token();
     if let Some(min_hold) = &context.settings.min_hold
         && !min_hold.value.is_zero()
@@ -39,7 +44,15 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
             min_hold.origin
         ));
     }
-    let job = Job { names: &names, encoding, mode, has_chosen_token, command: &arguments.command };
+    let job = Job {
+        names: &names,
+        encoding,
+        mode,
+        has_chosen_token,
+        floor,
+        health: None,
+        command: &arguments.command,
+    };
     runner::with_runner(&context, job, CommandCount::One, async |runner, watchdog, signals| {
         let mutex = arguments.identity.apply(runner.client.mutexes(&names))?;
         let began = Instant::now();

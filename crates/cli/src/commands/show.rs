@@ -1,4 +1,4 @@
-//! `show`: prints the holder of a lock, in each default dialect that the user may read.
+//! `show`: prints the holders and waiters of a lock, in each default dialect that the user may read.
 
 use fencelock::{
     Client, ErrorKind, LockName,
@@ -56,8 +56,8 @@ async fn show(
     let mut free = None;
     for (position, (dialect, client)) in clients.iter().enumerate() {
         client.warm_up().await;
-        let seen = match client.inspect(name).await {
-            Ok(seen) => seen,
+        let details = match client.details(name).await {
+            Ok(details) => details,
             // The ACL may cover only the native keys, and the user did not request this dialect.
             Err(error) if position > 0 && error.kind() == ErrorKind::Denied => {
                 let failure = context.failure(&error);
@@ -67,15 +67,15 @@ async fn show(
             }
             Err(error) => return Err(context.failure(&error)),
         };
-        let dialect = client.capabilities().dialect;
-        match seen {
+        let (dialect, has_queue) = (client.capabilities().dialect, client.capabilities().queue);
+        match &details.state {
             Inspection::Held(holder) => {
                 finding = Some(Finding::Held);
                 let store = client.store_display();
                 view::print(&if context.settings.json {
-                    Record::held(name, &holder, dialect).to_line()
+                    Record::held(name, holder, dialect).with_details(&details, has_queue).to_line()
                 } else {
-                    view::show(name, &holder, dialect, &store)
+                    view::show(name, holder, Some(&details), dialect, &store)
                 })?;
             }
             Inspection::Foreign(kind) => {
@@ -83,21 +83,22 @@ async fn show(
                 if position == 0 {
                     finding.get_or_insert(Finding::Foreign);
                 }
-                report_foreign(context, client, name, &kind, position == 0);
+                report_foreign(context, client, name, kind, position == 0);
             }
             Inspection::Free { fencing_token } if position == 0 => {
-                let store = client.store_display();
-                free = Some((dialect, fencing_token.map(|token| token.as_u64()), store));
+                free = Some(if context.settings.json {
+                    let fencing_token = fencing_token.map(|token| token.as_u64());
+                    let record = Record { fencing_token, ..Record::free(name, dialect) };
+                    record.with_details(&details, has_queue).to_line()
+                } else {
+                    view::show_free(name, &details, &client.store_display())
+                });
             }
             _ => {}
         }
     }
-    if let (None, Some((dialect, fencing_token, store))) = (finding, free) {
-        if context.settings.json {
-            view::print(&Record { fencing_token, ..Record::free(name, dialect) }.to_line())?;
-        } else {
-            view::print(&format!("lock `{name}` is free [{store}]\n"))?;
-        }
+    if let (None, Some(text)) = (finding, free) {
+        view::print(&text)?;
     }
     Ok(finding.unwrap_or(Finding::Free))
 }

@@ -190,11 +190,9 @@ impl Context {
     ) -> String {
         let what = subject(error);
         let words = error.names().map_or_else(String::new, names::shell_words);
-        // `--shared=false` stops a configured limit from applying to the suggested command.
         format!(
             "{what} has {kept} permits, but {origin} is {limit}; all clients must use \
-             --limit {kept}; to reset the limit, wait until the lock is free and run `fencelock \
-             run{} --shared=false {words} -- true`",
+             --limit {kept}; to change the limit, run `fencelock resize{} {words} {limit}`",
             self.store.flags()
         )
     }

@@ -3,11 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use fencelock::{ErrorKind, Wait, admin::BusyView, config::RetryStrategy, sync::Names};
+use fencelock::{
+    ErrorKind, FencingToken, Wait, admin::BusyView, config::RetryStrategy, sync::Names,
+};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::outage::Outage;
 use crate::base::console::Console;
+use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::{duration, names, nesting};
 use crate::child::Signals;
@@ -27,6 +30,7 @@ pub(crate) struct Request<'a> {
     /// `None` for an exclusive lock.
     pub(crate) mode: Option<LockMode>,
     pub(crate) has_chosen_token: bool,
+    pub(crate) floor: Option<FencingToken>,
 }
 
 /// Waits for the lock within the configured limit, and passes the grant to `accept`.
@@ -93,6 +97,9 @@ async fn wait_once(
     if let Some(label) = &context.settings.label {
         mutex = mutex.label(label);
     }
+    if let Some(floor) = request.floor {
+        mutex = mutex.floor(floor);
+    }
     if let Some(claim) = context.settings.claim {
         mutex = mutex.claim(claim);
     }
@@ -121,7 +128,7 @@ async fn wait_once(
             is_over = true;
             Err(interrupted(&context.console, names, signal))
         }
-        answer = take => answer.map_err(|error| refused(context, names, store, &error)),
+        answer = take => answer.map_err(|error| refused(context, request, store, &error)),
         () = waiting.refresh() => unreachable!("the refreshing of a line has no end"),
     };
     context.console.clear_transient();
@@ -151,7 +158,21 @@ pub(crate) fn interrupted(
     Failure::silent(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
-fn refused(context: &Context, names: &Names, store: &str, error: &fencelock::Error) -> Failure {
+fn refused(
+    context: &Context,
+    request: &Request<'_>,
+    store: &str,
+    error: &fencelock::Error,
+) -> Failure {
+    let names = request.names;
+    if let (ErrorKind::FenceAhead, Some(floor)) = (error.kind(), request.floor) {
+        let message = format!(
+            "{} in {store}: --floor {floor} is over 10s ahead of the store's clock, read as \
+             microseconds since 1970; check the value and the clock",
+            names::shown(names)
+        );
+        return Failure::new(Exit::Usage, message);
+    }
     let failure = match error.holder() {
         Some(holder) if error.is_wait_expired() => {
             let would_deadlock = nesting::would_deadlock(error);

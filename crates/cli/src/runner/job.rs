@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use fencelock::{
-    Client, Mutex, Released,
+    Client, FencingToken, Mutex, Released,
     config::{Binding, ProcessId},
     error::RetryAdvice,
     sync::Names,
@@ -18,9 +18,11 @@ use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use super::environment::{self, LeaseVariables};
+use super::health;
 use super::heartbeat::Heartbeat;
 use super::lease::{Lease, kill_deadline};
 use super::timing::Timing;
+use crate::args::HealthCheck;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
 use crate::base::names::{self, NameEncoding};
@@ -45,6 +47,8 @@ pub(crate) struct Job<'a> {
     /// `None` for an exclusive lock.
     pub(crate) mode: Option<LockMode>,
     pub(crate) has_chosen_token: bool,
+    pub(crate) floor: Option<FencingToken>,
+    pub(crate) health: Option<&'a HealthCheck>,
     /// The program and its arguments.
     pub(crate) command: &'a [OsString],
 }
@@ -109,8 +113,8 @@ impl Runner<'_> {
                 Err(failure)
             }
         };
-        let Job { names, mode, has_chosen_token, .. } = self.job;
-        let request = Request { mutex, names, mode, has_chosen_token };
+        let Job { names, mode, has_chosen_token, floor, .. } = self.job;
+        let request = Request { mutex, names, mode, has_chosen_token, floor };
         let guard = waiting::acquire(self.context, &request, signals, accept).await?;
         self.report_grant(&guard);
         self.run_command(guard, watchdog, signals).await
@@ -206,11 +210,13 @@ impl Runner<'_> {
             notice: &notice,
             left_behind_grace: self.timing.grace,
             is_nested: nesting::is_nested(),
+            reports_daemons: self.is_election(),
         };
         let supervised = self.heartbeat.pause_for(supervise(child, watchdog, signals, controls));
         let outcome = tokio::select! {
             outcome = supervised => outcome,
             () = lease.follow() => unreachable!("a lease is followed until the command ends"),
+            () = self.check_health(&lease) => unreachable!("the checks have no end"),
         };
         let (lost, revoked) = (lease.lost.get(), lease.is_revoked());
         let released_by_command = lease.released_by_command.get();
@@ -225,6 +231,19 @@ impl Runner<'_> {
         Ok(Ended { outcome, lost, revoked, released })
     }
 
+    /// Stops the command if its health check keeps failing. Never returns.
+    async fn check_health(&self, lease: &Lease<'_>) {
+        if let Some(check) = self.job.health {
+            health::until_unhealthy(check, lease.console, lease.what).await;
+            lease.unhealthy();
+        }
+        std::future::pending::<()>().await;
+    }
+
+    fn is_election(&self) -> bool {
+        self.commands == CommandCount::Many
+    }
+
     /// Returns whether the command may continue after releasing the lock with its own token.
     ///
     /// With several names, the store reports only that one was released, and the command may rely
@@ -232,7 +251,7 @@ impl Runner<'_> {
     /// the lease. In an election, a former leader must always stop.
     fn command_may_release(&self) -> bool {
         let is_one = self.job.names.len() == 1 && !self.context.store.is_quorum();
-        self.context.settings.export_token && is_one && self.commands == CommandCount::One
+        self.context.settings.export_token && is_one && !self.is_election()
     }
 
     /// Builds the command and its environment.
@@ -271,6 +290,11 @@ impl Runner<'_> {
             )
         });
         if !self.context.settings.json {
+            if self.is_election() {
+                let term = fencing_token.map_or(String::new(), |term| format!(", term {term}"));
+                let what = names::shown(self.job.names);
+                console.notice(&format!("{what}: elected leader{term} [{}]", self.store));
+            }
             return;
         }
         let Job { names, mode, .. } = self.job;

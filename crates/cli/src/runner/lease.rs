@@ -143,6 +143,19 @@ impl Lease<'_> {
         self.console.notice(&format!("{} was revoked in {}: {rest}", self.what, self.store));
     }
 
+    /// Stops the command because its health check keeps failing. The lease is still renewed.
+    pub(super) fn unhealthy(&self) {
+        if self.is_being_stopped() {
+            return;
+        }
+        let kill_at = Some(self.instant(self.clock.now().saturating_add(self.timing.grace)));
+        self.stop.send_replace(Some(Stop { reason: StopReason::Unhealthy, kill_at }));
+        self.console.error(&format!(
+            "{}: the leader is unhealthy; stopping the command and resigning [{}]",
+            self.what, self.store
+        ));
+    }
+
     /// Handles a release by the command itself.
     fn released_by_command(&self) {
         self.released_by_command.set(true);

@@ -37,6 +37,18 @@ pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
     Err(not_found())
 }
 
+/// Adds advice to a failure of [`check`] if the program looks like a line of shell.
+pub(super) fn suggest_shell(failure: Failure, program: &OsStr, has_script_option: bool) -> Failure {
+    let is_script = program.to_string_lossy().contains([' ', '\n', '|', '&', ';', '<', '>', '$']);
+    if !is_script || failure.code() != Exit::NotFound.code() {
+        return failure;
+    }
+    let remedy =
+        if has_script_option { "use -c in place of `--`" } else { "put `sh -c` before it" };
+    let message = format!("{failure}; to run it with a shell, {remedy}");
+    failure.with_message(message)
+}
+
 fn candidates(program: &OsStr) -> Vec<PathBuf> {
     let path = Path::new(program);
     if program.as_encoded_bytes().contains(&b'/') {

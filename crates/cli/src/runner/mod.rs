@@ -9,6 +9,7 @@
 //! The command starts only when the lock is held, and is stopped before the lease ends.
 
 mod environment;
+mod health;
 mod heartbeat;
 mod job;
 mod lease;
@@ -39,7 +40,8 @@ pub(crate) fn with_runner(
     context.check_lease(context.settings.min_hold.as_ref())?;
     let timing = Timing::of(&context.settings)?;
     let program = job.command.first().cloned().unwrap_or_default();
-    lookup::check(&program)?;
+    let has_script_option = commands == CommandCount::One && job.names.len() == 1;
+    lookup::check(&program).map_err(|it| lookup::suggest_shell(it, &program, has_script_option))?;
     let client = context.store.open()?;
     // Both require a single thread. The client starts its threads on first use.
     let mut watchdog = Watchdog::fork(commands).map_err(|error| supervision_failure(&error))?;

@@ -42,7 +42,17 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
             files.local = files.read_optional(Path::new(FILE_NAME))?;
             files.global = files.read_user_file()?;
         }
-        Config::File(path) => files.global = parse(path, &text_of(path)?, &mut files.warnings)?,
+        Config::File(path) => {
+            files.global = parse(path, &text_of(path)?, &mut files.warnings)?;
+            // A failed template can leave an empty file, whereas /dev/null is deliberate.
+            if files.global.is_empty() && path.is_file() {
+                files.warnings.push(format!(
+                    "--config {} has no settings, so it selects no store; pass --no-config if that \
+                     is intended",
+                    shown_path(&path.to_string_lossy())
+                ));
+            }
+        }
         Config::Disabled => {}
     }
     Ok(files)

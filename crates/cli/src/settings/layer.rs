@@ -109,6 +109,10 @@ impl Layer {
         if key == Key::Store { self.stores.first() } else { self.values.get(&key) }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.stores.is_empty() && self.meta.is_empty()
+    }
+
     pub(super) fn remove(&mut self, key: Key) {
         if key == Key::Store {
             self.stores.clear();

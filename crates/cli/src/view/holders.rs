@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use fencelock::admin::{HolderView, Kind, SharingView};
+use fencelock::admin::{HolderView, Kind, SharingView, WaiterView};
 
 use crate::base::console::clean;
 use crate::base::nesting;
@@ -21,16 +21,18 @@ pub(crate) struct Entry<'a> {
     pub(crate) unattended: Option<bool>,
 }
 
+/// Describes a holder whose fields are all its own.
+impl<'a> From<&'a HolderView> for Entry<'a> {
+    fn from(view: &'a HolderView) -> Self {
+        let (revoked, unattended) = (Some(view.revoked), Some(view.unattended));
+        Self { view, left: view.remaining, revoked, unattended }
+    }
+}
+
 /// Returns the reported holders, starting with the latest.
 pub(crate) fn each(holder: &HolderView) -> Vec<Entry<'_>> {
-    let one = |view| Entry {
-        view,
-        left: view.remaining,
-        revoked: Some(view.revoked),
-        unattended: Some(view.unattended),
-    };
     let Some(sharing) = holder.sharing.as_deref().filter(|sharing| sharing.holders > 1) else {
-        return vec![one(holder)];
+        return vec![holder.into()];
     };
     let others = &sharing.others;
     let all_listed = is_complete(sharing);
@@ -45,7 +47,7 @@ pub(crate) fn each(holder: &HolderView) -> Vec<Entry<'_>> {
             || all_listed && others.iter().all(|other| other.unattended))
         .then_some(holder.unattended),
     };
-    std::iter::once(last).chain(others.iter().map(one)).collect()
+    std::iter::once(last).chain(others.iter().map(Entry::from)).collect()
 }
 
 /// Returns the number of holders.
@@ -84,13 +86,29 @@ pub(crate) fn describe_holders(holder: &HolderView) -> String {
 
 /// Describes a single holder.
 pub(super) fn describe_one(holder: &HolderView) -> String {
-    let process = holder.pid.map(|pid| format!("process {pid}"));
-    let host = holder.host.as_ref().map(|host| format!("on {}", clean(host)));
-    let label = holder.label.as_ref().map(|label| format!("({})", clean(label)));
     let enclosing =
         nesting::is_holder(holder).then(|| "(the enclosing `fencelock run`)".to_owned());
-    let known: Vec<String> = [process, host, label, enclosing].into_iter().flatten().collect();
+    let known = identity(holder.pid, holder.host.as_deref(), holder.label.as_deref());
+    let known: Vec<String> = known.chain(enclosing).collect();
     if known.is_empty() { "an unknown holder".to_owned() } else { known.join(" ") }
+}
+
+/// Describes the process that waits.
+pub(super) fn describe_waiter(waiter: &WaiterView) -> String {
+    let known: Vec<String> =
+        identity(waiter.pid, waiter.host.as_deref(), waiter.label.as_deref()).collect();
+    if known.is_empty() { "an unknown waiter".to_owned() } else { known.join(" ") }
+}
+
+fn identity(
+    pid: Option<u32>,
+    host: Option<&str>,
+    label: Option<&str>,
+) -> impl Iterator<Item = String> {
+    let process = pid.map(|pid| format!("process {pid}"));
+    let host = host.map(|host| format!("on {}", clean(host)));
+    let label = label.map(|label| format!("({})", clean(label)));
+    [process, host, label].into_iter().flatten()
 }
 
 /// Describes the lock mode. Returns `None` for an exclusive lock.
@@ -111,12 +129,16 @@ pub(crate) fn describe_mode(holder: &HolderView) -> Option<String> {
 fn taken(holder: &HolderView) -> Option<String> {
     let sharing = holder.sharing.as_deref()?;
     let (used, limit) = (sharing.used, sharing.limit?);
-    let what = match holder.kind {
+    Some(format!("{used} of {limit} {}", unit(holder.kind)))
+}
+
+/// Names what the limit of this kind of lock counts.
+pub(super) fn unit(kind: Kind) -> &'static str {
+    match kind {
         Kind::Latch => "steps",
         Kind::Barrier => "parties",
         _ => "permits",
-    };
-    Some(format!("{used} of {limit} {what}"))
+    }
 }
 
 fn is_complete(sharing: &SharingView) -> bool {

@@ -8,7 +8,7 @@ mod text;
 
 pub(crate) use holders::{any_unattended, describe_holders, find_holder, is_held_by};
 pub(crate) use record::{HolderRecord, Record, escape_invisible, millis, rfc3339};
-pub(crate) use text::{list, show};
+pub(crate) use text::{list, show, show_free};
 
 use std::io::{self, Write};
 

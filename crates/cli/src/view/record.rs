@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use fencelock::{
     LockName,
-    admin::{HolderView, Kind},
+    admin::{DetailsView, HolderView, Kind, WaiterView},
 };
 use serde::Serialize;
 
@@ -59,6 +59,36 @@ pub(crate) struct Record {
     pub(crate) limit: Option<u32>,
     /// The owner of a re-entrant lock, if it is UTF-8.
     pub(crate) owner: Option<String>,
+    /// The head of the queue, or `None` if it was not read.
+    pub(crate) waiters: Option<Vec<WaiterRecord>>,
+}
+
+/// A waiter in the store's queue.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct WaiterRecord {
+    host: Option<String>,
+    pid: Option<u32>,
+    label: Option<String>,
+    shared: bool,
+    permits: Option<u32>,
+    several_names: bool,
+    last_seen_ms: u64,
+    meta: BTreeMap<String, String>,
+}
+
+impl WaiterRecord {
+    fn of(view: &WaiterView) -> Self {
+        Self {
+            host: view.host.clone(),
+            pid: view.pid,
+            label: view.label.clone(),
+            shared: view.shared,
+            permits: view.permits,
+            several_names: view.several_names,
+            last_seen_ms: millis(view.last_seen),
+            meta: view.metadata.clone(),
+        }
+    }
 }
 
 /// A holder's self-reported identity.
@@ -167,6 +197,16 @@ impl Record {
         }
     }
 
+    /// Adds every holder, the stored limit and, if the store has a queue, the waiters.
+    pub(crate) fn with_details(mut self, details: &DetailsView, has_queue: bool) -> Self {
+        if !details.shares.is_empty() {
+            self.holders =
+                Some(details.shares.iter().map(|it| EntryRecord::of(&it.into())).collect());
+        }
+        self.waiters = has_queue.then(|| details.waiters.iter().map(WaiterRecord::of).collect());
+        Self { queue: details.waiting.into(), limit: details.limit, ..self }
+    }
+
     /// Replaces the top-level holder fields with those of one holder.
     pub(crate) fn for_holder(self, each: &Entry<'_>) -> Self {
         Self {
@@ -246,7 +286,7 @@ mod tests {
              \"host\":\"h\\u009b\",\"pid\":null,\"label\":null,\
              \"since\":\"2023-11-14T22:13:20.500Z\",\"permits\":null,\"token_hash\":\"ab\",\
              \"fencing_token\":null,\"number\":null,\"ttl_ms\":null,\"meta\":{},\"revoked\":false,\
-             \"unattended\":false}],\"used\":null,\"limit\":null,\"owner\":null}\n"
+             \"unattended\":false}],\"used\":null,\"limit\":null,\"owner\":null,\"waiters\":null}\n"
         );
     }
 

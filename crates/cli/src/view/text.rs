@@ -1,18 +1,28 @@
 //! Formats locks as text.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use fencelock::{LockName, admin::HolderView};
+use fencelock::{
+    LockName,
+    admin::{DetailsView, HolderView, Kind},
+};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::holders::{self, describe_one};
+use super::holders::{self, Entry, describe_one, describe_waiter};
 use super::record::rfc3339;
 use crate::base::console::clean;
 use crate::base::duration;
 use crate::base::redact::redact;
 
 /// Describes a held lock, one field per line.
-pub(crate) fn show(name: &LockName, holder: &HolderView, dialect: &str, store: &str) -> String {
+pub(crate) fn show(
+    name: &LockName,
+    holder: &HolderView,
+    details: Option<&DetailsView>,
+    dialect: &str,
+    store: &str,
+) -> String {
     let mut lines = vec![("lock", redact(&name.to_string()).into_owned())];
     let is_exclusive = holder.sharing.is_none();
     if is_exclusive {
@@ -20,7 +30,7 @@ pub(crate) fn show(name: &LockName, holder: &HolderView, dialect: &str, store: &
         lines.extend(holder.since.map(|since| ("since", ago(since))));
     } else {
         lines.extend(holders::describe_mode(holder).map(|how| ("held as", how)));
-        lines.extend(together(holder));
+        lines.extend(together(holder, details.map_or(&[], |details| &details.shares)));
     }
     let renewed = if holder.unattended { ", not renewed" } else { "" };
     lines.push(("lease left", format!("{}{renewed}", left(holder))));
@@ -29,6 +39,7 @@ pub(crate) fn show(name: &LockName, holder: &HolderView, dialect: &str, store: &
     }
     if holder.waiting > 0 {
         lines.push(("waiting", holder.waiting.to_string()));
+        lines.extend(details.map(waiters).unwrap_or_default());
     }
     // A shared holder's number does not authorise writes.
     match (holder.fencing_token, holder.number) {
@@ -39,35 +50,74 @@ pub(crate) fn show(name: &LockName, holder: &HolderView, dialect: &str, store: &
     if let (true, Some(hash)) = (is_exclusive, &holder.token_hash) {
         lines.push(("token hash", hash.clone()));
     }
-    for (key, value) in holder.metadata.iter().filter(|_| is_exclusive) {
-        lines.push(("meta", format!("{}={}", clean(key), clean(value))));
-    }
+    lines.extend(meta(&holder.metadata).filter(|_| is_exclusive).map(|pair| ("meta", pair)));
     lines.push(("dialect", dialect.to_owned()));
     lines.push(("store", store.to_owned()));
+    fields(&lines)
+}
+
+/// Describes a free name, which may still have a limit and waiters.
+pub(crate) fn show_free(name: &LockName, details: &DetailsView, store: &str) -> String {
+    let limit = details.limit.zip(details.limit_kind);
+    let limit = limit.map(|(limit, kind)| ("limit", format!("{limit} {}", holders::unit(kind))));
+    let lines: Vec<_> = limit.into_iter().chain(waiters(details)).collect();
+    format!("lock `{name}` is free [{store}]\n{}", fields(&lines))
+}
+
+fn fields(lines: &[(&str, String)]) -> String {
     lines.iter().map(|(title, value)| format!("{title:<14} {value}\n")).collect()
 }
 
-/// Returns one line per shared holder.
-fn together(holder: &HolderView) -> Vec<(&'static str, String)> {
-    let seen = holders::each(holder);
+/// Returns one line per waiter, in queue order.
+fn waiters(details: &DetailsView) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    for (position, waiter) in (1..).zip(&details.waiters) {
+        let mode = (waiter.kind == Kind::Lock && waiter.shared).then(|| "shared".to_owned());
+        let parts = [
+            Some(format!("{position}. {}", describe_waiter(waiter))),
+            mode.or(waiter.permits.map(permits)),
+            waiter.several_names.then(|| "with other names".to_owned()),
+            Some(format!("last seen {} ago", duration::show(waiter.last_seen))),
+        ];
+        let parts: Vec<String> =
+            parts.into_iter().flatten().chain(meta(&waiter.metadata)).collect();
+        lines.push(("waiter", parts.join(", ")));
+    }
+    let unlisted = usize::try_from(details.waiting).unwrap_or(0).saturating_sub(lines.len());
+    if lines.len() == DetailsView::MAX_WAITERS && unlisted > 0 {
+        lines.push(("waiter", format!("and {unlisted} more")));
+    }
+    lines
+}
+
+fn permits(count: u32) -> String {
+    if count == 1 { "1 permit".to_owned() } else { format!("{count} permits") }
+}
+
+fn meta(metadata: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    metadata.iter().map(|(key, value)| format!("{}={}", clean(key), clean(value)))
+}
+
+/// Returns one line per shared holder. Without `shares`, only the newest are known.
+fn together(holder: &HolderView, shares: &[HolderView]) -> Vec<(&'static str, String)> {
+    let seen = match shares {
+        [] => holders::each(holder),
+        all => all.iter().map(Entry::from).collect(),
+    };
     let mut lines: Vec<(&'static str, String)> = seen
         .iter()
         .map(|each| {
             let view = each.view;
-            let permits = view.permits.map(|permits| match permits {
-                1 => "1 permit".to_owned(),
-                several => format!("{several} permits"),
-            });
+            let (permits, number) =
+                (view.permits.map(permits), view.number.map(|it| format!("number {it}")));
             let since = view.since.map(|since| format!("since {}", ago(since)));
             let left = each.left.map(|left| format!("{} left", duration::show(left)));
             let unattended = each.unattended.filter(|&it| it).map(|_| "not renewed".to_owned());
             let revoked = each.revoked.filter(|&it| it).map(|_| "revoked".to_owned());
-            let meta = view
-                .metadata
-                .iter()
-                .map(|(key, value)| Some(format!("{}={}", clean(key), clean(value))));
-            let parts = [Some(describe_one(view)), permits, since, left, unattended, revoked];
-            let parts: Vec<String> = parts.into_iter().chain(meta).flatten().collect();
+            let parts =
+                [Some(describe_one(view)), permits, since, left, unattended, revoked, number];
+            let parts: Vec<String> =
+                parts.into_iter().flatten().chain(meta(&view.metadata)).collect();
             ("holder", parts.join(", "))
         })
         .collect();
@@ -148,7 +198,8 @@ mod tests {
         holder.host = Some("h\u{1b}[2J".to_owned());
         holder.label = Some("l\n\rlock  other".to_owned());
         holder.metadata.insert("k\u{9b}".to_owned(), "v\u{202e}".to_owned());
-        let text = show(&LockName::new("a\nb").expect("a name"), &holder, "native", "memory:");
+        let text =
+            show(&LockName::new("a\nb").expect("a name"), &holder, None, "native", "memory:");
         assert!(
             text.chars().all(|character| character == '\n' || !character.is_control()),
             "{text}"
@@ -177,7 +228,7 @@ mod tests {
         (holder.waiting, holder.revoked, holder.unattended) = (3, true, true);
         let line = list(&[(name.clone(), holder.clone())], false);
         assert!(line.ends_with("  [not renewed, revoked, 3 waiting]\n"), "{line}");
-        let text = show(&name, &holder, "native", "memory:");
+        let text = show(&name, &holder, None, "native", "memory:");
         for part in ["never expires, not renewed\n", "revoked   ", "waiting        3\n"] {
             assert!(text.contains(part), "{part}: {text}");
         }

@@ -3,7 +3,7 @@
 
 use fencelock_testkit::{Process, RedisServer, eventually};
 
-use crate::support::{Finished, Fixture, LIMIT, finish};
+use crate::support::{Finished, Fixture, LIMIT, finish, objects};
 
 /// Returns the documented ACL rules for the user with this key pattern.
 fn documented(keys: &str) -> Vec<&'static str> {
@@ -51,6 +51,12 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
             holder.exited().is_some() || holder.stdout().contains("inside")
         });
         call(&["revoke", "app:r"]);
+        call(&["resize", "app:s", "2"]);
+        call(&["acquire", "app:s", "--limit", "2"]);
+        let shown = call(&["show", "app:s", "--json"]);
+        if let Some(number) = objects(&shown).first().and_then(|it| it["number"].as_u64()) {
+            call(&["release", "app:s", "--force", "--yes", "--holder", &number.to_string()]);
+        }
     }
     let token = call(&["acquire", "app:w", "--ttl", "60s"]);
     let mut waiters: Vec<Process> =
@@ -60,6 +66,7 @@ fn every_command(server: &RedisServer, dialect: &str, holds: &str) -> Vec<Finish
             waiter.exited().is_some() || waiter.stderr().contains("fencelock: ")
         });
     }
+    call(&["show", "app:w"]);
     call(&["release", "app:w", "--token", &token]);
     let is_released = ended.last().is_some_and(|release| release.code == 0);
     for waiter in &mut waiters {

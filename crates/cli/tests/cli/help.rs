@@ -28,7 +28,7 @@ fn each_command_has_examples_and_the_table_of_exit_codes() {
     let fixture = Fixture::new();
     for command in [
         "run", "elect", "acquire", "renew", "release", "show", "ls", "revoke", "doctor", "top",
-        "watch",
+        "watch", "resize",
     ] {
         let help = fixture.run([command, "--help"]).stdout;
         assert!(help.contains("Examples:\n"), "{command}: {help}");
@@ -98,10 +98,9 @@ fn each_variable_and_option_is_in_the_help() {
 fn run_help_explains_which_processes_are_stopped() {
     let run = Fixture::new().run(["run", "--help"]).stdout;
     assert!(run.contains("processes left in its process group") && run.contains("setsid"), "{run}");
-    assert!(
-        run.lines().skip_while(|line| *line != "Examples:").all(|line| line.len() < 81),
-        "{run}"
-    );
+    let examples = run.lines().filter(|line| line.starts_with("  fencelock"));
+    let closing = run.lines().skip_while(|line| !line.starts_with("Environment"));
+    assert!(examples.chain(closing).all(|line| line.len() < 81), "{run}");
 }
 
 #[test]

@@ -27,6 +27,7 @@ fn assert_fields(object: &Value, token: &str) {
         "used",
         "limit",
         "owner",
+        "waiters",
     ];
     expected.sort_unstable();
     let mut fields: Vec<&str> = object.as_object().unwrap().keys().map(String::as_str).collect();

@@ -206,10 +206,13 @@ fn verbose_marks_the_settings_that_a_command_or_store_ignores() {
 #[test]
 fn elect_warns_about_the_default_store_and_reads_its_file_keys() {
     let fixture = Fixture::new();
-    assert_warns(&fixture.run(["elect", "e", "--", "true"]), &["locks.db", "--store"]);
+    let stderr = fixture.run(["elect", "e", "--", "true"]).stderr;
+    let warning = stderr.lines().next().unwrap();
+    assert!(["warning: ", "locks.db", "--store"].iter().all(|it| warning.contains(it)), "{stderr}");
     fixture.write("fencelock.toml", "store='sqlite:e.db'\nrestart='never'\nallow-unfenced=true");
     let ended = fixture.run(["elect", "e", "--", "false"]);
-    assert_eq!((ended.code, ended.stderr.as_str()), (1, ""));
+    assert_eq!(ended.code, 1);
+    ended.assert_one_line(&["elected leader", "e.db"]);
 }
 
 #[test]

@@ -120,7 +120,14 @@ impl Release {
 fn assert_covers(new: &Value, old: &Value, varying: &[&str]) {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => {
-            for (key, old) in old {
+            // Released versions could not always tell these for the newest of several holders.
+            let is_holder = old.contains_key("permits");
+            let was_unknown = |key: &str| {
+                is_holder
+                    && old[key].is_null()
+                    && ["ttl_ms", "revoked", "unattended"].contains(&key)
+            };
+            for (key, old) in old.iter().filter(|(key, _)| !was_unknown(key)) {
                 let new = new.get(key).unwrap_or_else(|| panic!("`{key}` is missing"));
                 if varying.contains(&key.as_str()) {
                     assert_eq!(std::mem::discriminant(new), std::mem::discriminant(old), "{key}");

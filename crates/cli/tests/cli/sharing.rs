@@ -120,7 +120,7 @@ fn changing_the_limit_needs_an_exclusive_hold() {
         let call = ["run", "job", "-q", "--", "true"];
         let by_file = fixture.run(call);
         by_file.assert_refused(78, &[&parts[..], &["fencelock.toml:1: `limit` is 3"]].concat());
-        assert!(by_file.stderr.contains("--shared=false job -- true`"), "{by_file:?}");
+        assert!(by_file.stderr.contains("run `fencelock resize"), "{by_file:?}");
         assert_eq!(fixture.run(["run", "--shared=false", "job", "--", "true"]).code, 0);
         assert_eq!(fixture.run(call).code, 0);
     }

@@ -165,6 +165,35 @@ pub(crate) fn each_store() -> (RedisServer, Vec<Fixture>) {
     (server, fixtures)
 }
 
+/// Turns each function that takes a [`Fixture`] into a test on SQLite, Redis and PostgreSQL.
+#[allow(unused_macros)]
+macro_rules! on_each_store {
+    ($($case:ident),+ $(,)?) => {$(
+        mod $case {
+            use crate::support::Fixture;
+
+            #[test]
+            fn sqlite() {
+                super::$case(&Fixture::new());
+            }
+
+            #[test]
+            fn redis() {
+                super::$case(&Fixture::on(&fencelock_testkit::RedisServer::start()));
+            }
+
+            #[test]
+            #[ignore = "needs PostgreSQL"]
+            fn needs_postgres() {
+                let server = fencelock_testkit::Postgres::start();
+                super::$case(&Fixture::at(&format!("{}?schema=fencelock", server.url())));
+            }
+        }
+    )+};
+}
+#[allow(unused_imports)]
+pub(crate) use on_each_store;
+
 /// Waits for `process` to exit.
 #[track_caller]
 pub(crate) fn finish(process: &mut Process) -> Finished {

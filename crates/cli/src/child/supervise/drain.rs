@@ -50,12 +50,13 @@ impl Supervisor<'_> {
         let scope = if is_forced || self.revoked { Scope::All } else { Scope::Group };
         let living = self.tree.living(scope);
         if living == 0 {
-            // After a success, such processes are taken to be deliberate daemons.
+            let has_failed = status != Status::Code(0);
             if scope == Scope::Group
-                && status != Status::Code(0)
+                && (has_failed || self.controls.reports_daemons)
                 && let detached @ 1.. = self.tree.living(Scope::All)
             {
-                (self.controls.notice)(Notice::Detached(detached));
+                let notice = if has_failed { Notice::Detached } else { Notice::Daemons };
+                (self.controls.notice)(notice(detached));
             }
             return true;
         }

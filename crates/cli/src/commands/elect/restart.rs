@@ -5,6 +5,7 @@
 //! | fencelock received a signal    | exit    | exit            | exit            |
 //! | the watchdog died              | exit    | exit            | exit            |
 //! | leadership was lost or revoked | exit    | campaign        | campaign        |
+//! | its health check kept failing  | exit    | pause, campaign | pause, campaign |
 //! | it succeeded                   | exit    | exit            | pause, campaign |
 //! | it failed                      | exit    | pause, campaign | pause, campaign |
 //!
@@ -41,6 +42,8 @@ impl Restart {
             || matches!(ended.released, Released::Expired | Released::Taken);
         if is_over {
             Next::End
+        } else if outcome.stopped_by_us == Some(StopReason::Unhealthy) {
+            Next::CampaignAfterPause
         } else if was_stopped {
             Next::Campaign
         } else if self == Self::OnFailure && is_success(outcome.status) {

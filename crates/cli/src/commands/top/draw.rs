@@ -84,7 +84,7 @@ fn prompt(app: &App) -> Line<'static> {
 }
 
 fn details(app: &App, name: &LockName, holder: &HolderView) -> Paragraph<'static> {
-    let text = view::show(name, holder, app.capabilities.dialect, &app.store);
+    let text = view::show(name, holder, None, app.capabilities.dialect, &app.store);
     Paragraph::new(format!("\n{text}").lines().map(line).collect::<Text<'_>>())
         .wrap(Wrap { trim: false })
 }

@@ -66,7 +66,8 @@ fn each_holder_is_shown() {
         assert!(text.contains("held as        shared\n"), "{text}");
         let holders: Vec<&str> = text.lines().filter(|line| line.starts_with("holder ")).collect();
         assert_eq!(holders.len(), 2, "{text}");
-        assert!(holders[1].contains(", not renewed, who=first"), "{text}");
+        assert!(holders[1].contains(", not renewed, number "), "{text}");
+        assert!(holders[1].ends_with(", who=first"), "{text}");
         let list = fixture.run(["ls"]).stdout;
         assert!(list.contains("2 holders, latest process"), "{list}");
         assert!(list.contains("[shared, not renewed]"), "{list}");
@@ -148,14 +149,13 @@ fn each_token_renews_and_releases_its_own_share() {
 }
 
 #[test]
-fn long_holder_list_is_truncated_but_counted() {
+fn ls_truncates_a_long_holder_list_but_counts_it() {
     let (_server, fixtures) = each_store();
     for fixture in fixtures {
         let tokens: Vec<String> = (0..18).map(|_| fixture.acquire(&["job", "--shared"])).collect();
-        let shown = &fixture.run(["show", "job", "--json"]).objects()[0];
+        let shown = &fixture.run(["ls", "--json"]).objects()[0];
         assert_eq!(shown["holder_count"], 18, "{shown}");
         assert_eq!(shown["holders"].as_array().unwrap().len(), 16, "{shown}");
-        assert!(fixture.run(["show", "job"]).stdout.contains("and 2 more\n"));
         // The first holder is not listed, but can still release its share.
         assert_eq!(fixture.run(["release", "job", "--token", &tokens[0]]).code, 0);
         assert_eq!(fixture.run(["release", "job", "--force", "--yes"]).code, 0);

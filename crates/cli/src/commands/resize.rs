@@ -1,0 +1,40 @@
+//! `resize`: changes the limit of a semaphore, even while its permits are held.
+
+use fencelock::admin::Inspection;
+
+use crate::args::Resize;
+use crate::base::failure::Failure;
+use crate::locking::context::Context;
+use crate::settings::LockMode;
+use crate::view::{self, Record};
+
+pub(super) fn execute(arguments: &Resize) -> Result<u8, Failure> {
+    let context = Context::load(arguments)?;
+    let names = context.names(std::slice::from_ref(&arguments.name), arguments.names.encoding())?;
+    let (name, limit) = (names.first(), arguments.limit);
+    context.with_warm_client(async |client| {
+        let failure = |error| context.failure(&error);
+        let seen = client.inspect(name).await.map_err(failure)?;
+        let change = client.semaphore(name, limit).set_limit(limit).await.map_err(failure)?;
+        if let Inspection::Held(holder) = seen
+            && holder.waiting > 0
+            && change.before != Some(limit)
+        {
+            context.console.warning(&format!(
+                "waiters that use the old limit fail; restart them with --limit {limit} ({} \
+                 queued)",
+                holder.waiting
+            ));
+        }
+        view::print(&if context.settings.json {
+            let mode = Some(LockMode::Permits { permits: 1, limit });
+            let record = Record::taken(name, mode, client.capabilities().dialect);
+            Record { used: Some(change.used), ..record }.to_line()
+        } else {
+            let before = change.before.map_or("none".to_owned(), |before| before.to_string());
+            let (used, store) = (change.used, client.store_display());
+            format!("semaphore `{name}` has a limit of {limit} (was {before}), {used} in use [{store}]\n")
+        })?;
+        Ok(0)
+    })
+}

@@ -1,0 +1,36 @@
+//! Detects a missing first `--`, as in `run deploy ssh db-1 -- reboot`.
+//!
+//! That call is valid: it takes three locks and reboots this machine. It therefore only warns.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use crate::base::names::quoted;
+
+/// Programs that are commonly given `--` before a command or arguments that they pass on.
+const PROGRAMS: &str = "aws-vault bundle cargo chroot doas docker doppler env fencelock flock \
+    gcloud git incus ionice kubectl lxc mise multipass nerdctl nice nohup npm npx nsenter oc op \
+    pnpm podman poetry runuser setpriv ssh su sudo systemd-run timeout unshare uv vagrant xargs yarn";
+
+/// Returns a warning if a name other than the first is such a program.
+pub(super) fn warning(names: &[OsString], command: &[OsString]) -> Option<String> {
+    let is_program = |name: &OsString| {
+        let file = Path::new(name).file_name().unwrap_or_default();
+        PROGRAMS.split(' ').any(|program| file == program)
+    };
+    let at = 1 + names.iter().skip(1).position(is_program)?;
+    let words = |words: &[OsString]| {
+        words.iter().map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
+    };
+    let (before, program, rest) =
+        (words(&names[..at]), words(&names[at..=at]), words(&names[at..]));
+    // The command's arguments may be secret.
+    let local = words(command.get(..1)?);
+    let tail = if command.len() > 1 { format!("{local} ...") } else { local.clone() };
+    Some(format!(
+        "`run {before} {rest} -- {tail}` takes {} locks and runs `{local}` directly on this \
+         machine; to run `{program}`, write `run {before} -- {rest} -- {tail}`; if `{program}` is \
+         a lock name, put it first",
+        names.len()
+    ))
+}

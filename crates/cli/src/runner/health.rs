@@ -1,0 +1,36 @@
+//! Repeats the health check of `elect` while the leader's command runs.
+
+use std::time::Instant;
+
+use tokio::time::{sleep, timeout};
+
+use crate::args::HealthCheck;
+use crate::base::console::Console;
+use crate::base::duration;
+use crate::child::probe;
+
+/// Returns once the check has failed too many times in a row.
+pub(super) async fn until_unhealthy(check: &HealthCheck, console: &Console, what: &str) {
+    let began = Instant::now();
+    let (mut failures, mut has_passed) = (0, false);
+    while failures < check.retries {
+        sleep(check.interval).await;
+        let is_starting = !has_passed && began.elapsed() < check.start_period;
+        let problem = match timeout(check.timeout, probe(&check.script)).await {
+            Ok(Ok(0)) => {
+                if failures > 0 {
+                    console.notice(&format!("{what}: the health check passes again"));
+                }
+                (failures, has_passed) = (0, true);
+                continue;
+            }
+            _ if is_starting => continue,
+            Ok(Ok(code)) => format!("exited with code {code}"),
+            Ok(Err(error)) => format!("could not run: {error}"),
+            Err(_) => format!("timed out after {}", duration::show(check.timeout)),
+        };
+        failures += 1;
+        let retries = check.retries;
+        console.warning(&format!("{what}: the health check {problem} ({failures} of {retries})"));
+    }
+}
