@@ -73,9 +73,12 @@ impl Quorum {
         debug_assert!(needed > stores.len() / 2, "two quorums share a node");
         let can = capabilities(&stores, needed);
         // The builder refuses an empty list and different kinds of clocks.
+        let is_shared = |clock: &rt::TokioClock| {
+            stores.iter().all(|it| matches!(it.clock(), Clock::Tokio(own) if own.is_same(clock)))
+        };
         let clock = match stores.first().map_or(Clock::Boottime, |store| store.clock()) {
-            // Each memory node has a clock of its own, so none may follow a paused runtime.
-            Clock::Tokio(_) => Clock::Monotonic,
+            // The quorum can follow a paused runtime only if all its nodes do.
+            Clock::Tokio(clock) if !is_shared(&clock) => Clock::Monotonic,
             clock => clock,
         };
         let nodes: Vec<_> =
@@ -209,8 +212,8 @@ impl Quorum {
     /// Marks the quorum as closed, waits for background releases and closes the nodes.
     pub(crate) async fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        let _in_time = rt::timeout(FLUSH_WITHIN, self.pending_releases.closed()).await;
-        self.sweeper.drain(self.node_timeout).await;
+        let _in_time = self.clock.timeout(FLUSH_WITHIN, self.pending_releases.closed()).await;
+        let _in_time = self.clock.timeout(self.node_timeout, self.sweeper.drained()).await;
         for node in &self.nodes {
             node.store.close().await;
         }

@@ -63,6 +63,16 @@ impl Clock {
         }
     }
 
+    /// Runs `future` for up to `span`. A manual clock does not count, because the test that would
+    /// advance it may be waiting for the caller.
+    #[doc(hidden)]
+    pub async fn timeout<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
+        match self {
+            Self::Manual(_) => rt::first(future, rt::sleep(span)).await,
+            _ => self.timeout_at(self.now().saturating_add(span), future).await,
+        }
+    }
+
     /// Runs `future` with a deadline. If `moment` comes first, drops the future and returns `None`.
     pub async fn timeout_at<F: Future>(&self, moment: Moment, future: F) -> Option<F::Output> {
         match self {

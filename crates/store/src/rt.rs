@@ -32,7 +32,8 @@ use crate::fork;
 /// Synchronisation primitives for tasks.
 pub mod sync {
     pub use tokio::sync::{
-        Mutex, MutexGuard, Notify, OnceCell, OwnedMutexGuard, broadcast, mpsc, oneshot, watch,
+        Mutex, MutexGuard, Notify, OnceCell, OwnedMutexGuard, SetOnce, broadcast, mpsc, oneshot,
+        watch,
     };
 }
 
@@ -400,10 +401,21 @@ pub fn chance() -> u32 {
     with_generator(|generator| generator.next_u32())
 }
 
+/// Makes this thread's tokens and jitter follow from `seed`, and returns a clock that follows the
+/// current runtime from a fixed time. Tokens are then guessable.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+#[must_use]
+pub fn danger_simulate(seed: u64) -> TokioClock {
+    GENERATOR.set(Some((process_id(), StdRng::seed_from_u64(seed))));
+    TokioClock::following_from(Moment::START.saturating_add(Duration::from_secs(3_600)))
+}
+
+thread_local! {
+    static GENERATOR: RefCell<Option<(u32, StdRng)>> = const { RefCell::new(None) };
+}
+
 fn with_generator<T>(draw: impl FnOnce(&mut StdRng) -> T) -> T {
-    thread_local! {
-        static GENERATOR: RefCell<Option<(u32, StdRng)>> = const { RefCell::new(None) };
-    }
     GENERATOR.with_borrow_mut(|slot| {
         let process = process_id();
         match slot {

@@ -383,15 +383,6 @@ impl Context {
         }
     }
 
-    /// Runs `future` for up to `span`. A manual clock does not count, because the test that would
-    /// advance it may be waiting for the caller.
-    pub(crate) async fn timeout<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
-        match self.clock {
-            Clock::Manual(_) => rt::first(future, rt::sleep(span)).await,
-            _ => self.clock.timeout_at(self.clock.now().saturating_add(span), future).await,
-        }
-    }
-
     /// Chooses the error that ends a retry loop. A request that `end` cut off reveals nothing, so
     /// the previous failure supplies the cause.
     pub(crate) fn last_cause(

@@ -35,8 +35,8 @@ enum Slot {
     Live { subscriber: Arc<Subscriber>, _subscription: Subscription },
     /// Subscribing failed, and is not retried before this time.
     Unavailable(Moment),
-    /// A subscription is being opened. The sender is dropped when that ends.
-    Opening(rt::sync::watch::Receiver<()>),
+    /// A subscription is being opened. The value is set when that ends.
+    Opening(Arc<rt::sync::SetOnce<()>>),
 }
 
 /// The retry delays after a permission error and after other failures.
@@ -63,28 +63,28 @@ impl Subscriptions {
     /// unavailable. A separate task subscribes, because the caller may be cancelled or leaked.
     pub(crate) async fn open(&self, context: &Arc<Context>, by: Moment) -> Option<Arc<Subscriber>> {
         let runtime = rt::runtime_id().filter(|_| context.store.capabilities().wakeups)?;
-        let mut opened = {
+        let opened = {
             let mut slots = self.slots();
             match slots.get(&runtime) {
                 Some(Slot::Live { subscriber, .. }) if !subscriber.is_broken() => {
                     return Some(Arc::clone(subscriber));
                 }
                 Some(Slot::Unavailable(until)) if context.clock.now() < *until => return None,
-                Some(Slot::Opening(opened)) => opened.clone(),
+                Some(Slot::Opening(opened)) => Arc::clone(opened),
                 _ => {
-                    let (done, opened) = rt::sync::watch::channel(());
-                    let old = slots.insert(runtime, Slot::Opening(opened.clone()));
+                    let opened = Arc::<rt::sync::SetOnce<()>>::default();
+                    let old = slots.insert(runtime, Slot::Opening(Arc::clone(&opened)));
                     drop(slots);
                     drop(old);
                     let context = Arc::clone(context);
-                    let opening = Opening { context, runtime, slot: None, _done: done };
+                    let opening =
+                        Opening { context, runtime, slot: None, done: Arc::clone(&opened) };
                     try_spawn(opening.run(by));
                     opened
                 }
             }
         };
-        // No value is ever sent, so this completes when the sender is dropped.
-        let _ended = opened.changed().await;
+        opened.wait().await;
         self.live()
     }
 
@@ -113,7 +113,7 @@ struct Opening {
     context: Arc<Context>,
     runtime: rt::RuntimeId,
     slot: Option<Slot>,
-    _done: rt::sync::watch::Sender<()>,
+    done: Arc<rt::sync::SetOnce<()>>,
 }
 
 impl Opening {
@@ -155,6 +155,7 @@ impl Drop for Opening {
         drop(slots);
         // Dropping a subscription calls the store, so unlock first.
         drop((gone, old));
+        let _first = self.done.set(());
     }
 }
 

@@ -61,7 +61,7 @@ impl GuardSet {
     /// Releases an incomplete set, leaving slow releases to the keeper.
     pub(crate) async fn roll_back(self) {
         let Some(context) = self.0.last().map(|guard| Arc::clone(guard.context())) else { return };
-        context.timeout(Self::ROLL_BACK_LIMIT, Box::pin(self.release())).await;
+        context.clock.timeout(Self::ROLL_BACK_LIMIT, Box::pin(self.release())).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Routes each wakeup to the waiter or lease that owns its token.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{
         Arc, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
@@ -19,7 +19,7 @@ pub(crate) struct Subscriber {
     clock: Clock,
     process: u32,
     pub(crate) listener: OnceLock<ListenerId>,
-    routes: Mutex<HashMap<Token, Route>>,
+    routes: Mutex<BTreeMap<Token, Route>>,
     broken: AtomicBool,
 }
 
@@ -43,7 +43,7 @@ impl Subscriber {
         self.routes().len()
     }
 
-    fn routes(&self) -> MutexGuard<'_, HashMap<Token, Route>> {
+    fn routes(&self) -> MutexGuard<'_, BTreeMap<Token, Route>> {
         self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

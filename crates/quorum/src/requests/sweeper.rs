@@ -13,7 +13,7 @@ use std::{
 };
 
 use fencelock_core::{Moment, ReleaseRequest, Released, StoreTime, Token};
-use fencelock_store::{Reply, StoreErrorKind, rt};
+use fencelock_store::{Clock, Reply, StoreErrorKind, rt};
 
 use crate::node::{Node, backoff::Backoff};
 
@@ -131,16 +131,20 @@ impl Sweeper {
         if queue.is_none() {
             let (sender, receiver) = rt::sync::mpsc::unbounded_channel();
             let (state, limit) = (Arc::clone(&self.state), self.node_timeout);
-            let work = move || Box::pin(work(receiver, state, limit)) as _;
-            rt::spawn_thread("fencelock-quorum", work).ok()?;
+            let work = work(receiver, state, limit);
+            match sweep.node.store.clock() {
+                // A paused runtime would outrun a thread.
+                Clock::Tokio(clock) if clock.is_paused() => clock.spawn(work),
+                _ => drop(rt::spawn_thread("fencelock-quorum", move || Box::pin(work)).ok()?),
+            }
             *queue = Some(sender);
         }
         queue.as_ref()?.send(sweep).ok()
     }
 
-    /// Waits until the backlog is empty, for at most `timeout`.
-    pub(crate) async fn drain(&self, timeout: Duration) {
-        let _in_time = rt::timeout(timeout, self.state.emptied()).await;
+    /// Waits until the backlog is empty.
+    pub(crate) async fn drained(&self) {
+        self.state.emptied().await;
     }
 
     /// Returns the number of pending releases.

@@ -61,6 +61,23 @@ impl TokioClock {
         Self(Arc::new(Shared { process: process_id(), created: (now, wall_now()), state }))
     }
 
+    /// Creates a clock that follows the current runtime, and shows `start` now.
+    #[cfg(feature = "simulation")]
+    pub(super) fn following_from(start: Moment) -> Self {
+        let clock = Self::new();
+        clock.follow_current_runtime();
+        if let Some(mut state) = clock.state() {
+            (state.base, state.last) = (start, start);
+        }
+        clock
+    }
+
+    /// Returns `true` if `other` is a clone of this clock.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Returns `None` in a forked child, where a thread of the parent may have held the mutex.
     fn state(&self) -> Option<MutexGuard<'_, State>> {
         let lock = || self.0.state.lock().unwrap_or_else(PoisonError::into_inner);

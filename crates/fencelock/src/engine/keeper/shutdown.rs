@@ -46,7 +46,7 @@ impl Keeper {
                 notified.await;
             }
         };
-        let _in_time = context.timeout(limit, drained).await;
+        let _in_time = context.clock.timeout(limit, drained).await;
     }
 
     /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
