@@ -1,0 +1,237 @@
+//! Judges the history of a run. Except for leases, the checks skip the time of the disturbance.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use crate::{
+    call::Access,
+    history::{Call, Outcome},
+    run::Outcomes,
+    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind, ms},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Check {
+    /// Valid holders never conflict, and fencing tokens rise.
+    Exclusion,
+    /// The last period has about as many grants as the one before the disturbance.
+    Recovery,
+    /// While calls wait and nothing is held, a grant comes within a bounded time.
+    Livelock,
+    /// Where an order is promised, no call is overtaken more than it allows.
+    Starvation,
+    /// No lease is lost while the store answers well within the TTL.
+    Leases,
+    /// A healthy store causes no error, and a name that nobody else uses is not busy.
+    Answers,
+    /// Requests are bounded for each call, and an idle client falls silent.
+    Cost,
+    /// At the end, every lock is free or was reported by `try_close`.
+    Ending,
+}
+
+pub(crate) type Violation = (Check, String);
+
+struct Judge<'a> {
+    scenario: &'a Scenario,
+    outcomes: &'a Outcomes,
+    calls: &'a [Call],
+    /// The times before and after the disturbance.
+    calm: [Range<Duration>; 2],
+    /// The periods at the end of each.
+    periods: [Range<Duration>; 2],
+}
+
+pub(crate) fn judge(scenario: &Scenario, outcomes: &Outcomes) -> Vec<Violation> {
+    let timeline = scenario.timeline();
+    let (disturbed, end) = (timeline.disturbed, outcomes.stopped);
+    let judge = Judge {
+        scenario,
+        outcomes,
+        calls: &outcomes.history.calls,
+        // The latency itself starts with a step from zero.
+        calm: [timeline.period / 2..disturbed, timeline.calm..end],
+        periods: [disturbed, end].map(|end| end.saturating_sub(timeline.period)..end),
+    };
+    let found = [
+        (Check::Recovery, judge.recovery()),
+        (Check::Livelock, judge.livelock()),
+        (Check::Starvation, judge.order().or_else(|| judge.overtaking())),
+        (Check::Leases, judge.leases()),
+        (Check::Answers, judge.answers()),
+        (Check::Cost, judge.cost()),
+    ];
+    let found = found.into_iter().filter_map(|(check, what)| Some((check, what?)));
+    outcomes.history.violations.iter().cloned().chain(found).collect()
+}
+
+impl Judge<'_> {
+    fn grants_in(&self, period: &Range<Duration>) -> usize {
+        self.calls.iter().filter_map(Call::granted_at).filter(|at| period.contains(at)).count()
+    }
+
+    fn is_burst(&self) -> bool {
+        matches!(self.scenario.arrivals, Arrivals::Burst { .. })
+    }
+
+    /// Returns `true` if the store is too slow for the default timeout of a single attempt.
+    fn defeats_single_attempts(&self) -> bool {
+        let Scenario { patience, store, lock, .. } = *self.scenario;
+        let is_single = patience == Patience::OneAttempt || lock == Lock::Latch;
+        is_single
+            && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
+    }
+
+    fn recovery(&self) -> Option<String> {
+        let [before, after] = [0, 1].map(|index| self.grants_in(&self.periods[index]));
+        // The margin covers the chance in a small number of arrivals.
+        let is_low = after + 2 * before.isqrt() + 1 < before * 3 / 4;
+        is_low.then(|| format!("{before} grants in a period before, and {after} after"))
+    }
+
+    fn livelock(&self) -> Option<String> {
+        let scenario = self.scenario;
+        if self.defeats_single_attempts() {
+            return None;
+        }
+        // The change in the numbers of waiting and holding calls, for each contended resource.
+        let mut changes = BTreeMap::<&str, Vec<(Duration, i32, i32)>>::new();
+        for call in self.calls {
+            let is_own = call.request.names.len() == 1 && scenario.names != Names::Private;
+            let changes =
+                changes.entry(if is_own { &call.request.names[0] } else { "all" }).or_default();
+            changes.push((call.started, 1, 0));
+            changes.extend(call.result.as_ref().map(|(at, _)| (*at, -1, 0)));
+            changes.extend(call.granted_at().map(|at| (at, 0, 1)));
+            changes.extend(call.ended.map(|(at, _)| (at, 0, -1)));
+        }
+        let bound = ms(1_500) + scenario.request_time() * 20;
+        for (name, mut changes) in changes {
+            changes.push((self.outcomes.stopped, 0, 1));
+            changes.sort_by_key(|&(at, waiting, holding)| (at, -waiting, -holding));
+            let (mut waiting, mut holding, mut idle_since) = (0, 0, None);
+            for (at, more_waiting, more_holding) in changes {
+                let is_long = |calm: &Range<Duration>, since: Duration| {
+                    at.min(calm.end).saturating_sub(since.max(calm.start)) > bound
+                };
+                if let Some(since) = idle_since
+                    && self.calm.iter().any(|calm| is_long(calm, since))
+                {
+                    return Some(format!("{name} was free and wanted from {since:?} to {at:?}"));
+                }
+                (waiting, holding) = (waiting + more_waiting, holding + more_holding);
+                idle_since = (waiting > 0 && holding == 0).then(|| idle_since.unwrap_or(at));
+            }
+        }
+        None
+    }
+
+    fn has_queue(&self) -> bool {
+        matches!(self.scenario.store, StoreKind::HandOffs | StoreKind::PolledQueue)
+            && self.scenario.patience != Patience::OneAttempt
+    }
+
+    /// Iterates over the calls that start and end while the store is healthy.
+    fn calm_calls(&self) -> impl Iterator<Item = &Call> {
+        self.calls.iter().filter(|call| {
+            let end = call.result.as_ref().map_or(call.started, |(at, _)| *at);
+            self.calm.iter().any(|calm| calm.contains(&call.started) && calm.contains(&end))
+        })
+    }
+
+    /// Checks that a mutex serves the tasks of each client in order.
+    fn order(&self) -> Option<String> {
+        let is_ordered = matches!(self.scenario.lock, Lock::Mutex | Lock::StrictMutex);
+        let mut last = BTreeMap::new();
+        self.calm_calls().filter(|_| is_ordered && self.has_queue()).find_map(|call| {
+            let (at, number) = call.grant()?;
+            let previous = last.insert((call.request.client, &call.request.names), number)?;
+            (previous > number).then(|| format!("{call:?} overtook an earlier call at {at:?}"))
+        })
+    }
+
+    /// Checks that each looping task gets its turn before the others have had very many.
+    fn overtaking(&self) -> Option<String> {
+        let Arrivals::Loop { tasks, .. } = self.scenario.arrivals else { return None };
+        let turns = match self.scenario.lock {
+            _ if !self.has_queue() || self.scenario.names == Names::Private => return None,
+            Lock::BargingMutex | Lock::Registry => return None,
+            // A client passes its lease on many times in one turn.
+            Lock::Mutex | Lock::AllOf | Lock::Nested => 100,
+            _ => 15,
+        };
+        let mut grants: Vec<_> = self.calls.iter().filter(|it| it.grant().is_some()).collect();
+        grants.sort_by_key(|call| call.grant());
+        self.calls.iter().find_map(|call| {
+            let from = call.started.max(self.calm[1].start);
+            let to = call.result.as_ref().map_or(self.outcomes.stopped, |(at, _)| *at);
+            let first = grants.partition_point(|other| other.granted_at() <= Some(from));
+            let later = grants[first..].iter().take_while(|other| other.granted_at() < Some(to));
+            let conflicts = |other: &&&Call| {
+                other.request.names.iter().any(|name| call.request.names.contains(name))
+            };
+            let count = later.filter(conflicts).count();
+            (count > turns * tasks as usize).then(|| format!("{count} grants overtook {call:?}"))
+        })
+    }
+
+    fn leases(&self) -> Option<String> {
+        let (scenario, timeline) = (self.scenario, self.scenario.timeline());
+        let answers = matches!(
+            scenario.disturbance,
+            Disturbance::None | Disturbance::LongHolder | Disturbance::LatencyStep(_)
+        );
+        if !self.outcomes.kept_bystander && (answers || scenario.disturbed_for < scenario.ttl / 3) {
+            return Some("the bystander lost its lease".to_owned());
+        }
+        // A hand-off starts with a short claim, which a disturbance can outlast.
+        let is_excused = |granted, ended| granted < timeline.calm && ended > timeline.disturbed;
+        let lost = self.calls.iter().find(|call| {
+            let (Some(granted), Some((ended, false))) = (call.granted_at(), call.ended) else {
+                return false;
+            };
+            let is_calm =
+                self.calm[0].start < call.started && !is_excused(call.started.min(granted), ended);
+            is_calm && ended < self.outcomes.stopped
+        });
+        lost.map(|call| format!("{call:?} lost its lease"))
+    }
+
+    fn answers(&self) -> Option<String> {
+        if self.defeats_single_attempts() || self.is_burst() {
+            return None;
+        }
+        let is_private = self.scenario.names == Names::Private;
+        let is_wrong = |call: &&Call| match call.result {
+            Some((_, Outcome::Failed(_))) => true,
+            Some((_, Outcome::Busy | Outcome::Cancelled)) => is_private,
+            _ => false,
+        };
+        // Looping tasks can ask for more than a slow server can do.
+        let is_loaded = matches!(self.scenario.link.service, Service::OneByOne(it) if it > ms(1))
+            && matches!(self.scenario.arrivals, Arrivals::Loop { tasks, .. } if tasks > 8);
+        let last =
+            self.calm_calls().filter(|call| !is_loaded && self.periods[1].contains(&call.started));
+        last.into_iter().find(is_wrong).map(|call| format!("{call:?}"))
+    }
+
+    fn cost(&self) -> Option<String> {
+        let (scenario, period) = (self.scenario, &self.periods[1]);
+        let is_polled = scenario.store != StoreKind::HandOffs || scenario.lock == Lock::Registry;
+        // The shortest average time between the polls of one waiter.
+        let poll = if is_polled { ms(30) } else { ms(500) };
+        let mut allowed = 20.0;
+        for call in self.calls {
+            let until = call.ended.map(|it| it.0).or(call.result.as_ref().map(|it| it.0));
+            let until = until.unwrap_or(period.end).min(period.end);
+            if until + scenario.ttl >= period.start && call.started < period.end {
+                let waited = until.saturating_sub(call.started.max(period.start));
+                let is_recent = until >= period.start;
+                let requests = if call.request.access == Access::Meet { 20.0 } else { 10.0 };
+                allowed += if is_recent { requests * call.request.names.len() as f64 } else { 1.0 };
+                allowed += waited.div_duration_f64(poll);
+            }
+        }
+        let sent = self.outcomes.last_requests;
+        (sent as f64 > allowed).then(|| format!("{sent} requests in a period, not {allowed:.0}"))
+    }
+}

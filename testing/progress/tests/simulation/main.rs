@@ -1,0 +1,77 @@
+//! Runs the real client against simulated stores on virtual time, and requires it to make progress.
+//!
+//! A seed decides the store, its latency, the workload and a disturbance. The load continues after
+//! the disturbance has ended, because a queue that recovers once its callers leave can stay broken
+//! while they keep coming. `FENCELOCK_SEEDS` selects one seed, or a range such as `0..300`.
+
+mod call;
+mod checks;
+mod history;
+mod network;
+mod remote;
+mod run;
+mod scenario;
+mod server;
+
+use std::{
+    ops::Range,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+};
+
+use crate::scenario::Scenario;
+
+fn seeds() -> Range<u64> {
+    let seeds = std::env::var("FENCELOCK_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let parse = |number: &str| number.parse().expect("FENCELOCK_SEEDS is a seed or a range");
+    match seeds.split_once("..") {
+        Some((start, end)) => parse(start)..parse(end),
+        None => parse(&seeds)..parse(&seeds) + 1,
+    }
+}
+
+/// Runs a scenario, and describes it with the first violation of each check, if there is any.
+fn failure(scenario: &Scenario) -> Option<String> {
+    let mut violations = checks::judge(scenario, &run::run(scenario));
+    violations.sort_by_key(|(check, _)| *check);
+    violations.dedup_by_key(|(check, _)| *check);
+    let lines: Vec<_> =
+        violations.iter().map(|(check, what)| format!("{check:?}: {what}")).collect();
+    (!lines.is_empty()).then(|| format!("{scenario:?}\n  {}", lines.join("\n  ")))
+}
+
+#[test]
+fn every_seed_makes_progress() {
+    let (seeds, failures) = (seeds(), Mutex::new(Vec::new()));
+    assert!(!seeds.is_empty(), "FENCELOCK_SEEDS selects no seed");
+    let next = AtomicU64::new(seeds.start);
+    let work = || {
+        let mine = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in mine.take_while(|seed| *seed < seeds.end) {
+            if let Some(failure) = failure(&Scenario::of(seed)) {
+                println!("{failure}");
+                failures.lock().expect("no panic").push(seed);
+            }
+        }
+    };
+    thread::scope(|scope| {
+        (0..thread::available_parallelism().map_or(1, usize::from))
+            .for_each(|_| _ = scope.spawn(work));
+    });
+    let failures = failures.into_inner().expect("no panic");
+    assert!(failures.is_empty(), "{} seeds failed: {failures:?}", failures.len());
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in seeds().take(40) {
+        let replay = || {
+            let outcomes = run::run(&Scenario::of(seed));
+            format!("{} {:?}", outcomes.last_requests, outcomes.history.calls)
+        };
+        assert!(replay() == replay(), "two runs of seed {seed} differ");
+    }
+}

@@ -1,0 +1,216 @@
+//! A client's connection to one simulated server, as a `Store`.
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use fencelock_core::{
+    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
+    ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
+    ListRequest, ListenerId, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
+    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened,
+    StoreNow,
+};
+use fencelock_store::{
+    BoxFuture, Capabilities, Clock, Hints, Modes, Outcome, Reply, Store, StoreError,
+    StoreErrorKind, StoreResult, Subscription, WakeupSink, rt,
+};
+use rand::RngExt as _;
+use tokio::sync::oneshot;
+
+use crate::{
+    network::{Connection, Direction, Network, State, store_now},
+    scenario::StoreKind,
+    server::Server,
+};
+
+pub(crate) struct Remote {
+    network: Arc<Network>,
+    connection: Connection,
+    kind: StoreKind,
+    is_closed: AtomicBool,
+}
+
+impl Remote {
+    pub(crate) fn new(network: &Arc<Network>, connection: Connection, kind: StoreKind) -> Self {
+        Self { network: Arc::clone(network), connection, kind, is_closed: AtomicBool::new(false) }
+    }
+
+    /// Sends a request, which the server executes even if the caller stops waiting.
+    fn call<A: Send + 'static>(
+        &self,
+        by: Moment,
+        execute: impl FnOnce(&mut Server, StoreNow) -> A + Send + 'static,
+    ) -> BoxFuture<'_, StoreResult<A>> {
+        let (connection, (sender, reply)) = (self.connection, oneshot::channel());
+        let arrive = move |state: &mut State, now| {
+            let due = state.servers[connection.server].accept(state.link.service, now);
+            state.schedule(due, move |state, now| {
+                let server = &mut state.servers[connection.server];
+                let answer = Reply::new(execute(server, store_now(now))).at(store_now(now).lease);
+                notify(state, connection.server, now);
+                let is_lost = state.loses_replies && state.random.random_bool(0.5);
+                state.transmit((connection, Direction::ToClient), now, move |_, _| {
+                    Some(Box::new(move || _ = sender.send((!is_lost).then(|| answer.once(true)))))
+                });
+                None
+            });
+            None
+        };
+        Box::pin(async move {
+            self.network.change(|state, now| {
+                if state.is_over || self.is_closed.load(Ordering::Relaxed) {
+                    return Err(StoreError::new(
+                        StoreErrorKind::Closed,
+                        Outcome::NotDone,
+                        "closed",
+                    ));
+                }
+                if state.is_refusing || now >= by {
+                    return Err(StoreError::unavailable("the request was not sent"));
+                }
+                state.requests += u64::from(connection.server == 0);
+                state.transmit((connection, Direction::ToServer), now, arrive);
+                Ok(())
+            })?;
+            match self.network.clock.timeout_at(by, reply).await {
+                Some(Ok(Some(reply))) => Ok(reply),
+                _ => {
+                    self.network.clock.sleep_until(by).await;
+                    Err(StoreError::unknown("the request timed out"))
+                }
+            }
+        })
+    }
+}
+
+/// Sends the wakeups of the last request.
+fn notify(state: &mut State, server: usize, now: Moment) {
+    for ((client, sink), wakeup) in state.servers[server].take_wakeups() {
+        let route = (Connection { client, server }, Direction::ToClient);
+        state.transmit(route, now, move |_, _| Some(Box::new(move || sink.wake(wakeup))));
+    }
+}
+
+/// Implements the methods that pass their request to the table.
+macro_rules! forward {
+    ($($method:ident($request:ty) -> $answer:ty;)*) => {$(
+        fn $method<'a>(
+            &'a self,
+            request: &'a $request,
+            by: Moment,
+        ) -> BoxFuture<'a, StoreResult<$answer>> {
+            let request = request.to_owned();
+            self.call(by, move |server, now| server.table.$method(&request, now))
+        }
+    )*};
+}
+
+impl Store for Remote {
+    fn capabilities(&self) -> Capabilities {
+        let mut can = Capabilities::full("native");
+        can.modes = Modes::ALL;
+        can.queue = !matches!(self.kind, StoreKind::Hints | StoreKind::Polled);
+        can.wakeups = self.kind != StoreKind::Polled;
+        if self.kind == StoreKind::Hints {
+            can.hints = Hints::All;
+        }
+        can
+    }
+
+    fn clock(&self) -> Clock {
+        self.network.clock.clone()
+    }
+
+    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
+        self.call(by, |_, _| ())
+    }
+
+    fn acquire<'a>(
+        &'a self,
+        request: &'a AcquireRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Acquired>> {
+        let request = request.clone();
+        self.call(by, move |server, now| server.acquire(request, now))
+    }
+
+    fn release<'a>(
+        &'a self,
+        request: &'a ReleaseRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Released>> {
+        let request = request.clone();
+        self.call(by, move |server, now| server.release(&request, now))
+    }
+
+    forward! {
+        renew([RenewRequest]) -> Vec<Renewed>;
+        shorten(ShortenRequest) -> Shortened;
+        exchange_token(ExchangeRequest) -> Exchanged;
+        downgrade(DowngradeRequest) -> Downgraded;
+        set_limit(SetLimitRequest) -> LimitSet;
+        raise_fence(RaiseFenceRequest) -> Raised;
+        heal(HealRequest) -> Healed;
+        inspect(InspectRequest) -> Inspection;
+        list(ListRequest) -> Page;
+        force_release(ForceReleaseRequest) -> Forced;
+        revoke(RevokeRequest) -> Revoked;
+    }
+
+    fn listen(
+        &self,
+        sink: Arc<dyn WakeupSink>,
+        by: Moment,
+    ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
+        Box::pin(async move {
+            if self.kind == StoreKind::PolledQueue {
+                return Err(StoreError::unsupported("notifications do not arrive"));
+            }
+            let _ = self.connect(by).await?;
+            let (listener, Connection { client, server }) = (rt::fresh_listener(), self.connection);
+            self.network.state().servers[server].subscribers.insert(listener, (client, sink));
+            let network = Arc::clone(&self.network);
+            Ok(Subscription::new(listener, Unsubscribe { network, server, listener }))
+        })
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        self.is_closed.store(true, Ordering::Relaxed);
+        Box::pin(async {})
+    }
+}
+
+struct Unsubscribe {
+    network: Arc<Network>,
+    server: usize,
+    listener: ListenerId,
+}
+
+impl Drop for Unsubscribe {
+    fn drop(&mut self) {
+        let mut state = self.network.state();
+        let server = &mut state.servers[self.server];
+        server.table.set_gone(self.listener);
+        let subscriber = server.subscribers.remove(&self.listener);
+        // Dropping a receiver may end other subscriptions.
+        drop(state);
+        drop(subscriber);
+    }
+}
+
+impl fmt::Display for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "server{}:", self.connection.server)
+    }
+}
+
+impl fmt::Debug for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.connection.fmt(f)
+    }
+}
