@@ -15,7 +15,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Gate, Ticket, is_held_by},
+    engine::{Gate, SlotHandle, is_held_by},
     guard::Guard,
     lease::Mailbox,
     types::{Error, Order},
@@ -33,13 +33,13 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
     let in_turn = |wait| through(wait, queues.get(plan.names(), class));
     let Mode::Owned(owner) = plan.mode() else { return in_turn(wait).await };
     // An owner's tasks skip that queue when it gets the lock, so limit their number first.
-    let ticket = enter(wait, queues.get(plan.names(), Class::Owner(owner.clone()))).await?;
-    ticket.keep_during(Box::pin(in_turn(wait))).await
+    let handle = enter(wait, queues.get(plan.names(), Class::Owner(owner.clone()))).await?;
+    handle.keep_during(Box::pin(in_turn(wait))).await
 }
 
 async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
-    let ticket = enter(wait, queue).await?;
-    let guard = ticket.keep_during(wait_at_the_store(wait, Some(&ticket))).await?;
+    let handle = enter(wait, queue).await?;
+    let guard = handle.keep_during(wait_at_the_store(wait, Some(&handle))).await?;
     if !wait.was_refused {
         wait.share(Queue::add_slot);
     }
@@ -50,7 +50,7 @@ async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Gu
 /// stays small.
 fn wait_at_the_store<'a>(
     wait: &'a mut WaitState<'_>,
-    ticket: Option<&Ticket<Queue>>,
+    handle: Option<&SlotHandle<Queue>>,
 ) -> BoxFuture<'a, Result<Guard, Error>> {
     let WaitState { context, plan, .. } = *wait;
     let can = context.store.capabilities();
@@ -58,8 +58,8 @@ fn wait_at_the_store<'a>(
         Box::pin(hinted::lock(wait, can.hints))
     } else if can.queue {
         let mut entry = QueueEntry::new(context, plan);
-        if let Some(ticket) = ticket {
-            ticket.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+        if let Some(handle) = handle {
+            handle.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
         }
         Box::pin(async move { entry.granted(wait, None).await })
     } else if can.wakeups {
@@ -85,31 +85,34 @@ fn class(wait: &WaitState<'_>) -> Option<Class> {
 }
 
 /// Waits for a slot of `queue`, whose other tasks then learn what this one sees.
-async fn enter(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Ticket<Queue>, Error> {
+async fn enter(
+    wait: &mut WaitState<'_>,
+    queue: Arc<Gate<Queue>>,
+) -> Result<SlotHandle<Queue>, Error> {
     let is_strict = wait.options.order == Order::Strict && !wait.options.needs_sharing;
     let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
-    let ticket = match queue.try_enter(&waiter) {
-        Ok(ticket) => ticket,
-        Err(ticket) => {
-            Box::pin(wait_or_reenter(wait, &ticket, &waiter)).await?;
-            ticket
+    let handle = match queue.try_enter(&waiter) {
+        Ok(handle) => handle,
+        Err(handle) => {
+            Box::pin(wait_or_reenter(wait, &handle, &waiter)).await?;
+            handle
         }
     };
-    wait.share_with(ticket.gate());
-    Ok(ticket)
+    wait.share_with(handle.gate());
+    Ok(handle)
 }
 
 /// Waits for a slot. A re-entrant waiter needs none while its owner holds the lock, because the
 /// tasks ahead of it are waiting for that owner.
 async fn wait_or_reenter(
     wait: &mut WaitState<'_>,
-    ticket: &Ticket<Queue>,
+    handle: &SlotHandle<Queue>,
     waiter: &Waiter,
 ) -> Result<(), Error> {
     let (context, plan) = (wait.context, wait.plan);
-    let is_own_queue = ticket.gate().update(|queue, _| queue.is_of_one_owner());
+    let is_own_queue = handle.gate().update(|queue, _| queue.is_of_one_owner());
     let (Mode::Owned(owner), false) = (plan.mode(), is_own_queue) else {
-        return wait_locally(wait, ticket, waiter).await;
+        return wait_locally(wait, handle, waiter).await;
     };
     let mailbox = Arc::<Mailbox>::default();
     let _registration = context.owners.register(plan.names(), plan.mode(), &mailbox);
@@ -118,8 +121,8 @@ async fn wait_or_reenter(
             mailbox.notified().await;
         }
     };
-    rt::first(wait_locally(wait, ticket, waiter), reenters).await.unwrap_or_else(|| {
-        ticket.leave();
+    rt::first(wait_locally(wait, handle, waiter), reenters).await.unwrap_or_else(|| {
+        handle.leave();
         Ok(())
     })
 }
@@ -127,10 +130,10 @@ async fn wait_or_reenter(
 /// Waits for a slot until the wait limit, and reports what the tasks at the store have seen.
 pub(super) async fn wait_locally(
     wait: &mut WaitState<'_>,
-    ticket: &Ticket<Queue>,
+    handle: &SlotHandle<Queue>,
     waiter: &Waiter,
 ) -> Result<(), Error> {
-    let (context, queue) = (wait.context, ticket.gate());
+    let (context, queue) = (wait.context, handle.gate());
     context.keeper.start()?;
     // Without a limit, waiting for another task of this client needs no timer.
     if wait.end != Moment::NEVER {
@@ -143,12 +146,12 @@ pub(super) async fn wait_locally(
         wait.see(view, at);
     }
     let last_check = wait.last_check(Moment::START).min(wait.end);
-    let mut is_admitted = ticket.admitted(context, waiter, last_check).await;
+    let mut is_admitted = handle.admitted(context, waiter, last_check).await;
     context.check_open()?;
     if !is_admitted && !wait.is_over() {
         let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
         checker.inspect(|checker| checker.request_retry());
-        is_admitted = ticket.admitted(context, waiter, wait.end).await;
+        is_admitted = handle.admitted(context, waiter, wait.end).await;
         context.check_open()?;
     }
     if (!is_admitted || wait.is_over())

@@ -22,7 +22,8 @@ pub(super) use self::single::{attempt, once};
 use super::{plan::LeaseOptions, retake, wait_state::WaitState, withdrawal::TokenOffer};
 use crate::{
     engine::{
-        Context, InFlight, Job, Permit, REQUEST_IN_FLIGHT, Response, Traffic, release_unconfirmed,
+        Context, InFlight, Job, REQUEST_IN_FLIGHT, Response, Traffic, WindowSlot,
+        release_unconfirmed,
     },
     guard::Guard,
     lease::{Copies, Granted, LeaseCell, LeaseInfo, Mailbox, StrayCopies, Subscriber},
@@ -50,7 +51,7 @@ pub(crate) struct PendingAcquire {
     subscriber: Option<Arc<Subscriber>>,
     in_flight: InFlight,
     /// Kept until the store has certainly read the request.
-    permit: Option<Permit>,
+    slot: Option<WindowSlot>,
     /// Set if the keeper may release the token of a stalled task.
     offer: Option<TokenOffer>,
     /// Whether the token is in the store's queue.
@@ -74,7 +75,7 @@ impl PendingAcquire {
             lease_options,
             subscriber: None,
             in_flight: InFlight::default(),
-            permit: None,
+            slot: None,
             offer: None,
             queued: false,
             latest: None,
@@ -176,15 +177,15 @@ impl PendingAcquire {
         });
     }
 
-    /// Waits for room in the client's window, unless this request has a permit that it has not used.
+    /// Waits for room in the client's window, unless this request has a slot that it has not used.
     async fn admit(&mut self, wait: &WaitState<'_>) -> Result<(), StoreError> {
         let is_follow_up = self.queued || self.is_uncertain();
-        if self.permit.is_none() || is_follow_up {
-            self.permit = None;
+        if self.slot.is_none() || is_follow_up {
+            self.slot = None;
             let is_urgent = is_follow_up || self.is_from_a_holder();
             let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
             let (names, limit) = (&self.request.names, wait.admission_limit());
-            self.permit = Some(Permit::acquire(&self.context, names, traffic, limit).await?);
+            self.slot = Some(WindowSlot::acquire(&self.context, names, traffic, limit).await?);
         }
         Ok(())
     }
@@ -193,21 +194,21 @@ impl PendingAcquire {
     pub(crate) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
         let admitted = self.admit(wait).await;
         let (context, now) = (&self.context, self.context.clock.now());
-        let (Ok(()), Some(permit)) = (&admitted, &self.permit) else {
-            let error = admitted.expect_err("an admitted request has a permit");
+        let (Ok(()), Some(slot)) = (&admitted, &self.slot) else {
+            let error = admitted.expect_err("an admitted request has a slot");
             return Response { sent: now, received: None, result: Err(error) };
         };
         let by = context.call_limit_from(now, wait.request_limit());
         self.request.deadline = self.in_flight.add(context, by);
         let call = context.call_at(now, context.store.acquire(&self.request, by));
-        let response = permit.send(context, now, call, |it| it.result.is_ok()).await;
+        let response = slot.send(context, now, call, |it| it.result.is_ok()).await;
         let certain = match &response.result {
             Ok(_) => true,
             Err(error) => error.outcome() == Outcome::NotDone,
         };
         if certain {
             self.in_flight.count -= 1;
-            self.permit = None;
+            self.slot = None;
         }
         wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_transient));
         response
@@ -426,7 +427,7 @@ impl Drop for PendingAcquire {
         let mut release = self.release_request();
         release.value = self.value.take();
         self.become_latest();
-        let (ttl, permit) = (self.request.ttl, self.permit.take());
-        release_unconfirmed(&self.context, release, &self.in_flight, ttl, permit);
+        let (ttl, slot) = (self.request.ttl, self.slot.take());
+        release_unconfirmed(&self.context, release, &self.in_flight, ttl, slot);
     }
 }

@@ -4,7 +4,7 @@
 //!   head (waiting at the store) --granted--> holder (its position is stored in the lease)
 //!     | on timeout or cancellation: the next waiter becomes the head and inherits the store entry
 //!     | on release: the next waiter gets the lease, with the next fencing token
-//!     | on loss, at the hand-off limit, or after a second: the next waiter becomes the head
+//!     | on loss, at the pass limit, or after a second: the next waiter becomes the head
 //!     v
 //!   waiters [ next | .. | last ]
 //! ```
@@ -23,7 +23,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Gate, Ticket, reserve_more},
+    engine::{Context, Gate, SlotHandle, reserve_more},
     guard::Guard,
     lease::{FIRST_RANGE, LARGEST_RANGE, LeaseCell, LocalQueue, Tenure},
     telemetry::Meter,
@@ -35,21 +35,21 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
     let (context, plan) = (wait.context, wait.plan);
     let entered = queues.get(plan.names(), Class::Passing).try_enter(&Waiter::Among(1));
     let is_head = entered.is_ok();
-    let mut place = Place::new(context, entered.unwrap_or_else(|ticket| ticket));
+    let mut place = Place::new(context, entered.unwrap_or_else(|handle| handle));
     if !is_head && let Some(guard) = place.follow(wait).await? {
         return Ok(place.hold(guard));
     }
-    let Place { ticket: Some(ticket), entry, .. } = &mut place else {
-        unreachable!("only `hold` takes the ticket");
+    let Place { handle: Some(handle), entry, .. } = &mut place else {
+        unreachable!("only `hold` takes the handle");
     };
-    wait.share_with(ticket.gate());
+    wait.share_with(handle.gate());
     let entry = entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
     let guard = {
-        let granted = entry.granted(wait, Some(ticket.gate()));
+        let granted = entry.granted(wait, Some(handle.gate()));
         rt::pin!(granted);
-        ticket.keep_during(granted).await?
+        handle.keep_during(granted).await?
     };
-    ticket.gate().update(|queue, _| queue.held_by(guard.cell()));
+    handle.gate().update(|queue, _| queue.held_by(guard.cell()));
     Ok(place.hold(guard))
 }
 
@@ -62,26 +62,26 @@ pub(super) fn reserve(queue: &Gate<Queue>) -> u32 {
 struct Place {
     context: Arc<Context>,
     /// `None` once the position is stored in the lease.
-    ticket: Option<Ticket<Queue>>,
+    handle: Option<SlotHandle<Queue>>,
     entry: Option<Box<QueueEntry>>,
 }
 
 impl Place {
-    fn new(context: &Arc<Context>, ticket: Ticket<Queue>) -> Self {
-        Self { context: Arc::clone(context), ticket: Some(ticket), entry: None }
+    fn new(context: &Arc<Context>, handle: SlotHandle<Queue>) -> Self {
+        Self { context: Arc::clone(context), handle: Some(handle), entry: None }
     }
 
     /// Waits to inherit the lease, or else to become the head.
     async fn follow(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-        let Some(ticket) = &self.ticket else { return Ok(None) };
+        let Some(handle) = &self.handle else { return Ok(None) };
         // Reserving tokens also renews the lease, so do it only if this waiter can inherit it.
-        let cell = ticket.gate().update(|queue, _| queue.cell.upgrade());
+        let cell = handle.gate().update(|queue, _| queue.cell.upgrade());
         if let Some(cell) = cell.filter(|cell| cell.is_valid() && wait.plan.fits(cell)) {
             reserve_more(&self.context, &cell);
         }
         let follower = Waiter::Follower(Arc::new(wait.plan.clone()));
-        admission::wait_locally(wait, ticket, &follower).await?;
-        match ticket.take_baton() {
+        admission::wait_locally(wait, handle, &follower).await?;
+        match handle.take_baton() {
             // The lease may have been lost before this task woke up.
             Some(Baton::Guard(guard)) if guard.is_valid() => return Ok(Some(*guard)),
             Some(Baton::Entry(mut entry)) => {
@@ -95,8 +95,8 @@ impl Place {
 
     /// Stores the position in the lease, so that a release or a loss advances the queue.
     fn hold(&mut self, guard: Guard) -> Guard {
-        if let Some(ticket) = self.ticket.take() {
-            guard.cell().set_turn(Box::new(Holder { context: Arc::clone(&self.context), ticket }));
+        if let Some(handle) = self.handle.take() {
+            guard.cell().set_turn(Box::new(Holder { context: Arc::clone(&self.context), handle }));
         }
         guard
     }
@@ -104,15 +104,15 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let Some(ticket) = self.ticket.as_ref().filter(|_| !self.context.is_forked()) else {
+        let Some(handle) = self.handle.as_ref().filter(|_| !self.context.is_forked()) else {
             return;
         };
-        let mut entry = match ticket.take_baton() {
+        let mut entry = match handle.take_baton() {
             Some(Baton::Guard(guard)) => return drop(self.hold(*guard)),
             Some(Baton::Entry(entry)) => Some(entry),
             _ => self.entry.take().filter(|entry| entry.is_queued()),
         };
-        ticket.pass(|_, next| match next {
+        handle.pass(|_, next| match next {
             Waiter::Follower(plan) => entry.take_if(|entry| entry.fits(plan)).map(Baton::Entry),
             Waiter::Among(_) => None,
         });
@@ -122,14 +122,14 @@ impl Drop for Place {
 /// The position of the task that holds the lease.
 struct Holder {
     context: Arc<Context>,
-    ticket: Ticket<Queue>,
+    handle: SlotHandle<Queue>,
 }
 
 impl LocalQueue for Holder {
     fn pass_on(&self, cell: &Arc<LeaseCell>, tenure: &Tenure) -> bool {
         // The next holder replaces the meter.
         let (context, meter) = (&self.context, cell.local.meter.get());
-        let is_passed = self.ticket.pass(|queue, next| {
+        let is_passed = self.handle.pass(|queue, next| {
             let fits = matches!(next, Waiter::Follower(plan) if plan.fits(cell));
             let Some(next) = fits.then(|| cell.pass()).flatten() else {
                 queue.range = next_range(queue.range, cell, fits);

@@ -8,7 +8,7 @@ use fencelock_core::{
 };
 use fencelock_store::{Reply, StoreError, StoreResult};
 
-use super::{context::Context, keeper::Job, window::Permit};
+use super::{context::Context, keeper::Job, window::WindowSlot};
 use crate::{
     lease::{Copies, rest},
     types::sync::try_spawn,
@@ -90,14 +90,14 @@ fn ended(why: &NotHeld) -> Released {
 
 /// Releases a possible grant: once on this runtime, and through the keeper until it is certain.
 ///
-/// The acquire's `window` permit is kept until that first release ends, because the store may not
+/// The acquire's `window` slot is kept until that first release ends, because the store may not
 /// have read the acquire yet.
 pub(crate) fn release_unconfirmed(
     context: &Arc<Context>,
     release: ReleaseRequest,
     sent: &InFlight,
     ttl: Ttl,
-    window: Option<Permit>,
+    window: Option<WindowSlot>,
 ) {
     // Without a runtime or a permit, leave the release to the keeper.
     if let Some(permit) = CleanupPermit::begin(context) {

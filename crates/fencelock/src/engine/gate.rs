@@ -1,7 +1,7 @@
 //! A FIFO semaphore that a stalled task cannot block.
 //!
 //! ```text
-//!   waiting --a slot is free--> admitted --its task runs--> running --ticket dropped--> gone
+//!   waiting --a slot is free--> admitted --its task runs--> running --handle dropped--> gone
 //!      ^                           |                           |
 //!      +---- when polled again ----+   (stalled: the slot is reclaimed)
 //! ```
@@ -38,7 +38,7 @@ pub(crate) trait Policy: Send + 'static {
     /// Whether a task is admitted only after the previous one has started. Otherwise tasks are
     /// woken in order, but a multi-threaded runtime may run them in another.
     const ORDERED: bool;
-    /// The number of checks that a task may miss in [`Ticket::keep_during`].
+    /// The number of checks that a task may miss in [`SlotHandle::keep_during`].
     const PATIENCE: u8 = 1;
 
     /// Returns the number of slots, as seen by `waiter`.
@@ -66,14 +66,14 @@ pub(crate) struct Gate<P: Policy> {
 
 struct State<P: Policy> {
     policy: P,
-    tickets: u64,
-    /// The waiters of each lane, by ticket number.
+    handles: u64,
+    /// The waiters of each lane, by handle number.
     lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 3],
     next_lane: usize,
     slots: BTreeMap<u64, Slot<P::Baton>>,
     /// How many of them belong to the priority lane.
     priority_slots: usize,
-    /// The admitted ticket that must start before the next is admitted.
+    /// The admitted handle that must start before the next is admitted.
     starting: Option<u64>,
     is_monitored: bool,
     /// Whether a task joined, or rejoined after a roll call, since the last check.
@@ -96,7 +96,7 @@ struct Slot<B> {
 }
 
 /// A position in a gate's queue, and then a slot. Dropping it admits the next task.
-pub(crate) struct Ticket<P: Policy> {
+pub(crate) struct SlotHandle<P: Policy> {
     gate: Arc<Gate<P>>,
     number: u64,
 }
@@ -105,7 +105,7 @@ impl<P: Policy> Gate<P> {
     pub(crate) fn new(policy: P) -> Arc<Self> {
         let state = State {
             policy,
-            tickets: 0,
+            handles: 0,
             lanes: Default::default(),
             next_lane: 0,
             slots: BTreeMap::new(),
@@ -119,16 +119,19 @@ impl<P: Policy> Gate<P> {
         Arc::new(Self { process: rt::process_id(), state: Mutex::new(state) })
     }
 
-    /// Takes a slot if one is free and no task waits. Otherwise returns a ticket for
-    /// [`Ticket::admitted`] as the error.
-    pub(crate) fn try_enter(self: Arc<Self>, waiter: &P::Waiter) -> Result<Ticket<P>, Ticket<P>> {
+    /// Takes a slot if one is free and no task waits. Otherwise returns a handle for
+    /// [`SlotHandle::admitted`] as the error.
+    pub(crate) fn try_enter(
+        self: Arc<Self>,
+        waiter: &P::Waiter,
+    ) -> Result<SlotHandle<P>, SlotHandle<P>> {
         let mut state = self.state();
-        state.tickets += 1;
-        let number = state.tickets;
+        state.handles += 1;
+        let number = state.handles;
         let is_free = state.enter_if_free(number, waiter);
         drop(state);
-        let ticket = Ticket { gate: self, number };
-        if is_free { Ok(ticket) } else { Err(ticket) }
+        let handle = SlotHandle { gate: self, number };
+        if is_free { Ok(handle) } else { Err(handle) }
     }
 
     /// Reads or changes the policy, which is also given the number of waiting tasks.
@@ -217,7 +220,7 @@ impl<P: Policy> State<P> {
     }
 }
 
-impl<P: Policy> Ticket<P> {
+impl<P: Policy> SlotHandle<P> {
     pub(crate) fn gate(&self) -> &Arc<Gate<P>> {
         &self.gate
     }
@@ -231,7 +234,7 @@ impl<P: Policy> Ticket<P> {
 
     /// Waits for a slot. Returns `false` at `end`, or if the client is closed.
     ///
-    /// This is cancel safe: the ticket keeps its position. The keeper must be running.
+    /// This is cancel safe: the handle keeps its position. The keeper must be running.
     pub(crate) async fn admitted(
         &self,
         context: &Context,
@@ -331,7 +334,7 @@ impl<P: Policy> Ticket<P> {
         state.slots.get_mut(&self.number)?.baton.take()
     }
 
-    /// Leaves the queue or frees the slot, as dropping the ticket does.
+    /// Leaves the queue or frees the slot, as dropping the handle does.
     pub(crate) fn leave(&self) {
         if self.gate.is_forked() {
             return;
@@ -353,7 +356,7 @@ async fn sleep_until(clock: &Clock, end: Moment) {
     clock.sleep_until(end).await;
 }
 
-impl<P: Policy> Drop for Ticket<P> {
+impl<P: Policy> Drop for SlotHandle<P> {
     fn drop(&mut self) {
         self.leave();
     }

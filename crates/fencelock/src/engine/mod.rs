@@ -15,9 +15,9 @@ mod window;
 pub(crate) use self::{
     cleanup::{InFlight, REQUEST_IN_FLIGHT, release_unconfirmed, send_release},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
-    gate::{Gate, Policy, Ticket},
+    gate::{Gate, Policy, SlotHandle},
     keeper::Job,
     owners::{Registration, is_held_by, wake_winner},
     reserve::reserve_more,
-    window::{Permit, Traffic, inspect},
+    window::{Traffic, WindowSlot, inspect},
 };

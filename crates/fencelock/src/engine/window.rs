@@ -16,7 +16,7 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
 
 use super::{
     context::Context,
-    gate::{Gate, Lane, Policy, Ticket},
+    gate::{Gate, Lane, Policy, SlotHandle},
 };
 use crate::types::rounded;
 
@@ -63,9 +63,9 @@ impl Windows {
 }
 
 /// The right to have one request in flight.
-pub(crate) struct Permit(Ticket<Window>);
+pub(crate) struct WindowSlot(SlotHandle<Window>);
 
-impl Permit {
+impl WindowSlot {
     /// Waits for room in the window until `limit`, which may move later meanwhile.
     pub(crate) async fn acquire(
         context: &Context,
@@ -76,12 +76,12 @@ impl Permit {
         let window = context
             .windows
             .get(Key { runtime: rt::runtime_id(), shard: context.store.shard(names.first()) });
-        let ticket = match window.try_enter(&traffic) {
-            Ok(ticket) => return Ok(Self(ticket)),
-            Err(ticket) => ticket,
+        let handle = match window.try_enter(&traffic) {
+            Ok(handle) => return Ok(Self(handle)),
+            Err(handle) => handle,
         };
         let start = context.clock.now();
-        while !ticket.admitted(context, &traffic, limit()).await {
+        while !handle.admitted(context, &traffic, limit()).await {
             if context.is_closed() && traffic == Traffic::Release {
                 // The store is about to close, so this is the last chance to free the lock.
                 break;
@@ -93,10 +93,10 @@ impl Permit {
             let now = context.clock.now();
             if now >= limit() {
                 let waited = now.saturating_since(start);
-                return Err(ticket.gate().update(|window, _| window.overload(waited)));
+                return Err(handle.gate().update(|window, _| window.overload(waited)));
             }
         }
-        Ok(Self(ticket))
+        Ok(Self(handle))
     }
 
     /// Runs `request`, which starts at `sent`, and adapts the window to its duration.
@@ -120,10 +120,11 @@ impl Permit {
 
 /// Inspects the first of `names` on behalf of a waiter. Returns `None` if that fails.
 pub(crate) async fn inspect(context: &Context, names: &Names) -> Option<Inspection> {
-    let permit = Permit::acquire(context, names, Traffic::Acquire, || Moment::NEVER).await.ok()?;
+    let slot =
+        WindowSlot::acquire(context, names, Traffic::Acquire, || Moment::NEVER).await.ok()?;
     let (request, now) = (InspectRequest::new(names.first().clone()), context.clock.now());
     let call = context.store.inspect(&request, context.call_limit_from(now, Moment::NEVER));
-    Some(permit.send(context, now, call, Result::is_ok).await.ok()?.answer)
+    Some(slot.send(context, now, call, Result::is_ok).await.ok()?.answer)
 }
 
 #[derive(Clone, Copy)]

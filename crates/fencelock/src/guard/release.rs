@@ -7,7 +7,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Job, Permit, Traffic, send_release},
+    engine::{Context, Job, Traffic, WindowSlot, send_release},
     lease::{Ending, LeaseCell},
     types::Error,
 };
@@ -129,15 +129,15 @@ pub(crate) async fn try_send(
     let mut previous = None;
     let mut pause = FIRST_PAUSE;
     loop {
-        let permit = Permit::acquire(context, &request.names, Traffic::Release, || end).await?;
+        let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
         let now = context.clock.now();
         let sending =
             send_release(context, request, min_hold_end, now, context.call_limit_from(now, end));
-        let error = match permit.send(context, now, sending, Result::is_ok).await {
+        let error = match slot.send(context, now, sending, Result::is_ok).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,
         };
-        drop(permit);
+        drop(slot);
         unsure |= error.outcome() == Outcome::Unknown;
         let next = context.clock.now().saturating_add(pause);
         if !error.is_transient() || next >= end {

@@ -1,4 +1,4 @@
-//! Hands one lease from task to task within a process.
+//! Passes one lease from task to task within a process.
 //!
 //! ```text
 //!   lease at the store   |==================== renewed ====================|
@@ -6,8 +6,8 @@
 //!   holds                | A: 100 | B: 101 | C: 102 | ...
 //! ```
 //!
-//! A hand-off needs no request: the next fencing token comes from the range reserved with the
-//! lease, and the deadline is unchanged. The number of hand-offs and their total duration are
+//! A pass needs no request: the next fencing token comes from the range reserved with the
+//! lease, and the deadline is unchanged. The number of passes and their total duration are
 //! limited so that other processes do not starve.
 
 use std::{
@@ -23,7 +23,7 @@ use crate::{
     types::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard},
 };
 
-/// The maximum number of consecutive hand-offs while others wait at the store.
+/// The maximum number of consecutive passes while others wait at the store.
 const MOST_PASSES: u32 = 32;
 /// How long a process keeps a lease for itself while others wait at the store.
 const LONGEST_TURN: Duration = Duration::from_millis(20);
@@ -104,7 +104,7 @@ impl LocalPass {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Records that others wait at the store, which tightens the hand-off limits.
+    /// Records that others wait at the store, which tightens the pass limits.
     pub(crate) fn set_contended(&self) {
         self.contended.store(true, Ordering::Release);
     }
@@ -117,7 +117,7 @@ impl LocalPass {
         self.revoked.load(Ordering::Acquire)
     }
 
-    /// Disables hand-offs, for example because the token was exposed and could end the lease.
+    /// Disables passes, for example because the token was exposed and could end the lease.
     pub(crate) fn set_private(&self) {
         self.private.store(true, Ordering::Release);
     }

@@ -41,7 +41,7 @@ impl LeaseCell {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Ends the current tenure and starts one with the next fencing token, if a hand-off is
+    /// Ends the current tenure and starts one with the next fencing token, if a pass is
     /// allowed.
     pub(crate) fn pass(&self) -> Option<Tenure> {
         let tracked = self.tracked();

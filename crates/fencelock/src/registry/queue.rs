@@ -9,7 +9,7 @@ use fencelock_core::{Inspection, Moment, Names};
 use fencelock_store::rt::{self, sync::watch};
 
 use crate::{
-    engine::{Context, Gate, Policy, Ticket, inspect},
+    engine::{Context, Gate, Policy, SlotHandle, inspect},
     guard::Held,
     types::Error,
 };
@@ -33,7 +33,7 @@ impl Policy for Previous {
 }
 
 /// A position in a [`Queue`]. Dropping it lets the next task advance.
-pub(super) struct Place(Ticket<Previous>);
+pub(super) struct Place(SlotHandle<Previous>);
 
 /// Wakes the head of the queue when dropped.
 pub(super) type ReleaseSignal = watch::Sender<()>;
@@ -55,15 +55,15 @@ impl Queue {
         if entered.is_err() && context.clock.now() < end {
             context.check_can_wait(names)?;
         }
-        let ticket = match entered {
-            Ok(ticket) => ticket,
-            Err(ticket) if ticket.admitted(context, &(), end).await => ticket,
-            Err(ticket) => {
-                ticket.leave();
-                return Ok(Place(ticket));
+        let handle = match entered {
+            Ok(handle) => handle,
+            Err(handle) if handle.admitted(context, &(), end).await => handle,
+            Err(handle) => {
+                handle.leave();
+                return Ok(Place(handle));
             }
         };
-        let place = Place(ticket);
+        let place = Place(handle);
         if let Some((held, mut released)) = self.0.update(|previous, _| previous.0.clone()) {
             // The sender is dropped on release.
             if released.has_changed().is_ok() && held.is_valid() && context.clock.now() < end {
