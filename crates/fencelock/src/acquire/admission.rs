@@ -12,7 +12,7 @@ use super::{
     ballots, hinted, polling,
     queue_entry::QueueEntry,
     queues::{Baton, Class, LocalQueues, Queue, Waiter},
-    wait_state::WaitState,
+    wait_state::{Followers, WaitState},
 };
 use crate::{
     engine::{Gate, SlotHandle, is_held_by},
@@ -41,7 +41,7 @@ async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Gu
     let handle = enter(wait, queue).await?;
     let guard = handle.keep_during(wait_at_the_store(wait, Some(&handle))).await?;
     if !wait.was_refused {
-        wait.share(Queue::add_slot);
+        wait.followers().for_each(Followers::had_room);
     }
     Ok(guard)
 }
@@ -61,7 +61,7 @@ fn wait_at_the_store<'a>(
         if let Some(handle) = handle {
             handle.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
         }
-        Box::pin(async move { entry.granted(wait, None).await })
+        Box::pin(async move { entry.granted(wait).await })
     } else if can.wakeups {
         Box::pin(ballots::lock(wait))
     } else {
@@ -98,7 +98,7 @@ async fn enter(
             handle
         }
     };
-    wait.share_with(handle.gate());
+    wait.share_with(Arc::clone(handle.gate()));
     Ok(handle)
 }
 

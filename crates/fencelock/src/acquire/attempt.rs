@@ -8,18 +8,21 @@
 //! After a lost reply, the request is resent with the *same* token to learn whether it was granted.
 //! After a definite reply, the token is never reused.
 
+mod predecessors;
 mod single;
 
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{
-    AcquireRequest, Acquired, Busy, ChosenToken, EnqueueRequest, Fence, Grant, HandOff, Mode,
-    Moment, Proof, Queued, Refusal, ReleaseRequest, StoreTime, Token, min_validity,
+    AcquireRequest, Acquired, ChosenToken, EnqueueRequest, Fence, Grant, HandOff, Mode, Moment,
+    Proof, Refusal, ReleaseRequest, Token, min_validity,
 };
 use fencelock_store::{Outcome, Reply, StoreError, rt};
 
 pub(super) use self::single::{attempt, once};
-use super::{plan::LeaseOptions, retake, wait_state::WaitState, withdrawal::TokenOffer};
+use super::{
+    plan::LeaseOptions, result::AttemptResult, wait_state::WaitState, withdrawal::TokenOffer,
+};
 use crate::{
     engine::{
         Context, InFlight, Job, REQUEST_IN_FLIGHT, Response, Traffic, WindowSlot,
@@ -29,19 +32,6 @@ use crate::{
     lease::{Copies, Granted, LeaseCell, LeaseInfo, Mailbox, StrayCopies, Subscriber},
     types::{Error, ErrorKind, limits, metadata, sync::try_spawn},
 };
-
-/// The result of one acquire request.
-#[derive(Debug)]
-pub(crate) enum AttemptResult {
-    Granted(Guard),
-    Busy(Busy),
-    /// The lock is busy and the token is queued. Includes the store's time of the reply.
-    Queued(Queued, Option<StoreTime>),
-    /// A transient failure, which may be retried.
-    Failed(Error),
-    /// The token is retired, so a retry needs a fresh one.
-    UsedUp(Error),
-}
 
 /// An acquire request that releases its lease or queue entry, if any, on drop.
 pub(crate) struct PendingAcquire {
@@ -105,7 +95,7 @@ impl PendingAcquire {
             (self.value, self.latest) = (Some(value), Some(latest));
         }
         self.request.replaces =
-            retake::predecessors(context, &self.request.names, chosen, limit).await?;
+            predecessors::find(context, &self.request.names, chosen, limit).await?;
         Ok(())
     }
 

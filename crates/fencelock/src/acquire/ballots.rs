@@ -17,8 +17,9 @@ use fencelock_core::{Acquired, Busy, EnqueueRequest, Moment};
 use fencelock_store::rt;
 
 use super::{
-    attempt::{AttemptResult, PendingAcquire},
+    attempt::PendingAcquire,
     polling::{AFTER_LEASE_END, ONE_TICK, Pace, jitter},
+    result::AttemptResult,
     retake,
     wait_state::WaitState,
 };

@@ -13,8 +13,9 @@ use fencelock_core::{Busy, EnqueueRequest};
 use fencelock_store::{Hints, rt};
 
 use super::{
-    attempt::{AttemptResult, PendingAcquire},
+    attempt::PendingAcquire,
     polling::{AFTER_LEASE_END, ONE_TICK, Pace, jitter},
+    result::AttemptResult,
     wait_state::WaitState,
 };
 use crate::{

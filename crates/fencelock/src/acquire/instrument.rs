@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{attempt::AttemptResult, plan::Plan};
+use super::{plan::Plan, result::AttemptResult};
 use crate::{
     engine::Context,
     guard::Guard,

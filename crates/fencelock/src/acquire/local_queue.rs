@@ -23,7 +23,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Gate, SlotHandle, reserve_more},
+    engine::{Context, SlotHandle, reserve_more},
     guard::Guard,
     lease::{FIRST_RANGE, LARGEST_RANGE, LeaseCell, LocalQueue, Tenure},
     telemetry::Meter,
@@ -42,20 +42,15 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
     let Place { handle: Some(handle), entry, .. } = &mut place else {
         unreachable!("only `hold` takes the handle");
     };
-    wait.share_with(handle.gate());
+    wait.share_with(Arc::clone(handle.gate()));
     let entry = entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
     let guard = {
-        let granted = entry.granted(wait, Some(handle.gate()));
+        let granted = entry.granted(wait);
         rt::pin!(granted);
         handle.keep_during(granted).await?
     };
     handle.gate().update(|queue, _| queue.held_by(guard.cell()));
     Ok(place.hold(guard))
-}
-
-/// Returns how many extra fencing tokens the head should request, which is zero without followers.
-pub(super) fn reserve(queue: &Gate<Queue>) -> u32 {
-    queue.update(|queue, waiting| if waiting > 0 { queue.range.max(FIRST_RANGE) - 1 } else { 0 })
 }
 
 /// A waiter's position. Dropping it passes any lease or store entry to the next waiter.

@@ -15,8 +15,6 @@
 mod admission;
 mod attempt;
 mod ballots;
-mod barging;
-mod claim;
 mod hinted;
 mod instrument;
 mod local_queue;
@@ -25,6 +23,7 @@ mod plan;
 mod polling;
 mod queue_entry;
 mod queues;
+mod result;
 mod retake;
 mod wait_state;
 mod withdrawal;
@@ -34,7 +33,7 @@ use std::sync::Arc;
 use fencelock_core::RetryStrategy;
 use fencelock_store::Hints;
 
-use self::attempt::AttemptResult;
+use self::result::AttemptResult;
 pub(crate) use self::{
     instrument::AcquireTrace, options::LockOptions, plan::Plan, queue_entry::QueueEntry,
     queues::LocalQueues, wait_state::WaitState,
@@ -145,7 +144,7 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
         }
     }
     let can_pass_locally = (can.queue && can.hints == Hints::None)
-        && (options.order == Order::Turns || barging::wants_hand_off(context, plan))
+        && (options.order == Order::Turns || queue_entry::wants_hand_off(context, plan))
         && plan.names().len() == 1
         && plan.mode().is_exclusive()
         && plan.chosen_token().is_none();

@@ -2,12 +2,14 @@
 //!
 //! Invalid names, TTLs and other settings are rejected here, before any request is sent.
 
+mod claim;
+
 use std::time::Duration;
 
 use fencelock_core::{AcquireRequest, ChosenToken, Metadata, Mode, Names, Token, Ttl};
 use fencelock_store::{Capabilities, rt};
 
-use super::{claim, options::LockOptions};
+use super::options::LockOptions;
 use crate::{
     engine::{Context, checked_ttl},
     guard::Guard,

@@ -5,10 +5,7 @@ use std::time::Duration;
 use fencelock_core::{Backoff, Moment, RetryStrategy};
 use fencelock_store::rt;
 
-use super::{
-    attempt::{AttemptResult, attempt},
-    wait_state::WaitState,
-};
+use super::{attempt::attempt, result::AttemptResult, wait_state::WaitState};
 use crate::{engine::Context, guard::Guard, types::Error};
 
 /// Retries until the lock is granted or the wait limit expires.

@@ -11,23 +11,25 @@
 //! Wakeups are optional. A timer fires when the blocking lease should expire, slightly earlier for
 //! the first waiter than for the rest, or at the queue heartbeat if that is sooner.
 
+mod barging;
+
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{Acquired, EnqueueRequest, Mode, Moment, Queued, StoreTime, Ttl};
 use fencelock_store::{StoreErrorKind, rt};
 
+pub(super) use self::barging::wants_hand_off;
 use super::{
-    attempt::{AttemptResult, PendingAcquire},
-    barging, local_queue,
+    attempt::PendingAcquire,
     plan::Plan,
     polling::{failure_pause, jitter},
-    queues::Queue,
+    result::AttemptResult,
     retake,
     wait_state::WaitState,
     withdrawal::{TokenOffer, Withdrawal},
 };
 use crate::{
-    engine::{Context, Gate, Registration},
+    engine::{Context, Registration},
     guard::Guard,
     lease::{Mailbox, PendingWakeups, RouteGuard},
     types::{Error, Position, Renew, RetryAdvice},
@@ -141,7 +143,7 @@ impl QueueEntry {
     /// Sends requests until the entry is queued or the lock is granted.
     pub(crate) async fn take(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         while !self.is_queued() {
-            if let Some(guard) = self.step(wait, None).await? {
+            if let Some(guard) = self.step(wait).await? {
                 return Ok(Some(guard));
             }
         }
@@ -152,20 +154,16 @@ impl QueueEntry {
         // The entry is short-lived until the store learns of a new subscription, and the caller
         // may not wait soon. It may even have expired while subscribing failed. If this request
         // fails, the next wait repeats it.
-        match self.send(wait, None).await {
+        match self.send(wait).await {
             Err(_) if self.is_queued() => Ok(None),
             result => result,
         }
     }
 
     /// Waits until the lock is granted. Cancelling this keeps the entry.
-    pub(crate) async fn granted(
-        &mut self,
-        wait: &mut WaitState<'_>,
-        queue: Option<&Gate<Queue>>,
-    ) -> Result<Guard, Error> {
+    pub(crate) async fn granted(&mut self, wait: &mut WaitState<'_>) -> Result<Guard, Error> {
         loop {
-            if let Some(guard) = self.step(wait, queue).await? {
+            if let Some(guard) = self.step(wait).await? {
                 return Ok(guard);
             }
             // Keep polling during a slow subscription, or the entry would expire.
@@ -198,11 +196,7 @@ impl QueueEntry {
     }
 
     /// Handles pending wakeups, or else sleeps, or else sends a request.
-    async fn step(
-        &mut self,
-        wait: &mut WaitState<'_>,
-        queue: Option<&Gate<Queue>>,
-    ) -> Result<Option<Guard>, Error> {
+    async fn step(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.check_open()?;
         if self.short.is_some() {
             return self.extend_claim(wait).await;
@@ -230,7 +224,7 @@ impl QueueEntry {
         if wait.is_over() && self.last_request.is_some() && !has_request_left {
             return Err(wait.expired());
         }
-        self.send(wait, queue).await
+        self.send(wait).await
     }
 
     /// Handles pending wakeups, returning a guard if one is a usable hand-off.
@@ -319,15 +313,12 @@ impl QueueEntry {
         }
     }
 
-    async fn send(
-        &mut self,
-        wait: &mut WaitState<'_>,
-        queue: Option<&Gate<Queue>>,
-    ) -> Result<Option<Guard>, Error> {
+    async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.keeper.start()?;
         let subscriber = self.context.subscriptions.live();
         let (claim, pace) = (self.claim(subscriber.is_some()), self.pace());
-        let reserve = queue.map_or(0, local_queue::reserve);
+        let tokens_wanted = wait.tokens_wanted();
+        let reserve = tokens_wanted.unwrap_or(0);
         let barges = self.should_barge();
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
@@ -350,7 +341,7 @@ impl QueueEntry {
         let live = live(subscribed, plan.is_barging(), pace);
         pending.request_enqueue(EnqueueRequest::new(claim, live), reserve);
         pending.set_barging(barges);
-        if queue.is_none() {
+        if tokens_wanted.is_none() {
             pending.keep_order();
         }
         let tried_at = context.clock.now();

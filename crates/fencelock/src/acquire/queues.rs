@@ -8,11 +8,16 @@ use std::{
 use fencelock_core::{Kind, Mode, Moment, Names, Owner};
 use fencelock_store::rt;
 
-use super::{plan::Plan, queue_entry::QueueEntry, wait_state::LAST_CHECK, withdrawal::Withdrawal};
+use super::{
+    plan::Plan,
+    queue_entry::QueueEntry,
+    wait_state::{Followers, LAST_CHECK},
+    withdrawal::Withdrawal,
+};
 use crate::{
     engine::{Gate, Policy},
     guard::Guard,
-    lease::{LeaseCell, Mailbox},
+    lease::{FIRST_RANGE, LeaseCell, Mailbox},
     types::{
         BusyView, Error, HolderView,
         sync::{Mutex, MutexGuard},
@@ -116,17 +121,6 @@ impl Queue {
         matches!(self.key.1, Class::Owner(_))
     }
 
-    /// Records a busy reply, for the callbacks and errors of the tasks that wait locally.
-    pub(super) fn saw(&mut self, view: &BusyView, at: Moment, checker: Weak<Mailbox>) {
-        (self.seen, self.checker) = (Some((view.clone(), at)), checker);
-        (self.last_error, self.extra_slots) = (None, 0);
-    }
-
-    /// Records that the store had room for a task's first request.
-    pub(super) fn add_slot(&mut self) {
-        (self.last_error, self.extra_slots) = (None, (self.extra_slots + 1).min(MAX_EXTRA_SLOTS));
-    }
-
     /// Makes `cell` the holder that waiting tasks see.
     pub(super) fn held_by(&mut self, cell: &Arc<LeaseCell>) {
         (self.cell, self.seen, self.last_error) = (Arc::downgrade(cell), None, None);
@@ -146,6 +140,33 @@ impl Queue {
         let (_, at) = self.seen.as_ref()?;
         let is_stale = now.saturating_since(*at) > LAST_CHECK;
         is_stale.then(|| std::mem::take(&mut self.checker))?.upgrade()
+    }
+}
+
+impl Followers for Gate<Queue> {
+    fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>) {
+        self.update(|queue, _| {
+            (queue.seen, queue.checker) = (Some((view.clone(), at)), Weak::clone(checker));
+            (queue.last_error, queue.extra_slots) = (None, 0);
+        });
+    }
+
+    fn failed(&self, error: Option<&Error>) {
+        self.update(|queue, _| queue.last_error = error.cloned());
+    }
+
+    fn had_room(&self) {
+        self.update(|queue, _| {
+            queue.last_error = None;
+            queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
+        });
+    }
+
+    fn tokens_wanted(&self) -> Option<u32> {
+        self.update(|queue, waiting| {
+            let wanted = if waiting > 0 { queue.range.max(FIRST_RANGE) - 1 } else { 0 };
+            (queue.key.1 == Class::Passing).then_some(wanted)
+        })
     }
 }
 

@@ -1,19 +1,11 @@
-//! Finds the holders that an attempt with a chosen token takes over.
-//!
-//! A re-take is a compare-and-swap: the attempt inspects the names, then sends one atomic acquire
-//! that replaces exactly the holders it saw. A delayed copy of an abandoned attempt therefore
-//! cannot displace a later one.
+//! Lets a queued waiter with a chosen token re-take the lock from a holder that carries it.
 
 use std::time::Duration;
 
-use fencelock_core::{
-    Busy, ChosenToken, Holder, InspectRequest, Inspection, Moment, Names, Proof, RetryStrategy,
-};
-use fencelock_store::StoreError;
+use fencelock_core::{Busy, RetryStrategy};
 
 use super::{plan::Plan, polling, wait_state::WaitState};
 use crate::{
-    engine::Context,
     guard::Guard,
     types::{Error, metadata},
 };
@@ -36,34 +28,5 @@ pub(super) async fn if_carried(
             Box::pin(polling::poll(wait, &RetryStrategy::None)).await
         }
         _ => Ok(None),
-    }
-}
-
-/// Returns the holder of each name if all of them carry `chosen`, and an empty list otherwise.
-pub(crate) async fn predecessors(
-    context: &Context,
-    names: &Names,
-    chosen: &ChosenToken,
-    limit: Moment,
-) -> Result<Vec<Proof>, StoreError> {
-    let mut proofs = Vec::new();
-    for name in names {
-        let request = InspectRequest::new(name.clone());
-        let by = context.call_limit(limit);
-        let reply = context.call(context.store.inspect(&request, by)).await.result?;
-        let Inspection::Held(holder) = reply.answer else { return Ok(Vec::new()) };
-        let Some(proof) = proof_if_carrying(holder, chosen) else { return Ok(Vec::new()) };
-        proofs.push(proof);
-    }
-    Ok(proofs)
-}
-
-fn proof_if_carrying(holder: Holder, chosen: &ChosenToken) -> Option<Proof> {
-    // Every lock with a chosen token expires. Any other value is unrelated data.
-    holder.remaining?;
-    match holder.value {
-        Some(value) => chosen.matches(value.reveal()).then(|| Proof::clone(&value)),
-        None if holder.sharing.is_some() => None,
-        None => holder.proof.filter(|_| metadata::carries(&holder.metadata, chosen)),
     }
 }

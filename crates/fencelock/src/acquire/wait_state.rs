@@ -7,9 +7,9 @@ use std::{
 
 use fencelock_core::{Busy, Mode, Moment, Queued};
 
-use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan, queues::Queue};
+use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
-    engine::{Context, Gate},
+    engine::Context,
     lease::{Mailbox, Subscriber},
     types::{BusyView, Error, ErrorKind, HolderView, Position, rounded},
 };
@@ -30,6 +30,21 @@ const STALE_AFTER: Duration = Duration::from_secs(1);
 const MISSED_TURNS: &str = "this waiter missed several turns because grants were late or \
     unacknowledged, so use a longer ttl or check the store's latency";
 
+/// The tasks of this client that wait behind a call, and learn what it sees.
+pub(super) trait Followers: Send + Sync {
+    /// Reports a busy reply. `checker` makes the call ask the store again.
+    fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>);
+
+    /// Reports the current outage, if there is one.
+    fn failed(&self, error: Option<&Error>);
+
+    /// Reports that the store had room for the call's first request.
+    fn had_room(&self);
+
+    /// Returns how many more fencing tokens to reserve, or `None` if the lease cannot be passed on.
+    fn tokens_wanted(&self) -> Option<u32>;
+}
+
 pub(crate) struct WaitState<'a> {
     pub(super) context: &'a Arc<Context>,
     pub(super) options: &'a LockOptions,
@@ -41,8 +56,8 @@ pub(crate) struct WaitState<'a> {
     seen: Option<(BusyView, Moment)>,
     /// Whether the store has replied to this caller that the lock is busy.
     pub(super) was_refused: bool,
-    /// The local queues whose tasks wait behind this one, and learn what it sees.
-    queues: [Option<Arc<Gate<Queue>>>; 2],
+    /// A re-entrant call has two local queues, and others have at most one.
+    followers: [Option<Arc<dyn Followers>>; 2],
     /// The mailbox that makes this waiter repeat its request.
     mailbox: Weak<Mailbox>,
     /// The deadline of a single attempt, once it has begun.
@@ -94,7 +109,7 @@ impl<'a> WaitState<'a> {
             end,
             seen: None,
             was_refused: false,
-            queues: [None, None],
+            followers: [None, None],
             mailbox: Weak::new(),
             attempt_end: None,
             delay: Delay::default(),
@@ -118,9 +133,9 @@ impl<'a> WaitState<'a> {
         Self { end: wait.start, ..wait }
     }
 
-    /// Reports later replies and errors to the tasks in `queue`.
-    pub(super) fn share_with(&mut self, queue: &Arc<Gate<Queue>>) {
-        self.queues[usize::from(self.queues[0].is_some())] = Some(Arc::clone(queue));
+    /// Reports later replies and errors to `followers`.
+    pub(super) fn share_with(&mut self, followers: Arc<impl Followers + 'static>) {
+        self.followers[usize::from(self.followers[0].is_some())] = Some(followers);
     }
 
     /// Lets those tasks ask for a fresh reply through `mailbox`.
@@ -128,10 +143,13 @@ impl<'a> WaitState<'a> {
         self.mailbox = Arc::downgrade(mailbox);
     }
 
-    pub(super) fn share(&self, update: impl Fn(&mut Queue)) {
-        for queue in self.queues.iter().flatten().filter(|queue| !queue.is_forked()) {
-            queue.update(|queue, _| update(queue));
-        }
+    pub(super) fn followers(&self) -> impl Iterator<Item = &dyn Followers> {
+        // In a forked child, a thread of the parent may have held their mutex.
+        self.followers.iter().flatten().filter(|_| !self.context.is_forked()).map(Arc::as_ref)
+    }
+
+    pub(super) fn tokens_wanted(&self) -> Option<u32> {
+        self.followers().find_map(Followers::tokens_wanted)
     }
 
     pub(super) fn queue_locally(&mut self) {
@@ -258,7 +276,7 @@ impl<'a> WaitState<'a> {
     fn refused(&mut self, busy: &Busy, position: Option<Position>) {
         let (view, now) = (BusyView { position, ..BusyView::of(busy) }, self.context.clock.now());
         self.was_refused = true;
-        self.share(|queue| queue.saw(&view, now, Weak::clone(&self.mailbox)));
+        self.followers().for_each(|followers| followers.saw(&view, now, &self.mailbox));
         // The holder's own tasks may be waiting behind this one.
         if let Some(owner) = busy.holder.sharing.as_ref().and_then(|it| it.owner.as_ref())
             && !matches!(self.plan.mode(), Mode::Owned(own) if own == owner)
@@ -312,7 +330,7 @@ impl<'a> WaitState<'a> {
         }
         // A missed turn is not an outage.
         self.last_error = (error.kind() != ErrorKind::TooLate).then(|| error.clone());
-        self.share(|queue| queue.last_error.clone_from(&self.last_error));
+        self.followers().for_each(|followers| followers.failed(self.last_error.as_ref()));
         if now >= self.retry_limit(&error) {
             return Err(error);
         }

@@ -87,7 +87,7 @@ impl<G> Queued<G> {
         }
         let (span, mutex) = (self.trace.span(), &self.mutex);
         let mut wait = WaitState::new(mutex.context(), &mutex.options, &self.plan, &mut self.trace);
-        let guard = span.within(self.entry.granted(&mut wait, None)).await?;
+        let guard = span.within(self.entry.granted(&mut wait)).await?;
         // An expired wait keeps its entry, so only a grant ends the trace.
         let granted = self.plan.above_floor(guard);
         self.trace.waited(granted).map(&self.wrap)

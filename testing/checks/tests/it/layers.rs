@@ -47,6 +47,26 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "fencelock/acquire",
+        &[
+            "options",
+            "plan",
+            "result",
+            "instrument",
+            "wait_state",
+            "withdrawal",
+            "attempt",
+            "polling",
+            "retake",
+            "ballots",
+            "hinted",
+            "queue_entry",
+            "queues",
+            "admission",
+            "local_queue",
+        ],
+    ),
+    (
         "postgres",
         &[
             "config",

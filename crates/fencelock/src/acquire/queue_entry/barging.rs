@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use fencelock_core::{Busy, Mode};
 
-use super::plan::Plan;
-use crate::engine::Context;
+use crate::{acquire::plan::Plan, engine::Context};
 
 /// How long a name counts as contended. This must exceed a barging waiter's heartbeat.
 const CONTENDED_FOR: Duration = Duration::from_secs(2);
@@ -31,7 +30,7 @@ pub(super) fn note_grant(context: &Context, plan: &Plan, barged: bool, others_wa
 }
 
 /// Returns `true` if a barging waiter should request a hand-off.
-pub(super) fn wants_hand_off(context: &Context, plan: &Plan) -> bool {
+pub(in crate::acquire) fn wants_hand_off(context: &Context, plan: &Plan) -> bool {
     plan.is_barging()
         && context
             .hand_offs_until
