@@ -9,28 +9,31 @@
 //! After a definite reply, the token is never reused.
 
 mod predecessors;
+mod reply;
 mod single;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ChosenToken, EnqueueRequest, Fence, Grant, HandOff, Mode, Moment,
-    Proof, Refusal, ReleaseRequest, Token, min_validity,
+    AcquireRequest, Acquired, ChosenToken, EnqueueRequest, Mode, Moment, Proof, ReleaseRequest,
+    Token,
 };
-use fencelock_store::{Outcome, Reply, StoreError, rt};
+use fencelock_store::{Outcome, StoreError, rt};
 
 pub(super) use self::single::{attempt, once};
 use super::{
-    plan::LeaseOptions, result::AttemptResult, wait_state::WaitState, withdrawal::TokenOffer,
+    plan::{LeaseOptions, Plan},
+    result::AttemptResult,
+    wait_state::WaitState,
+    withdrawal::TokenOffer,
 };
 use crate::{
     engine::{
         Context, InFlight, Job, REQUEST_IN_FLIGHT, Response, Traffic, WindowSlot,
         release_unconfirmed,
     },
-    guard::Guard,
-    lease::{Copies, Granted, LeaseCell, LeaseInfo, Mailbox, StrayCopies, Subscriber},
-    types::{Error, ErrorKind, limits, metadata, sync::try_spawn},
+    lease::{Copies, Mailbox, RouteGuard, Subscriber},
+    types::{Error, metadata, sync::try_spawn},
 };
 
 /// An acquire request that releases its lease or queue entry, if any, on drop.
@@ -39,6 +42,10 @@ pub(crate) struct PendingAcquire {
     request: AcquireRequest,
     lease_options: LeaseOptions,
     subscriber: Option<Arc<Subscriber>>,
+    /// Delivers the token's wakeups while it waits.
+    route: Option<RouteGuard>,
+    /// The duration of the last request, if it was answered.
+    pub(super) round_trip: Option<std::time::Duration>,
     in_flight: InFlight,
     /// Kept until the store has certainly read the request.
     slot: Option<WindowSlot>,
@@ -53,17 +60,17 @@ pub(crate) struct PendingAcquire {
 }
 
 impl PendingAcquire {
-    pub(crate) fn new(
-        context: &Arc<Context>,
-        request: AcquireRequest,
-        lease_options: LeaseOptions,
-    ) -> Self {
+    /// Creates an attempt with a fresh token.
+    pub(crate) fn new(context: &Arc<Context>, plan: &Plan) -> Self {
+        let request = plan.fresh_request();
         Self {
             context: Arc::clone(context),
             value: context.store.capabilities().whole_values.then(|| Arc::new(request.value())),
             request,
-            lease_options,
+            lease_options: plan.lease_options,
             subscriber: None,
+            route: None,
+            round_trip: None,
             in_flight: InFlight::default(),
             slot: None,
             offer: None,
@@ -124,10 +131,29 @@ impl PendingAcquire {
         release
     }
 
-    /// Directs this token's wakeups to `subscriber`.
-    pub(crate) fn set_subscriber(&mut self, subscriber: Option<Arc<Subscriber>>) {
+    /// Directs the wakeups of this token's lease to `subscriber`.
+    fn set_subscriber(&mut self, subscriber: Option<Arc<Subscriber>>) {
         self.request.listener = subscriber.as_ref().and_then(|subscriber| subscriber.listener());
         self.subscriber = subscriber.filter(|_| self.request.listener.is_some());
+    }
+
+    /// Delivers this token's wakeups to `mailbox`, and returns `false` if none will arrive. Call
+    /// this before sending, because a wakeup can overtake the reply.
+    pub(crate) fn listen(
+        &mut self,
+        subscriber: Option<Arc<Subscriber>>,
+        mailbox: &Arc<Mailbox>,
+    ) -> bool {
+        if let Some(subscriber) = subscriber.as_ref().filter(|it| !self.listens_to(it)) {
+            self.route = Some(subscriber.route_waiter(self.request.token, mailbox));
+        }
+        // The subscription may have broken before the route was added.
+        self.set_subscriber(subscriber);
+        self.subscriber.is_some()
+    }
+
+    pub(crate) fn listens_to(&self, subscriber: &Arc<Subscriber>) -> bool {
+        self.route.as_ref().is_some_and(|route| Arc::ptr_eq(route.subscriber(), subscriber))
     }
 
     /// Asks to be queued if the lock is busy.
@@ -180,8 +206,14 @@ impl PendingAcquire {
         Ok(())
     }
 
+    /// Sends the request and interprets its reply.
+    pub(crate) async fn ask(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+        let response = self.send(wait).await;
+        self.interpret(response)
+    }
+
     /// Sends the request once there is room for it. Its timeout counts from then.
-    pub(crate) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
+    async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
         let admitted = self.admit(wait).await;
         let (context, now) = (&self.context, self.context.clock.now());
         let (Ok(()), Some(slot)) = (&admitted, &self.slot) else {
@@ -214,185 +246,6 @@ impl PendingAcquire {
 
     fn is_uncertain(&self) -> bool {
         self.in_flight.count > 0
-    }
-
-    /// Interprets a reply, turning a grant into a guard.
-    pub(crate) fn answered(
-        &mut self,
-        reply: Reply<Acquired>,
-        sent: Moment,
-        received: Moment,
-    ) -> Result<AttemptResult, Error> {
-        let what = match reply.answer {
-            Acquired::Granted(grant) => return self.granted(&grant, sent, received),
-            Acquired::Busy(busy) => {
-                self.queued = false;
-                return Ok(AttemptResult::Busy(busy));
-            }
-            Acquired::Queued(queued) => {
-                self.queued = true;
-                return Ok(AttemptResult::Queued(queued, reply.at));
-            }
-            Acquired::Foreign(foreign) => {
-                return Err(self.named(Error::foreign(
-                    &foreign.name,
-                    &foreign.kind,
-                    &self.request.mode,
-                )));
-            }
-            Acquired::Refused(Refusal::FenceAhead) => {
-                return Err(self.error(ErrorKind::FenceAhead, Refusal::FenceAhead.to_string()));
-            }
-            Acquired::Refused(refusal @ (Refusal::QueueFull | Refusal::CrowdFull)) => {
-                return Err(self.error(ErrorKind::QueueFull, refusal.to_string()));
-            }
-            Acquired::Refused(Refusal::LimitDiffers { limit }) => {
-                return Err(self.named(Error::limit_differs(&self.request.mode, limit)));
-            }
-            Acquired::Refused(Refusal::Impossible) => {
-                let what = limits::refusal(&self.request.mode);
-                return Err(self.named(Error::config(what)));
-            }
-            Acquired::Refused(Refusal::TokenRetired) if self.counts_once() => {
-                let what = "this request belongs to an earlier use of the name, which has ended";
-                return Err(self.error(ErrorKind::TooLate, what));
-            }
-            Acquired::Refused(refusal @ Refusal::DeadlinePassed) => {
-                return Ok(AttemptResult::Failed(
-                    self.error(ErrorKind::TooLate, refusal.to_string()),
-                ));
-            }
-            Acquired::Refused(refusal) => {
-                // A retired token has no queue entry.
-                self.queued = false;
-                refusal.to_string()
-            }
-            _ => return Err(self.error(ErrorKind::Internal, "unexpected reply from the store")),
-        };
-        Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)))
-    }
-
-    fn granted(
-        &mut self,
-        grant: &Grant,
-        sent: Moment,
-        now: Moment,
-    ) -> Result<AttemptResult, Error> {
-        // A lease now exists, and `Drop` must release it until a guard owns it.
-        self.in_flight.count += 1;
-        self.queued = false;
-        if self.is_too_late(grant.remaining.min(self.request.ttl.into()), sent, now) {
-            let what =
-                format!("the grant arrived too late, after {:?}", now.saturating_since(sent));
-            return Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)));
-        }
-        if !self.keep_token() {
-            let what = "the request was withdrawn, because its task did not run";
-            return Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)));
-        }
-        if let Fence::Behind(_) = grant.fence {
-            return Err(self.error(ErrorKind::Internal, "the fencing token was not written"));
-        }
-        let granted = Granted {
-            ttl: self.request.ttl,
-            left: grant.remaining,
-            sent,
-            answered: now,
-            claim: None,
-            fencing_token: grant.fence.token(),
-            last_fence: grant.last_fence,
-            contended: grant.waiting > 0,
-        };
-        self.guard(granted).map(AttemptResult::Granted)
-    }
-
-    /// Accepts a hand-off from a wakeup. `left` counts from the request sent at `sent`. Returns
-    /// `None` if too little is left, in which case the caller must ask the store.
-    pub(crate) fn handed(
-        &mut self,
-        hand_off: &HandOff,
-        left: Duration,
-        sent: Moment,
-        notified_at: Moment,
-    ) -> Result<Option<Guard>, Error> {
-        let now = self.context.clock.now();
-        if self.is_too_late(left, sent, now) || !self.keep_token() {
-            return Ok(None);
-        }
-        self.in_flight.count += 1;
-        self.queued = false;
-        let granted = Granted {
-            ttl: self.request.ttl,
-            left,
-            sent,
-            answered: notified_at,
-            claim: Some(hand_off.claim),
-            fencing_token: hand_off.fencing_token,
-            last_fence: hand_off.last_fence,
-            contended: hand_off.waiting > 0,
-        };
-        self.guard(granted).map(Some)
-    }
-
-    fn is_too_late(&self, left: Duration, sent: Moment, now: Moment) -> bool {
-        let deadline = self.context.settings.drift.deadline(left, sent);
-        now.saturating_add(min_validity(self.request.ttl)) >= deadline
-    }
-
-    fn guard(&mut self, granted: Granted) -> Result<Guard, Error> {
-        self.become_latest();
-        let request = &self.request;
-        let until = self.in_flight.last_by.saturating_add(request.ttl.into());
-        let stray = (self.in_flight.count > 1)
-            .then(|| StrayCopies { copies: self.in_flight.copies(), until });
-        let info = LeaseInfo {
-            names: request.names.clone(),
-            token: request.token,
-            chosen_token: request.chosen_token.clone(),
-            value: self.value.clone(),
-            retain: request.retain,
-            renewal: self.lease_options.renewal,
-            binding: request.binding.clone(),
-            process: self.context.process,
-            metadata: request.metadata.clone(),
-            stray,
-            failovers: self.context.failovers.clone(),
-            policy: self.lease_options.policy,
-            mode: request.mode.clone(),
-        };
-        let context = &self.context;
-        let (drift, clock) = (context.settings.drift, context.clock.clone());
-        let cell = Arc::new(LeaseCell::new(info, granted, drift, clock));
-        if let Some(subscriber) = &self.subscriber {
-            let _first = cell.route.set(subscriber.route_lease(&cell));
-        }
-        let guard = Guard::new(Arc::clone(context), cell)?;
-        if let Mode::Owned(owner) = &request.mode {
-            context.owners.granted(&request.names, owner);
-        }
-        self.in_flight.count = 0;
-        Ok(guard)
-    }
-
-    /// Converts a store error, returning `Ok` if it is transient.
-    pub(crate) fn failed(&self, error: StoreError) -> Result<Error, Error> {
-        let transient = error.is_transient();
-        let unknown = self.is_uncertain();
-        let error = self.context.store_error(error).with_names(&self.request.names);
-        debug_assert!(
-            unknown || error.kind() != ErrorKind::Unknown,
-            "an unknown outcome must count as an outstanding request"
-        );
-        if transient { Ok(error) } else { Err(error) }
-    }
-
-    /// Returns `true` if a fresh token would count as a second latch step or barrier party.
-    pub(crate) fn counts_once(&self) -> bool {
-        matches!(self.request.mode, Mode::CountDown { .. } | Mode::Meeting { .. })
-    }
-
-    fn error(&self, kind: ErrorKind, what: impl Into<String>) -> Error {
-        self.named(Error::new(kind, what))
     }
 
     fn named(&self, error: Error) -> Error {

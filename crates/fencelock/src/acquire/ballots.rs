@@ -13,20 +13,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Acquired, Busy, EnqueueRequest, Moment};
+use fencelock_core::{Busy, EnqueueRequest, Moment};
 use fencelock_store::rt;
 
 use super::{
     attempt::PendingAcquire,
-    polling::{AFTER_LEASE_END, ONE_TICK, Pace, jitter},
     result::AttemptResult,
     retake,
+    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, Pace, Strategy, jitter},
     wait_state::WaitState,
 };
 use crate::{
     engine::{Registration, wake_winner},
     guard::Guard,
-    lease::{Mailbox, PendingWakeups, RouteGuard},
+    lease::{Mailbox, PendingWakeups},
     types::Error,
 };
 
@@ -45,7 +45,6 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     let context = wait.context;
-    let mut pace = Pace::new(context, &context.settings.retry, wait.end);
     let mut ballots = Ballots::default();
     if let Some(round_trip) = context.contested.wanted(wait.plan.names()) {
         ballots.round_trip = Some(round_trip);
@@ -55,46 +54,7 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
         let begin = now.saturating_add((window + jitter(window)).min(most));
         context.clock.sleep_until(begin).await;
     }
-    loop {
-        let tried_at = context.clock.now();
-        wait.trace.count_request();
-        let error = match ballots.next(wait).await? {
-            AttemptResult::Granted(guard) => {
-                context.contested.note(wait.plan.names(), ballots.wanted());
-                return Ok(guard);
-            }
-            AttemptResult::Queued(queued, _) => {
-                wait.busy(&queued.busy);
-                if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
-                    return Ok(guard);
-                }
-                wait.check_can_wait()?;
-                wake_winner(context, wait.plan.names(), wait.plan.mode(), wait.end).await;
-                if !ballots.sleep(wait, &queued.busy).await {
-                    return Err(wait.expired());
-                }
-                continue;
-            }
-            AttemptResult::Busy(busy) => {
-                wait.busy(&busy);
-                if let Some(guard) = retake::if_carried(wait, &busy).await? {
-                    return Ok(guard);
-                }
-                wait.check_can_wait()?;
-                // Subscribing pays off only now that the caller has to wait.
-                let is_first = !std::mem::replace(&mut ballots.listens, true);
-                if !is_first && !pace.sleep(busy.holder.remaining).await {
-                    return Err(wait.expired());
-                }
-                continue;
-            }
-            AttemptResult::Failed(error) | AttemptResult::UsedUp(error) => error,
-        };
-        let error = wait.failed(error, tried_at)?;
-        if !pace.sleep_after_failure(wait.retry_limit(&error)).await {
-            return Err(error);
-        }
-    }
+    retry::lock(wait, ballots, &context.settings.retry).await
 }
 
 /// The ballots of one wait.
@@ -108,22 +68,17 @@ struct Ballots {
     round_trip: Option<Duration>,
     /// The number of consecutive ballots without a majority wakeup.
     lost: u32,
-    /// The number of waiters behind the winning ballot.
-    waiting: u32,
-    /// Whether any ballot was lost.
-    had_to_wait: bool,
 }
 
 /// The entries of a lost ballot at the busy nodes. Dropping this withdraws them.
 struct QueueEntries {
     pending: PendingAcquire,
     mailbox: Arc<Mailbox>,
-    _route: Option<RouteGuard>,
     _registration: Option<Registration>,
 }
 
-impl Ballots {
-    async fn next(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+impl Strategy for Ballots {
+    async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
         let (context, plan) = (wait.context, wait.plan);
         context.check_open()?;
         context.keeper.start()?;
@@ -131,42 +86,26 @@ impl Ballots {
             None if self.listens => wait.subscribe().await,
             live => live,
         };
-        let mut request = plan.fresh_request();
-        request.barging = true;
         let mailbox = Arc::<Mailbox>::default();
         let registration = context.owners.register(plan.names(), plan.mode(), &mailbox);
-        // Add the route before sending, because a wakeup can overtake the reply.
-        let route =
-            subscriber.as_ref().map(|subscriber| subscriber.route_waiter(request.token, &mailbox));
-        let mut pending = PendingAcquire::new(context, request, plan.lease_options);
-        pending.set_subscriber(subscriber);
-        if pending.request().listener.is_some() {
+        let mut pending = PendingAcquire::new(context, plan);
+        pending.set_barging(true);
+        if pending.listen(subscriber, &mailbox) {
             pending.request_enqueue(EnqueueRequest::new(plan.ttl(), LIVE), 0);
         }
         wait.listen_at(&mailbox);
-        let response = pending.send(wait).await;
-        let tried = match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| context.clock.now());
-                let took = received.saturating_since(response.sent);
-                match &reply.answer {
-                    Acquired::Granted(grant) => self.waiting = grant.waiting,
-                    _ => self.had_to_wait = true,
-                }
-                self.round_trip = Some(self.round_trip.map_or(took, |quickest| quickest.min(took)));
-                pending.answered(reply, response.sent, received)?
-            }
-            Err(error) => AttemptResult::Failed(pending.failed(error)?),
-        };
+        let tried = pending.ask(wait).await?;
+        self.round_trip = self.round_trip.into_iter().chain(pending.round_trip).min();
+        if let AttemptResult::Granted(guard) = &tried {
+            let is_contended = wait.was_refused || guard.cell().local.is_contended();
+            context.contested.note(plan.names(), self.round_trip.filter(|_| is_contended));
+        }
         // Withdraw the old entries only now, so that their wakeups count until the new request is
         // sent. A node passes later wakeups to its next waiter.
         let old = match &tried {
-            AttemptResult::Queued(..) => self.entries.replace(QueueEntries {
-                pending,
-                mailbox,
-                _route: route,
-                _registration: registration,
-            }),
+            AttemptResult::Queued(..) => {
+                self.entries.replace(QueueEntries { pending, mailbox, _registration: registration })
+            }
             _ => self.entries.take(),
         };
         if let Some(old) = old {
@@ -175,6 +114,28 @@ impl Ballots {
         Ok(tried)
     }
 
+    async fn pause(
+        &mut self,
+        wait: &mut WaitState<'_>,
+        busy: &Busy,
+        is_queued: bool,
+        pace: &mut Pace<'_>,
+    ) -> Result<Next, Error> {
+        if let Some(guard) = retake::if_carried(wait, busy).await? {
+            return Ok(Next::Granted(guard));
+        }
+        wait.check_can_wait()?;
+        if is_queued {
+            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.end).await;
+            return Ok(Next::attempt_if(self.sleep(wait, busy).await));
+        }
+        // Subscribing pays off only now that the caller has to wait.
+        let is_first = !std::mem::replace(&mut self.listens, true);
+        Ok(Next::attempt_if(is_first || pace.sleep(busy.holder.remaining).await))
+    }
+}
+
+impl Ballots {
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     async fn sleep(&mut self, wait: &WaitState<'_>, busy: &Busy) -> bool {
         let Some(entries) = &self.entries else { return true };
@@ -193,11 +154,6 @@ impl Ballots {
         }
         self.lost = if wakeups < MAJORITY_WAKEUPS { self.lost.saturating_add(1) } else { 0 };
         !wait.is_over()
-    }
-
-    /// Returns the ballot duration if the granted lock was contended.
-    fn wanted(&self) -> Option<Duration> {
-        self.round_trip.filter(|_| self.had_to_wait || self.waiting > 0)
     }
 
     /// Returns the window over which woken waiters spread their ballots, so that one usually

@@ -14,16 +14,11 @@ use fencelock_store::{Hints, rt};
 
 use super::{
     attempt::PendingAcquire,
-    polling::{AFTER_LEASE_END, ONE_TICK, Pace, jitter},
     result::AttemptResult,
+    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, Pace, Strategy, jitter},
     wait_state::WaitState,
 };
-use crate::{
-    engine::wake_winner,
-    guard::Guard,
-    lease::{Mailbox, RouteGuard},
-    types::Error,
-};
+use crate::{engine::wake_winner, guard::Guard, lease::Mailbox, types::Error};
 
 /// Bounds the delay caused by a lost notification when all holders send them.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,89 +26,59 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>, hints: Hints) -> Result<Guard, Error> {
     let context = wait.context;
-    let mut pace = Pace::new(context, &context.settings.retry, wait.end);
-    let mut waiter = Waiter::default();
+    let waiter = Waiter { hints, pending: None, mailbox: Arc::default(), listens: false };
     let _registration =
         context.owners.register(wait.plan.names(), wait.plan.mode(), &waiter.mailbox);
-    loop {
-        let tried_at = context.clock.now();
-        wait.trace.count_request();
-        let error = match waiter.send(wait).await? {
-            AttemptResult::Granted(guard) => return Ok(guard),
-            AttemptResult::Busy(busy) => {
-                wait.busy(&busy);
-                wait.check_can_wait()?;
-                if waiter.resubscribe(wait).await {
-                    continue;
-                }
-                // No notification will arrive, so poll.
-                if !pace.sleep(busy.holder.remaining).await {
-                    return Err(wait.expired());
-                }
-                continue;
-            }
-            AttemptResult::Queued(queued, _) => {
-                wait.busy(&queued.busy);
-                wake_winner(context, wait.plan.names(), wait.plan.mode(), wait.end).await;
-                if !waiter.sleep(wait, &queued.busy, hints, &mut pace).await {
-                    return Err(wait.expired());
-                }
-                continue;
-            }
-            AttemptResult::Failed(error) => error,
-            AttemptResult::UsedUp(error) => {
-                // The next token needs its own route.
-                (waiter.pending, waiter.route) = (None, None);
-                error
-            }
-        };
-        let error = wait.failed(error, tried_at)?;
-        if !pace.sleep_after_failure(wait.retry_limit(&error)).await {
-            return Err(error);
-        }
-    }
+    retry::lock(wait, waiter, &context.settings.retry).await
 }
 
 /// A waiter that keeps one token until it is granted or retired.
-#[derive(Default)]
 struct Waiter {
+    hints: Hints,
     pending: Option<PendingAcquire>,
     mailbox: Arc<Mailbox>,
-    route: Option<RouteGuard>,
     /// Whether to subscribe, which starts after the first busy reply.
     listens: bool,
 }
 
-impl Waiter {
-    async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+impl Strategy for Waiter {
+    async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
         let (context, plan) = (wait.context, wait.plan);
         context.check_open()?;
         context.keeper.start()?;
         let subscriber = context.subscriptions.live().filter(|_| self.listens);
-        let pending = self.pending.get_or_insert_with(|| {
-            PendingAcquire::new(context, plan.fresh_request(), plan.lease_options)
-        });
-        if let Some(subscriber) = &subscriber
-            && self.route.as_ref().is_none_or(|route| !Arc::ptr_eq(route.subscriber(), subscriber))
-        {
-            // Add the route before sending, because a wakeup can overtake the reply.
-            self.route = Some(subscriber.route_waiter(pending.request().token, &self.mailbox));
-        }
-        pending.set_subscriber(subscriber);
-        if pending.request().listener.is_some() {
+        let pending = self.pending.get_or_insert_with(|| PendingAcquire::new(context, plan));
+        if pending.listen(subscriber, &self.mailbox) {
             pending.request_enqueue(EnqueueRequest::new(plan.ttl(), POLL_INTERVAL), 0);
         }
         wait.listen_at(&self.mailbox);
-        let response = pending.send(wait).await;
-        match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| context.clock.now());
-                pending.answered(reply, response.sent, received)
-            }
-            Err(error) => Ok(AttemptResult::Failed(pending.failed(error)?)),
+        let result = pending.ask(wait).await?;
+        if matches!(result, AttemptResult::UsedUp(_)) {
+            self.pending = None;
         }
+        Ok(result)
     }
 
+    async fn pause(
+        &mut self,
+        wait: &mut WaitState<'_>,
+        busy: &Busy,
+        is_queued: bool,
+        pace: &mut Pace<'_>,
+    ) -> Result<Next, Error> {
+        if is_queued {
+            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.end).await;
+            return Ok(Next::attempt_if(self.sleep(wait, busy, pace).await));
+        }
+        wait.check_can_wait()?;
+        // Without a subscription, no notification will arrive, so poll.
+        Ok(Next::attempt_if(
+            self.resubscribe(wait).await || pace.sleep(busy.holder.remaining).await,
+        ))
+    }
+}
+
+impl Waiter {
     /// Subscribes if there is no live subscription. Returns `true` if it opened one.
     async fn resubscribe(&mut self, wait: &WaitState<'_>) -> bool {
         let context = wait.context;
@@ -123,15 +88,9 @@ impl Waiter {
     }
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
-    async fn sleep(
-        &self,
-        wait: &WaitState<'_>,
-        busy: &Busy,
-        hints: Hints,
-        pace: &mut Pace<'_>,
-    ) -> bool {
+    async fn sleep(&self, wait: &WaitState<'_>, busy: &Busy, pace: &mut Pace<'_>) -> bool {
         let remaining = busy.holder.remaining;
-        if hints == Hints::All {
+        if self.hints == Hints::All {
             let after = ONE_TICK + jitter(AFTER_LEASE_END);
             let lease_end = remaining.map_or(POLL_INTERVAL, |left| left.saturating_add(after));
             let clock = &wait.context.clock;

@@ -25,12 +25,12 @@ mod queue_entry;
 mod queues;
 mod result;
 mod retake;
+mod retry;
 mod wait_state;
 mod withdrawal;
 
 use std::sync::Arc;
 
-use fencelock_core::RetryStrategy;
 use fencelock_store::Hints;
 
 use self::result::AttemptResult;
@@ -139,7 +139,7 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
             return Box::pin(polling::lock(wait, &context.settings.retry)).await;
         }
         // A queued request re-takes nothing, so try that first.
-        if let Some(guard) = Box::pin(polling::poll(wait, &RetryStrategy::None)).await? {
+        if let Some(guard) = Box::pin(polling::lock_if_free(wait)).await? {
             return Ok(guard);
         }
     }

@@ -15,23 +15,23 @@ mod barging;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Acquired, EnqueueRequest, Mode, Moment, Queued, StoreTime, Ttl};
-use fencelock_store::{StoreErrorKind, rt};
+use fencelock_core::{EnqueueRequest, Mode, Moment, Queued, StoreTime, Ttl};
+use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
 use super::{
     attempt::PendingAcquire,
     plan::Plan,
-    polling::{failure_pause, jitter},
     result::AttemptResult,
     retake,
+    retry::{failure_pause, jitter},
     wait_state::WaitState,
     withdrawal::{TokenOffer, Withdrawal},
 };
 use crate::{
     engine::{Context, Registration},
     guard::Guard,
-    lease::{Mailbox, PendingWakeups, RouteGuard},
+    lease::{Mailbox, PendingWakeups},
     types::{Error, Position, Renew, RetryAdvice},
 };
 
@@ -45,7 +45,6 @@ pub(crate) struct QueueEntry {
     /// Set while the keeper may withdraw the entry.
     offer: Option<TokenOffer>,
     _registration: Option<Registration>,
-    route: Option<RouteGuard>,
     /// When the store executed the last answered request, and when it was sent.
     last_request: Option<(StoreTime, Moment)>,
     /// When to resend the request if no wakeup arrives.
@@ -92,7 +91,6 @@ impl QueueEntry {
             _registration: context.owners.register(plan.names(), plan.mode(), &mailbox),
             mailbox,
             offer: None,
-            route: None,
             last_request: None,
             poll_at: Moment::START,
             tried_at: Moment::START,
@@ -121,12 +119,8 @@ impl QueueEntry {
     /// Prepares an inherited entry. If its wakeups go to another runtime, which may be idle, the
     /// request is resent immediately.
     pub(crate) fn taken_over(&mut self) {
-        let subscriber = self.context.subscriptions.live();
-        let subscribed = match (&self.route, &subscriber) {
-            (Some(route), Some(subscriber)) => Arc::ptr_eq(route.subscriber(), subscriber),
-            _ => false,
-        };
-        if !subscribed {
+        let listening = self.pending.as_ref().zip(self.context.subscriptions.live());
+        if !listening.is_some_and(|(pending, subscriber)| pending.listens_to(&subscriber)) {
             self.poll_at = Moment::START;
         }
     }
@@ -286,7 +280,6 @@ impl QueueEntry {
 
     fn finish(&mut self) {
         self.pending = None;
-        self.route = None;
         self.position = None;
         self.is_racing = false;
     }
@@ -322,22 +315,13 @@ impl QueueEntry {
         let barges = self.should_barge();
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
-            let mut pending =
-                PendingAcquire::new(&context, plan.fresh_request(), plan.lease_options);
+            let mut pending = PendingAcquire::new(&context, plan);
             if let Some(offer) = &self.offer {
                 pending.offer(offer, &self.mailbox);
             }
             pending
         });
-        if let Some(subscriber) = &subscriber
-            && self.route.as_ref().is_none_or(|route| !Arc::ptr_eq(route.subscriber(), subscriber))
-        {
-            // Add the route before sending, because a wakeup can overtake the reply.
-            self.route = Some(subscriber.route_waiter(pending.request().token, &self.mailbox));
-        }
-        pending.set_subscriber(subscriber);
-        // The subscription may have broken before the route was added.
-        let subscribed = pending.request().listener.is_some();
+        let subscribed = pending.listen(subscriber, &self.mailbox);
         let live = live(subscribed, plan.is_barging(), pace);
         pending.request_enqueue(EnqueueRequest::new(claim, live), reserve);
         pending.set_barging(barges);
@@ -349,38 +333,21 @@ impl QueueEntry {
         wait.requests = wait.requests.saturating_add(1);
         wait.trace.count_request();
         wait.listen_at(&self.mailbox);
-        let response = pending.send(wait).await;
-        let sent = response.sent;
-        let tried = match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| context.clock.now());
-                self.round_trip = received.saturating_since(sent);
-                if plan.is_barging()
-                    && let Acquired::Granted(grant) = &reply.answer
-                {
-                    barging::note_grant(&context, plan, barges, grant.waiting > 0 || reserve > 0);
-                }
-                pending.answered(reply, sent, received)?
-            }
-            // The store withdrew the grant and retired the token, except at a latch or barrier.
-            Err(error)
-                if error.kind() == StoreErrorKind::NotAcknowledged
-                    && !error.is_grant_kept()
-                    && !pending.counts_once() =>
-            {
-                AttemptResult::UsedUp(pending.failed(error)?)
-            }
-            Err(error) => AttemptResult::Failed(pending.failed(error)?),
-        };
+        let tried = pending.ask(wait).await?;
+        self.round_trip = pending.round_trip.unwrap_or(self.round_trip);
         let error = match tried {
             AttemptResult::Granted(guard) => {
+                if plan.is_barging() {
+                    let others_wait = guard.cell().local.is_contended() || reserve > 0;
+                    barging::note_grant(&context, plan, barges, others_wait);
+                }
                 self.finish();
                 let left = guard.cell().remaining_at_grant();
                 self.short = Some((guard, left));
                 return self.extend_claim(wait).await;
             }
-            AttemptResult::Queued(queued, at) => {
-                self.last_request = at.map(|at| (at, sent));
+            AttemptResult::Queued(queued, times) => {
+                self.last_request = times;
                 self.failures = 0;
                 wait.queued(&queued);
                 self.queued(&queued, subscribed, pace, live);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_core::{Busy, RetryStrategy};
+use fencelock_core::Busy;
 
 use super::{plan::Plan, polling, wait_state::WaitState};
 use crate::{
@@ -25,7 +25,7 @@ pub(super) async fn if_carried(
 ) -> Result<Option<Guard>, Error> {
     match wait.plan.chosen_token() {
         Some(chosen) if metadata::carries(&busy.holder.metadata, chosen) => {
-            Box::pin(polling::poll(wait, &RetryStrategy::None)).await
+            Box::pin(polling::lock_if_free(wait)).await
         }
         _ => Ok(None),
     }

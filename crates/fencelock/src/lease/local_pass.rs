@@ -109,6 +109,10 @@ impl LocalPass {
         self.contended.store(true, Ordering::Release);
     }
 
+    pub(crate) fn is_contended(&self) -> bool {
+        self.contended.load(Ordering::Acquire)
+    }
+
     pub(crate) fn set_revoked(&self) {
         self.revoked.store(true, Ordering::Release);
     }
@@ -127,7 +131,7 @@ impl LocalPass {
         let ended = [&self.private, &self.revoked].into_iter().any(|b| b.load(Ordering::Acquire));
         let mut state = self.state();
         let turn = now.saturating_since(state.turn_began);
-        let within = if self.contended.load(Ordering::Acquire) {
+        let within = if self.is_contended() {
             state.passes < MOST_PASSES && turn < LONGEST_TURN.min(ttl.as_duration() / 2)
         } else {
             turn < ttl.as_duration() / 2

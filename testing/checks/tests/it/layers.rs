@@ -56,6 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "wait_state",
             "withdrawal",
             "attempt",
+            "retry",
             "polling",
             "retake",
             "ballots",

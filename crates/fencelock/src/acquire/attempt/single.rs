@@ -23,7 +23,7 @@ pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<Attempt
 pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let WaitState { context, plan, .. } = *wait;
     context.keeper.start()?;
-    let mut pending = PendingAcquire::new(context, plan.fresh_request(), plan.lease_options);
+    let mut pending = PendingAcquire::new(context, plan);
     if let Err(error) = pending.admit(wait).await {
         return pending.failed(error).map(AttemptResult::Failed);
     }
@@ -53,9 +53,8 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
         }
         let response = pending.send(wait).await;
         match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| context.clock.now());
-                return Ok(match pending.answered(reply, response.sent, received)? {
+            Ok(_) => {
+                return Ok(match pending.interpret(response)? {
                     AttemptResult::UsedUp(error) => AttemptResult::Failed(error),
                     tried => tried,
                 });

@@ -1,0 +1,138 @@
+//! The retry loop of the strategies that have no hand-offs, and the pauses between attempts.
+
+use std::time::Duration;
+
+use fencelock_core::{Backoff, Busy, Moment, RetryStrategy};
+use fencelock_store::rt;
+
+use super::{result::AttemptResult, wait_state::WaitState};
+use crate::{engine::Context, guard::Guard, types::Error};
+
+/// A way to repeat attempts on a busy lock.
+pub(super) trait Strategy {
+    async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error>;
+
+    /// Waits until the next attempt is due. If `is_queued`, the store will send a wakeup.
+    async fn pause(
+        &mut self,
+        wait: &mut WaitState<'_>,
+        busy: &Busy,
+        is_queued: bool,
+        pace: &mut Pace<'_>,
+    ) -> Result<Next, Error>;
+}
+
+/// How a pause ended.
+pub(super) enum Next {
+    Attempt,
+    /// The wait or the retries have ended.
+    GiveUp,
+    /// The waiter re-took the lock with its chosen token.
+    Granted(Guard),
+}
+
+impl Next {
+    pub(super) const fn attempt_if(goes_on: bool) -> Self {
+        if goes_on { Self::Attempt } else { Self::GiveUp }
+    }
+}
+
+/// Retries until the lock is granted or the wait limit expires.
+pub(super) async fn lock(
+    wait: &mut WaitState<'_>,
+    strategy: impl Strategy,
+    retry: &RetryStrategy,
+) -> Result<Guard, Error> {
+    repeat(wait, strategy, retry).await?.ok_or_else(|| wait.expired())
+}
+
+/// Like [`lock`], but returns `None` if the lock is still busy when the retries or the wait end.
+pub(super) async fn repeat(
+    wait: &mut WaitState<'_>,
+    mut strategy: impl Strategy,
+    retry: &RetryStrategy,
+) -> Result<Option<Guard>, Error> {
+    let context = wait.context;
+    let mut pace = Pace::new(context, retry, wait.end);
+    loop {
+        let tried_at = context.clock.now();
+        wait.trace.count_request();
+        let (busy, is_queued) = match strategy.attempt(wait).await? {
+            AttemptResult::Granted(guard) => return Ok(Some(guard)),
+            AttemptResult::Busy(busy) => (busy, false),
+            AttemptResult::Queued(queued, _) => (queued.busy, true),
+            AttemptResult::Failed(error) | AttemptResult::UsedUp(error) => {
+                let error = wait.failed(error, tried_at)?;
+                if pace.sleep_after_failure(wait.retry_limit(&error)).await {
+                    continue;
+                }
+                return Err(error);
+            }
+        };
+        wait.busy(&busy);
+        match strategy.pause(wait, &busy, is_queued, &mut pace).await? {
+            Next::Attempt => {}
+            Next::GiveUp => return Ok(None),
+            Next::Granted(guard) => return Ok(Some(guard)),
+        }
+    }
+}
+
+/// Schedules the retries of one wait.
+pub(super) struct Pace<'a> {
+    context: &'a Context,
+    backoff: Backoff<'a>,
+    failures: u32,
+    end: Moment,
+}
+
+impl<'a> Pace<'a> {
+    fn new(context: &'a Context, retry: &'a RetryStrategy, end: Moment) -> Self {
+        Self { context, backoff: retry.start(), failures: 0, end }
+    }
+
+    /// Sleeps until the next attempt. Returns `false` if the wait has ended.
+    pub(super) async fn sleep(&mut self, holder_remaining: Option<Duration>) -> bool {
+        self.failures = 0;
+        let Some(pause) = self.backoff.next_delay(rt::chance()) else { return false };
+        // Retry just after the lease expires if that is sooner.
+        let after = jitter(AFTER_LEASE_END) + ONE_TICK;
+        let lease_end = holder_remaining.map(|left| left.saturating_add(after));
+        self.pause(pause.min(lease_end.unwrap_or(Duration::MAX)), self.end).await
+    }
+
+    /// Backs off after a transient failure.
+    async fn sleep_after_failure(&mut self, end: Moment) -> bool {
+        let pause = failure_pause(self.failures);
+        self.failures += 1;
+        self.pause(pause, end).await
+    }
+
+    async fn pause(&self, pause: Duration, end: Moment) -> bool {
+        let until = self.context.clock.now().saturating_add(pause.max(RetryStrategy::MIN_DELAY));
+        self.context.clock.sleep_until(until.min(end)).await;
+        self.context.clock.now() < end
+    }
+}
+
+/// Returns an exponential delay, with jitter, after consecutive failures.
+pub(super) fn failure_pause(failures: u32) -> Duration {
+    let factor = 1u32.checked_shl(failures).unwrap_or(u32::MAX);
+    // A short outage is noticed quickly when it ends, and a long one costs little.
+    let longest = FAILURE_PAUSE_STEP.saturating_mul(failures);
+    let longest = longest.clamp(SHORT_OUTAGE_PAUSE, LONGEST_FAILURE_PAUSE);
+    let pause = FIRST_FAILURE_PAUSE.saturating_mul(factor).min(longest);
+    pause / 2 + jitter(pause / 2)
+}
+
+pub(super) fn jitter(span: Duration) -> Duration {
+    span.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX))
+}
+
+/// Spreads the retries of the waiters for an expired lease.
+pub(super) const AFTER_LEASE_END: Duration = Duration::from_millis(10);
+pub(super) const ONE_TICK: Duration = Duration::from_millis(1);
+const FIRST_FAILURE_PAUSE: Duration = Duration::from_millis(10);
+const SHORT_OUTAGE_PAUSE: Duration = Duration::from_millis(500);
+const FAILURE_PAUSE_STEP: Duration = Duration::from_millis(50);
+const LONGEST_FAILURE_PAUSE: Duration = Duration::from_secs(2);
