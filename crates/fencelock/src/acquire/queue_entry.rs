@@ -3,22 +3,23 @@
 //! Cancelling a wait keeps the entry. Dropping the entry leaves the queue and releases any grant.
 //!
 //! ```text
-//!   request --queued--> wait for a wakeup or `poll_at` --granted by wakeup--> guard
+//!   request --queued--> wait for a wakeup or the timer --granted by wakeup--> guard
 //!    ^                  |                                (validity: see `HandOff::left`)
 //!    +------------------+--granted by reply--> guard
 //! ```
 //!
-//! Wakeups are optional. A timer fires when the blocking lease should expire, slightly earlier for
-//! the first waiter than for the rest, or at the queue heartbeat if that is sooner.
+//! Wakeups are optional, because the [`Schedule`] repeats the request without them.
 
 mod barging;
+mod schedule;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{EnqueueRequest, Mode, Moment, Queued, StoreTime, Ttl};
+use fencelock_core::{Moment, Queued, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
+use self::schedule::{Schedule, Waiter};
 use super::{
     attempt::PendingAcquire,
     plan::Plan,
@@ -47,8 +48,7 @@ pub(crate) struct QueueEntry {
     _registration: Option<Registration>,
     /// When the store executed the last answered request, and when it was sent.
     last_request: Option<(StoreTime, Moment)>,
-    /// When to resend the request if no wakeup arrives.
-    poll_at: Moment,
+    schedule: Schedule,
     /// When the last request was sent, whatever its result.
     tried_at: Moment,
     /// The duration of the last request. A distant waiter needs a longer claim.
@@ -60,26 +60,9 @@ pub(crate) struct QueueEntry {
     is_racing: bool,
     /// Whether the last reply showed that a barging request would be granted.
     can_overtake: bool,
-    position: Option<Position>,
-    /// When a reply last showed a new position.
-    moved_at: Moment,
     /// A grant that may be shorter than the TTL, and its duration.
     short: Option<(Guard, Duration)>,
 }
-
-/// The time that a waiter without notifications needs to find its grant: two polls.
-const SHORTEST_PACE: Duration = Duration::from_millis(500);
-/// How soon the first waiter polls if it has no notifications. See [`QueueEntry::poll_sooner`].
-const FASTEST_POLL: Duration = Duration::from_millis(10);
-/// This many waiters poll in turn when the blocking lease should expire. If all are gone, the
-/// heartbeats of the others advance the queue.
-const EXPIRY_POLLERS: u32 = 16;
-const POLL_SPACING: Duration = Duration::from_millis(2);
-/// How often the first waiter checks that the holder's process is alive. On a local store, a check
-/// costs about 10 us.
-const LIVENESS_INTERVAL: Duration = Duration::from_millis(120);
-/// A barging waiter polls more often, because a lost wakeup reserves nothing for it.
-const BARGING_LIVE: Duration = Duration::from_secs(3);
 
 impl QueueEntry {
     pub(crate) fn new(context: &Arc<Context>, plan: &Plan) -> Self {
@@ -92,15 +75,13 @@ impl QueueEntry {
             mailbox,
             offer: None,
             last_request: None,
-            poll_at: Moment::START,
+            schedule: Schedule::default(),
             tried_at: Moment::START,
             round_trip: Duration::ZERO,
             failures: 0,
             should_subscribe: false,
             is_racing: false,
             can_overtake: false,
-            position: None,
-            moved_at: Moment::START,
             short: None,
         }
     }
@@ -121,7 +102,7 @@ impl QueueEntry {
     pub(crate) fn taken_over(&mut self) {
         let listening = self.pending.as_ref().zip(self.context.subscriptions.live());
         if !listening.is_some_and(|(pending, subscriber)| pending.listens_to(&subscriber)) {
-            self.poll_at = Moment::START;
+            self.schedule.resend_now();
         }
     }
 
@@ -131,7 +112,7 @@ impl QueueEntry {
 
     /// Returns the position in the last reply.
     pub(crate) fn position(&self) -> Option<Position> {
-        self.position.filter(|_| self.is_queued())
+        self.schedule.position().filter(|_| self.is_queued())
     }
 
     /// Sends requests until the entry is queued or the lock is granted.
@@ -142,7 +123,7 @@ impl QueueEntry {
             }
         }
         self.subscribe(wait, Moment::NEVER).await;
-        if self.poll_at > self.context.clock.now() {
+        if self.schedule.due() > self.context.clock.now() {
             return Ok(None);
         }
         // The entry is short-lived until the store learns of a new subscription, and the caller
@@ -161,7 +142,7 @@ impl QueueEntry {
                 return Ok(guard);
             }
             // Keep polling during a slow subscription, or the entry would expire.
-            let limit = if wait.is_single_attempt() { Moment::NEVER } else { self.poll_at };
+            let limit = if wait.is_single_attempt() { Moment::NEVER } else { self.schedule.due() };
             self.subscribe(wait, limit).await;
         }
     }
@@ -173,20 +154,13 @@ impl QueueEntry {
         }
         match self.context.clock.timeout_at(limit, wait.subscribe()).await {
             // Resend now, so that the store learns of the subscription.
-            Some(Some(_)) => self.poll_at = Moment::START,
-            Some(None) => self.poll_sooner(),
+            Some(Some(_)) => self.schedule.resend_now(),
+            Some(None) => {
+                let waiter = waiter(&self.context, &self.plan, false, self.round_trip);
+                self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
+            }
             None => {}
         }
-    }
-
-    /// Without wakeups, each hand-off waits for a poll. Waiters near the front therefore poll faster
-    /// while the queue keeps moving.
-    fn poll_sooner(&mut self) {
-        let Some(Position { place, .. }) = self.position else { return };
-        let now = self.context.clock.now();
-        let shortest = FASTEST_POLL.max(self.round_trip.saturating_mul(4)).saturating_mul(place);
-        let delay = shortest.max(now.saturating_since(self.moved_at) / 2);
-        self.poll_at = self.poll_at.min(now.saturating_add(delay));
     }
 
     /// Handles pending wakeups, or else sleeps, or else sends a request.
@@ -197,19 +171,18 @@ impl QueueEntry {
         }
         if self.offer.take_if(|offer| offer.is_withdrawn()).is_some() {
             self.finish();
-            self.poll_at = Moment::START;
         }
         if let Some(guard) = self.read_mailbox(wait).await? {
             return Ok(Some(guard));
         }
         wait.was_queued |= self.is_queued();
-        self.poll_at = self.poll_at.min(wait.last_check(self.tried_at));
-        if self.poll_at > self.context.clock.now() {
+        self.schedule.resend_by(wait.last_check(self.tried_at));
+        if self.schedule.due() > self.context.clock.now() {
             if wait.is_over() {
                 return Err(wait.expired());
             }
             wait.check_can_wait()?;
-            let until = self.poll_at.min(wait.end);
+            let until = self.schedule.due().min(wait.end);
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
@@ -226,15 +199,14 @@ impl QueueEntry {
         let PendingWakeups { granted, retry, next, turns } = self.mailbox.take();
         self.is_racing |= turns > 0;
         if let Some(next) = next {
-            self.poll_at =
-                self.poll_at.min(next.saturating_add(POLL_SPACING + jitter(POLL_SPACING)));
+            self.schedule.on_next(next, jitter);
         }
         if retry {
-            self.poll_at = Moment::START;
+            self.schedule.resend_now();
         }
         let Some((hand_off, notified_at)) = granted else { return Ok(None) };
         // If the hand-off is unusable, a request returns the same grant.
-        self.poll_at = Moment::START;
+        self.schedule.resend_now();
         let (Some((seen, sent)), Some(pending)) = (self.last_request, &mut self.pending) else {
             return Ok(None);
         };
@@ -269,7 +241,7 @@ impl QueueEntry {
                     }
                 }
                 self.short = None;
-                self.poll_at = Moment::START;
+                self.schedule.resend_now();
                 // If the claim expired, queue again.
                 return if error.is_lost() { Ok(None) } else { Err(error) };
             }
@@ -280,36 +252,13 @@ impl QueueEntry {
 
     fn finish(&mut self) {
         self.pending = None;
-        self.position = None;
+        self.schedule = Schedule::default();
         self.is_racing = false;
-    }
-
-    /// Returns the time this waiter needs to react to a grant.
-    fn pace(&self) -> Ttl {
-        let pace = SHORTEST_PACE.max(self.round_trip.saturating_mul(4));
-        Ttl::new(pace).unwrap_or(Ttl::MAX).min(self.plan.ttl())
-    }
-
-    /// Returns the duration to request for a hand-off.
-    fn claim(&self, subscribed: bool) -> Ttl {
-        match self.plan.mode() {
-            // A party that misses its round would wait for the next one, so the claim must outlast
-            // the heartbeat. It blocks no other client.
-            Mode::Meeting { .. } => {
-                Ttl::new(self.plan.ttl().as_duration() / 2).unwrap_or(self.plan.ttl())
-            }
-            _ => {
-                let least =
-                    if subscribed { self.round_trip.saturating_mul(4) } else { self.pace().into() };
-                Ttl::new(self.plan.claim.max(least)).unwrap_or(Ttl::MAX).min(self.plan.ttl())
-            }
-        }
     }
 
     async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.keeper.start()?;
         let subscriber = self.context.subscriptions.live();
-        let (claim, pace) = (self.claim(subscriber.is_some()), self.pace());
         let tokens_wanted = wait.tokens_wanted();
         let reserve = tokens_wanted.unwrap_or(0);
         let barges = self.should_barge();
@@ -322,8 +271,8 @@ impl QueueEntry {
             pending
         });
         let subscribed = pending.listen(subscriber, &self.mailbox);
-        let live = live(subscribed, plan.is_barging(), pace);
-        pending.request_enqueue(EnqueueRequest::new(claim, live), reserve);
+        let waiter = waiter(&context, plan, subscribed, self.round_trip);
+        pending.request_enqueue(waiter.entry(), reserve);
         pending.set_barging(barges);
         if tokens_wanted.is_none() {
             pending.keep_order();
@@ -350,7 +299,7 @@ impl QueueEntry {
                 self.last_request = times;
                 self.failures = 0;
                 wait.queued(&queued);
-                self.queued(&queued, subscribed, pace, live);
+                self.schedule.on_queued(&waiter, &queued, context.clock.now(), jitter);
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
                 }
@@ -361,9 +310,8 @@ impl QueueEntry {
                 return Ok(None);
             }
             AttemptResult::Busy(busy) => {
-                // The store did not queue the request, so poll.
                 wait.busy(&busy);
-                self.poll_at = context.clock.now().saturating_add(pace.as_duration() / 2);
+                self.schedule.on_busy(&waiter, context.clock.now());
                 return Ok(None);
             }
             AttemptResult::Failed(error) => error,
@@ -376,8 +324,7 @@ impl QueueEntry {
     }
 
     fn should_barge(&self) -> bool {
-        self.plan.is_barging()
-            && (self.can_overtake || !barging::wants_hand_off(&self.context, &self.plan))
+        self.plan.is_barging() && (self.can_overtake || !wants_hand_off(&self.context, &self.plan))
     }
 
     /// Resends a queued request at once if it should start or stop barging.
@@ -388,7 +335,7 @@ impl QueueEntry {
         }
         self.can_overtake = barging::can_overtake(self.plan.mode(), &queued.busy);
         if self.should_barge() != barged {
-            self.poll_at = Moment::START;
+            self.schedule.resend_now();
         }
     }
 
@@ -408,32 +355,22 @@ impl QueueEntry {
         context.clock.sleep_until(again.min(retry_limit)).await;
         if context.clock.now() >= retry_limit { Err(error) } else { Ok(()) }
     }
-
-    fn queued(&mut self, queued: &Queued, subscribed: bool, pace: Ttl, live: Duration) {
-        let (place, waiting) = (queued.position, queued.busy.holder.waiting);
-        if self.position.replace(Position { place, waiting }).is_none_or(|it| it.place != place) {
-            self.moved_at = self.context.clock.now();
-        }
-        let interval = if subscribed { live / 3 } else { pace.as_duration() / 2 };
-        // Only a request detects the exit of a bound process, so the first waiter polls.
-        let watches = place == 1 && self.context.store.capabilities().binding;
-        let interval = if watches { interval.min(LIVENESS_INTERVAL) } else { interval };
-        let interval = retake::interval(&self.plan, interval - jitter(interval / 8));
-        let delay = match queued.busy.holder.remaining {
-            Some(left) if place <= EXPIRY_POLLERS => {
-                left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)).min(interval)
-            }
-            _ => interval,
-        };
-        self.poll_at = self.context.clock.now().saturating_add(delay);
-    }
 }
 
-/// Returns the entry's lifetime. Without a subscription, it is short and is refreshed often.
-fn live(subscribed: bool, is_barging: bool, pace: Ttl) -> Duration {
-    match (subscribed, is_barging) {
-        (true, false) => EnqueueRequest::LIVE,
-        (true, true) => BARGING_LIVE,
-        (false, _) => pace.as_duration().saturating_mul(2).max(Duration::from_secs(1)),
+fn waiter<'a>(
+    context: &Context,
+    plan: &'a Plan,
+    is_subscribed: bool,
+    round_trip: Duration,
+) -> Waiter<'a> {
+    Waiter {
+        mode: plan.mode(),
+        ttl: plan.ttl(),
+        claim: plan.claim,
+        is_barging: plan.is_barging(),
+        is_subscribed,
+        checks_holder: context.store.capabilities().binding,
+        longest_interval: retake::interval(plan, Duration::MAX),
+        round_trip,
     }
 }

@@ -1,0 +1,139 @@
+//! Decides what a queue entry asks for, and when it repeats its request if no wakeup arrives.
+//!
+//! This module has no clock or randomness of its own. A `jitter` argument returns a random part of
+//! a duration.
+
+use std::time::Duration;
+
+use fencelock_core::{EnqueueRequest, Mode, Moment, Queued, Ttl};
+
+use crate::types::Position;
+
+/// The time that a waiter without notifications needs to find its grant: two polls.
+const SHORTEST_PACE: Duration = Duration::from_millis(500);
+/// How soon the first waiter polls if it has no notifications.
+const FASTEST_POLL: Duration = Duration::from_millis(10);
+/// This many waiters poll in turn when the blocking lease should expire. If all are gone, the
+/// heartbeats of the others advance the queue.
+const EXPIRY_POLLERS: u32 = 16;
+const POLL_SPACING: Duration = Duration::from_millis(2);
+/// How often the first waiter checks that the holder's process is alive. On a local store, a check
+/// costs about 10 us.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(120);
+/// A barging waiter polls more often, because a lost wakeup reserves nothing for it.
+const BARGING_LIVE: Duration = Duration::from_secs(3);
+
+/// What the timing of a request depends on.
+#[derive(Clone, Copy)]
+pub(super) struct Waiter<'a> {
+    pub(super) mode: &'a Mode,
+    pub(super) ttl: Ttl,
+    pub(super) claim: Duration,
+    pub(super) is_barging: bool,
+    pub(super) is_subscribed: bool,
+    /// Whether only a request detects that the holder's process has exited.
+    pub(super) checks_holder: bool,
+    pub(super) longest_interval: Duration,
+    pub(super) round_trip: Duration,
+}
+
+impl Waiter<'_> {
+    fn within_ttl(&self, span: Duration) -> Ttl {
+        Ttl::new(span).unwrap_or(Ttl::MAX).min(self.ttl)
+    }
+
+    /// Returns the time to react to a wakeup.
+    fn reaction(&self) -> Duration {
+        self.round_trip.saturating_mul(4)
+    }
+
+    /// Returns the time to find a grant without a wakeup.
+    fn pace(&self) -> Duration {
+        self.within_ttl(SHORTEST_PACE.max(self.reaction())).into()
+    }
+
+    /// Returns the claim and the lifetime to ask for.
+    pub(super) fn entry(&self) -> EnqueueRequest {
+        let claim = match self.mode {
+            // A party that misses its round would wait for the next one, so the claim must outlast
+            // the heartbeat. It blocks no other client.
+            Mode::Meeting { .. } => self.ttl.as_duration() / 2,
+            _ if self.is_subscribed => self.claim.max(self.reaction()),
+            _ => self.claim.max(self.pace()),
+        };
+        let live = match (self.is_subscribed, self.is_barging) {
+            (true, false) => EnqueueRequest::LIVE,
+            (true, true) => BARGING_LIVE,
+            (false, _) => self.pace().max(SHORTEST_PACE).saturating_mul(2),
+        };
+        EnqueueRequest::new(self.within_ttl(claim), live)
+    }
+}
+
+/// The timer of a queue entry. A new one is due at once.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    due: Moment,
+    /// The position in the last reply, and when a reply first showed that place.
+    position: Option<(Position, Moment)>,
+}
+
+impl Schedule {
+    pub(super) const fn due(&self) -> Moment {
+        self.due
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.position.map(|(position, _)| position)
+    }
+
+    pub(super) fn resend_now(&mut self) {
+        self.due = Moment::START;
+    }
+
+    pub(super) fn resend_by(&mut self, moment: Moment) {
+        self.due = self.due.min(moment);
+    }
+
+    /// Handles the news that this waiter is first, and that the lease before it ends at `end`.
+    pub(super) fn on_next(&mut self, end: Moment, jitter: impl Fn(Duration) -> Duration) {
+        self.resend_by(end.saturating_add(POLL_SPACING + jitter(POLL_SPACING)));
+    }
+
+    /// Handles a busy reply from a store that did not queue the request.
+    pub(super) fn on_busy(&mut self, waiter: &Waiter<'_>, now: Moment) {
+        self.due = now.saturating_add(waiter.pace() / 2);
+    }
+
+    /// Sets the timer to the heartbeat or, near the front, to the end of the blocking lease.
+    pub(super) fn on_queued(
+        &mut self,
+        waiter: &Waiter<'_>,
+        queued: &Queued,
+        now: Moment,
+        jitter: impl Fn(Duration) -> Duration,
+    ) {
+        let (place, holder) = (queued.position, &queued.busy.holder);
+        let since = self.position.filter(|(it, _)| it.place == place).map_or(now, |(_, at)| at);
+        self.position = Some((Position { place, waiting: holder.waiting }, since));
+        let mut interval =
+            if waiter.is_subscribed { waiter.entry().live / 3 } else { waiter.pace() / 2 };
+        if place == 1 && waiter.checks_holder {
+            interval = interval.min(LIVENESS_INTERVAL);
+        }
+        interval = (interval - jitter(interval / 8)).min(waiter.longest_interval);
+        if let Some(left) = holder.remaining.filter(|_| place <= EXPIRY_POLLERS) {
+            interval =
+                interval.min(left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)));
+        }
+        self.due = now.saturating_add(interval);
+    }
+
+    /// Handles a failure to subscribe. Each hand-off then waits for a poll, so waiters near the
+    /// front poll faster while the queue keeps moving.
+    pub(super) fn on_unsubscribed(&mut self, waiter: &Waiter<'_>, now: Moment) {
+        let Some((Position { place, .. }, since)) = self.position else { return };
+        let shortest = FASTEST_POLL.max(waiter.reaction()).saturating_mul(place);
+        self.resend_by(now.saturating_add(shortest.max(now.saturating_since(since) / 2)));
+    }
+}
