@@ -8,9 +8,6 @@
 //!     v
 //!   waiters [ next | .. | last ]
 //! ```
-//!
-//! A holder does not answer the stall monitor, so a long hold loses its position. The next waiter
-//! then asks the store, which also reveals a lease that was force-released.
 
 use std::sync::Arc;
 

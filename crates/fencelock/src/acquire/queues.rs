@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, PoisonError, Weak},
+    time::Duration,
 };
 
 use fencelock_core::{Kind, Mode, Moment, Names, Owner};
@@ -175,7 +176,9 @@ impl Policy for Queue {
     type Baton = Baton;
     const ORDERED: bool = true;
     /// A task that waits at the store loses its position, so allow it most of a default claim.
-    const PATIENCE: u8 = 4;
+    const PATIENCE: Duration = Duration::from_secs(2);
+    /// The next waiter then asks the store, which also reveals a lease that was force-released.
+    const LONGEST_HOLD: Duration = Duration::from_millis(500);
 
     fn capacity(&self, waiter: &Waiter) -> usize {
         match waiter {

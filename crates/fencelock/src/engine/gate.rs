@@ -10,6 +10,15 @@
 //! the [`StallMonitor`](super::stalls::StallMonitor) wakes every task that has a slot, and reclaims
 //! the slots of those that have not run by a later check. Gates only pace and order requests, so
 //! exclusion never depends on them.
+//!
+//! # Invariants
+//!
+//! - No slot stays free while the first waiter fits, and each lane admits its tasks in order.
+//! - A task whose slot was reclaimed keeps running, so every capacity is a soft limit.
+//! - A baton is taken, passed or dropped exactly once, and is never dropped under the mutex.
+
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::BTreeMap,
@@ -17,12 +26,16 @@ use std::{
     pin::Pin,
     sync::{Arc, PoisonError, Weak},
     task::{Poll, Waker},
+    time::Duration,
 };
 
 use fencelock_core::Moment;
 use fencelock_store::{Clock, rt};
 
-use super::{context::Context, stalls::Monitored};
+use super::{
+    context::Context,
+    stalls::{self, Monitored},
+};
 use crate::types::sync::{Mutex, MutexGuard};
 
 /// Roll calls wake at most this many tasks per check on average. On a starved machine every task
@@ -38,8 +51,10 @@ pub(crate) trait Policy: Send + 'static {
     /// Whether a task is admitted only after the previous one has started. Otherwise tasks are
     /// woken in order, but a multi-threaded runtime may run them in another.
     const ORDERED: bool;
-    /// The number of checks that a task may miss in [`SlotHandle::keep_during`].
-    const PATIENCE: u8 = 1;
+    /// How long a woken task may take to run in [`SlotHandle::keep_during`] before it has stalled.
+    const PATIENCE: Duration = stalls::INTERVAL;
+    /// How long a task keeps its slot outside `keep_during`, counted from the first check.
+    const LONGEST_HOLD: Duration = stalls::INTERVAL;
 
     /// Returns the number of slots, as seen by `waiter`.
     fn capacity(&self, waiter: &Self::Waiter) -> usize;
@@ -89,10 +104,21 @@ struct Slot<B> {
     baton: Option<B>,
     /// Whether the task has noticed its admission.
     is_running: bool,
+    /// Whether the task is waiting in `keep_during`.
+    is_pending: bool,
     /// The number of checks since the task last ran.
-    missed: u8,
-    /// The number of checks that it may miss.
-    patience: u8,
+    missed: u32,
+}
+
+impl<B> Slot<B> {
+    fn is_overdue<P: Policy>(&self) -> bool {
+        let limit = match (self.is_running, self.is_pending) {
+            (false, _) => stalls::INTERVAL,
+            (true, true) => P::PATIENCE,
+            (true, false) => P::LONGEST_HOLD,
+        };
+        stalls::INTERVAL * self.missed >= limit
+    }
 }
 
 /// A position in a gate's queue, and then a slot. Dropping it admits the next task.
@@ -202,8 +228,14 @@ impl<P: Policy> State<P> {
 
     fn occupy(&mut self, number: u64, lane: Lane) -> &mut Slot<P::Baton> {
         self.priority_slots += usize::from(lane == Lane::Priority);
-        let slot =
-            Slot { lane, waker: None, baton: None, is_running: false, missed: 0, patience: 1 };
+        let slot = Slot {
+            lane,
+            waker: None,
+            baton: None,
+            is_running: false,
+            is_pending: false,
+            missed: 0,
+        };
         self.slots.entry(number).or_insert(slot)
     }
 
@@ -286,7 +318,7 @@ impl<P: Policy> SlotHandle<P> {
                     state.starting.take_if(|starting| *starting == self.number);
                     if let Some(slot) = state.slots.get_mut(&self.number) {
                         slot.missed = 0;
-                        slot.patience = if poll.is_pending() { P::PATIENCE } else { 1 };
+                        slot.is_pending = poll.is_pending();
                         slot.waker = poll.is_pending().then(|| cx.waker().clone());
                     }
                 });
@@ -370,7 +402,7 @@ impl<P: Policy> Monitored for Gate<P> {
             if std::mem::take(&mut state.rejoined) {
                 return (Vec::new(), true);
             }
-            let probed = state.slots.iter().filter(|(_, slot)| slot.missed >= slot.patience);
+            let probed = state.slots.iter().filter(|(_, slot)| slot.is_overdue::<P>());
             let stalled: Vec<_> = probed.map(|(number, _)| *number).collect();
             let stalled: Vec<_> = stalled.into_iter().filter_map(|it| state.free(it)).collect();
             for slot in state.slots.values_mut() {
