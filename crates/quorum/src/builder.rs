@@ -64,6 +64,9 @@ impl QuorumStoreBuilder {
     }
 
     /// Sets the timeout for one request to one node.
+    ///
+    /// It grows, within the caller's deadline, while a majority of the nodes needs longer. Renewals
+    /// have only the caller's deadline.
     pub fn node_timeout(self, node_timeout: Duration) -> Self {
         Self { node_timeout, ..self }
     }

@@ -16,7 +16,7 @@ use fencelock_store::{
 };
 
 use crate::{
-    node::Node,
+    node::{Node, timeout::NodeTimeout},
     requests::{
         in_flight::InFlightRequests,
         listeners::Listeners,
@@ -41,7 +41,7 @@ pub(crate) struct Quorum {
     pub(crate) sweeper: Sweeper,
     pub(crate) max_ttl: Ttl,
     pub(crate) policy: Policy,
-    pub(crate) node_timeout: Duration,
+    pub(crate) node_timeout: Arc<NodeTimeout>,
     /// Has a receiver for each release that some node has yet to answer.
     pub(crate) pending_releases: watch::Sender<()>,
     closed: AtomicBool,
@@ -85,6 +85,7 @@ impl Quorum {
             stores.into_iter().map(|store| Arc::new(Node::new(store, quarantine))).collect();
         let names: Vec<_> = nodes.iter().map(|node| node.at.as_str()).collect();
         let display = format!("quorum({}: {})", nodes.len(), names.join(", "));
+        let node_timeout = Arc::new(NodeTimeout::new(node_timeout));
         Self {
             nodes,
             needed,
@@ -92,7 +93,7 @@ impl Quorum {
             clock,
             in_flight: Arc::default(),
             listeners: Arc::default(),
-            sweeper: Sweeper::new(node_timeout),
+            sweeper: Sweeper::new(Arc::clone(&node_timeout)),
             max_ttl,
             policy,
             node_timeout,
@@ -133,7 +134,13 @@ impl Quorum {
 
     /// Returns the per-node deadline for a request sent at `now`.
     pub(crate) fn node_by(&self, now: Moment, by: Moment) -> Moment {
-        now.saturating_add(self.node_timeout).min(by)
+        now.saturating_add(self.node_timeout.current()).min(by)
+    }
+
+    /// Adapts the node timeout to a round that was sent at `sent`, and has just been decided.
+    pub(crate) fn measure<A>(&self, results: &[Option<NodeResult<A>>], sent: Moment) {
+        let replies = results.iter().flatten().filter(|result| result.is_ok()).count();
+        self.node_timeout.record(self.clock.now().saturating_since(sent), replies >= self.needed);
     }
 
     /// Returns an error if two nodes are the same server. Only their replies reveal this, since
@@ -190,7 +197,8 @@ impl Quorum {
         self.round(&Arc::new(()), by, late, |store, _, by| store.connect(by), |_| true)
     }
 
-    fn round<R: Send + Sync + 'static, A: Send + 'static>(
+    /// Sends the request to the selected nodes, which may all take until `by`.
+    pub(crate) fn round<R: Send + Sync + 'static, A: Send + 'static>(
         &self,
         request: &Arc<R>,
         by: Moment,
@@ -213,7 +221,7 @@ impl Quorum {
     pub(crate) async fn close(&self) {
         self.closed.store(true, Ordering::Release);
         let _in_time = self.clock.timeout(FLUSH_WITHIN, self.pending_releases.closed()).await;
-        let _in_time = self.clock.timeout(self.node_timeout, self.sweeper.drained()).await;
+        let _in_time = self.clock.timeout(self.node_timeout.least, self.sweeper.drained()).await;
         for node in &self.nodes {
             node.store.close().await;
         }
@@ -266,7 +274,7 @@ impl fmt::Debug for Quorum {
         f.debug_struct("Quorum")
             .field("nodes", &self.nodes)
             .field("needed", &self.needed)
-            .field("node_timeout", &self.node_timeout)
+            .field("node_timeout", &self.node_timeout.least)
             .field("max_ttl", &self.max_ttl)
             .field("sweeping", &self.sweeper.len())
             .field("subscriptions", &self.listeners.len())

@@ -25,6 +25,7 @@ pub mod lookup;
 mod memory;
 mod reply;
 mod restart;
+mod round_trip;
 #[doc(hidden)]
 pub mod rt;
 mod store;
@@ -35,8 +36,6 @@ mod wakeup;
 
 pub use fencelock_core as core;
 
-#[doc(hidden)]
-pub use self::faulty::Operation as Verb;
 pub use self::{
     capabilities::{Capabilities, Hints, Modes},
     clock::{Clock, ManualClock},
@@ -51,3 +50,5 @@ pub use self::{
     store::{BoxFuture, Store, StoreResult},
     wakeup::{Subscription, WakeupSink},
 };
+#[doc(hidden)]
+pub use self::{faulty::Operation as Verb, round_trip::RoundTrip};

@@ -44,8 +44,6 @@ pub(crate) struct PendingAcquire {
     subscriber: Option<Arc<Subscriber>>,
     /// Delivers the token's wakeups while it waits.
     route: Option<RouteGuard>,
-    /// The duration of the last request, if it was answered.
-    pub(super) round_trip: Option<std::time::Duration>,
     in_flight: InFlight,
     /// Kept until the store has certainly read the request.
     slot: Option<WindowSlot>,
@@ -70,7 +68,6 @@ impl PendingAcquire {
             lease_options: plan.lease_options,
             subscriber: None,
             route: None,
-            round_trip: None,
             in_flight: InFlight::default(),
             slot: None,
             offer: None,
@@ -187,7 +184,7 @@ impl PendingAcquire {
             return;
         }
         let (release, context) = (self.release_request(), Arc::clone(&self.context));
-        let by = context.clock.now().saturating_add(context.settings.request_timeout);
+        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
         self.queued = !try_spawn(async move {
             let _best_effort = context.call(context.store.release(&release, by)).await;
         });
@@ -218,9 +215,9 @@ impl PendingAcquire {
         let (context, now) = (&self.context, self.context.clock.now());
         let (Ok(()), Some(slot)) = (&admitted, &self.slot) else {
             let error = admitted.expect_err("an admitted request has a slot");
-            return Response { sent: now, received: None, result: Err(error) };
+            return Response { sent: now, received: now, result: Err(error) };
         };
-        let by = context.call_limit_from(now, wait.request_limit());
+        let by = wait.begin_request(now);
         self.request.deadline = self.in_flight.add(context, by);
         let call = context.call_at(now, context.store.acquire(&self.request, by));
         let response = slot.send(context, now, call, |it| it.result.is_ok()).await;

@@ -24,7 +24,7 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Registration, wake_winner},
+    engine::{Context, Registration, wake_winner},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
     types::Error,
@@ -39,16 +39,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MAJORITY_WAKEUPS: u32 = 2;
 /// A window of 16 round trips fits a ballot from every waiter that is woken at the same time.
 const MOST_DOUBLINGS: u32 = 3;
-/// The longest delay between ballots, the same as for waiters that poll.
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     let context = wait.context;
-    let mut ballots = Ballots::default();
-    if let Some(round_trip) = context.contested.wanted(wait.plan.names()) {
-        ballots.round_trip = Some(round_trip);
-        let (window, now) = (ballots.window(), context.clock.now());
+    let ballots = Ballots::default();
+    if context.contested.wanted(wait.plan.names()).is_some() {
+        let (window, now) = (ballots.window(context), context.clock.now());
         // Spend at most a quarter of the wait on backing off.
         let most = wait.end.saturating_since(now) / 4;
         let begin = now.saturating_add((window + jitter(window)).min(most));
@@ -64,8 +61,6 @@ struct Ballots {
     listens: bool,
     /// The entries that the last ballot left.
     entries: Option<QueueEntries>,
-    /// The duration of the fastest ballot.
-    round_trip: Option<Duration>,
     /// The number of consecutive ballots without a majority wakeup.
     lost: u32,
 }
@@ -95,10 +90,9 @@ impl Strategy for Ballots {
         }
         wait.listen_at(&mailbox);
         let tried = pending.ask(wait).await?;
-        self.round_trip = self.round_trip.into_iter().chain(pending.round_trip).min();
         if let AttemptResult::Granted(guard) = &tried {
             let is_contended = wait.was_refused || guard.cell().local.is_contended();
-            context.contested.note(plan.names(), self.round_trip.filter(|_| is_contended));
+            context.contested.note(plan.names(), is_contended.then_some(()));
         }
         // Withdraw the old entries only now, so that their wakeups count until the new request is
         // sent. A node passes later wakeups to its next waiter.
@@ -147,8 +141,11 @@ impl Ballots {
         let mut wakeups = entries.wait_for_wakeups(wait, poll_at).await;
         if wakeups < MAJORITY_WAKEUPS {
             // Other waiters were woken too, or have the same timer.
-            let window =
-                self.window().max(if wakeups > 0 { Duration::ZERO } else { AFTER_LEASE_END });
+            let window = self.window(wait.context).max(if wakeups > 0 {
+                Duration::ZERO
+            } else {
+                AFTER_LEASE_END
+            });
             let begin = clock.now().saturating_add(jitter(window));
             wakeups += entries.wait_for_wakeups(wait, begin).await;
         }
@@ -158,10 +155,9 @@ impl Ballots {
 
     /// Returns the window over which woken waiters spread their ballots, so that one usually
     /// finishes before the next starts. It doubles after each collision.
-    fn window(&self) -> Duration {
-        let round_trip = self.round_trip.unwrap_or(ONE_TICK);
+    fn window(&self, context: &Context) -> Duration {
         let factor = 2 << self.lost.min(MOST_DOUBLINGS);
-        round_trip.saturating_mul(factor).clamp(ONE_TICK, LONGEST_PAUSE)
+        context.round_trip.typical().saturating_mul(factor).max(ONE_TICK)
     }
 }
 

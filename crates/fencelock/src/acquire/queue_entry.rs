@@ -51,8 +51,6 @@ pub(crate) struct QueueEntry {
     schedule: Schedule,
     /// When the last request was sent, whatever its result.
     tried_at: Moment,
-    /// The duration of the last request. A distant waiter needs a longer claim.
-    round_trip: Duration,
     failures: u32,
     /// Whether the last request was queued without a subscription.
     should_subscribe: bool,
@@ -77,7 +75,6 @@ impl QueueEntry {
             last_request: None,
             schedule: Schedule::default(),
             tried_at: Moment::START,
-            round_trip: Duration::ZERO,
             failures: 0,
             should_subscribe: false,
             is_racing: false,
@@ -156,7 +153,7 @@ impl QueueEntry {
             // Resend now, so that the store learns of the subscription.
             Some(Some(_)) => self.schedule.resend_now(),
             Some(None) => {
-                let waiter = waiter(&self.context, &self.plan, false, self.round_trip);
+                let waiter = waiter(&self.context, &self.plan, false);
                 self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
             }
             None => {}
@@ -271,7 +268,7 @@ impl QueueEntry {
             pending
         });
         let subscribed = pending.listen(subscriber, &self.mailbox);
-        let waiter = waiter(&context, plan, subscribed, self.round_trip);
+        let waiter = waiter(&context, plan, subscribed);
         pending.request_enqueue(waiter.entry(), reserve);
         pending.set_barging(barges);
         if tokens_wanted.is_none() {
@@ -283,7 +280,6 @@ impl QueueEntry {
         wait.trace.count_request();
         wait.listen_at(&self.mailbox);
         let tried = pending.ask(wait).await?;
-        self.round_trip = pending.round_trip.unwrap_or(self.round_trip);
         let error = match tried {
             AttemptResult::Granted(guard) => {
                 if plan.is_barging() {
@@ -357,12 +353,7 @@ impl QueueEntry {
     }
 }
 
-fn waiter<'a>(
-    context: &Context,
-    plan: &'a Plan,
-    is_subscribed: bool,
-    round_trip: Duration,
-) -> Waiter<'a> {
+fn waiter<'a>(context: &Context, plan: &'a Plan, is_subscribed: bool) -> Waiter<'a> {
     Waiter {
         mode: plan.mode(),
         ttl: plan.ttl(),
@@ -371,6 +362,6 @@ fn waiter<'a>(
         is_subscribed,
         checks_holder: context.store.capabilities().binding,
         longest_interval: retake::interval(plan, Duration::MAX),
-        round_trip,
+        round_trip: context.round_trip.typical(),
     }
 }

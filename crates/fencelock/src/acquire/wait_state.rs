@@ -194,6 +194,14 @@ impl<'a> WaitState<'a> {
         }
     }
 
+    /// Returns the deadline of a request that is sent at `now`.
+    pub(super) fn begin_request(&mut self, now: Moment) -> Moment {
+        if self.is_single_attempt() {
+            return self.context.call_limit_from(now, self.request_limit());
+        }
+        self.context.patient_limit(now, self.limit())
+    }
+
     /// Records the end of a request whose deadline was `by`.
     pub(super) fn request_ended(&mut self, by: Moment, has_failed: bool) {
         (self.delay.late, self.delay.extension) = (None, None);
@@ -251,13 +259,12 @@ impl<'a> WaitState<'a> {
         self.delay.extension.map_or(limit, |extension| limit.max(extension))
     }
 
-    /// Subscribes on this runtime, or returns `None` on failure or timeout. The timeout is needed
-    /// because a waiter with a later deadline may be opening the subscription.
+    /// Subscribes on this runtime. Returns `None` if that fails or the wait ends first.
     pub(super) async fn subscribe(&self) -> Option<Arc<Subscriber>> {
         let context = self.context;
-        let by =
-            context.call_limit(if self.is_single_attempt() { Moment::NEVER } else { self.end });
-        context.clock.timeout_at(by, context.subscriptions.open(context, by)).await.flatten()
+        let end = if self.is_single_attempt() { Moment::NEVER } else { self.end };
+        let by = context.patient_limit(context.clock.now(), end);
+        context.clock.timeout_at(by, context.subscriptions.open(context)).await.flatten()
     }
 
     fn give_up(&self, since: Moment) -> Moment {

@@ -101,7 +101,7 @@ pub(crate) fn release_unconfirmed(
 ) {
     // Without a runtime or a permit, leave the release to the keeper.
     if let Some(permit) = CleanupPermit::begin(context) {
-        let by = context.clock.now().saturating_add(context.settings.request_timeout);
+        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
         let request = release.clone();
         try_spawn(async move {
             let (here, _window) = (&permit.0, window);

@@ -16,7 +16,7 @@ use fencelock_core::{
     RenewalSchedule, Renewed, Retain, RetryStrategy, StoreOffset, StoreTime, Ttl, min_validity,
 };
 use fencelock_store::{
-    Clock, Failovers, Reply, Store, StoreError, StoreErrorKind, StoreResult, rt,
+    Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreErrorKind, StoreResult, rt,
 };
 
 use super::{
@@ -28,6 +28,9 @@ use crate::{
     telemetry::Meter,
     types::{Error, ErrorKind, metadata, process},
 };
+
+/// How many request timeouts a slow store may get. A dead connection goes unnoticed for as long.
+pub(super) const MAX_STRETCH: u32 = 5;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -69,8 +72,9 @@ pub(crate) struct Context {
     pub(crate) stalls: StallMonitor,
     pub(super) windows: Windows,
     pub(crate) subscriptions: Subscriptions,
-    /// The ballot duration of each name that was contended at its last grant.
-    pub(crate) contested: Contested<Duration>,
+    pub(crate) round_trip: RoundTrip,
+    /// The names of a quorum that were contended at their last grant.
+    pub(crate) contested: Contested<()>,
     /// Until when barging waiters request hand-offs, by name.
     pub(crate) hand_offs_until: Contested<Moment>,
     pub(crate) owners: Owners,
@@ -106,8 +110,7 @@ pub(crate) struct Context {
 /// The result of a request, and when it was sent.
 pub(crate) struct Response<A> {
     pub(crate) sent: Moment,
-    /// When the reply arrived, if it carried the store's time.
-    pub(crate) received: Option<Moment>,
+    pub(crate) received: Moment,
     pub(crate) result: Result<Reply<A>, StoreError>,
 }
 
@@ -129,6 +132,7 @@ impl Context {
             windows: Windows::default(),
             subscriptions: Subscriptions::default(),
             meter: Meter::of_store(&display),
+            round_trip: RoundTrip::default(),
             contested: Contested::default(),
             hand_offs_until: Contested::default(),
             owners: Owners::default(),
@@ -162,20 +166,22 @@ impl Context {
     ) -> Response<A> {
         // Validity counts from `sent`, which must precede the request.
         let result = call.await;
-        if result.as_ref().is_err_and(StoreError::is_pending) {
-            self.last_pending.store(self.clock.now().as_nanos(), Ordering::Relaxed);
+        let received = self.clock.now();
+        let took = received.saturating_since(sent);
+        match &result {
+            Err(error) if error.is_pending() => {
+                self.last_pending.store(received.as_nanos(), Ordering::Relaxed);
+            }
+            Err(_) if took >= self.settings.request_timeout => self.round_trip.timed_out(took),
+            _ => {}
         }
-        let mut received = None;
         match &result {
             Ok(reply) => {
                 self.note_reached();
-                if let Some(at) = reply.at {
-                    let now = self.clock.now();
-                    // Clocks of several servers differ without any of them having stepped.
-                    if self.one_clock {
-                        self.learn_offset(at, sent, now);
-                    }
-                    received = Some(now);
+                self.round_trip.answered(took);
+                // Clocks of several servers differ without any of them having stepped.
+                if let Some(at) = reply.at.filter(|_| self.one_clock) {
+                    self.learn_offset(at, sent, received);
                 }
             }
             Err(error) if error.kind() == StoreErrorKind::Denied || error.is_partial() => {
@@ -215,7 +221,7 @@ impl Context {
         cell: &LeaseCell,
         request: &RenewRequest,
     ) -> Option<Response<Renewed>> {
-        let by = self.call_limit(cell.deadline());
+        let by = self.patient_limit(self.clock.now(), cell.deadline());
         if cell.renewal_sent(request.ttl, by) { Some(self.renew(request, by).await) } else { None }
     }
 
@@ -291,6 +297,13 @@ impl Context {
     pub(crate) fn call_limit_from(&self, now: Moment, limit: Moment) -> Moment {
         let discovery = if self.was_reached() { Duration::ZERO } else { self.settings.discovery };
         now.saturating_add(self.settings.request_timeout).saturating_add(discovery).min(limit)
+    }
+
+    /// Works like [`Context::call_limit_from`], but allows a slow store more time. This suits
+    /// requests that would otherwise be repeated.
+    pub(crate) fn patient_limit(&self, now: Moment, limit: Moment) -> Moment {
+        let timeout = self.round_trip.timeout(self.settings.request_timeout, MAX_STRETCH);
+        self.call_limit_from(now, limit).max(now.saturating_add(timeout).min(limit))
     }
 
     /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.

@@ -61,7 +61,7 @@ impl Subscriptions {
 
     /// Returns this runtime's subscriber, subscribing if needed, or `None` if wakeups are
     /// unavailable. A separate task subscribes, because the caller may be cancelled or leaked.
-    pub(crate) async fn open(&self, context: &Arc<Context>, by: Moment) -> Option<Arc<Subscriber>> {
+    pub(crate) async fn open(&self, context: &Arc<Context>) -> Option<Arc<Subscriber>> {
         let runtime = rt::runtime_id().filter(|_| context.store.capabilities().wakeups)?;
         let opened = {
             let mut slots = self.slots();
@@ -79,7 +79,7 @@ impl Subscriptions {
                     let context = Arc::clone(context);
                     let opening =
                         Opening { context, runtime, slot: None, done: Arc::clone(&opened) };
-                    try_spawn(opening.run(by));
+                    try_spawn(opening.run());
                     opened
                 }
             }
@@ -117,8 +117,9 @@ struct Opening {
 }
 
 impl Opening {
-    async fn run(mut self, by: Moment) {
+    async fn run(mut self) {
         let context = &self.context;
+        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
         let subscriber = Arc::new(Subscriber::new(context.clock.clone()));
         let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
         self.slot = Some(match context.store.listen(sink, by).await {
@@ -201,9 +202,7 @@ pub(crate) async fn begin(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Opti
     if cell.route.get().is_some() || !cell.limits.begin_to_listen() {
         return None;
     }
-    // Waiters share the subscription, so it must not fail because this lease has just ended.
-    let by = context.call_limit(Moment::NEVER);
-    let subscriber = context.subscriptions.open(context, by).await?;
+    let subscriber = context.subscriptions.open(context).await?;
     let listener = subscriber.listener()?;
     cell.route.set(subscriber.route_lease(cell)).is_ok().then_some(listener)
 }

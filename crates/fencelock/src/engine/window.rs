@@ -15,7 +15,7 @@ use fencelock_core::{InspectRequest, Inspection, Moment, Names};
 use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
 
 use super::{
-    context::Context,
+    context::{Context, MAX_STRETCH},
     gate::{Gate, Lane, Policy, SlotHandle},
 };
 use crate::types::rounded;
@@ -23,10 +23,8 @@ use crate::types::rounded;
 const INITIAL_SIZE: usize = 128;
 const MIN_SIZE: usize = 8;
 const MAX_SIZE: usize = 1_024;
-/// A reply is late if it takes this much longer than the shortest round trip, or nearly times out.
+/// The delay that a reply may always have without being late.
 const TOLERANCE: Duration = Duration::from_millis(50);
-/// How long the shortest round trip is trusted. The route to the server may change.
-const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
 /// Idle windows are dropped when there are this many, because their runtimes may have ended.
 const MAX_IDLE_WINDOWS: usize = 256;
 
@@ -137,8 +135,8 @@ struct Sample {
 
 struct Window {
     size: usize,
-    /// The shortest recent round trip, and when it was measured.
-    round_trip: Option<(Duration, Moment)>,
+    /// The round trip to this server without a backlog.
+    shortest: Option<Duration>,
     halved_at: Moment,
     /// The last request that ended.
     last: Option<Sample>,
@@ -146,7 +144,7 @@ struct Window {
 
 impl Default for Window {
     fn default() -> Self {
-        Self { size: INITIAL_SIZE, round_trip: None, halved_at: Moment::START, last: None }
+        Self { size: INITIAL_SIZE, shortest: None, halved_at: Moment::START, last: None }
     }
 }
 
@@ -173,14 +171,13 @@ impl Window {
         let Sample { sent, ended, is_reply } = sample;
         let took = ended.saturating_since(sent);
         self.last = Some(sample);
-        let is_outdated = |(shortest, at): (Duration, Moment)| {
-            took <= shortest || ended.saturating_since(at) > ROUND_TRIP_LIFETIME
-        };
-        if is_reply && self.round_trip.is_none_or(is_outdated) {
-            self.round_trip = Some((took, ended));
+        // A delay that the smallest window does not cure is not this client's backlog.
+        let is_smallest = self.size == MIN_SIZE && sent >= self.halved_at;
+        let is_new_route = is_smallest && self.is_late(took, timeout);
+        if is_reply && (is_new_route || self.shortest.is_none_or(|shortest| took < shortest)) {
+            self.shortest = Some(took);
         }
-        let round_trip = self.round_trip.map_or(Duration::ZERO, |(shortest, _)| shortest);
-        if took <= (round_trip + TOLERANCE).min(timeout / 4 * 3) {
+        if !self.is_late(took, timeout) {
             self.size = (self.size + usize::from(is_reply && is_full)).min(MAX_SIZE);
         } else if !is_reply && took >= timeout {
             (self.size, self.halved_at) = (MIN_SIZE, ended);
@@ -188,6 +185,14 @@ impl Window {
             // The requests that were already in flight would be late for the same reason.
             (self.size, self.halved_at) = ((self.size / 2).max(MIN_SIZE), ended);
         }
+    }
+
+    /// A store that works in batches delays a request by a few round trips without any backlog. A
+    /// reply that nearly times out is late, unless the store is that slow in any case.
+    fn is_late(&self, took: Duration, timeout: Duration) -> bool {
+        let (shortest, nearly_timeout) = (self.shortest.unwrap_or_default(), timeout / 4 * 3);
+        let slow_store = (shortest * 2).min(nearly_timeout * MAX_STRETCH);
+        took > (shortest * 4 + TOLERANCE).min(nearly_timeout).max(slow_store)
     }
 
     fn overload(&self, waited: Duration) -> StoreError {
@@ -254,7 +259,16 @@ mod tests {
     fn a_longer_route_becomes_the_normal_round_trip() {
         let window = &mut Window::default();
         record(window, 1, 0, 1, true);
-        assert_eq!(record(window, 10, 1_000, 200, true), 64);
-        assert_eq!(record(window, 10, 11_000, 200, true), 74);
+        let sizes = [1, 2, 3, 4, 5].map(|round| record(window, 8, round * 200, 200, true));
+        assert_eq!(sizes, [64, 32, 16, MIN_SIZE, 16]);
+    }
+
+    #[test]
+    fn waiting_for_a_batch_is_no_sign_of_overload() {
+        for (shortest, took) in [(60, 240), (1_200, 2_400)] {
+            let window = &mut Window::default();
+            record(window, 1, 0, shortest, true);
+            assert_eq!(record(window, 127, 0, took, true), 256);
+        }
     }
 }

@@ -146,14 +146,14 @@ impl Guard {
                 }
             }
             Ok(Renewed::NotHeld(why)) => context.lose(cell, loss_reason(&why)),
-            Ok(_) => return self.renewal_failed(Error::unconfirmed_renewal()),
-            Err(error) => return self.renewal_failed(Error::from_store(error)),
+            Ok(_) => return self.renewal_failed(Error::unconfirmed_renewal(), response.sent),
+            Err(error) => return self.renewal_failed(Error::from_store(error), response.sent),
         }
         self.check_live()
     }
 
-    fn renewal_failed(&self, error: Error) -> Result<(), Error> {
-        self.cell.renewal_failed(error.clone(), self.context.clock.now());
+    fn renewal_failed(&self, error: Error, sent: Moment) -> Result<(), Error> {
+        self.cell.renewal_failed(error.clone(), sent, self.context.clock.now());
         self.check_live()?;
         Err(self.still_valid(error))
     }

@@ -41,7 +41,7 @@ impl Released {
     }
 }
 
-/// How long a release is retried before the keeper takes over.
+/// How long a release is retried before the keeper takes over, unless the store is slower.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
@@ -124,7 +124,8 @@ pub(crate) async fn try_send(
     request: &ReleaseRequest,
     min_hold_end: Moment,
 ) -> Result<Released, StoreError> {
-    let end = context.clock.now().saturating_add(RELEASE_LIMIT);
+    let limit = RELEASE_LIMIT.max(context.round_trip.typical().saturating_mul(2));
+    let end = context.clock.now().saturating_add(limit);
     let mut unsure = false;
     let mut previous = None;
     let mut pause = FIRST_PAUSE;
@@ -132,7 +133,7 @@ pub(crate) async fn try_send(
         let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
         let now = context.clock.now();
         let sending =
-            send_release(context, request, min_hold_end, now, context.call_limit_from(now, end));
+            send_release(context, request, min_hold_end, now, context.patient_limit(now, end));
         let error = match slot.send(context, now, sending, Result::is_ok).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,

@@ -79,7 +79,8 @@ impl TokenLease {
         let end = self.context.clock.now().saturating_add(RENEW_LIMIT);
         let mut previous = None;
         loop {
-            let response = self.context.renew(&request, self.context.call_limit(end)).await;
+            let by = self.context.patient_limit(self.context.clock.now(), end);
+            let response = self.context.renew(&request, by).await;
             let next = self.context.clock.now().saturating_add(PAUSE);
             match response.result.map(|reply| reply.answer) {
                 Ok(Renewed::Extended { remaining, .. }) => return Ok(remaining),

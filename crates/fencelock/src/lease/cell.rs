@@ -44,8 +44,6 @@ pub(crate) struct LeaseCell {
     pub(super) drift: Drift,
     /// The duration of the original grant.
     granted: Duration,
-    /// How long the granting request took. After a hand-off, this includes some of the wait.
-    pub(crate) round_trip: Duration,
     pub(crate) work: Work,
     /// Whether a write lock has become a read lock.
     pub(crate) downgraded: AtomicBool,
@@ -69,6 +67,8 @@ pub(super) struct Tracked {
     pub(super) lease: Lease,
     /// When the last renewal was sent, if one was since the last success.
     pub(super) last_try: Option<Moment>,
+    /// The number of renewals since the last success.
+    pub(super) tries: u32,
     /// Why the last renewal failed, if none has succeeded since.
     pub(super) renewal_error: Option<Error>,
     /// The latest possible expiry in the store, including unanswered renewals.
@@ -106,7 +106,6 @@ impl LeaseCell {
             clock,
             drift,
             granted,
-            round_trip: answered.saturating_since(sent),
             work: Work::new(),
             downgraded: AtomicBool::new(false),
             deadline: AtomicU64::new(lease.deadline().as_nanos()),
@@ -114,6 +113,7 @@ impl LeaseCell {
             lease: Mutex::new(Tracked {
                 lease,
                 last_try: None,
+                tries: 0,
                 renewal_error: None,
                 store_end,
                 stepped: None,

@@ -16,7 +16,7 @@ pub(crate) use self::{
     grant::{Copies, Granted, LeaseInfo, StrayCopies},
     local_pass::{FIRST_RANGE, LARGEST_RANGE, Tenure},
     policy::{Policy, rest},
-    renewal::{Renewal, Step, Timing},
+    renewal::{Patience, Renewal, Step, Timing},
     router::{Mailbox, PendingWakeups, RouteGuard, Subscriber},
     turn::LocalQueue,
 };

@@ -29,12 +29,21 @@ pub(crate) enum Renewal {
 pub(crate) enum Step {
     /// The deadline has passed.
     Expired,
-    /// Send this renewal, with this timeout. It is already recorded as sent.
-    Renew(RenewRequest, Duration),
+    /// Send this renewal. It is already recorded as sent.
+    Renew(RenewRequest, Patience),
     /// No action is due yet.
     Wait(Timing),
     /// The lease has already ended.
     Over,
+}
+
+/// How long to wait for the reply to a renewal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// After this, the lease is suspect.
+    pub(crate) overdue: Moment,
+    /// After this, a reply is ignored.
+    pub(crate) by: Moment,
 }
 
 /// The inputs to the keeper's schedule.
@@ -72,8 +81,9 @@ impl LeaseCell {
         Timing { due, end, term: lease.term(), keys: self.info.names.len() }
     }
 
-    /// Returns the action for `now`. A renewal that is nearly due counts as due.
-    pub(crate) fn step(&self, schedule: RenewalSchedule, now: Moment) -> Step {
+    /// Returns the action for `now`. A renewal that is nearly due counts as due. `expected` is how
+    /// long the store may take to reply.
+    pub(crate) fn step(&self, schedule: RenewalSchedule, expected: Duration, now: Moment) -> Step {
         let mut tracked = self.tracked();
         if tracked.lease.state().is_final() {
             return Step::Over;
@@ -97,9 +107,14 @@ impl LeaseCell {
         }
         tracked.last_try = Some(now);
         let request = self.request(tracked.lease.ttl(), now);
-        let timeout = schedule.timeout_for(&tracked.lease);
-        self.prolonged(&mut tracked, request.ttl, now.saturating_add(timeout));
-        Step::Renew(request, timeout)
+        let timeout = schedule.timeout_for(&tracked.lease).max(expected);
+        let overdue = now.saturating_add(timeout).min(timing.end);
+        // A late success counts for as long as the lease is valid. Every second attempt ends early
+        // nevertheless, because only a timeout makes a store replace a dead connection.
+        let by = if tracked.tries.is_multiple_of(2) { timing.end } else { overdue };
+        tracked.tries = tracked.tries.wrapping_add(1);
+        self.prolonged(&mut tracked, request.ttl, by);
+        Step::Renew(request, Patience { overdue, by })
     }
 
     pub(crate) fn renew_request(&self) -> RenewRequest {
@@ -153,7 +168,7 @@ impl LeaseCell {
             if now >= tracked.lease.deadline() {
                 return Renewal::Late;
             }
-            tracked.last_try = None;
+            (tracked.last_try, tracked.tries) = (None, 0);
             tracked.renewal_error = None;
             let left = tracked.shortenings.cap(sent).map_or(left, |cap| left.min(cap.into()));
             // A renewal sent before a clock step was noticed may predate the step, so subtract it.
@@ -181,11 +196,11 @@ impl LeaseCell {
         if self.is_forked() { None } else { self.tracked().renewal_error.clone() }
     }
 
-    /// Records a failed renewal.
-    pub(crate) fn renewal_failed(&self, error: Error, now: Moment) {
+    /// Records the failure of a renewal that was sent at `sent`, unless a later one has succeeded.
+    pub(crate) fn renewal_failed(&self, error: Error, sent: Moment, now: Moment) {
         self.local.meter.get().renewal_failed();
         self.change(|tracked| {
-            if now < tracked.lease.deadline() {
+            if sent >= tracked.lease.last_success() && now < tracked.lease.deadline() {
                 tracked.lease.handle_renewal_failed(now);
                 tracked.renewal_error = Some(error.with_hint("the lease was not extended"));
             }

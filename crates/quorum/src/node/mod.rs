@@ -1,6 +1,7 @@
 //! A quorum node: its store, estimated clock offset and restart state.
 
 pub(crate) mod backoff;
+pub(crate) mod timeout;
 
 use std::{
     fmt,

@@ -64,6 +64,9 @@ pub(crate) async fn acquire(
     let ballot = Arc::new(Ballot::new(quorum, &asked, node_by));
     let mut round = ballot.ask(&asked, now, node_by);
 
+    // Measure before the last votes, because a split vote waits for a silent minority.
+    round.until(|results| ballot.is_explained(results) || ballot.is_lost(results)).await;
+    quorum.measure(round.results(), now);
     loop {
         round.until(|results| ballot.is_won(results) || ballot.is_lost(results)).await;
         if !max_ttl::discard_early_votes(quorum, &mut round) {

@@ -11,7 +11,7 @@ use fencelock_store::{Reply, StoreError, StoreResult};
 
 use crate::{
     operations::{heal, release::Sweeping},
-    quorum::Quorum,
+    quorum::{Operation, Quorum},
     requests::{
         in_flight::InFlight,
         round::{Late, NodeResult},
@@ -86,7 +86,11 @@ async fn ask(
         standing: OnceLock::new(),
     });
     let late = Arc::clone(&renewal) as Arc<dyn Late<Vec<Renewed>>>;
-    let mut round = quorum.ask(batch, by, late, |store, batch, by| store.renew(batch, by));
+    // The node timeout does not apply, because a late majority still extends the leases.
+    let renew: Operation<Vec<_>, _> = |store, batch, by| store.renew(batch, by);
+    let mut round = quorum.round(&Arc::new(batch), by, late, renew, |_| true);
+    round.until(|results| answered(results) >= quorum.needed).await;
+    quorum.measure(round.results(), sent);
     let count = renewal.batch.len();
     round
         .until(|results| {

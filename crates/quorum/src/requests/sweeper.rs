@@ -9,13 +9,12 @@
 use std::{
     collections::{HashMap, hash_map::Entry},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use fencelock_core::{Moment, ReleaseRequest, Released, StoreTime, Token};
 use fencelock_store::{Clock, Reply, StoreErrorKind, rt};
 
-use crate::node::{Node, backoff::Backoff};
+use crate::node::{Node, backoff::Backoff, timeout::NodeTimeout};
 
 /// One release at one node.
 #[derive(Debug)]
@@ -82,7 +81,7 @@ impl After {
 /// The background release thread and its queue.
 #[derive(Debug)]
 pub(crate) struct Sweeper {
-    node_timeout: Duration,
+    node_timeout: Arc<NodeTimeout>,
     state: Arc<State>,
     queue: Mutex<Option<rt::sync::mpsc::UnboundedSender<Sweep>>>,
 }
@@ -101,7 +100,7 @@ impl Sweeper {
     /// A larger backlog means that a node is down. Further leases are left to expire.
     const MOST: usize = 10_000;
 
-    pub(crate) fn new(node_timeout: Duration) -> Self {
+    pub(crate) fn new(node_timeout: Arc<NodeTimeout>) -> Self {
         Self { node_timeout, state: Arc::default(), queue: Mutex::default() }
     }
 
@@ -130,7 +129,7 @@ impl Sweeper {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.is_none() {
             let (sender, receiver) = rt::sync::mpsc::unbounded_channel();
-            let (state, limit) = (Arc::clone(&self.state), self.node_timeout);
+            let (state, limit) = (Arc::clone(&self.state), Arc::clone(&self.node_timeout));
             let work = work(receiver, state, limit);
             match sweep.node.store.clock() {
                 // A paused runtime would outrun a thread.
@@ -193,15 +192,15 @@ impl State {
 async fn work(
     mut queue: rt::sync::mpsc::UnboundedReceiver<Sweep>,
     state: Arc<State>,
-    limit: Duration,
+    limit: Arc<NodeTimeout>,
 ) {
     while let Some(sweep) = queue.recv().await {
-        let state = Arc::clone(&state);
+        let (state, limit) = (Arc::clone(&state), Arc::clone(&limit));
         rt::try_spawn(async move {
             let mut running = Running { state: Some(state), key: sweep.key() };
             let mut next = Some(sweep);
             while let Some(sweep) = next {
-                release(sweep, limit).await;
+                release(sweep, &limit).await;
                 next = running.next();
             }
         });
@@ -234,13 +233,13 @@ impl Drop for Running {
     }
 }
 
-async fn release(sweep: Sweep, limit: Duration) {
+async fn release(sweep: Sweep, limit: &NodeTimeout) {
     let Sweep { node, request, after, give_up, .. } = sweep;
     let clock = node.store.clock();
     let mut pause = Backoff::FIRST_PAUSE;
     loop {
         let Some(turn) = node.backoff.turn(&clock, give_up).await else { return };
-        let by = clock.now().saturating_add(limit);
+        let by = clock.now().saturating_add(limit.current());
         match node.ask(node.store.release(&request, by)).await {
             Ok(reply) => {
                 node.backoff.answered();
@@ -271,6 +270,8 @@ async fn release(sweep: Sweep, limit: Duration) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use fencelock_core::{AcquireRequest, Acquired, InspectRequest, Inspection, LockName, Ttl};
     use fencelock_store::{Fault, FaultyStore, MemoryStore, Operation, Store};
 
@@ -282,7 +283,7 @@ mod tests {
     async fn push_during_a_sweep_sends_another_release() {
         let store = FaultyStore::new(MemoryStore::new());
         let node = Arc::new(Node::new(Arc::new(store.clone()), Duration::ZERO));
-        let sweeper = Sweeper::new(Duration::from_secs(60));
+        let sweeper = Sweeper::new(Arc::new(NodeTimeout::new(Duration::from_secs(60))));
         let (name, token) = (LockName::new("job").expect("a name"), rt::fresh_token());
         let by = store.clock().now().saturating_add(Duration::from_secs(600));
         let push = || {

@@ -93,7 +93,7 @@ pub(crate) fn no_quorum<A>(
         })
     };
     if results.iter().flatten().filter(is_silent).count() > quorum.spare() {
-        let limit = quorum.node_timeout;
+        let limit = quorum.node_timeout.least;
         details
             .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
     }

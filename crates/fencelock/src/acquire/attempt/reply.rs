@@ -21,11 +21,7 @@ impl PendingAcquire {
         response: Response<Acquired>,
     ) -> Result<AttemptResult, Error> {
         match response.result {
-            Ok(reply) => {
-                let received = response.received.unwrap_or_else(|| self.context.clock.now());
-                self.round_trip = Some(received.saturating_since(response.sent));
-                self.answered(reply, response.sent, received)
-            }
+            Ok(reply) => self.answered(reply, response.sent, response.received),
             // The store withdrew the grant and retired the token, except at a latch or barrier.
             Err(error)
                 if error.kind() == StoreErrorKind::NotAcknowledged

@@ -86,7 +86,7 @@ impl<'a> Wait<'a> {
         Self {
             keeper: &context.keeper,
             last_job: state.jobs.last_id(),
-            patience: patience(&context.settings, state.round_trip),
+            patience: patience(&context.settings, context.round_trip.typical()),
             confirmed: state.jobs.confirmed(),
             last_progress: now,
         }

@@ -26,8 +26,6 @@ pub(crate) struct Job {
     min_hold_end: Moment,
     /// When the lease expires without a release.
     pub(super) give_up: Moment,
-    /// The latency of the lease's grant, if there was one.
-    pub(super) round_trip: Option<Duration>,
     /// Whether scoped work is still running, so that nothing may be sent.
     pub(super) deferred: bool,
     copies: Copies,
@@ -69,12 +67,7 @@ impl Job {
             Some(stray) => (stray.copies, end.max(stray.until)),
         };
         let min_hold_end = cell.limits.min_hold_end();
-        let round_trip = Some(cell.round_trip);
-        Self {
-            min_hold_end,
-            round_trip,
-            ..Self::of_request(cell.release_request(), copies, give_up)
-        }
+        Self { min_hold_end, ..Self::of_request(cell.release_request(), copies, give_up) }
     }
 
     /// Creates a job for a request that may have been granted, or may yet be.
@@ -84,7 +77,6 @@ impl Job {
             request,
             min_hold_end,
             give_up,
-            round_trip: None,
             deferred: false,
             copies,
             pause: FIRST_PAUSE,
@@ -138,7 +130,7 @@ impl Job {
             return None;
         }
         let now = context.clock.now();
-        let by = now.saturating_add(context.settings.request_timeout);
+        let by = context.patient_limit(now, Moment::NEVER);
         let result = send_release(context, &self.request, self.min_hold_end, now, by).await;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,

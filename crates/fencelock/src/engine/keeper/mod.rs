@@ -35,7 +35,6 @@ use std::{
         Arc, OnceLock, PoisonError, Weak,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use fencelock_core::Moment;
@@ -70,8 +69,6 @@ struct State {
     /// The time of the next tick. A lease that is due earlier must wake the thread.
     next: Moment,
     jobs: Jobs,
-    /// The latency of the grant that was last queued for release.
-    round_trip: Duration,
     clients_gone: bool,
     /// The last job that `close` has waited for. The exit of the process does not wait again.
     awaited_by_close: u64,
@@ -236,7 +233,6 @@ impl Keeper {
             tracing::warn!(lock = %job.names(), %error, "failed to release a lock; it will expire with its ttl");
             return;
         }
-        state.round_trip = job.round_trip.unwrap_or(state.round_trip);
         add(&mut state.jobs, job);
         self.wake_by(state, Moment::START);
     }

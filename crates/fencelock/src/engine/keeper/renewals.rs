@@ -1,17 +1,15 @@
 //! Renews a batch of leases in one request and applies each result.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use fencelock_core::{LossReason, Moment, RenewRequest, Renewed};
+use fencelock_store::{StoreError, rt};
 
 use super::{leases::Due, slab::LeaseRef, timers::Timer};
 use crate::{
     engine::context::{Context, loss_reason},
-    lease::{LeaseCell, Renewal, Step, Timing},
-    types::Error,
+    lease::{LeaseCell, Patience, Renewal, Step, Timing},
+    types::{Error, rounded},
 };
 
 /// Leases that are renewed in one call.
@@ -19,7 +17,7 @@ pub(super) struct Batch {
     leases: Vec<LeaseRef>,
     /// In the order of the leases.
     requests: Vec<RenewRequest>,
-    by: Moment,
+    patience: Patience,
     completion: Completion,
 }
 
@@ -39,11 +37,12 @@ impl Batch {
             Completion { context: Arc::clone(context), batch_class: due.batch_class, timings };
         let mut leases = due.leases;
         let mut requests = Vec::with_capacity(leases.len());
-        let mut timeout = Duration::MAX;
+        let (expected, mut patience) = (context.round_trip.typical().saturating_mul(3), None);
         leases.retain(|kept| {
-            match kept.cell.step(schedule, now) {
-                Step::Renew(request, longest) => {
-                    timeout = timeout.min(longest);
+            match kept.cell.step(schedule, expected, now) {
+                Step::Renew(request, own) => {
+                    // The lease that ends soonest comes first.
+                    patience.get_or_insert(own);
                     requests.push(request);
                     return true;
                 }
@@ -54,18 +53,33 @@ impl Batch {
             }
             false
         });
-        if requests.is_empty() {
-            return None;
-        }
-        let by = now.saturating_add(timeout);
-        Some(Self { leases, requests, by, completion })
+        Some(Self { leases, requests, patience: patience?, completion })
     }
 
     pub(super) async fn run(mut self) {
         let context = Arc::clone(&self.completion.context);
-        let schedule = context.schedule();
+        let (schedule, sent) = (context.schedule(), context.clock.now());
         context.keeper.count_renewals(self.requests.len());
-        let response = context.call(context.store.renew(&self.requests, self.by)).await;
+        let Patience { overdue, by } = self.patience;
+        let call = context.call_at(sent, context.store.renew(&self.requests, by));
+        rt::pin!(call);
+        let overdue = if overdue < by { overdue } else { Moment::NEVER };
+        let prompt = context.clock.timeout_at(overdue, call.as_mut()).await;
+        let is_prompt = prompt.is_some();
+        let response = match prompt {
+            Some(response) => response,
+            None => {
+                let waited = rounded(overdue.saturating_since(sent));
+                let error = StoreError::unknown(format!("no reply to the renewal within {waited}"));
+                let error = Error::from_store(error);
+                for kept in &self.leases {
+                    kept.cell.renewal_failed(error.clone(), sent, overdue);
+                }
+                // Let other batches and this one's retries start meanwhile.
+                context.keeper.finished(self.completion.batch_class.take(), &[], overdue);
+                call.await
+            }
+        };
         let (answers, failure) = match response.result {
             Ok(reply) => (reply.answer, None),
             Err(error) => {
@@ -91,9 +105,10 @@ impl Batch {
                 }
                 Renewed::NotHeld(why) => lose(&context, cell, loss_reason(&why)),
                 // The retry timer was set when the batch started.
+                _ if !is_prompt && failure.is_some() => {}
                 _ => {
                     let error = failure.clone().unwrap_or_else(Error::unconfirmed_renewal);
-                    cell.renewal_failed(error, context.clock.now());
+                    cell.renewal_failed(error, sent, context.clock.now());
                 }
             }
         }

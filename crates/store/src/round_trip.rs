@@ -1,0 +1,94 @@
+//! Estimates how long a store takes to reply, so that time limits suit a slow or distant one.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+/// The durations of the last two answered requests.
+///
+/// Concurrent updates may lose a sample, which the next reply replaces anyway.
+#[derive(Debug, Default)]
+pub struct RoundTrip {
+    /// In nanoseconds plus one, newest first. Zero before the first reply.
+    answered: [AtomicU64; 2],
+    /// The longest request that timed out since the last reply, in nanoseconds.
+    unanswered: AtomicU64,
+}
+
+impl RoundTrip {
+    /// Records a reply.
+    pub fn answered(&self, took: Duration) {
+        let (sample, previous) = (nanos(took).saturating_add(1), self.answered[0].load(Relaxed));
+        self.answered[0].store(sample, Relaxed);
+        self.answered[1].store(if previous == 0 { sample } else { previous }, Relaxed);
+        self.unanswered.store(0, Relaxed);
+    }
+
+    /// Records a request that got no reply in time.
+    pub fn timed_out(&self, took: Duration) {
+        self.unanswered.fetch_max(nanos(took), Relaxed);
+    }
+
+    /// Returns the usual round trip, which a single late reply does not change.
+    #[must_use]
+    pub fn typical(&self) -> Duration {
+        let [newer, older] = self.samples();
+        newer.min(older)
+    }
+
+    /// Returns how long a reply may take before it is overdue.
+    #[must_use]
+    pub fn overdue_after(&self) -> Duration {
+        let [newer, older] = self.samples();
+        newer.max(older).saturating_mul(3)
+    }
+
+    /// Returns a timeout that replies will probably meet, from `least` to `stretch` times as long.
+    /// It doubles with each timeout, so that a slower store can be measured at all.
+    #[must_use]
+    pub fn timeout(&self, least: Duration, stretch: u32) -> Duration {
+        let doubled = Duration::from_nanos(self.unanswered.load(Relaxed)).saturating_mul(2);
+        self.overdue_after().max(doubled).clamp(least, least.saturating_mul(stretch.max(1)))
+    }
+
+    fn samples(&self) -> [Duration; 2] {
+        self.answered.each_ref().map(|it| Duration::from_nanos(it.load(Relaxed).saturating_sub(1)))
+    }
+}
+
+fn nanos(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn typical_round_trip_rises_with_the_second_late_reply_and_falls_with_the_first() {
+        let estimate = RoundTrip::default();
+        let typical = [20, 900, 900, 5].map(|millis| {
+            estimate.answered(Duration::from_millis(millis));
+            estimate.typical().as_millis()
+        });
+        assert_eq!(typical, [20, 20, 900, 5]);
+    }
+
+    #[test]
+    fn timeout_doubles_to_its_limit_and_returns_after_a_prompt_reply() {
+        let estimate = RoundTrip::default();
+        let timeouts = [(); 5].map(|()| {
+            let timeout = estimate.timeout(SECOND, 5);
+            estimate.timed_out(timeout);
+            timeout.as_secs()
+        });
+        assert_eq!(timeouts, [1, 2, 4, 5, 5]);
+        estimate.answered(SECOND / 100);
+        assert_eq!(estimate.timeout(SECOND, 5), SECOND);
+        estimate.answered(SECOND);
+        assert_eq!(estimate.timeout(SECOND, 5), SECOND * 3);
+    }
+}
