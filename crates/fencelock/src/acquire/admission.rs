@@ -12,7 +12,7 @@ use super::{
     ballots, hinted, polling,
     queue_entry::QueueEntry,
     queues::{Baton, Class, LocalQueues, Queue, Waiter},
-    wait_state::{Followers, WaitState},
+    wait_state::WaitState,
 };
 use crate::{
     engine::{Gate, SlotHandle, is_held_by},
@@ -40,8 +40,9 @@ pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Resu
 async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
     let handle = enter(wait, queue).await?;
     let guard = handle.keep_during(wait_at_the_store(wait, Some(&handle))).await?;
-    if !wait.was_refused {
-        wait.followers().for_each(Followers::had_room);
+    for followers in wait.followers().filter(|_| !wait.was_refused) {
+        followers.failed(None);
+        followers.add_slot();
     }
     Ok(guard)
 }

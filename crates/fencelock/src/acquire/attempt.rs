@@ -10,28 +10,24 @@
 
 mod predecessors;
 mod reply;
+mod send;
 mod single;
 
 use std::sync::Arc;
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ChosenToken, EnqueueRequest, Mode, Moment, Proof, ReleaseRequest,
-    Token,
+    AcquireRequest, ChosenToken, EnqueueRequest, Mode, Moment, Proof, ReleaseRequest, Token,
 };
-use fencelock_store::{Outcome, StoreError, rt};
+use fencelock_store::{StoreError, rt};
 
+use self::send::Sending;
 pub(super) use self::single::{attempt, once};
 use super::{
     plan::{LeaseOptions, Plan},
-    result::AttemptResult,
-    wait_state::WaitState,
     withdrawal::TokenOffer,
 };
 use crate::{
-    engine::{
-        Context, InFlight, Job, REQUEST_IN_FLIGHT, Response, Traffic, WindowSlot,
-        release_unconfirmed,
-    },
+    engine::{Context, InFlight, Job, REQUEST_IN_FLIGHT, WindowSlot, release_unconfirmed},
     lease::{Copies, Mailbox, RouteGuard, Subscriber},
     types::{Error, metadata, sync::try_spawn},
 };
@@ -44,6 +40,7 @@ pub(crate) struct PendingAcquire {
     subscriber: Option<Arc<Subscriber>>,
     /// Delivers the token's wakeups while it waits.
     route: Option<RouteGuard>,
+    sending: Option<Sending>,
     in_flight: InFlight,
     /// Kept until the store has certainly read the request.
     slot: Option<WindowSlot>,
@@ -68,6 +65,7 @@ impl PendingAcquire {
             lease_options: plan.lease_options,
             subscriber: None,
             route: None,
+            sending: None,
             in_flight: InFlight::default(),
             slot: None,
             offer: None,
@@ -190,57 +188,6 @@ impl PendingAcquire {
         });
     }
 
-    /// Waits for room in the client's window, unless this request has a slot that it has not used.
-    async fn admit(&mut self, wait: &WaitState<'_>) -> Result<(), StoreError> {
-        let is_follow_up = self.queued || self.is_uncertain();
-        if self.slot.is_none() || is_follow_up {
-            self.slot = None;
-            let is_urgent = is_follow_up || self.is_from_a_holder();
-            let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
-            let (names, limit) = (&self.request.names, wait.admission_limit());
-            self.slot = Some(WindowSlot::acquire(&self.context, names, traffic, limit).await?);
-        }
-        Ok(())
-    }
-
-    /// Sends the request and interprets its reply.
-    pub(crate) async fn ask(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-        let response = self.send(wait).await;
-        self.interpret(response)
-    }
-
-    /// Sends the request once there is room for it. Its timeout counts from then.
-    async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
-        let admitted = self.admit(wait).await;
-        let (context, now) = (&self.context, self.context.clock.now());
-        let (Ok(()), Some(slot)) = (&admitted, &self.slot) else {
-            let error = admitted.expect_err("an admitted request has a slot");
-            return Response { sent: now, received: now, result: Err(error) };
-        };
-        let by = wait.begin_request(now);
-        self.request.deadline = self.in_flight.add(context, by);
-        let call = context.call_at(now, context.store.acquire(&self.request, by));
-        let response = slot.send(context, now, call, |it| it.result.is_ok()).await;
-        let certain = match &response.result {
-            Ok(_) => true,
-            Err(error) => error.outcome() == Outcome::NotDone,
-        };
-        if certain {
-            self.in_flight.count -= 1;
-            self.slot = None;
-        }
-        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_transient));
-        response
-    }
-
-    /// Returns `true` for a re-entry or a latch step, which other tasks may be waiting for.
-    fn is_from_a_holder(&self) -> bool {
-        match &self.request.mode {
-            Mode::Owned(owner) => self.context.owners.was_last_granted(&self.request.names, owner),
-            mode => matches!(mode, Mode::CountDown { .. }),
-        }
-    }
-
     fn is_uncertain(&self) -> bool {
         self.in_flight.count > 0
     }
@@ -255,6 +202,7 @@ impl Drop for PendingAcquire {
         if self.context.is_forked() {
             return;
         }
+        self.sending = None;
         // Clean up even after a withdrawal, which may have overtaken the request.
         self.keep_token();
         if self.in_flight.count == 0 && !self.queued {

@@ -102,7 +102,7 @@ impl Drop for Place {
         let mut entry = match handle.take_baton() {
             Some(Baton::Guard(guard)) => return drop(self.hold(*guard)),
             Some(Baton::Entry(entry)) => Some(entry),
-            _ => self.entry.take().filter(|entry| entry.is_queued()),
+            _ => self.entry.take().filter(|entry| entry.is_active()),
         };
         handle.pass(|_, next| match next {
             Waiter::Follower(plan) => entry.take_if(|entry| entry.fits(plan)).map(Baton::Entry),

@@ -15,7 +15,7 @@ mod schedule;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Moment, Queued, StoreTime};
+use fencelock_core::{AcquireRequest, Moment, Queued, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
@@ -105,6 +105,11 @@ impl QueueEntry {
 
     pub(crate) fn is_queued(&self) -> bool {
         self.pending.as_ref().is_some_and(PendingAcquire::is_queued)
+    }
+
+    /// Returns `true` if the entry is queued, or its request awaits a reply.
+    pub(crate) fn is_active(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.is_queued() || pending.is_sending())
     }
 
     /// Returns the position in the last reply.
@@ -255,10 +260,7 @@ impl QueueEntry {
 
     async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.keeper.start()?;
-        let subscriber = self.context.subscriptions.live();
-        let tokens_wanted = wait.tokens_wanted();
-        let reserve = tokens_wanted.unwrap_or(0);
-        let barges = self.should_barge();
+        let (tokens_wanted, should_barge) = (wait.tokens_wanted(), self.should_barge());
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
             let mut pending = PendingAcquire::new(&context, plan);
@@ -267,19 +269,24 @@ impl QueueEntry {
             }
             pending
         });
-        let subscribed = pending.listen(subscriber, &self.mailbox);
-        let waiter = waiter(&context, plan, subscribed);
-        pending.request_enqueue(waiter.entry(), reserve);
-        pending.set_barging(barges);
-        if tokens_wanted.is_none() {
-            pending.keep_order();
+        if !pending.can_resume(wait) {
+            let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
+            let entry = waiter(&context, plan, subscribed).entry();
+            pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
+            pending.set_barging(should_barge);
+            if tokens_wanted.is_none() {
+                pending.keep_order();
+            }
         }
+        let &AcquireRequest { listener, place, barging: barges, reserve, .. } = pending.request();
+        let subscribed = listener.is_some();
         let tried_at = context.clock.now();
         self.tried_at = tried_at;
         wait.requests = wait.requests.saturating_add(1);
         wait.trace.count_request();
         wait.listen_at(&self.mailbox);
         let tried = pending.ask(wait).await?;
+        let waiter = waiter(&context, plan, subscribed);
         let error = match tried {
             AttemptResult::Granted(guard) => {
                 if plan.is_barging() {
@@ -295,7 +302,8 @@ impl QueueEntry {
                 self.last_request = times;
                 self.failures = 0;
                 wait.queued(&queued);
-                self.schedule.on_queued(&waiter, &queued, context.clock.now(), jitter);
+                let entry = place.unwrap_or_else(|| waiter.entry());
+                self.schedule.on_queued(&waiter, &entry, &queued, context.clock.now(), jitter);
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
                 }

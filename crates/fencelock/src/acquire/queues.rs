@@ -148,7 +148,7 @@ impl Followers for Gate<Queue> {
     fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>) {
         self.update(|queue, _| {
             (queue.seen, queue.checker) = (Some((view.clone(), at)), Weak::clone(checker));
-            (queue.last_error, queue.extra_slots) = (None, 0);
+            (queue.last_error, queue.extra_slots) = (None, queue.extra_slots.saturating_sub(1));
         });
     }
 
@@ -156,11 +156,8 @@ impl Followers for Gate<Queue> {
         self.update(|queue, _| queue.last_error = error.cloned());
     }
 
-    fn had_room(&self) {
-        self.update(|queue, _| {
-            queue.last_error = None;
-            queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
-        });
+    fn add_slot(&self) {
+        self.update(|queue, _| queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS));
     }
 
     fn tokens_wanted(&self) -> Option<u32> {

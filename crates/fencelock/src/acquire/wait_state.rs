@@ -17,7 +17,7 @@ use crate::{
 /// Rejected grants this far apart count as separate incidents.
 const INCIDENT_GAP: Duration = Duration::from_secs(30);
 
-/// A request cut off sooner than this is no evidence of an outage.
+/// A request cut off sooner than this, or than four round trips, is no evidence of an outage.
 const FAIR_TRY: Duration = Duration::from_millis(100);
 
 /// A sleeping waiter repeats its request this long before its limit, so that it does not report a
@@ -38,8 +38,8 @@ pub(super) trait Followers: Send + Sync {
     /// Reports the current outage, if there is one.
     fn failed(&self, error: Option<&Error>);
 
-    /// Reports that the store had room for the call's first request.
-    fn had_room(&self);
+    /// Lets one more task wait at the store, because the lock did not refuse this call.
+    fn add_slot(&self);
 
     /// Returns how many more fencing tokens to reserve, or `None` if the lease cannot be passed on.
     fn tokens_wanted(&self) -> Option<u32>;
@@ -77,7 +77,7 @@ pub(crate) struct WaitState<'a> {
     pub(super) requests: u32,
 }
 
-/// Tracks requests that failed because the caller itself did not run in time.
+/// Makes sure that a call has one real attempt, even if it reaches the store or resumes late.
 #[derive(Default)]
 struct Delay {
     /// How late the caller was for the last request.
@@ -100,6 +100,9 @@ impl<'a> WaitState<'a> {
         let start = context.clock.now();
         let limit = options.wait.unwrap_or_default().limit();
         let end = limit.map_or(Moment::NEVER, |wait| start.saturating_add(wait));
+        // A wait that is too short for a reply gets a whole attempt, as a wait of zero does.
+        let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < fair_try(context));
+        let extension = is_brief.then(|| context.patient_limit(start, Moment::NEVER));
         Self {
             context,
             options,
@@ -112,7 +115,7 @@ impl<'a> WaitState<'a> {
             followers: [None, None],
             mailbox: Weak::new(),
             attempt_end: None,
-            delay: Delay::default(),
+            delay: Delay { extension, ..Delay::default() },
             was_queued: false,
             reported_error: false,
             last_error: None,
@@ -130,7 +133,7 @@ impl<'a> WaitState<'a> {
         trace: &'a mut AcquireTrace,
     ) -> Self {
         let wait = Self::new(context, options, plan, trace);
-        Self { end: wait.start, ..wait }
+        Self { end: wait.start, delay: Delay::default(), ..wait }
     }
 
     /// Reports later replies and errors to `followers`.
@@ -198,6 +201,12 @@ impl<'a> WaitState<'a> {
     pub(super) fn begin_request(&mut self, now: Moment) -> Moment {
         if self.is_single_attempt() {
             return self.context.call_limit_from(now, self.request_limit());
+        }
+        if !self.delay.has_tried {
+            // After a backlog, each call gets its turn just before its limit. If that cut off its
+            // request, no call would ever succeed again.
+            let fair_end = now.saturating_add(fair_try(self.context));
+            self.delay.extension = self.delay.extension.max(Some(fair_end));
         }
         self.context.patient_limit(now, self.limit())
     }
@@ -321,7 +330,8 @@ impl<'a> WaitState<'a> {
             {
                 return Err(earlier);
             }
-            let was_brief = took < FAIR_TRY || tried_at >= self.last_check(self.start);
+            let was_brief =
+                took < fair_try(self.context) || tried_at >= self.last_check(self.start);
             if now >= self.end && was_brief && (self.seen.is_some() || self.was_queued) {
                 return Err(self.expired());
             }
@@ -400,6 +410,10 @@ impl<'a> WaitState<'a> {
             .with_lock(plan.names(), &context.display)
             .with_holder(holder)
     }
+}
+
+fn fair_try(context: &Context) -> Duration {
+    FAIR_TRY.max(context.round_trip.typical().saturating_mul(4))
 }
 
 fn is_outage(error: &Error) -> bool {

@@ -104,9 +104,12 @@ pub(crate) fn release_unconfirmed(
         let by = context.patient_limit(context.clock.now(), Moment::NEVER);
         let request = release.clone();
         try_spawn(async move {
-            let (here, _window) = (&permit.0, window);
-            let _keeper_retries =
-                send_release(here, &request, Moment::START, here.clock.now(), by).await;
+            let (here, now) = (&permit.0, permit.0.clock.now());
+            let sending = send_release(here, &request, Moment::START, now, by);
+            let _keeper_retries = match &window {
+                Some(slot) => slot.send(here, now, sending, Result::is_ok).await,
+                None => sending.await,
+            };
         });
     }
     let give_up = sent.last_by.saturating_add(ttl.into());

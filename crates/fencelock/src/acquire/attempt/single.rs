@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use fencelock_store::{Outcome, StoreError};
 
-use super::{AttemptResult, PendingAcquire};
-use crate::{acquire::wait_state::WaitState, types::Error};
+use super::PendingAcquire;
+use crate::{
+    acquire::{result::AttemptResult, wait_state::WaitState},
+    types::Error,
+};
 
 /// Makes one attempt, and another if the caller's own delay spoiled it.
 pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {

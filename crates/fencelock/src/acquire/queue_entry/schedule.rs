@@ -105,10 +105,12 @@ impl Schedule {
         self.due = now.saturating_add(waiter.pace() / 2);
     }
 
-    /// Sets the timer to the heartbeat or, near the front, to the end of the blocking lease.
+    /// Sets the timer to the heartbeat or, near the front, to the end of the blocking lease. `entry`
+    /// is what the request asked for.
     pub(super) fn on_queued(
         &mut self,
         waiter: &Waiter<'_>,
+        entry: &EnqueueRequest,
         queued: &Queued,
         now: Moment,
         jitter: impl Fn(Duration) -> Duration,
@@ -116,8 +118,11 @@ impl Schedule {
         let (place, holder) = (queued.position, &queued.busy.holder);
         let since = self.position.filter(|(it, _)| it.place == place).map_or(now, |(_, at)| at);
         self.position = Some((Position { place, waiting: holder.waiting }, since));
-        let mut interval =
-            if waiter.is_subscribed { waiter.entry().live / 3 } else { waiter.pace() / 2 };
+        let mut interval = if waiter.is_subscribed {
+            entry.live / 3
+        } else {
+            (waiter.pace() / 2).min(entry.live / 4)
+        };
         if place == 1 && waiter.checks_holder {
             interval = interval.min(LIVENESS_INTERVAL);
         }

@@ -1,0 +1,126 @@
+//! Sends the request of an attempt through the client's window.
+//!
+//! The attempt owns its request, so the request outlives a cancelled wait. Whoever continues the
+//! attempt gets the reply, even if each caller gives up in less than a round trip.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use fencelock_core::{Acquired, Mode, Moment};
+use fencelock_store::{BoxFuture, Outcome, StoreError, rt};
+
+use super::PendingAcquire;
+use crate::{
+    acquire::{
+        result::AttemptResult,
+        wait_state::{Followers, WaitState},
+    },
+    engine::{Response, Traffic, WindowSlot},
+    types::Error,
+};
+
+/// A request that awaits its reply.
+pub(super) struct Sending {
+    /// The mutex is never locked. It keeps `Queued` shareable between threads.
+    call: Mutex<BoxFuture<'static, Response<Acquired>>>,
+    sent: Moment,
+    by: Moment,
+    runtime: Option<rt::RuntimeId>,
+}
+
+/// Adds a slot to the local queues if a call is cancelled before its first reply. Otherwise a few
+/// slots could forever go to calls with less than a round trip left.
+struct Unanswered<'a, 'b>(&'a WaitState<'b>);
+
+impl Drop for Unanswered<'_, '_> {
+    fn drop(&mut self) {
+        self.0.followers().filter(|_| !self.0.was_refused).for_each(Followers::add_slot);
+    }
+}
+
+async fn until_answered<T>(wait: &WaitState<'_>, step: impl Future<Output = T>) -> T {
+    let unanswered = Unanswered(wait);
+    let output = step.await;
+    std::mem::forget(unanswered);
+    output
+}
+
+impl PendingAcquire {
+    /// Sends the request, or resumes the one in flight, and interprets its reply.
+    pub(crate) async fn ask(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
+        let response = self.send(wait).await;
+        self.interpret(response)
+    }
+
+    pub(crate) const fn is_sending(&self) -> bool {
+        self.sending.is_some()
+    }
+
+    /// Returns `true` if a request is in flight that `wait` can take over. Otherwise abandons it.
+    pub(crate) fn can_resume(&mut self, wait: &mut WaitState<'_>) -> bool {
+        self.sending.take_if(|sending| {
+            let now = self.context.clock.now();
+            // Its connection and timer belong to its runtime, which may be blocked.
+            sending.runtime != rt::runtime_id()
+                || !(now < sending.by && sending.by <= wait.begin_request(now))
+        });
+        self.is_sending()
+    }
+
+    /// Waits for room in the client's window, unless this request has a slot that it has not used.
+    pub(super) async fn admit(&mut self, wait: &WaitState<'_>) -> Result<(), StoreError> {
+        let is_follow_up = self.queued || self.is_uncertain();
+        if self.slot.is_none() || is_follow_up {
+            self.slot = None;
+            let is_urgent = is_follow_up || self.is_from_a_holder();
+            let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
+            let (names, limit) = (&self.request.names, wait.admission_limit());
+            let slot = WindowSlot::acquire(&self.context, names, traffic, limit);
+            self.slot = Some(until_answered(wait, slot).await?);
+        }
+        Ok(())
+    }
+
+    /// Starts the request once there is room for it. Its timeout counts from then.
+    async fn start(&mut self, wait: &mut WaitState<'_>) -> Result<(), StoreError> {
+        self.admit(wait).await?;
+        let (context, sent) = (Arc::clone(&self.context), self.context.clock.now());
+        let by = wait.begin_request(sent);
+        self.request.deadline = self.in_flight.add(&context, by);
+        let request = self.request.clone();
+        let call = async move { context.call_at(sent, context.store.acquire(&request, by)).await };
+        let (call, runtime) = (Mutex::new(Box::pin(call) as BoxFuture<'_, _>), rt::runtime_id());
+        self.sending = Some(Sending { call, sent, by, runtime });
+        Ok(())
+    }
+
+    pub(super) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
+        if !self.is_sending()
+            && let Err(error) = self.start(wait).await
+        {
+            let now = self.context.clock.now();
+            return Response { sent: now, received: now, result: Err(error) };
+        }
+        let (Some(slot), Some(Sending { call, sent, by, .. })) = (&self.slot, &mut self.sending)
+        else {
+            unreachable!("a request in flight has a slot");
+        };
+        let (call, by) = (call.get_mut().unwrap_or_else(PoisonError::into_inner), *by);
+        let call = slot.send(&self.context, *sent, call, |it| it.result.is_ok());
+        let response = until_answered(wait, call).await;
+        self.sending = None;
+        if !response.result.as_ref().is_err_and(|error| error.outcome() != Outcome::NotDone) {
+            self.in_flight.count -= 1;
+            self.slot = None;
+        }
+        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_transient));
+        response
+    }
+
+    /// Returns `true` for a re-entry or a latch step, which other tasks may be waiting for.
+    fn is_from_a_holder(&self) -> bool {
+        match &self.request.mode {
+            Mode::Owned(owner) => self.context.owners.was_last_granted(&self.request.names, owner),
+            mode => matches!(mode, Mode::CountDown { .. }),
+        }
+    }
+}
