@@ -126,6 +126,12 @@ impl PendingAcquire {
         release
     }
 
+    fn clean_up(&self) -> Job {
+        let mut release = self.release_request();
+        release.value.clone_from(&self.value);
+        self.in_flight.clean_up(release, self.request.ttl)
+    }
+
     /// Directs the wakeups of this token's lease to `subscriber`.
     fn set_subscriber(&mut self, subscriber: Option<Arc<Subscriber>>) {
         self.request.listener = subscriber.as_ref().and_then(|subscriber| subscriber.listener());
@@ -212,10 +218,7 @@ impl Drop for PendingAcquire {
         if matches!(self.request.mode, Mode::CountDown { .. }) {
             return;
         }
-        let mut release = self.release_request();
-        release.value = self.value.take();
         self.become_latest();
-        let (ttl, slot) = (self.request.ttl, self.slot.take());
-        release_unconfirmed(&self.context, release, &self.in_flight, ttl, slot);
+        release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
     }
 }

@@ -6,7 +6,7 @@ use fencelock_core::{
     Moment, NotHeld, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Shortened,
     StoreTime, Ttl,
 };
-use fencelock_store::{Reply, StoreError, StoreResult};
+use fencelock_store::{Reply, StoreError, StoreResult, rt};
 
 use super::{context::Context, keeper::Job, window::WindowSlot};
 use crate::{
@@ -88,32 +88,33 @@ fn ended(why: &NotHeld) -> Released {
     }
 }
 
-/// Releases a possible grant: once on this runtime, and through the keeper until it is certain.
+/// Runs the clean-up of a possible grant: once on this runtime, and then through the keeper until
+/// no copy of the request can arrive.
 ///
 /// The acquire's `window` slot is kept until that first release ends, because the store may not
-/// have read the acquire yet.
-pub(crate) fn release_unconfirmed(
-    context: &Arc<Context>,
-    release: ReleaseRequest,
-    sent: &InFlight,
-    ttl: Ttl,
-    window: Option<WindowSlot>,
-) {
-    // Without a runtime or a permit, leave the release to the keeper.
-    if let Some(permit) = CleanupPermit::begin(context) {
-        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
-        let request = release.clone();
-        try_spawn(async move {
-            let (here, now) = (&permit.0, permit.0.clock.now());
-            let sending = send_release(here, &request, Moment::START, now, by);
-            let _keeper_retries = match &window {
-                Some(slot) => slot.send(here, now, sending, Result::is_ok).await,
-                None => sending.await,
-            };
-        });
+/// have read the acquire yet. Its reply counts for the window in place of the acquire's.
+pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Option<WindowSlot>) {
+    let (permit, has_room) = CleanupPermit::begin(context);
+    if rt::runtime_id().is_none() || !(has_room || window.is_some()) {
+        return context.keeper.push(job);
     }
-    let give_up = sent.last_by.saturating_add(ttl.into());
-    context.keeper.push(Job::of_request(release, sent.copies(), give_up));
+    // The keeper steps in if this runtime is blocked or ends. Sending both releases at once would
+    // make a cancelled call cost more than a successful one.
+    let (request, now) = (job.request().clone(), context.clock.now());
+    let due = now.saturating_add(context.round_trip.typical().saturating_mul(3));
+    let backup = context.keeper.push_backup(job, due);
+    try_spawn(async move {
+        let (context, now) = (&permit.0, permit.0.clock.now());
+        let by = context.patient_limit(now, Moment::NEVER);
+        let sending = send_release(context, &request, Moment::START, now, by);
+        let result = match &window {
+            Some(slot) => slot.send(context, now, sending, Result::is_ok).await,
+            None => sending.await,
+        };
+        if let (Some(backup), Ok(reply)) = (backup, result) {
+            context.keeper.answered(context, backup, reply);
+        }
+    });
 }
 
 /// Limits the number of clean-up releases on the application's runtimes.
@@ -123,10 +124,10 @@ impl CleanupPermit {
     /// Each lasts at most one request, so more than this means that the store is unresponsive.
     const MAX: usize = 128;
 
-    fn begin(context: &Arc<Context>) -> Option<Self> {
-        let permit = Self(Arc::clone(context));
-        // A refused permit is counted too, and its `Drop` undoes that.
-        (context.inline_cleanups.fetch_add(1, Ordering::Relaxed) < Self::MAX).then_some(permit)
+    /// Counts a release, and returns whether it is within the limit.
+    fn begin(context: &Arc<Context>) -> (Self, bool) {
+        let running = context.inline_cleanups.fetch_add(1, Ordering::Relaxed);
+        (Self(Arc::clone(context)), running < Self::MAX)
     }
 }
 
@@ -157,6 +158,11 @@ impl InFlight {
         self.last_by = self.last_by.max(by);
         self.count += 1;
         deadline
+    }
+
+    /// Returns the job that undoes the request, which asked for a lease of `ttl`.
+    pub(crate) fn clean_up(&self, release: ReleaseRequest, ttl: Ttl) -> Job {
+        Job::of_request(release, self.copies(), self.last_by.saturating_add(ttl.into()))
     }
 
     pub(crate) fn copies(&self) -> Copies {

@@ -240,6 +240,6 @@ impl Drop for Exchange<'_> {
         }
         let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.to);
         release.retain = self.request.retain;
-        release_unconfirmed(self.context, release, &self.in_flight, self.request.ttl, None);
+        release_unconfirmed(self.context, self.in_flight.clean_up(release, self.request.ttl), None);
     }
 }

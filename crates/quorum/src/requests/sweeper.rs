@@ -264,7 +264,8 @@ async fn release(sweep: Sweep, limit: &NodeTimeout) {
         }
         let jitter = pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX) / 4.0);
         clock.sleep_until(now.saturating_add(pause - jitter).min(give_up)).await;
-        pause = pause.saturating_mul(2).min(Backoff::LONGEST_PAUSE);
+        // The node has confirmed the release, and a delayed request is rare.
+        pause = pause.saturating_mul(4);
     }
 }
 

@@ -12,7 +12,7 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use fencelock_core::{Moment, Names, ReleaseRequest, Released, Token};
-use fencelock_store::{Reply, StoreError, StoreErrorKind, rt};
+use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult, rt};
 
 use crate::{
     engine::{cleanup::send_release, context::Context},
@@ -86,6 +86,10 @@ impl Job {
         }
     }
 
+    pub(crate) const fn request(&self) -> &ReleaseRequest {
+        &self.request
+    }
+
     pub(crate) fn names(&self) -> &Names {
         &self.request.names
     }
@@ -124,7 +128,7 @@ impl Job {
     }
 
     /// Makes one attempt. Returns the retry time and the job unless it is finished.
-    async fn work(mut self, context: &Context) -> Option<(Moment, Self)> {
+    async fn work(self, context: &Context) -> Option<(Moment, Self)> {
         if self.deferred {
             // The work outlasted the lease, which has now expired.
             return None;
@@ -132,9 +136,32 @@ impl Job {
         let now = context.clock.now();
         let by = context.patient_limit(now, Moment::NEVER);
         let result = send_release(context, &self.request, self.min_hold_end, now, by).await;
+        self.after(context, result)
+    }
+
+    /// Handles the reply to a release that followed the acquire on its own connection. A copy is
+    /// then so unlikely to come later that the next attempt can wait for the request's timeout.
+    pub(super) fn after_own(
+        self,
+        context: &Context,
+        reply: Reply<Released>,
+    ) -> Option<(Moment, Self)> {
+        let pause = context.settings.request_timeout.saturating_mul(2);
+        Self { pause, ..self }.after(context, Ok(reply))
+    }
+
+    fn after(mut self, context: &Context, result: StoreResult<Released>) -> Option<(Moment, Self)> {
+        let mut until_refused = Duration::MAX;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,
-            Ok(_) => self.confirmed = true,
+            Ok(reply) => {
+                self.confirmed = true;
+                if let (Copies::Some { deadline: Some(deadline), .. }, Some(at)) =
+                    (self.copies, reply.at)
+                {
+                    until_refused = deadline.saturating_since(at);
+                }
+            }
             Err(error) if error.kind() == StoreErrorKind::Closed => return None,
             Err(error) => {
                 // Retry permanent errors too: an operator may fix the cause, and the lock blocks
@@ -154,8 +181,13 @@ impl Job {
             return None;
         }
         let jitter = self.pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX) / 4.0);
-        let again = now.saturating_add(self.pause - jitter).min(self.give_up);
-        self.pause = self.pause.saturating_mul(2).min(LONGEST_PAUSE);
+        let pause = (self.pause - jitter).min(until_refused.saturating_add(FIRST_PAUSE));
+        let again = now.saturating_add(pause).min(self.give_up);
+        // A late copy is rare, so a confirmed release is repeated only a few times.
+        self.pause = match self.confirmed {
+            true => self.pause.saturating_mul(4),
+            false => self.pause.saturating_mul(2).min(LONGEST_PAUSE),
+        };
         Some((again, self))
     }
 

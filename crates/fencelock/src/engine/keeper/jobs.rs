@@ -17,14 +17,17 @@ use fencelock_core::Moment;
 
 use super::job::{Job, Unconfirmed};
 
+/// A waiting job's due time and ID.
+pub(crate) type JobKey = (Moment, u64);
+
 #[derive(Default)]
 pub(super) struct Jobs {
     /// Ordered by due time, then by arrival.
-    waiting: BTreeMap<(Moment, u64), Job>,
+    waiting: BTreeMap<JobKey, Job>,
     /// The state of each running job when it started, by its ID.
     running: BTreeMap<u64, Option<Unconfirmed>>,
     /// The key in `waiting` of each deferred job, by the address of its lease.
-    deferred: HashMap<usize, (Moment, u64)>,
+    deferred: HashMap<usize, JobKey>,
     pushed: u64,
     confirmed: u64,
     /// The time of the last call to `start`.
@@ -37,8 +40,22 @@ impl Jobs {
 
     /// Adds a job behind those that are already due.
     pub(super) fn push(&mut self, job: Job) {
+        self.push_at(job, Moment::START);
+    }
+
+    /// Adds a job that is not sent before `due`.
+    pub(super) fn push_at(&mut self, job: Job, due: Moment) -> JobKey {
         self.pushed += 1;
-        self.waiting.insert((self.last_tick, self.pushed), job);
+        let key = (due.max(self.last_tick), self.pushed);
+        self.waiting.insert(key, job);
+        key
+    }
+
+    /// Starts a job that still waits for its first attempt, whether or not a slot is free.
+    pub(super) fn start_one(&mut self, key: JobKey) -> Option<Job> {
+        let job = self.waiting.remove(&key)?;
+        self.running.insert(key.1, job.unconfirmed());
+        Some(job)
     }
 
     /// Adds a job that is not sent until [`Jobs::resume`] is called for `lease`.
@@ -75,7 +92,7 @@ impl Jobs {
 
     /// Frees a slot and queues the job's retry. Returns `true` if a job may be waiting for the slot.
     pub(super) fn ended(&mut self, id: u64, again: Option<(Moment, Job)>) -> bool {
-        let is_awaited = self.running.len() == Self::RUNNING_MAX && !self.waiting.is_empty();
+        let is_awaited = self.running.len() >= Self::RUNNING_MAX && !self.waiting.is_empty();
         let was_unconfirmed = self.running.remove(&id).flatten().is_some();
         let is_pending = again.as_ref().is_some_and(|(_, job)| job.is_pending());
         self.confirmed += u64::from(was_unconfirmed && !is_pending);

@@ -37,11 +37,16 @@ use std::{
     },
 };
 
-use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_core::{Moment, Released};
+use fencelock_store::{Reply, rt};
 
 pub(crate) use self::job::Job;
-use self::{jobs::Jobs, leases::Leases, timers::Timer, work::Work};
+use self::{
+    jobs::{JobKey, Jobs},
+    leases::Leases,
+    timers::Timer,
+    work::Work,
+};
 use crate::{
     engine::{context::Context, stalls},
     lease::{LeaseCell, Timing},
@@ -204,16 +209,30 @@ impl Keeper {
 
     /// Queues a background release.
     pub(crate) fn push(&self, job: Job) {
-        self.queue(job, Jobs::push);
+        self.queue(job, Moment::START, Jobs::push);
+    }
+
+    /// Queues a release that the caller also sends itself. The keeper sends it at `due`, unless
+    /// [`Keeper::answered`] is called first.
+    pub(crate) fn push_backup(&self, job: Job, due: Moment) -> Option<JobKey> {
+        self.queue(job, due, |jobs, job| jobs.push_at(job, due))
+    }
+
+    /// Counts the caller's own release as the first attempt of its backup.
+    pub(crate) fn answered(&self, context: &Context, backup: JobKey, reply: Reply<Released>) {
+        let Some(job) = self.state().jobs.start_one(backup) else { return };
+        self.tried(backup.1, job.after_own(context, reply));
     }
 
     /// Queues the release of a lost lease. If scoped work is running, the release waits for
     /// [`Keeper::end_work`], and the lease expires if that comes too late.
     pub(crate) fn release_lost(&self, cell: &Arc<LeaseCell>) {
         // Decide under the lock, so that `end_work` finds the job.
-        self.queue(Job::of_lease(cell), |jobs, job| match cell.work.defers_release() {
-            true => jobs.defer(Arc::as_ptr(cell).addr(), job),
-            false => jobs.push(job),
+        self.queue(Job::of_lease(cell), Moment::START, |jobs, job| {
+            match cell.work.defers_release() {
+                true => jobs.defer(Arc::as_ptr(cell).addr(), job),
+                false => jobs.push(job),
+            }
         });
     }
 
@@ -226,15 +245,16 @@ impl Keeper {
         }
     }
 
-    fn queue(&self, job: Job, add: impl FnOnce(&mut Jobs, Job)) {
+    fn queue<T>(&self, job: Job, due: Moment, add: impl FnOnce(&mut Jobs, Job) -> T) -> Option<T> {
         let mut state = self.state();
         if let Err(error) = self.ensure(&mut state) {
             drop(state);
             tracing::warn!(lock = %job.names(), %error, "failed to release a lock; it will expire with its ttl");
-            return;
+            return None;
         }
-        add(&mut state.jobs, job);
-        self.wake_by(state, Moment::START);
+        let added = add(&mut state.jobs, job);
+        self.wake_by(state, due);
+        Some(added)
     }
 
     pub(crate) fn leases(&self) -> Vec<Arc<LeaseCell>> {
