@@ -27,7 +27,9 @@ use super::{
     withdrawal::TokenOffer,
 };
 use crate::{
-    engine::{Context, InFlight, Job, REQUEST_IN_FLIGHT, WindowSlot, release_unconfirmed},
+    engine::{
+        Context, InFlight, Job, Outstanding, REQUEST_IN_FLIGHT, WindowSlot, release_unconfirmed,
+    },
     lease::{Copies, Mailbox, RouteGuard, Subscriber},
     types::{Error, metadata, sync::try_spawn},
 };
@@ -42,6 +44,8 @@ pub(crate) struct PendingAcquire {
     route: Option<RouteGuard>,
     sending: Option<Sending>,
     in_flight: InFlight,
+    /// Set while the token may have a lease or a queue entry.
+    outstanding: Option<Outstanding>,
     /// Kept until the store has certainly read the request.
     slot: Option<WindowSlot>,
     /// Set if the keeper may release the token of a stalled task.
@@ -67,6 +71,7 @@ impl PendingAcquire {
             route: None,
             sending: None,
             in_flight: InFlight::default(),
+            outstanding: None,
             slot: None,
             offer: None,
             queued: false,
@@ -130,6 +135,21 @@ impl PendingAcquire {
         let mut release = self.release_request();
         release.value.clone_from(&self.value);
         self.in_flight.clean_up(release, self.request.ttl)
+    }
+
+    /// Returns `true` if the token may have a lease or a queue entry that must be undone. A latch
+    /// step is never undone, because waiters may have proceeded.
+    fn needs_clean_up(&self) -> bool {
+        (self.is_uncertain() || self.queued) && !matches!(self.request.mode, Mode::CountDown { .. })
+    }
+
+    /// Tells `close` how to undo this attempt, and whether to wait for a reply first.
+    fn report_to_close(&mut self, is_awaited: bool) {
+        match &self.outstanding {
+            _ if !self.needs_clean_up() => self.outstanding = None,
+            Some(outstanding) => outstanding.update(self.clean_up(), is_awaited),
+            None => self.outstanding = Some(Outstanding::new(&self.context, self.clean_up())),
+        }
     }
 
     /// Directs the wakeups of this token's lease to `subscriber`.
@@ -211,14 +231,11 @@ impl Drop for PendingAcquire {
         self.sending = None;
         // Clean up even after a withdrawal, which may have overtaken the request.
         self.keep_token();
-        if self.in_flight.count == 0 && !self.queued {
-            return;
+        if self.needs_clean_up() {
+            self.become_latest();
+            if !self.outstanding.as_ref().is_some_and(Outstanding::is_taken_over) {
+                release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
+            }
         }
-        // A latch step is never undone, because waiters may have proceeded.
-        if matches!(self.request.mode, Mode::CountDown { .. }) {
-            return;
-        }
-        self.become_latest();
-        release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
     }
 }

@@ -407,8 +407,9 @@ impl Client {
     ///   cancelled. If the work outlasts the lease, the lease expires.
     /// - The lock of a guard is released immediately, so stop its work before you call this.
     ///
-    /// The call waits up to two seconds for the releases, then closes the connections. If some
-    /// could not be attempted by then, the keeper sends them and closes the connections afterwards.
+    /// The call waits up to two seconds for the requests in flight and for the releases, then
+    /// closes the connections. If some releases could not be attempted by then, the keeper sends
+    /// them and closes the connections afterwards.
     ///
     /// # Cancel safety
     ///

@@ -16,8 +16,8 @@ pub(crate) use self::{
     cleanup::{InFlight, REQUEST_IN_FLIGHT, release_unconfirmed, send_release},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
     gate::{Gate, Policy, SlotHandle},
-    keeper::Job,
+    keeper::{Job, Outstanding},
     owners::{Registration, is_held_by, wake_winner},
     reserve::reserve_more,
-    window::{Traffic, WindowSlot, inspect},
+    window::{Traffic, WindowSlot, closed, inspect},
 };

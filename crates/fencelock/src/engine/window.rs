@@ -85,8 +85,7 @@ impl WindowSlot {
                 break;
             }
             if context.is_closed() || context.is_forked() {
-                let what = "the client was closed";
-                return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, what));
+                return Err(closed());
             }
             let now = context.clock.now();
             if now >= limit() {
@@ -114,6 +113,11 @@ impl WindowSlot {
         }
         result
     }
+}
+
+/// Returns the error of a request that was not sent because the client is closed.
+pub(crate) fn closed() -> StoreError {
+    StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, "the client was closed")
 }
 
 /// Inspects the first of `names` on behalf of a waiter. Returns `None` if that fails.

@@ -13,7 +13,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, InFlight, checked_ttl, loss_reason, release_unconfirmed},
+    engine::{Context, InFlight, Job, Outstanding, checked_ttl, loss_reason, release_unconfirmed},
     lease::{Granted, LeaseCell, LeaseInfo, Policy, Renewal},
     types::{Error, ErrorKind, Renew, Ticket, metadata},
 };
@@ -178,11 +178,18 @@ struct Exchange<'a> {
     context: &'a Arc<Context>,
     request: ExchangeRequest,
     in_flight: InFlight,
+    outstanding: Option<Outstanding>,
 }
 
 impl<'a> Exchange<'a> {
     fn new(context: &'a Arc<Context>, request: ExchangeRequest) -> Self {
-        Self { context, request, in_flight: InFlight::default() }
+        Self { context, request, in_flight: InFlight::default(), outstanding: None }
+    }
+
+    fn clean_up(&self) -> Job {
+        let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.to);
+        release.retain = self.request.retain;
+        self.in_flight.clean_up(release, self.request.ttl)
     }
 
     fn disarm(&mut self) {
@@ -195,6 +202,7 @@ impl<'a> Exchange<'a> {
         loop {
             let by = context.call_limit(limit);
             self.request.deadline = self.in_flight.add(context, by);
+            self.outstanding = Some(Outstanding::new(context, self.clean_up()));
             let response = context.call(context.store.exchange_token(&self.request, by)).await;
             let what = match response.result {
                 Ok(reply) => match reply.answer {
@@ -238,8 +246,6 @@ impl Drop for Exchange<'_> {
         if self.in_flight.count == 0 || self.context.is_forked() {
             return;
         }
-        let mut release = ReleaseRequest::new(self.request.names.clone(), self.request.to);
-        release.retain = self.request.retain;
-        release_unconfirmed(self.context, self.in_flight.clean_up(release, self.request.ttl), None);
+        release_unconfirmed(self.context, self.clean_up(), None);
     }
 }

@@ -7,7 +7,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Job, Traffic, WindowSlot, send_release},
+    engine::{Context, Job, Outstanding, Traffic, WindowSlot, send_release},
     lease::{Ending, LeaseCell},
     types::Error,
 };
@@ -64,6 +64,8 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     }
     let (context, cell) = (guard.context(), guard.cell());
     let turn = cell.end_turn();
+    // From here, `close` waits for this release instead of ending the lease.
+    let outstanding = Outstanding::new(context, Job::of_lease(cell));
     let ending = cell.releasing();
     context.keeper.remove(cell);
     let lost = match ending {
@@ -83,7 +85,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
             _ => {}
         }
     }
-    let mut unfinished = Unfinished { context, cell, is_over: false };
+    let mut unfinished = Unfinished { context, cell, is_over: false, _outstanding: outstanding };
     let request = cell.release_request();
     let released = {
         let sending = try_send(context, &request, cell.limits.min_hold_end());
@@ -100,7 +102,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     // granted or queued, so the keeper must continue.
     let stray = cell.info.stray.is_some();
     let confirmed = released.as_ref().is_ok_and(|released| *released != Released::Unknown);
-    if (confirmed && !stray) || context.is_closed() {
+    if (confirmed && !stray) || lost == Some(LossReason::Closed) {
         unfinished.is_over = true;
     }
     let released = released.map_err(|error| {
@@ -169,6 +171,7 @@ struct Unfinished<'a> {
     context: &'a Arc<Context>,
     cell: &'a LeaseCell,
     is_over: bool,
+    _outstanding: Outstanding,
 }
 
 impl Drop for Unfinished<'_> {

@@ -187,7 +187,7 @@ impl PendingAcquire {
         if let Mode::Owned(owner) = &request.mode {
             context.owners.granted(&request.names, owner);
         }
-        self.in_flight.count = 0;
+        (self.in_flight.count, self.outstanding) = (0, None);
         Ok(guard)
     }
 

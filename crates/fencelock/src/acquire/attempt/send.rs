@@ -14,7 +14,7 @@ use crate::{
         result::AttemptResult,
         wait_state::{Followers, WaitState},
     },
-    engine::{Response, Traffic, WindowSlot},
+    engine::{Response, Traffic, WindowSlot, closed},
     types::Error,
 };
 
@@ -48,7 +48,9 @@ impl PendingAcquire {
     /// Sends the request, or resumes the one in flight, and interprets its reply.
     pub(crate) async fn ask(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
         let response = self.send(wait).await;
-        self.interpret(response)
+        let result = self.interpret(response);
+        self.report_to_close(false);
+        result
     }
 
     pub(crate) const fn is_sending(&self) -> bool {
@@ -86,6 +88,12 @@ impl PendingAcquire {
         let (context, sent) = (Arc::clone(&self.context), self.context.clock.now());
         let by = wait.begin_request(sent);
         self.request.deadline = self.in_flight.add(&context, by);
+        self.report_to_close(true);
+        // Check this last, so that a concurrent `close` is either seen here or waits for the reply.
+        if context.is_closed() {
+            self.in_flight.count -= 1;
+            return Err(closed());
+        }
         let request = self.request.clone();
         let call = async move { context.call_at(sent, context.store.acquire(&request, by)).await };
         let (call, runtime) = (Mutex::new(Box::pin(call) as BoxFuture<'_, _>), rt::runtime_id());

@@ -20,6 +20,7 @@ mod exit;
 mod job;
 mod jobs;
 mod leases;
+mod outstanding;
 mod paused;
 mod renewals;
 mod shutdown;
@@ -40,10 +41,11 @@ use std::{
 use fencelock_core::{Moment, Released};
 use fencelock_store::{Reply, rt};
 
-pub(crate) use self::job::Job;
+pub(crate) use self::{job::Job, outstanding::Outstanding};
 use self::{
     jobs::{JobKey, Jobs},
     leases::Leases,
+    outstanding::Requests,
     timers::Timer,
     work::Work,
 };
@@ -74,6 +76,7 @@ struct State {
     /// The time of the next tick. A lease that is due earlier must wake the thread.
     next: Moment,
     jobs: Jobs,
+    requests: Requests,
     clients_gone: bool,
     /// The last job that `close` has waited for. The exit of the process does not wait again.
     awaited_by_close: u64,

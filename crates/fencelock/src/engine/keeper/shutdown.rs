@@ -33,20 +33,31 @@ impl Keeper {
         }
     }
 
-    /// Waits up to `limit` for pending releases.
-    pub(crate) async fn drain(&self, context: &Context, limit: Duration) {
+    /// Queues the clean-up of outstanding requests. Returns `true` if nothing is left to wait for.
+    fn clean_up_requests(&self, is_last_chance: bool) -> bool {
+        let mut guard = self.state();
+        let state = &mut *guard;
+        let is_done = state.requests.hand_over(&mut state.jobs, is_last_chance);
+        let (is_done, due) = (is_done && state.jobs.is_empty(), state.jobs.next());
+        self.wake_by(guard, due);
+        is_done
+    }
+
+    /// Waits up to `limit` for the requests in flight and for pending releases.
+    async fn drain(&self, context: &Context, limit: Duration) {
         let drained = async {
             loop {
                 let notified = self.drained_async.notified();
                 rt::pin!(notified);
                 notified.as_mut().enable();
-                if self.state().jobs.is_empty() {
+                if self.clean_up_requests(false) {
                     return;
                 }
                 notified.await;
             }
         };
         let _in_time = context.clock.timeout(limit, drained).await;
+        self.clean_up_requests(true);
     }
 
     /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
