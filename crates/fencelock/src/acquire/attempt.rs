@@ -134,7 +134,7 @@ impl PendingAcquire {
     fn clean_up(&self) -> Job {
         let mut release = self.release_request();
         release.value.clone_from(&self.value);
-        self.in_flight.clean_up(release, self.request.ttl)
+        self.in_flight.clean_up(release, self.request.ttl).in_mode(&self.request.mode)
     }
 
     /// Returns `true` if the token may have a lease or a queue entry that must be undone. A latch

@@ -76,10 +76,32 @@ impl PendingAcquire {
             let is_urgent = is_follow_up || self.is_from_a_holder();
             let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
             let (names, limit) = (&self.request.names, wait.admission_limit());
-            let slot = WindowSlot::acquire(&self.context, names, traffic, limit);
+            let slot = async {
+                if !is_follow_up {
+                    self.follow_own_releases(limit()).await;
+                }
+                WindowSlot::acquire(&self.context, names, traffic, limit).await
+            };
             self.slot = Some(until_answered(wait, slot).await?);
         }
         Ok(())
+    }
+
+    /// Waits until this client has attempted its pending releases of the same names.
+    async fn follow_own_releases(&self, limit: Moment) {
+        let (context, request) = (&self.context, &self.request);
+        let releases = &context.keeper.pending_releases;
+        let ahead = releases.ahead_of(&request.names, request.mode == Mode::Shared);
+        if !ahead.is_empty() {
+            let now = context.clock.now();
+            let longest = context.patient_limit(now, limit).saturating_since(now);
+            let attempted = async {
+                for release in &ahead {
+                    release.wait().await;
+                }
+            };
+            Box::pin(context.clock.timeout(longest, attempted)).await;
+        }
     }
 
     /// Starts the request once there is room for it. Its timeout counts from then.

@@ -11,9 +11,10 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use fencelock_core::{Moment, Names, ReleaseRequest, Released, Token};
+use fencelock_core::{Mode, Moment, Names, ReleaseRequest, Released, Token};
 use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult, rt};
 
+use super::precedence::{PendingReleases, Precedence};
 use crate::{
     engine::{cleanup::send_release, context::Context},
     lease::{Copies, LeaseCell},
@@ -28,6 +29,9 @@ pub(crate) struct Job {
     pub(super) give_up: Moment,
     /// Whether scoped work is still running, so that nothing may be sent.
     pub(super) deferred: bool,
+    is_read: bool,
+    /// Set until the first attempt has ended.
+    precedence: Option<Precedence>,
     copies: Copies,
     /// The delay before the next retry.
     pause: Duration,
@@ -68,6 +72,7 @@ impl Job {
         };
         let min_hold_end = cell.limits.min_hold_end();
         Self { min_hold_end, ..Self::of_request(cell.release_request(), copies, give_up) }
+            .in_mode(&cell.info.mode)
     }
 
     /// Creates a job for a request that may have been granted, or may yet be.
@@ -78,12 +83,24 @@ impl Job {
             min_hold_end,
             give_up,
             deferred: false,
+            is_read: false,
+            precedence: None,
             copies,
             pause: FIRST_PAUSE,
             warned: false,
             confirmed: false,
             last_error: None,
         }
+    }
+
+    /// Sets the mode of the lease, which is otherwise taken to exclude every other.
+    pub(crate) fn in_mode(self, mode: &Mode) -> Self {
+        Self { is_read: *mode == Mode::Shared, ..self }
+    }
+
+    /// Makes later acquires of the same names wait for the first attempt.
+    pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>) -> Self {
+        Self { precedence: Some(pending.add(self.names(), self.is_read)), ..self }
     }
 
     pub(crate) const fn request(&self) -> &ReleaseRequest {
@@ -151,6 +168,7 @@ impl Job {
     }
 
     fn after(mut self, context: &Context, result: StoreResult<Released>) -> Option<(Moment, Self)> {
+        self.precedence = None;
         let mut until_refused = Duration::MAX;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,

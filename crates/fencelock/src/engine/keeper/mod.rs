@@ -22,6 +22,7 @@ mod jobs;
 mod leases;
 mod outstanding;
 mod paused;
+mod precedence;
 mod renewals;
 mod shutdown;
 mod slab;
@@ -46,6 +47,7 @@ use self::{
     jobs::{JobKey, Jobs},
     leases::Leases,
     outstanding::Requests,
+    precedence::PendingReleases,
     timers::Timer,
     work::Work,
 };
@@ -67,6 +69,7 @@ pub(crate) struct Keeper {
     drained: Condvar,
     drained_async: rt::sync::Notify,
     renewals: AtomicU64,
+    pub(crate) pending_releases: Arc<PendingReleases>,
 }
 
 #[derive(Default)]
@@ -212,12 +215,13 @@ impl Keeper {
 
     /// Queues a background release.
     pub(crate) fn push(&self, job: Job) {
-        self.queue(job, Moment::START, Jobs::push);
+        self.queue(job.ahead_of_acquires(&self.pending_releases), Moment::START, Jobs::push);
     }
 
     /// Queues a release that the caller also sends itself. The keeper sends it at `due`, unless
     /// [`Keeper::answered`] is called first.
     pub(crate) fn push_backup(&self, job: Job, due: Moment) -> Option<JobKey> {
+        let job = job.ahead_of_acquires(&self.pending_releases);
         self.queue(job, due, |jobs, job| jobs.push_at(job, due))
     }
 
@@ -234,7 +238,7 @@ impl Keeper {
         self.queue(Job::of_lease(cell), Moment::START, |jobs, job| {
             match cell.work.defers_release() {
                 true => jobs.defer(Arc::as_ptr(cell).addr(), job),
-                false => jobs.push(job),
+                false => jobs.push(job.ahead_of_acquires(&self.pending_releases)),
             }
         });
     }

@@ -1,0 +1,74 @@
+//! Makes an acquire wait for its client's pending release of the same name.
+//!
+//! The keeper has its own connection, so nothing else keeps the two in order, and a `try_lock`
+//! would be refused by the guard that its caller has just dropped.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use fencelock_core::{LockName, Names};
+use fencelock_store::rt;
+
+/// Set once a release has been attempted.
+pub(crate) type Attempted = Arc<rt::sync::SetOnce<()>>;
+
+/// A name, and whether it is held for reading.
+type Key = (LockName, bool);
+
+/// The last release of each name that has not been attempted yet. Releases start in order.
+#[derive(Default)]
+pub(crate) struct PendingReleases {
+    latest: Mutex<HashMap<Key, Attempted>>,
+    /// Spares most acquires the mutex.
+    is_any: AtomicBool,
+}
+
+/// Holds up acquires until it is dropped.
+pub(super) struct Precedence {
+    all: Arc<PendingReleases>,
+    names: Names,
+    is_read: bool,
+    attempted: Attempted,
+}
+
+impl PendingReleases {
+    fn latest(&self) -> MutexGuard<'_, HashMap<Key, Attempted>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(self: &Arc<Self>, names: &Names, is_read: bool) -> Precedence {
+        let (attempted, mut latest) = (Attempted::default(), self.latest());
+        latest.extend(names.iter().map(|name| ((name.clone(), is_read), Arc::clone(&attempted))));
+        self.is_any.store(true, Ordering::Release);
+        Precedence { all: Arc::clone(self), names: names.clone(), is_read, attempted }
+    }
+
+    /// Returns the releases that an acquire of `names` must follow. Readers do not exclude readers.
+    pub(crate) fn ahead_of(&self, names: &Names, is_read: bool) -> Vec<Attempted> {
+        if !self.is_any.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        let keys = names.iter().flat_map(|name| [(name.clone(), false), (name.clone(), !is_read)]);
+        let latest = self.latest();
+        keys.filter_map(|key| latest.get(&key).cloned()).collect()
+    }
+}
+
+impl Drop for Precedence {
+    fn drop(&mut self) {
+        let mut latest = self.all.latest();
+        for key in self.names.iter().map(|name| (name.clone(), self.is_read)) {
+            if latest.get(&key).is_some_and(|last| Arc::ptr_eq(last, &self.attempted)) {
+                latest.remove(&key);
+            }
+        }
+        self.all.is_any.store(!latest.is_empty(), Ordering::Release);
+        drop(latest);
+        let _first = self.attempted.set(());
+    }
+}
