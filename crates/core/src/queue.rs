@@ -66,6 +66,12 @@ pub struct EnqueueRequest {
     pub claim: Ttl,
     /// How long the entry lasts without a poll, in whole milliseconds.
     pub live: Duration,
+    /// Whether a set that moves to another name's queue reserves the names before that one.
+    ///
+    /// Sets then collect their names in ascending order, so that one of them always wins. Each
+    /// reservation lasts for the claim, or until a request without this flag gives it up. Otherwise
+    /// a set gives up its reservation when it moves. A store may ignore the flag.
+    pub keeps_reservations: bool,
 }
 
 impl EnqueueRequest {
@@ -75,7 +81,7 @@ impl EnqueueRequest {
     /// Creates a request with the given claim period and lifetime.
     #[must_use]
     pub fn new(claim: Ttl, live: Duration) -> Self {
-        Self { claim, live }
+        Self { claim, live, keeps_reservations: false }
     }
 }
 

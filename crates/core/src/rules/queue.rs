@@ -107,9 +107,6 @@ impl Rules {
         if !known && length >= self.max_waiting {
             return Acquired::Refused(Refusal::QueueFull);
         }
-        if records.len() > 1 {
-            self.leave_other_lines(records, lines, index, request.token, now);
-        }
         let place = QueueEntry {
             token: request.token,
             is_set: records.len() > 1,
@@ -125,6 +122,10 @@ impl Rules {
             barging: request.barging,
             mode: request.mode.clone(),
         };
+        if place.is_set {
+            let keeps = enqueue.keeps_reservations && !request.barging;
+            self.move_set(records, lines, index, &place, keeps, now);
+        }
         let position = lines.put(index, place);
         // Notify the holder of the first waiter, since it may be passing the lease locally.
         if length == 0
@@ -137,20 +138,36 @@ impl Rules {
         Acquired::Queued(Queued::new(busy, position))
     }
 
-    /// Removes a set's other queue entries and reservations when it moves to another name's queue.
-    fn leave_other_lines(
+    /// Removes a set's other queue entries when it waits at `index`, and gives up its reservations.
+    /// If the set `keeps` them and comes from another name, it reserves all earlier names instead.
+    fn move_set(
         &self,
         records: &mut Records,
         lines: &mut dyn QueueStorage,
         index: usize,
-        token: Token,
+        place: &QueueEntry,
+        keeps: bool,
         now: StoreNow,
     ) {
+        let token = place.token;
+        let keeps = keeps
+            && (0..records.len()).filter(|other| *other != index).any(|other| {
+                records[other].as_ref().is_some_and(|record| record.is_reserved_for(token, now))
+                    || lines.has(other, token)
+            });
         for (other, slot) in records.iter_mut().enumerate() {
             if other == index {
                 continue;
             }
             let mut left = lines.remove(other, token);
+            if keeps && other < index {
+                if !slot.as_ref().is_some_and(|record| record.is_live(now)) {
+                    let previous = slot.as_ref().and_then(|record| record.fencing_token);
+                    *slot = Some(handed(place.clone(), previous, None, previous, now));
+                    announce(lines, other, place.claim.as_duration(), now);
+                }
+                continue;
+            }
             if let Some(record) = slot.as_mut().filter(|r| r.is_reserved_for(token, now)) {
                 // Clear the token so that it is not retired. The set will retry with it.
                 record.state = RecordState::Free;

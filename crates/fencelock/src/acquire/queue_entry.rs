@@ -11,6 +11,7 @@
 //! Wakeups are optional, because the [`Schedule`] repeats the request without them.
 
 mod barging;
+mod reservations;
 mod schedule;
 
 use std::{sync::Arc, time::Duration};
@@ -19,7 +20,10 @@ use fencelock_core::{AcquireRequest, Moment, Queued, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
-use self::schedule::{Schedule, Waiter};
+use self::{
+    reservations::Reservations,
+    schedule::{Schedule, Waiter},
+};
 use super::{
     attempt::PendingAcquire,
     plan::Plan,
@@ -49,6 +53,7 @@ pub(crate) struct QueueEntry {
     /// When the store executed the last answered request, and when it was sent.
     last_request: Option<(StoreTime, Moment)>,
     schedule: Schedule,
+    reservations: Reservations,
     /// When the last request was sent, whatever its result.
     tried_at: Moment,
     failures: u32,
@@ -74,6 +79,7 @@ impl QueueEntry {
             offer: None,
             last_request: None,
             schedule: Schedule::default(),
+            reservations: Reservations::default(),
             tried_at: Moment::START,
             failures: 0,
             should_subscribe: false,
@@ -158,7 +164,7 @@ impl QueueEntry {
             // Resend now, so that the store learns of the subscription.
             Some(Some(_)) => self.schedule.resend_now(),
             Some(None) => {
-                let waiter = waiter(&self.context, &self.plan, false);
+                let waiter = waiter(&self.context, &self.plan, &self.reservations, false);
                 self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
             }
             None => {}
@@ -255,6 +261,7 @@ impl QueueEntry {
     fn finish(&mut self) {
         self.pending = None;
         self.schedule = Schedule::default();
+        self.reservations.on_new_token();
         self.is_racing = false;
     }
 
@@ -271,7 +278,9 @@ impl QueueEntry {
         });
         if !pending.can_resume(wait) {
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
-            let entry = waiter(&context, plan, subscribed).entry();
+            let keeps = plan.names().len() > 1 && self.reservations.on_send(context.clock.now());
+            let mut entry = waiter(&context, plan, &self.reservations, subscribed).entry();
+            entry.keeps_reservations = keeps;
             pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
             pending.set_barging(should_barge);
             if tokens_wanted.is_none() {
@@ -286,7 +295,7 @@ impl QueueEntry {
         wait.trace.count_request();
         wait.listen_at(&self.mailbox);
         let tried = pending.ask(wait).await?;
-        let waiter = waiter(&context, plan, subscribed);
+        let waiter = waiter(&context, plan, &self.reservations, subscribed);
         let error = match tried {
             AttemptResult::Granted(guard) => {
                 if plan.is_barging() {
@@ -304,6 +313,10 @@ impl QueueEntry {
                 wait.queued(&queued);
                 let entry = place.unwrap_or_else(|| waiter.entry());
                 self.schedule.on_queued(&waiter, &entry, &queued, context.clock.now(), jitter);
+                let until = context.clock.now().saturating_add(waiter.keep_for);
+                let until = entry.keeps_reservations.then_some(until);
+                self.reservations.on_queued(plan.names(), &queued.busy.name, until);
+                self.schedule.resend_by(self.reservations.until());
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
                 }
@@ -361,7 +374,17 @@ impl QueueEntry {
     }
 }
 
-fn waiter<'a>(context: &Context, plan: &'a Plan, is_subscribed: bool) -> Waiter<'a> {
+fn waiter<'a>(
+    context: &Context,
+    plan: &'a Plan,
+    reservations: &Reservations,
+    is_subscribed: bool,
+) -> Waiter<'a> {
+    let round_trip = context.round_trip.typical();
+    let keep_for = match plan.names().len() {
+        1 => Duration::ZERO,
+        _ => reservations.keep_for(round_trip, plan.ttl()),
+    };
     Waiter {
         mode: plan.mode(),
         ttl: plan.ttl(),
@@ -370,6 +393,7 @@ fn waiter<'a>(context: &Context, plan: &'a Plan, is_subscribed: bool) -> Waiter<
         is_subscribed,
         checks_holder: context.store.capabilities().binding,
         longest_interval: retake::interval(plan, Duration::MAX),
-        round_trip: context.round_trip.typical(),
+        round_trip,
+        keep_for,
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct Waiter<'a> {
     pub(super) checks_holder: bool,
     pub(super) longest_interval: Duration,
     pub(super) round_trip: Duration,
+    /// For how long a set keeps a name that is reserved for it, which its claim must outlast.
+    pub(super) keep_for: Duration,
 }
 
 impl Waiter<'_> {
@@ -58,8 +60,10 @@ impl Waiter<'_> {
             // A party that misses its round would wait for the next one, so the claim must outlast
             // the heartbeat. It blocks no other client.
             Mode::Meeting { .. } => self.ttl.as_duration() / 2,
-            _ if self.is_subscribed => self.claim.max(self.reaction()),
-            _ => self.claim.max(self.pace()),
+            _ if self.is_subscribed => {
+                self.claim.max(self.reaction().saturating_add(self.keep_for))
+            }
+            _ => self.claim.max(self.pace().saturating_add(self.keep_for)),
         };
         let live = match (self.is_subscribed, self.is_barging) {
             (true, false) => EnqueueRequest::LIVE,

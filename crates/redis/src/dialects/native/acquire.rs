@@ -126,6 +126,11 @@ pub(super) fn push_enqueue(call: &mut Request, executor: &Executor, request: &Ac
     };
     let line = match request.barging {
         true => b"1",
+        false
+            if request.names.len() > 1 && request.place.is_some_and(|it| it.keeps_reservations) =>
+        {
+            b"3"
+        }
         false if executor.queue_hints.is_probable(&request.names) => b"2",
         false => b"0",
     };

@@ -11,7 +11,8 @@
 --       4 deadline  16 digits of server time in us: refused later than this; all 9 or absent: never
 --       5 wish      absent, or 1-8 claim_ms, all 0: no place is wanted; 9-16 live_ms,
 --                   17-26 retain_ms, 27 '1' if the line does not matter, '2' if it does and there
---                   probably is one, else '0'; 28-31 how many fencing tokens are reserved above
+--                   probably is one, '3' if it does and a set keeps its reservations, else '0';
+--                   28-31 how many fencing tokens are reserved above
 --                   the grant's own; 32 the mark of channels and 33- what they begin with: see
 --                   line.lua
 --    and either no more, or all of
@@ -159,8 +160,16 @@ if busy then
     end
     record.line = line
   end
+  -- A set that comes from another name may reserve the names before the busy one.
+  local kept = 0
+  for i = 1, sub(wish, 27, 27) == '3' and count or 0 do
+    local other = seen[i]
+    if other and i ~= busy and (is_reserved(other, token) or other.line and other.line.mine) then
+      kept = busy - 1
+    end
+  end
   -- A set that moves on to the line of another name holds nothing and waits nowhere else.
-  for i = 1, count do
+  for i = kept + 1, count do
     local other = seen[i]
     if other and i ~= busy then
       local left = other.line and other.line.mine
@@ -191,6 +200,21 @@ if busy then
   local place, tell_holder = leave_place(KEYS[busy], record, asked, bits, reserve, '')
   if not place then
     return now .. 'b' .. format('%04d', busy) .. who(record)
+  end
+  for i = 1, kept do
+    local other = seen[i] or { fence = none }
+    if not other.live then
+      if other.line and other.line.mine and not withdraw(KEYS[i], other.line) then
+        return now .. 'f' .. format('%04d', i) .. 'u'
+      end
+      local entry = parse_place(line.seen[line.mine], line.mine)
+      local reserved = handed(other, entry)
+      seen[i] = reserved
+      store(KEYS[i], reserved)
+      if reserved.line then
+        announce(KEYS[i], reserved.line, entry.claim * 1000)
+      end
+    end
   end
   settle()
   if tell_holder then
