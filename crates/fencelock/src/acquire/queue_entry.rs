@@ -164,7 +164,7 @@ impl QueueEntry {
             // Resend now, so that the store learns of the subscription.
             Some(Some(_)) => self.schedule.resend_now(),
             Some(None) => {
-                let waiter = waiter(&self.context, &self.plan, &self.reservations, false);
+                let waiter = waiter(&self.context, &self.plan, &self.reservations, false, 0);
                 self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
             }
             None => {}
@@ -279,7 +279,9 @@ impl QueueEntry {
         if !pending.can_resume(wait) {
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
             let keeps = plan.names().len() > 1 && self.reservations.on_send(context.clock.now());
-            let mut entry = waiter(&context, plan, &self.reservations, subscribed).entry();
+            let mut entry =
+                waiter(&context, plan, &self.reservations, subscribed, self.schedule.place())
+                    .entry();
             entry.keeps_reservations = keeps;
             pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
             pending.set_barging(should_barge);
@@ -295,7 +297,7 @@ impl QueueEntry {
         wait.trace.count_request();
         wait.listen_at(&self.mailbox);
         let tried = pending.ask(wait).await?;
-        let waiter = waiter(&context, plan, &self.reservations, subscribed);
+        let waiter = waiter(&context, plan, &self.reservations, subscribed, 0);
         let error = match tried {
             AttemptResult::Granted(guard) => {
                 if plan.is_barging() {
@@ -379,6 +381,7 @@ fn waiter<'a>(
     plan: &'a Plan,
     reservations: &Reservations,
     is_subscribed: bool,
+    place: u32,
 ) -> Waiter<'a> {
     let round_trip = context.round_trip.typical();
     let keep_for = match plan.names().len() {
@@ -386,6 +389,7 @@ fn waiter<'a>(
         _ => reservations.keep_for(round_trip, plan.ttl()),
     };
     Waiter {
+        place,
         mode: plan.mode(),
         ttl: plan.ttl(),
         claim: plan.claim,

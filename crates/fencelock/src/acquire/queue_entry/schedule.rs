@@ -31,6 +31,8 @@ pub(super) struct Waiter<'a> {
     pub(super) claim: Duration,
     pub(super) is_barging: bool,
     pub(super) is_subscribed: bool,
+    /// The last known place in the queue, or zero.
+    pub(super) place: u32,
     /// Whether only a request detects that the holder's process has exited.
     pub(super) checks_holder: bool,
     pub(super) longest_interval: Duration,
@@ -49,9 +51,12 @@ impl Waiter<'_> {
         self.round_trip.saturating_mul(4)
     }
 
-    /// Returns the time to find a grant without a wakeup.
+    /// Returns the time to find a grant without a wakeup. Further back, a waiter can poll less often,
+    /// because each exclusive holder ahead of it takes a poll and a release.
     fn pace(&self) -> Duration {
-        self.within_ttl(SHORTEST_PACE.max(self.reaction())).into()
+        let ahead = if self.mode.is_exclusive() { self.place } else { 0 };
+        let until_first = FASTEST_POLL.max(self.reaction()).saturating_mul(ahead).min(self.claim);
+        self.within_ttl(SHORTEST_PACE.max(self.reaction()).max(until_first)).into()
     }
 
     /// Returns the claim and the lifetime to ask for.
@@ -91,6 +96,10 @@ impl Schedule {
         self.position.map(|(position, _)| position)
     }
 
+    pub(super) fn place(&self) -> u32 {
+        self.position().map_or(0, |position| position.place)
+    }
+
     pub(super) fn resend_now(&mut self) {
         self.due = Moment::START;
     }
@@ -122,6 +131,7 @@ impl Schedule {
         let (place, holder) = (queued.position, &queued.busy.holder);
         let since = self.position.filter(|(it, _)| it.place == place).map_or(now, |(_, at)| at);
         self.position = Some((Position { place, waiting: holder.waiting }, since));
+        let waiter = Waiter { place, ..*waiter };
         let mut interval = if waiter.is_subscribed {
             entry.live / 3
         } else {
