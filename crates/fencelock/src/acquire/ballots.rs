@@ -137,7 +137,7 @@ impl Ballots {
         let interval = retake::interval(wait.plan, POLL_INTERVAL - jitter(POLL_INTERVAL / 4));
         let lease_end = busy.holder.remaining.map(|left| left.saturating_add(ONE_TICK));
         let poll_at = clock.now().saturating_add(interval.min(lease_end.unwrap_or(interval)));
-        let poll_at = poll_at.min(wait.last_check(clock.now()));
+        let poll_at = poll_at.min(wait.next_check(clock.now()));
         let mut wakeups = entries.wait_for_wakeups(wait, poll_at).await;
         if wakeups < MAJORITY_WAKEUPS {
             // Other waiters were woken too, or have the same timer.

@@ -96,7 +96,7 @@ impl Waiter {
             let clock = &wait.context.clock;
             let interval = POLL_INTERVAL - jitter(POLL_INTERVAL / 8);
             let until = clock.now().saturating_add(lease_end.min(interval)).min(wait.end);
-            let until = until.min(wait.last_check(clock.now()));
+            let until = until.min(wait.next_check(clock.now()));
             self.until_notified(clock.sleep_until(until)).await;
             return !wait.is_over();
         }

@@ -23,6 +23,8 @@ pub(crate) struct LockOptions {
     pub(crate) wait: Option<Wait>,
     /// How long the caller has already waited elsewhere, for the error message.
     pub(crate) waited: Duration,
+    /// Whether a long wait is normal, as in an election.
+    pub(crate) is_standby: bool,
     pub(crate) claim: Option<Duration>,
     /// If set, the waiter polls with this strategy instead of queueing.
     pub(crate) retry: Option<RetryStrategy>,
@@ -53,6 +55,7 @@ impl LockOptions {
             ttl,
             wait: None,
             waited: Duration::ZERO,
+            is_standby: false,
             claim: None,
             retry: None,
             order: Order::default(),

@@ -184,7 +184,7 @@ impl QueueEntry {
             return Ok(Some(guard));
         }
         wait.was_queued |= self.is_queued();
-        self.schedule.resend_by(wait.last_check(self.tried_at));
+        self.schedule.resend_by(wait.next_check(self.tried_at));
         if self.schedule.due() > self.context.clock.now() {
             if wait.is_over() {
                 return Err(wait.expired());

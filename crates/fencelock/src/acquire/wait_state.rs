@@ -9,7 +9,7 @@ use fencelock_core::{Busy, Mode, Moment, Queued};
 
 use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
-    engine::Context,
+    engine::{Context, LongWait},
     lease::{Mailbox, Subscriber},
     types::{BusyView, Error, ErrorKind, HolderView, Position, rounded},
 };
@@ -63,6 +63,7 @@ pub(crate) struct WaitState<'a> {
     /// The deadline of a single attempt, once it has begun.
     attempt_end: Option<Moment>,
     delay: Delay,
+    long_wait: LongWait,
     /// Whether the caller waited in a queue, which shows that the lock is busy.
     pub(super) was_queued: bool,
     /// Whether the last request failed and `on_store_error` was called.
@@ -103,7 +104,12 @@ impl<'a> WaitState<'a> {
         // A wait that is too short for a reply gets a whole attempt, as a wait of zero does.
         let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < fair_try(context));
         let extension = is_brief.then(|| context.patient_limit(start, Moment::NEVER));
+        let long_wait = match plan.mode().kind().is_held() && !options.is_standby {
+            true => LongWait::new(context, start.saturating_sub(options.waited)),
+            false => LongWait::EXEMPT,
+        };
         Self {
+            long_wait,
             context,
             options,
             plan,
@@ -253,6 +259,12 @@ impl<'a> WaitState<'a> {
         self.end.saturating_sub(LAST_CHECK)
     }
 
+    /// Returns when a sleeping waiter must ask again: for its last check, or to report its wait.
+    pub(super) fn next_check(&self, previous: Moment) -> Moment {
+        let report = Some(self.long_wait.due()).filter(|due| previous < *due);
+        self.last_check(previous).min(report.unwrap_or(Moment::NEVER))
+    }
+
     /// Returns when the wait gives up on a failing store.
     pub(super) fn limit(&self) -> Moment {
         let context = self.context;
@@ -299,6 +311,7 @@ impl<'a> WaitState<'a> {
         {
             self.context.owners.wake(&busy.name, owner);
         }
+        self.long_wait.check(self.context, self.plan.names(), || situation(self.plan, &view));
         self.see(view, now);
     }
 
@@ -351,6 +364,7 @@ impl<'a> WaitState<'a> {
         if now >= self.retry_limit(&error) {
             return Err(error);
         }
+        self.long_wait.check(self.context, self.plan.names(), || error.to_string());
         if let Some(on_store_error) = &self.options.on_store_error {
             self.reported_error = true;
             on_store_error(Some(&error));
@@ -410,6 +424,11 @@ impl<'a> WaitState<'a> {
             .with_lock(plan.names(), &context.display)
             .with_holder(holder)
     }
+}
+
+fn situation(plan: &Plan, view: &BusyView) -> String {
+    let situation = view.holder.situation();
+    if plan.names().len() > 1 { format!("`{}` is {situation}", view.name) } else { situation }
 }
 
 fn fair_try(context: &Context) -> Duration {

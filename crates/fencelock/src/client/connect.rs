@@ -157,6 +157,16 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets how long a call waits for a lock before the client logs a warning, with the holder or
+    /// the outage. The default is 30 seconds, and zero disables the warning.
+    ///
+    /// A client warns once for each lock, however many tasks wait for it, and again after ten times
+    /// this duration. Elections, latches and barriers are exempt.
+    pub fn warn_after(mut self, warn_after: Duration) -> Self {
+        self.settings.warn_after = warn_after;
+        self
+    }
+
     /// Sets how long the store keeps a name's record after its last use. The default is ten
     /// minutes.
     pub fn retain(mut self, retain: Duration) -> Self {

@@ -181,6 +181,11 @@ impl QuorumBuilder {
         Self { each: self.each.drift(drift), ..self }
     }
 
+    /// Sets when a long wait is logged. See [`ClientBuilder::warn_after`].
+    pub fn warn_after(self, warn_after: Duration) -> Self {
+        Self { each: self.each.warn_after(warn_after), ..self }
+    }
+
     /// Sets the timeout for a request to the whole quorum. See [`ClientBuilder::request_timeout`].
     pub fn request_timeout(self, request_timeout: Duration) -> Self {
         Self { each: self.each.request_timeout(request_timeout), ..self }

@@ -3,7 +3,7 @@
 //! On a quorum, a client that releases and immediately re-acquires would always win, because the
 //! others have not been notified yet. It therefore backs off once, long enough for them to react.
 //! On a store with a queue, a barging client requests hand-offs for these names. The same bounded
-//! map records the last owner of each re-entrant mutex.
+//! map records the last owner of each re-entrant mutex, and the last warning about a long wait.
 
 use std::{
     collections::HashMap,
@@ -37,6 +37,25 @@ impl<T: Clone> Contested<T> {
             }
             return;
         };
+        Self::insert(&mut known, names, value);
+    }
+
+    /// Returns the value of a name if it `stands`, and otherwise replaces it.
+    pub(crate) fn note_unless(
+        &self,
+        names: &Names,
+        value: T,
+        stands: impl FnOnce(&T) -> bool,
+    ) -> Option<T> {
+        let mut known = self.names();
+        let standing = known.get(names.first()).cloned().filter(stands);
+        if standing.is_none() {
+            Self::insert(&mut known, names, value);
+        }
+        standing
+    }
+
+    fn insert(known: &mut HashMap<LockName, T>, names: &Names, value: T) {
         if known.len() >= Self::MOST {
             known.clear();
         }

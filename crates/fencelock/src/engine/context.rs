@@ -42,6 +42,8 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     /// Whether a first connection to a healthy store can outlast one request.
     pub(crate) needs_warm_up: bool,
+    /// Zero disables the warning.
+    pub(crate) warn_after: Duration,
     pub(crate) retain: Retain,
     pub(crate) label: Option<String>,
     /// The default polling strategy for stores without a queue.
@@ -56,6 +58,7 @@ impl Default for Settings {
             connect_timeout: Duration::from_secs(2),
             discovery: Duration::ZERO,
             needs_warm_up: false,
+            warn_after: Duration::from_secs(30),
             retain: Retain::DEFAULT,
             label: None,
             retry: RetryStrategy::default(),
@@ -77,6 +80,8 @@ pub(crate) struct Context {
     pub(crate) contested: Contested<()>,
     /// Until when barging waiters request hand-offs, by name.
     pub(crate) hand_offs_until: Contested<Moment>,
+    /// Until when a long wait is not reported again, by name.
+    pub(super) silent_until: Contested<Moment>,
     pub(crate) owners: Owners,
     /// The store's address for messages, without its password.
     pub(crate) display: Arc<str>,
@@ -135,6 +140,7 @@ impl Context {
             round_trip: RoundTrip::default(),
             contested: Contested::default(),
             hand_offs_until: Contested::default(),
+            silent_until: Contested::default(),
             owners: Owners::default(),
             display: Arc::from(display),
             identity: Arc::from(identity),

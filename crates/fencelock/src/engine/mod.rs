@@ -5,6 +5,7 @@ mod contested;
 mod context;
 mod gate;
 mod keeper;
+mod long_wait;
 mod owners;
 mod reserve;
 mod reused;
@@ -17,6 +18,7 @@ pub(crate) use self::{
     context::{Context, Response, Settings, checked_ttl, loss_reason},
     gate::{Gate, Policy, SlotHandle},
     keeper::{Job, Outstanding},
+    long_wait::LongWait,
     owners::{Registration, is_held_by, wake_winner},
     reserve::reserve_more,
     window::{Traffic, WindowSlot, closed, inspect},

@@ -9,7 +9,7 @@ use fencelock_core::{Inspection, Moment, Names};
 use fencelock_store::rt::{self, sync::watch};
 
 use crate::{
-    engine::{Context, Gate, Policy, SlotHandle, inspect},
+    engine::{Context, Gate, LongWait, Policy, SlotHandle, inspect},
     guard::Held,
     types::Error,
 };
@@ -51,6 +51,7 @@ impl Queue {
         names: &Names,
         end: Moment,
     ) -> Result<Place, Error> {
+        let long_wait = LongWait::new(context, context.clock.now());
         let entered = Arc::clone(&self.0).try_enter(&());
         if entered.is_err() && context.clock.now() < end {
             context.check_can_wait(names)?;
@@ -74,7 +75,7 @@ impl Queue {
                     biased;
                     _ = released.changed() => {}
                     _ = held.lost() => {}
-                    () = gone_from_store(context, &held) => {}
+                    () = gone_from_store(context, &held, long_wait) => {}
                 }
             };
             if place.keep_during(context.clock.timeout_at(end, ended)).await.is_some() {
@@ -86,12 +87,14 @@ impl Queue {
 }
 
 /// Completes once the store no longer shows a holder, as after a forced release.
-async fn gone_from_store(context: &Context, held: &Held) {
+async fn gone_from_store(context: &Context, held: &Held, mut long_wait: LongWait) {
     loop {
         context.clock.sleep_until(context.clock.now().saturating_add(BACK_OFF)).await;
         if let Some(Inspection::Free { .. }) = inspect(context, held.names()).await {
             return;
         }
+        long_wait
+            .check(context, held.names(), || "held by another task of this registry".to_owned());
     }
 }
 

@@ -74,7 +74,8 @@ impl Election {
     /// [`Election::campaign`].
     pub const INFO_KEY: &str = "info";
 
-    pub(crate) fn new(client: Client, mutex: Mutex) -> Self {
+    pub(crate) fn new(client: Client, mut mutex: Mutex) -> Self {
+        mutex.options.is_standby = true;
         Self { client, mutex: mutex.strict_fifo().require_fencing() }
     }
 
