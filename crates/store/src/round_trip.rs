@@ -37,19 +37,13 @@ impl RoundTrip {
         newer.min(older)
     }
 
-    /// Returns how long a reply may take before it is overdue.
-    #[must_use]
-    pub fn overdue_after(&self) -> Duration {
-        let [newer, older] = self.samples();
-        newer.max(older).saturating_mul(3)
-    }
-
     /// Returns a timeout that replies will probably meet, from `least` to `stretch` times as long.
     /// It doubles with each timeout, so that a slower store can be measured at all.
     #[must_use]
     pub fn timeout(&self, least: Duration, stretch: u32) -> Duration {
         let doubled = Duration::from_nanos(self.unanswered.load(Relaxed)).saturating_mul(2);
-        self.overdue_after().max(doubled).clamp(least, least.saturating_mul(stretch.max(1)))
+        let [newer, older] = self.samples();
+        newer.max(older).saturating_mul(3).max(doubled).clamp(least, least.saturating_mul(stretch.max(1)))
     }
 
     fn samples(&self) -> [Duration; 2] {

@@ -30,10 +30,10 @@ use crate::{
     types::Error,
 };
 
-/// The lifetime of a queue entry after a ballot. A dead waiter absorbs wakeups for this long.
-const LIVE: Duration = Duration::from_secs(15);
 /// Bounds the delay caused by a wakeup that went to a paused process.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// On a distant quorum, ballots are this many round trips apart, or they would keep colliding.
+const POLL_ROUND_TRIPS: u32 = 128;
 /// A waiter is woken by the first node, and again once a majority has chosen it, which rules out a
 /// majority for any other waiter.
 const MAJORITY_WAKEUPS: u32 = 2;
@@ -52,6 +52,10 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
         context.clock.sleep_until(begin).await;
     }
     retry::lock(wait, ballots, &context.settings.retry).await
+}
+
+fn poll_interval(context: &Context) -> Duration {
+    POLL_INTERVAL.max(context.round_trip.typical().saturating_mul(POLL_ROUND_TRIPS))
 }
 
 /// The ballots of one wait.
@@ -86,7 +90,9 @@ impl Strategy for Ballots {
         let mut pending = PendingAcquire::new(context, plan);
         pending.set_barging(true);
         if pending.listen(subscriber, &mailbox) {
-            pending.request_enqueue(EnqueueRequest::new(plan.ttl(), LIVE), 0);
+            // A dead waiter absorbs wakeups until its entry expires.
+            let live = poll_interval(context).saturating_mul(3);
+            pending.request_enqueue(EnqueueRequest::new(plan.ttl(), live), 0);
         }
         wait.listen_at(&mailbox);
         let tried = pending.ask(wait).await?;
@@ -134,7 +140,8 @@ impl Ballots {
     async fn sleep(&mut self, wait: &WaitState<'_>, busy: &Busy) -> bool {
         let Some(entries) = &self.entries else { return true };
         let clock = &wait.context.clock;
-        let interval = retake::interval(wait.plan, POLL_INTERVAL - jitter(POLL_INTERVAL / 4));
+        let interval = poll_interval(wait.context);
+        let interval = retake::interval(wait.plan, interval - jitter(interval / 4));
         let lease_end = busy.holder.remaining.map(|left| left.saturating_add(ONE_TICK));
         let poll_at = clock.now().saturating_add(interval.min(lease_end.unwrap_or(interval)));
         let poll_at = poll_at.min(wait.next_check(clock.now()));

@@ -302,14 +302,21 @@ impl Context {
     /// Works like [`Context::call_limit`], reusing the caller's clock reading.
     pub(crate) fn call_limit_from(&self, now: Moment, limit: Moment) -> Moment {
         let discovery = if self.was_reached() { Duration::ZERO } else { self.settings.discovery };
-        now.saturating_add(self.settings.request_timeout).saturating_add(discovery).min(limit)
+        let timeout = self.settings.request_timeout;
+        let timeout = self.expected_reply().clamp(timeout, timeout * MAX_STRETCH);
+        now.saturating_add(timeout).saturating_add(discovery).min(limit)
     }
 
-    /// Works like [`Context::call_limit_from`], but allows a slow store more time. This suits
-    /// requests that would otherwise be repeated.
+    /// Works like [`Context::call_limit_from`], but allows more time after a timeout or a late reply.
+    /// This suits requests that would otherwise be repeated.
     pub(crate) fn patient_limit(&self, now: Moment, limit: Moment) -> Moment {
         let timeout = self.round_trip.timeout(self.settings.request_timeout, MAX_STRETCH);
         self.call_limit_from(now, limit).max(now.saturating_add(timeout).min(limit))
+    }
+
+    /// Returns how long the store may take to reply before that is unusual.
+    pub(crate) fn expected_reply(&self) -> Duration {
+        self.round_trip.typical().saturating_mul(3)
     }
 
     /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.

@@ -259,7 +259,7 @@ async fn raise(
     let mut pause = FIRST_PAUSE;
     loop {
         guard.check_live()?;
-        let by = context.patient_limit(context.clock.now(), guard.deadline());
+        let by = context.call_limit(guard.deadline());
         let response = context.call(context.store.raise_fence(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             Ok(Raised::Raised) => return Ok(None),

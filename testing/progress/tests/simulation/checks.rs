@@ -6,7 +6,9 @@ use crate::{
     call::Access,
     history::{Call, Outcome},
     run::Outcomes,
-    scenario::{Arrivals, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind, ms},
+    scenario::{
+        Arrivals, BRIEF_WAIT, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
+    },
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,13 +77,20 @@ impl Judge<'_> {
 
     /// Returns `true` if the store is too slow for the default timeout of a single attempt.
     fn defeats_single_attempts(&self) -> bool {
-        let Scenario { patience, store, lock, .. } = *self.scenario;
-        let is_single = patience == Patience::OneAttempt || lock == Lock::Latch;
+        let Scenario { patience, store, .. } = *self.scenario;
+        let is_single = matches!(patience, Patience::OneAttempt | Patience::Wait(BRIEF_WAIT));
         is_single
             && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
     }
 
     fn recovery(&self) -> Option<String> {
+        // Tasks that cancel their calls and retry at once can ask for more than any lock can serve.
+        if let (Arrivals::Loop { tasks, .. }, Patience::Timeout(limit)) =
+            (self.scenario.arrivals, self.scenario.patience)
+            && self.scenario.cost() * tasks > limit
+        {
+            return None;
+        }
         let [before, after] = [0, 1].map(|index| self.grants_in(&self.periods[index]));
         // The margin covers the chance in a small number of arrivals.
         let is_low = after + 2 * before.isqrt() + 1 < before * 3 / 4;
@@ -180,6 +189,14 @@ impl Judge<'_> {
             scenario.disturbance,
             Disturbance::None | Disturbance::LongHolder | Disturbance::LatencyStep(_)
         );
+        if let (Arrivals::Burst { calls }, Service::OneByOne(service)) =
+            (scenario.arrivals, scenario.link.service)
+            && scenario.clients > 4
+            && service * calls > scenario.ttl / 6
+        {
+            // The initial windows of so many clients add up to a backlog of several seconds.
+            return None;
+        }
         if !self.outcomes.kept_bystander && (answers || scenario.disturbed_for < scenario.ttl / 3) {
             return Some("the bystander lost its lease".to_owned());
         }

@@ -8,6 +8,9 @@ pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// A wait limit that is shorter than most round trips.
+pub(crate) const BRIEF_WAIT: Duration = ms(2);
+
 /// How a waiter learns that a lock is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreKind {
@@ -207,7 +210,7 @@ impl Scenario {
     fn draw_load(&mut self, random: &mut StdRng) {
         let limit = (self.cycle() * 5).max(ms(pick(random, &[300, 2_000])));
         let (wait, timeout) = (Patience::Wait(limit), Patience::Timeout(limit));
-        let (brief, unlimited) = (Patience::Wait(ms(2)), Patience::Unlimited);
+        let (brief, unlimited) = (Patience::Wait(BRIEF_WAIT), Patience::Unlimited);
         self.patience = match self.lock {
             Lock::Latch | Lock::Barrier => unlimited,
             _ => pick(

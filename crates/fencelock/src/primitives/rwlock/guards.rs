@@ -148,7 +148,7 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
     let mut pause = FIRST_PAUSE;
     loop {
         guard.check_live()?;
-        let by = context.patient_limit(context.clock.now(), guard.deadline());
+        let by = context.call_limit(guard.deadline());
         let response = context.call(context.store.downgrade(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             // The store may still have the lease after its local deadline.
