@@ -43,7 +43,11 @@ impl RoundTrip {
     pub fn timeout(&self, least: Duration, stretch: u32) -> Duration {
         let doubled = Duration::from_nanos(self.unanswered.load(Relaxed)).saturating_mul(2);
         let [newer, older] = self.samples();
-        newer.max(older).saturating_mul(3).max(doubled).clamp(least, least.saturating_mul(stretch.max(1)))
+        newer
+            .max(older)
+            .saturating_mul(3)
+            .max(doubled)
+            .clamp(least, least.saturating_mul(stretch.max(1)))
     }
 
     fn samples(&self) -> [Duration; 2] {

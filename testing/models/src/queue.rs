@@ -14,6 +14,7 @@
 //! Time does not advance while a client has an action due, such as a poll.
 
 mod client;
+pub mod sets;
 mod world;
 
 use stateright::{Model, Property};

@@ -23,6 +23,7 @@ mod outages;
 mod ownership;
 mod postgres;
 mod postgres_primitives;
+mod progress;
 mod quorum;
 mod redislock;
 mod refresh;

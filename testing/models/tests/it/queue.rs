@@ -1,6 +1,6 @@
 //! Checks the wait queue model exhaustively, and that its deliberate bugs are found.
 
-use fencelock_models::queue::{Fault, Queue};
+use fencelock_models::queue::{Fault, Queue, sets::Sets};
 use stateright::{HasDiscoveries, Model as _};
 
 use crate::checker::{assert_violates, explore};
@@ -70,4 +70,24 @@ fn unchecked_release_is_detected() {
 #[test]
 fn waiter_without_polling_is_detected() {
     assert_found(Fault::NoTimer, IDLENESS);
+}
+
+#[test]
+fn one_of_several_overlapping_sets_always_wins() {
+    for names in [["ab", "ab", "ab", "a", "b"], ["ab", "bc", "ac", "abc", "b"]] {
+        let count = explore(Sets { clients: names.map(|names| (names, true)).to_vec() });
+        assert!(count >= 100, "the model has become small: {count} states");
+    }
+}
+
+#[test]
+fn released_clients_and_one_that_keeps_reservations_do_not_deadlock() {
+    explore(Sets { clients: vec![("ab", true), ("ab", false), ("ab", true), ("b", false)] });
+    explore(Sets { clients: vec![("abc", true), ("bc", true), ("ac", false), ("b", false)] });
+}
+
+#[test]
+fn sets_that_give_up_every_reservation_livelock() {
+    let sets = Sets { clients: ["ab", "ab", "ab", "a", "b"].map(|names| (names, false)).to_vec() };
+    assert_violates(sets.checker().spawn_bfs(), &[Sets::PROGRESS]);
 }

@@ -156,3 +156,110 @@ impl Schedule {
         self.resend_by(now.saturating_add(shortest.max(now.saturating_since(since) / 2)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use fencelock_core::{Busy, Holder, LockName};
+
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    const fn at(millis: u64) -> Moment {
+        Moment::from_nanos(millis * 1_000_000)
+    }
+
+    fn no_jitter(_: Duration) -> Duration {
+        Duration::ZERO
+    }
+
+    fn subscribed() -> Waiter<'static> {
+        Waiter {
+            mode: &Mode::Exclusive,
+            ttl: Ttl::from_millis(30_000).expect("a ttl"),
+            claim: ms(3_000),
+            is_barging: false,
+            is_subscribed: true,
+            place: 0,
+            checks_holder: false,
+            longest_interval: Duration::MAX,
+            round_trip: ms(1),
+            keep_for: Duration::ZERO,
+        }
+    }
+
+    fn polling() -> Waiter<'static> {
+        Waiter { is_subscribed: false, ..subscribed() }
+    }
+
+    /// Handles a reply at `now`, in which the holder has `left` to run.
+    fn queue(schedule: &mut Schedule, waiter: Waiter<'_>, place: u32, left: u64, now: u64) {
+        let busy = Busy::new(LockName::new("job").expect("a name"), Holder::new(Some(ms(left))));
+        schedule.on_queued(&waiter, &waiter.entry(), &Queued::new(busy, place), at(now), no_jitter);
+    }
+
+    #[test]
+    fn entry_outlasts_the_time_that_its_waiter_needs() {
+        for (waiter, claim, live) in [
+            (subscribed(), 3_000, 30_000),
+            (Waiter { is_barging: true, ..subscribed() }, 3_000, 3_000),
+            (Waiter { round_trip: ms(2_000), ..subscribed() }, 8_000, 30_000),
+            (Waiter { round_trip: ms(9_000), ..subscribed() }, 30_000, 30_000),
+            (Waiter { keep_for: ms(6_000), ..subscribed() }, 6_004, 30_000),
+            (Waiter { mode: &Mode::Meeting { parties: 2 }, ..subscribed() }, 15_000, 30_000),
+            (Waiter { claim: ms(100), ..polling() }, 500, 1_000),
+            (Waiter { round_trip: ms(300), ..polling() }, 3_000, 2_400),
+            (Waiter { place: 2_000, ..polling() }, 3_000, 6_000),
+        ] {
+            let entry = waiter.entry();
+            assert_eq!((entry.claim.as_duration(), entry.live), (ms(claim), ms(live)));
+        }
+    }
+
+    #[test]
+    fn next_request_is_the_heartbeat_or_follows_the_end_of_the_lease() {
+        for (waiter, place, left, due) in [
+            (subscribed(), 1, 30_000, 10_000),
+            (subscribed(), 1, 700, 702),
+            (subscribed(), 16, 700, 732),
+            (subscribed(), 17, 700, 10_000),
+            (Waiter { checks_holder: true, ..subscribed() }, 1, 30_000, 120),
+            (Waiter { checks_holder: true, ..subscribed() }, 2, 30_000, 10_000),
+            (Waiter { longest_interval: ms(1_000), ..subscribed() }, 1, 30_000, 1_000),
+            (polling(), 1, 30_000, 250),
+            // The entry was sent with a short lifetime, before its place was known.
+            (polling(), 200, 30_000, 250),
+            (Waiter { place: 200, ..polling() }, 200, 30_000, 1_000),
+            (Waiter { place: 200, ..polling() }, 3, 30_000, 250),
+            (Waiter { place: 200, mode: &Mode::Shared, ..polling() }, 200, 30_000, 250),
+        ] {
+            let mut schedule = Schedule::default();
+            queue(&mut schedule, waiter, place, left, 0);
+            assert_eq!(schedule.due(), at(due), "at place {place} with {left} ms left");
+        }
+    }
+
+    #[test]
+    fn waiter_without_wakeups_polls_faster_while_the_queue_moves() {
+        let mut schedule = Schedule::default();
+        for (now, place, due) in [(0, 2, 20), (100, 2, 150), (900, 2, 1_150), (1_000, 1, 1_010)] {
+            queue(&mut schedule, polling(), place, 30_000, now);
+            schedule.on_unsubscribed(&polling(), at(now));
+            assert_eq!(schedule.due(), at(due));
+        }
+    }
+
+    #[test]
+    fn wakeups_only_bring_the_request_forward() {
+        let mut schedule = Schedule::default();
+        queue(&mut schedule, subscribed(), 1, 30_000, 0);
+        schedule.on_next(at(20_000), no_jitter);
+        assert_eq!(schedule.due(), at(10_000));
+        schedule.on_next(at(3_000), no_jitter);
+        assert_eq!(schedule.due(), at(3_002));
+        schedule.resend_now();
+        assert_eq!(schedule.due(), Moment::START);
+    }
+}

@@ -44,7 +44,7 @@ impl Keeper {
     }
 
     /// Waits up to `limit` for the requests in flight and for pending releases.
-    async fn drain(&self, context: &Context, limit: Duration) {
+    pub(crate) async fn drain(&self, context: &Context, limit: Duration) {
         let drained = async {
             loop {
                 let notified = self.drained_async.notified();

@@ -351,12 +351,41 @@ const KEYS: [&str; 3] = ["fencelock:a", "fencelock:b%25", "fencelock:c%0A"];
 
 #[test]
 fn random_operations_match_the_table() {
+    compare_sequences(&(modes(), prop::collection::vec(step(), 1..40), any::<bool>()));
+}
+
+/// Each token keeps its names, so that sets often move between queues with their reservations.
+#[test]
+fn waiting_sets_match_the_table() {
+    const NAMES_OF: [&[u8]; TOKENS as usize] = [&[0, 1, 2], &[0, 2], &[1, 2], &[0], &[1], &[2]];
+    let call = |token: u8| Args::new(NAMES_OF[usize::from(token)].iter().copied(), token, 5_000, 0);
+    let acquire = (0..TOKENS, listener(), prop::bool::weighted(0.8)).prop_map(
+        move |(token, listener, keeps)| {
+            let queue = Queue {
+                entry_ms: Some((500, 30_000)),
+                listener,
+                reserve: keeps.into(),
+                ..Queue::default()
+            };
+            Step::Acquire(Args { queue, ..call(token) }, 0)
+        },
+    );
+    let step = prop_oneof![
+        12 => acquire,
+        4 => (3..TOKENS).prop_map(move |token| Step::Call(Call::Release(call(token)))),
+        1 => (0..3u8).prop_map(move |token| Step::Call(Call::Release(call(token)))),
+        1 => prop::sample::select(vec![600u64, 4_000]).prop_map(Step::Advance),
+    ];
+    let modes = Just(std::array::from_fn(|_| Mode::Exclusive));
+    compare_sequences(&(modes, prop::collection::vec(step, 10..40), Just(false)));
+}
+
+fn compare_sequences(sequence: &impl Strategy<Value = ([Mode; MODES], Vec<Step>, bool)>) {
     let (harness, cases) = (Harness::start(), cases(150, 4_000));
     let Harness { subscription, subscriber, store, server, runtime } = &harness;
     let offset = std::cell::Cell::new(Duration::ZERO);
     let (compared, cut_short) = (std::cell::Cell::new(0u32), std::cell::Cell::new(0u32));
-    let sequence = (modes(), prop::collection::vec(step(), 1..40), any::<bool>());
-    harness.run(file!(), cases, &sequence, |(modes, steps, batched)| {
+    harness.run(file!(), cases, sequence, |(modes, steps, batched)| {
         let tokens = (0..TOKENS).map(|_| rt::fresh_token()).collect();
         let mut table = LockTable::default();
         let gone = rt::fresh_listener();

@@ -55,6 +55,7 @@ pub struct Queue {
     /// How long the claim and the queue entry last.
     pub entry_ms: Option<(u64, u64)>,
     pub listener: Option<usize>,
+    /// A set reserves no fencing tokens, so for a set this selects `keeps_reservations`.
     pub reserve: u32,
     pub barging: bool,
     pub unattended: bool,
@@ -117,6 +118,9 @@ impl Fixture {
                     (args.queue.entry_ms.map(queue_entry), listener(args));
                 (request.reserve, request.barging) = (args.queue.reserve, args.queue.barging);
                 request.unattended = args.queue.unattended;
+                if let Some(place) = &mut request.place {
+                    place.keeps_reservations = args.names.len() > 1 && args.queue.reserve > 0;
+                }
                 Request::Acquire(request)
             }
             Call::Renew(batch) => {

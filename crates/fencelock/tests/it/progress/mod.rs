@@ -1,0 +1,5 @@
+//! Tests progress on real stores. The simulation in `testing/progress` covers many more cases.
+
+mod own_requests;
+mod sets;
+mod slow_store;

@@ -1,0 +1,107 @@
+//! A client's own requests in flight neither block it nor outlive it unreported.
+
+use fencelock::{
+    Client,
+    testing::{Fault, Operation},
+};
+use fencelock_testkit::{Proxy, RedisServer};
+
+use crate::support::{
+    Simulation, TestStore, is_free, millis, name, secs, started, take, until, within,
+};
+
+async fn try_after_each_drop(store: TestStore) {
+    let client = store.tolerant_client();
+    let can = client.capabilities().modes;
+    for round in 0..20 {
+        let mutex = client.mutex(format!("mutex:{round}"));
+        drop(mutex.lock().await.unwrap());
+        assert!(mutex.try_lock().await.unwrap().granted().is_some(), "{client:?}");
+        if can.shared && can.permits {
+            let lock = client.rwlock(format!("rw:{round}"));
+            drop(lock.read().await.unwrap());
+            drop(lock.try_write().await.unwrap().granted().expect("the reader is gone"));
+            assert!(lock.try_read().await.unwrap().granted().is_some(), "{client:?}");
+            let pool = client.semaphore(format!("pool:{round}"), 2);
+            drop((pool.acquire().await.unwrap(), pool.acquire().await.unwrap()));
+            assert!(pool.try_acquire_many(2).await.unwrap().granted().is_some(), "{client:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn dropped_guard_does_not_refuse_its_own_client() {
+    let others = [TestStore::redis("redisson"), TestStore::quorum().await];
+    for store in TestStore::all_variants().into_iter().chain(others) {
+        try_after_each_drop(store).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn dropped_guard_does_not_refuse_its_own_client_needs_postgres() {
+    try_after_each_drop(TestStore::postgres()).await;
+}
+
+#[tokio::test]
+async fn reader_does_not_wait_for_the_release_of_another() {
+    let sim = Simulation::new();
+    let lock = sim.client.rwlock("job");
+    sim.faulty.inject(Operation::Release, Fault::HoldRequest);
+    drop(lock.read().await.unwrap());
+    assert!(crate::support::poll_once(lock.try_read()).is_some());
+}
+
+#[tokio::test]
+async fn close_waits_for_an_acquire_in_flight_and_frees_its_lock() {
+    for dialect in ["native", "plain", "redisson"] {
+        let server = RedisServer::start();
+        let proxy = Proxy::start(&server);
+        let client = |url| Client::builder(url).dialect(dialect).request_timeout(secs(10)).build();
+        let (client, observer) = (client(proxy.url()).unwrap(), client(server.url()).unwrap());
+        take(client.mutex("warm")).await.release().await;
+        proxy.hold_replies();
+        let mutex = client.mutex("job");
+        let task = tokio::spawn(async move { mutex.run(|_| std::future::pending::<()>()).await });
+        until("the grant is held back", || proxy.held_replies() > 0).await;
+        let closing = started(client.try_close()).await;
+        proxy.release_replies();
+        // On a very slow machine the limit of `close` can pass, and it must then say so.
+        assert!(closing.await.is_err() || is_free(&observer, "job").await, "{dialect}");
+        within(task).await.unwrap().unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn close_reports_and_undoes_an_acquire_that_is_never_answered() {
+    let sim = Simulation::connected().await;
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
+    let mutex = sim.mutex("job");
+    let _unpolled = started(mutex.lock()).await;
+    let errors = sim.client.clone().try_close().await.unwrap_err();
+    let names: Vec<_> = errors.iter().map(|error| error.names().unwrap().first().clone()).collect();
+    assert_eq!(names, [name("job")]);
+    until("the lock is free", || !sim.is_held("job")).await;
+}
+
+#[tokio::test]
+async fn close_removes_the_entry_of_a_waiter_that_does_not_run() {
+    let sim = Simulation::connected().await;
+    sim.hold_as_other("job");
+    let _queued = sim.mutex("job").enqueue().await.unwrap();
+    sim.client.clone().try_close().await.unwrap();
+    assert_eq!(sim.waiting("job"), 0);
+}
+
+#[tokio::test]
+async fn quorum_repeats_the_release_of_a_cancelled_request_a_few_times() {
+    let sim = Simulation::quorum(3);
+    let _held = take(sim.quorum_client().mutex("job").ttl(secs(60))).await;
+    sim.nodes.iter().for_each(|node| node.inject(Operation::Acquire, Fault::HoldReply));
+    drop(started(sim.mutex("job").lock()).await);
+    sim.nodes.iter().for_each(|node| node.resume());
+    let is_done = || sim.keeper_counts().1 == 0;
+    sim.advance_in_steps(millis(500), secs(40), "the clean-up ends", is_done).await;
+    let releases = sim.faulty.calls(Operation::Release);
+    assert!((2..=10).contains(&releases), "{releases} releases");
+}

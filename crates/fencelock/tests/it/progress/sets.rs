@@ -1,0 +1,92 @@
+//! Some waiting set always wins, and none starves or blocks its free names for long.
+
+use std::cell::Cell;
+
+use fencelock::Client;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use crate::support::{LONG_TIMEOUT, TestStore, millis, take, until_async, waiting, within};
+
+/// Drives `tasks` until `name` has `count` waiters.
+async fn queue(tasks: impl Future, client: &Client, name: &str, count: u32) {
+    let queued = until_async("the sets are queued", async || waiting(client, name).await == count);
+    tokio::select! {
+        _ = tasks => panic!("a set was granted a held name"),
+        () = queued => {}
+    }
+}
+
+async fn sets_queued_on_different_names_are_all_served(client: &Client) {
+    let both = client.mutexes(["both:a", "both:b"]);
+    let two = || Box::pin(join_all([(); 2].map(|()| both.run(|_| async {}))));
+    let (mut early, mut late) = (two(), two());
+    let second = take(client.mutex("both:b")).await;
+    queue(&mut early, client, "both:b", 2).await;
+    let first = within(client.mutex("both:a").lock()).await.unwrap();
+    // Unpolled, the early sets stay in the other queue.
+    queue(&mut late, client, "both:a", 2).await;
+    tokio::join!(first.release(), second.release());
+    let (early, late) = within(async { tokio::join!(early, late) }).await;
+    assert!(early.iter().chain(&late).all(Result::is_ok));
+}
+
+async fn large_set_is_served_among_small_ones(client: &Client) {
+    let (is_served, transfers) = (Cell::new(false), Cell::new(0));
+    // Two tasks on each pair keep all four names busy at every moment.
+    let pairs = [["a", "b"], ["a", "b"], ["c", "d"], ["c", "d"]];
+    let small = join_all(pairs.map(async |pair| {
+        while !is_served.get() {
+            client.mutexes(pair).run(|_| sleep(millis(40))).await.unwrap();
+            transfers.set(transfers.get() + 1);
+        }
+    }));
+    let large = async {
+        until_async("the pairs are busy", async || transfers.get() > 4).await;
+        let all = client.mutexes(["a", "b", "c", "d"]).wait(LONG_TIMEOUT);
+        let result = all.run(|_| async {}).await;
+        is_served.set(true);
+        result.unwrap();
+    };
+    tokio::join!(small, large);
+}
+
+async fn waiting_set_gives_its_free_name_back(client: &Client) {
+    let first = take(client.mutex("free:a")).await;
+    let _second = take(client.mutex("free:b")).await;
+    // A reservation that only expired would outlast the test.
+    let both = client.mutexes(["free:a", "free:b"]).ttl(LONG_TIMEOUT).claim(LONG_TIMEOUT);
+    let mut set = Box::pin(both.lock());
+    queue(&mut set, client, "free:a", 1).await;
+    first.release().await;
+    queue(&mut set, client, "free:b", 1).await;
+    let free = client.mutex("free:a");
+    tokio::select! {
+        _ = set => panic!("the set was granted a held name"),
+        guard = within(free.lock()) => drop(guard.unwrap()),
+    }
+}
+
+async fn sets_make_progress(store: TestStore) {
+    let client = &store.tolerant_client();
+    sets_queued_on_different_names_are_all_served(client).await;
+    large_set_is_served_among_small_ones(client).await;
+    waiting_set_gives_its_free_name_back(client).await;
+}
+
+#[tokio::test]
+async fn sets_make_progress_on_each_store() {
+    join_all(TestStore::all().into_iter().map(sets_make_progress)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn sets_make_progress_needs_postgres() {
+    sets_make_progress(TestStore::postgres()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn sets_make_progress_needs_pgbouncer() {
+    sets_make_progress(TestStore::pgbouncer()).await;
+}

@@ -1,0 +1,61 @@
+//! A slow or distant store is not a failed one.
+
+use fencelock::{
+    Client, Released,
+    sync::LeaseState,
+    testing::{Fault, Operation},
+};
+use fencelock_testkit::{Proxy, RedisServer};
+use futures_util::future::join_all;
+
+use crate::support::{Simulation, millis, secs, take, until};
+
+#[tokio::test]
+async fn late_reply_to_a_renewal_counts_while_the_lease_is_valid() {
+    for sim in [Simulation::new(), Simulation::quorum(3)] {
+        let guard = take(sim.mutex("job").ttl(secs(30))).await;
+        let deadline = guard.deadline();
+        for node in &sim.nodes {
+            node.inject(Operation::Renew, Fault::HoldReply);
+            (0..10).for_each(|_| node.inject(Operation::Renew, Fault::LostRequest));
+        }
+        sim.clock.advance(secs(10));
+        until("every node has renewed", || {
+            sim.nodes.iter().all(|node| node.calls(Operation::Renew) == 1)
+        })
+        .await;
+        sim.clock.advance(secs(15));
+        until("the reply is overdue", || guard.state() == LeaseState::Suspect).await;
+        until("the late reply counts", || {
+            sim.nodes.iter().for_each(|node| node.resume());
+            guard.deadline() > deadline
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn waiting_call_adapts_to_replies_beyond_the_request_timeout() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(&server);
+    let client = Client::builder(proxy.url()).request_timeout(millis(300)).build().unwrap();
+    client.mutex("warm").wait(secs(20)).run(|_| async {}).await.unwrap();
+    proxy.delay_replies(millis(400));
+    let guard = client.mutex("job").wait(secs(20)).lock().await.unwrap();
+    assert_eq!(guard.release().await, Released::Held);
+}
+
+#[tokio::test]
+async fn wait_of_a_few_milliseconds_gets_a_whole_attempt() {
+    join_all(["native", "plain", "redisson"].map(async |dialect| {
+        let server = RedisServer::start();
+        let proxy = Proxy::start(&server);
+        proxy.delay_replies(millis(30));
+        let builder = Client::builder(proxy.url()).dialect(dialect).request_timeout(secs(10));
+        let brief = || builder.clone().build().unwrap().mutex("job").wait(millis(2));
+        let _held = brief().lock().await.unwrap();
+        let error = brief().lock().await.unwrap_err();
+        assert!(error.is_wait_expired(), "{dialect}: {error}");
+    }))
+    .await;
+}
