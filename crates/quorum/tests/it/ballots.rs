@@ -76,10 +76,13 @@ async fn unresponsive_majority_fails_at_the_node_timeout() {
     assert_eq!(error.outcome(), Outcome::NotDone, "the partial grants are rolled back");
     assert_eq!(fixture.clock.now().saturating_since(started), ms(250));
     assert_eq!(fixture.held_on(token), []);
-    // Renewals and releases cannot be undone, so their outcome is unknown.
+    // Renewals and releases cannot be undone, so their outcome is unknown. By now the nodes get
+    // the whole deadline.
     for result in [
-        tokio::join!(fixture.renew(token), async { fixture.clock.advance(ms(250)) }).0.map(|_| ()),
-        tokio::join!(fixture.release(token), async { fixture.clock.advance(ms(250)) })
+        tokio::join!(fixture.renew(token), async { fixture.clock.advance(ms(1_000)) })
+            .0
+            .map(|_| ()),
+        tokio::join!(fixture.release(token), async { fixture.clock.advance(ms(1_000)) })
             .0
             .map(|_| ()),
     ] {

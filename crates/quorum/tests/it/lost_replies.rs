@@ -135,7 +135,7 @@ async fn undecided_renewal_is_unknown_and_keeps_the_lease() {
     fixture.nodes[2].inner().forget();
     // Two nodes extend the lease, one has lost it and two do not reply, so nothing is decided.
     let (renewed, ()) = tokio::join!(fixture.renew(token), async {
-        fixture.clock.advance(ms(250));
+        fixture.clock.advance(ms(1_000));
     });
     assert_eq!(renewed.expect("three nodes reply"), Renewed::Unknown);
     fixture.clear_faults();

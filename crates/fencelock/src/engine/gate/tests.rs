@@ -71,7 +71,10 @@ impl Fixture {
 
     /// Returns the number of checks after which `task` has a slot.
     fn checks_until_admitted(&self, task: &Task) -> Option<usize> {
-        (1..20).find(|_| self.gate.check() && self.run(task))
+        (1..20).find(|_| {
+            self.gate.check();
+            self.run(task)
+        })
     }
 }
 
