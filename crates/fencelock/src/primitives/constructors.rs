@@ -22,6 +22,11 @@ impl Client {
     /// Names are sorted and deduplicated, so callers that list them in different orders cannot
     /// deadlock.
     ///
+    /// On a store with a wait queue, a set whose turn has come on one name keeps the earlier names
+    /// reserved while it waits for a later one. It gives them up after 25 ms or four round trips.
+    /// That time quadruples whenever it was too short, up to half the TTL, so that a large set does
+    /// not starve among small ones.
+    ///
     /// # Examples
     ///
     /// ```

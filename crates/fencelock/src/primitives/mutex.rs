@@ -62,6 +62,9 @@ impl Mutex {
     ///
     /// An explicit wait, including [`Wait::Forever`], also rides out a failover: once any server
     /// has replied, even a Sentinel or a replica, transient errors are retried until it ends.
+    ///
+    /// The limit does not cut off the call's first request before 100 ms or four round trips have
+    /// passed. A limit shorter than that allows a whole attempt, as a limit of zero does.
     pub fn wait(mut self, wait: impl Into<Wait>) -> Self {
         self.options.wait = Some(wait.into());
         self
