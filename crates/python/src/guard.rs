@@ -172,7 +172,7 @@ impl Guard {
 
     /// Releases the lock in the background.
     #[pyo3(name = "_abandon")]
-    fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         drop(self.lease.release());
     }
 

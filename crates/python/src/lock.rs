@@ -13,7 +13,7 @@ use crate::{
     guard::{Grant, Guard},
     lease::{self, Lease},
     nesting::{self, Key, Mode, Owner},
-    operation::Operation,
+    operation::{self, Operation},
     process::Process,
     site::{self, Site},
 };
@@ -108,6 +108,11 @@ impl Lock {
         let (site, owner) = (Site::current(py)?, Owner::of_block(py, None)?);
         let guard = Self::acquire(this)?.into_bound(py).cast_into::<Guard>()?;
         guard.get().begin_block(py, owner)?;
+        // Python 3.14 raises a pending exception after this returns but before the block starts,
+        // and then never calls `__exit__`. Raising it here leaves only a very short gap.
+        if py.version_info() >= (3, 14) && py.version_info() < (3, 15) {
+            operation::raise_pending(py).inspect_err(|_| guard.get().abandon())?;
+        }
         this.get().blocks.push(site, guard.clone().unbind());
         Ok(guard)
     }

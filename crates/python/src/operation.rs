@@ -34,6 +34,12 @@ use crate::{
 /// How often a waiting thread runs signal handlers and looks for an exception that was set on it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Runs signal handlers, and raises an exception that was set on this thread.
+pub(crate) fn raise_pending(py: Python<'_>) -> PyResult<()> {
+    exit::guarded(py, || Package::get()?.checkpoint.call0(py))?;
+    py.check_signals()
+}
+
 /// Converts a future's output to a Python object, on the caller's thread.
 type Output = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
@@ -145,8 +151,7 @@ impl Operation {
         let task = self.task(py)?;
         let mut is_complete = py.detach(|| task.start(None) || task.wait());
         while !is_complete {
-            py.check_signals()?;
-            exit::guarded(py, || Package::get()?.checkpoint.call0(py))?;
+            raise_pending(py)?;
             log::flush(py)?;
             // A signal handler may have forked.
             let task = self.task(py)?;
