@@ -18,8 +18,10 @@ use fencelock_store::{
 use super::job::{Job, Status, Ticket, Work};
 use crate::{error, sql::session::Settings};
 
-/// A waiter stays away from a crowded server for this long, and for up to as long again.
-const CROWDED_PAUSE: Duration = Duration::from_secs(1);
+/// A waiter stays away from a crowded server for a doubling time within these bounds, plus up to as
+/// long again. Each attempt briefly takes one of the spare connections.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(4);
 
 pub(crate) struct Inbox {
     pub(crate) settings: Arc<Settings>,
@@ -39,6 +41,7 @@ struct State {
     is_commit_stuck: bool,
     /// Until when waiters do not connect.
     paused_until: Moment,
+    pause: Duration,
     is_closed: bool,
 }
 
@@ -134,8 +137,12 @@ impl Inbox {
 
     /// Keeps waiters from connecting for a while, which leaves room for holders.
     pub(crate) fn pause_waiters(&self) {
-        let pause = CROWDED_PAUSE.mul_f64(1.0 + f64::from(rt::chance()) / f64::from(u32::MAX));
-        self.state().paused_until = rt::monotonic_now().saturating_add(pause);
+        let (mut state, now) = (self.state(), rt::monotonic_now());
+        let is_repeated = now.saturating_since(state.paused_until) < MAX_PAUSE;
+        state.pause =
+            if is_repeated { state.pause * 2 } else { MIN_PAUSE }.clamp(MIN_PAUSE, MAX_PAUSE);
+        let jitter = state.pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX));
+        state.paused_until = now.saturating_add(state.pause + jitter);
     }
 
     /// Fails during that pause.

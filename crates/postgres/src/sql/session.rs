@@ -210,9 +210,10 @@ impl Session {
     }
 
     /// Returns whether this connection is among the last tenth that the server, the database or the
-    /// role allows. A pooler decides that for itself.
+    /// role allows, or among the last one or two of a small limit. A pooler decides that for itself.
     pub(crate) async fn is_among_last(&self) -> bool {
-        const QUERY: &str = "SELECT bool_or(used > most * 0.9 AND used > 1) FROM (\
+        const QUERY: &str = "SELECT bool_or(used > 1 \
+             AND used > most - greatest(most / 10, least(most / 4, 2), 1)) FROM (\
              SELECT count(*) AS total, count(*) FILTER (WHERE usename = session_user) AS own, \
              count(*) FILTER (WHERE datname = current_database()) AS here \
              FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL) counts, \
