@@ -46,8 +46,8 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     let ballots = Ballots::default();
     if context.contested.wanted(wait.plan.names()).is_some() {
         let (window, now) = (ballots.window(context), context.clock.now());
-        // Spend at most a quarter of the wait on backing off.
-        let most = wait.end.saturating_since(now) / 4;
+        // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
+        let most = (wait.end.saturating_since(now) / 4).min(context.settings.request_timeout);
         let begin = now.saturating_add((window + jitter(window)).min(most));
         context.clock.sleep_until(begin).await;
     }

@@ -278,7 +278,7 @@ impl QueueEntry {
         });
         if !pending.can_resume(wait) {
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
-            let keeps = plan.names().len() > 1 && self.reservations.on_send(context.clock.now());
+            let keeps = plan.names().len() > 1 && context.clock.now() < self.reservations.until();
             let mut entry =
                 waiter(&context, plan, &self.reservations, subscribed, self.schedule.place())
                     .entry();
@@ -315,9 +315,12 @@ impl QueueEntry {
                 wait.queued(&queued);
                 let entry = place.unwrap_or_else(|| waiter.entry());
                 self.schedule.on_queued(&waiter, &entry, &queued, context.clock.now(), jitter);
-                let until = context.clock.now().saturating_add(waiter.keep_for);
-                let until = entry.keeps_reservations.then_some(until);
-                self.reservations.on_queued(plan.names(), &queued.busy.name, until);
+                if entry.keeps_reservations {
+                    let now = context.clock.now();
+                    self.reservations.on_kept(plan.names(), &queued.busy, now, waiter.keep_for);
+                } else if plan.names().len() > 1 {
+                    self.reservations.on_given_up(&queued.busy);
+                }
                 self.schedule.resend_by(self.reservations.until());
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
@@ -386,7 +389,7 @@ fn waiter<'a>(
     let round_trip = context.round_trip.typical();
     let keep_for = match plan.names().len() {
         1 => Duration::ZERO,
-        _ => reservations.keep_for(round_trip, plan.ttl()),
+        _ => reservations.keep_for(round_trip, plan.claim).min(plan.ttl().as_duration() / 2),
     };
     Waiter {
         place,

@@ -103,7 +103,7 @@ impl<'a> WaitState<'a> {
         let end = limit.map_or(Moment::NEVER, |wait| start.saturating_add(wait));
         // A wait that is too short for a reply gets a whole attempt, as a wait of zero does.
         let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < fair_try(context));
-        let extension = is_brief.then(|| context.patient_limit(start, Moment::NEVER));
+        let extension = is_brief.then(|| context.call_limit_from(start, Moment::NEVER));
         let long_wait = match plan.mode().kind().is_held() && !options.is_standby {
             true => LongWait::new(context, start.saturating_sub(options.waited)),
             false => LongWait::EXEMPT,

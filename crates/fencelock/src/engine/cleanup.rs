@@ -101,7 +101,7 @@ pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Opti
     // The keeper steps in if this runtime is blocked or ends. Sending both releases at once would
     // make a cancelled call cost more than a successful one.
     let (request, now) = (job.request().clone(), context.clock.now());
-    let due = now.saturating_add(context.expected_reply());
+    let due = context.call_limit_from(now, now.saturating_add(context.expected_reply()));
     let backup = context.keeper.push_backup(job, due);
     try_spawn(async move {
         let (context, now) = (&permit.0, permit.0.clock.now());

@@ -173,7 +173,8 @@ impl Context {
         // Validity counts from `sent`, which must precede the request.
         let result = call.await;
         let received = self.clock.now();
-        let took = received.saturating_since(sent);
+        // A longer time shows a stall or a paused process rather than a slow store.
+        let took = received.saturating_since(sent).min(self.settings.request_timeout * MAX_STRETCH);
         match &result {
             Err(error) if error.is_pending() => {
                 self.last_pending.store(received.as_nanos(), Ordering::Relaxed);

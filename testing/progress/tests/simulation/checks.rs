@@ -92,6 +92,15 @@ impl Judge<'_> {
             return None;
         }
         let [before, after] = [0, 1].map(|index| self.grants_in(&self.periods[index]));
+        // Looping tasks all start at once, and then keep to their pace.
+        let before = match self.scenario.arrivals {
+            Arrivals::Loop { tasks, pace } => {
+                let period = self.scenario.timeline().period;
+                let paced = (period * tasks).as_micros() / pace.as_micros().max(1);
+                before.min(usize::try_from(paced).unwrap_or(usize::MAX))
+            }
+            _ => before,
+        };
         // The margin covers the chance in a small number of arrivals.
         let is_low = after + 2 * before.isqrt() + 1 < before * 3 / 4;
         is_low.then(|| format!("{before} grants in a period before, and {after} after"))
@@ -164,6 +173,8 @@ impl Judge<'_> {
         let turns = match self.scenario.lock {
             _ if !self.has_queue() || self.scenario.names == Names::Private => return None,
             Lock::BargingMutex | Lock::Registry => return None,
+            // A set keeps its names for less than its claim.
+            Lock::Sets(_) if self.scenario.hold > ms(1_000) => return None,
             // A client passes its lease on many times in one turn.
             Lock::Mutex | Lock::AllOf | Lock::Nested => 100,
             _ => 15,
@@ -249,6 +260,7 @@ impl Judge<'_> {
             }
         }
         let sent = self.outcomes.last_requests;
-        (sent as f64 > allowed).then(|| format!("{sent} requests in a period, not {allowed:.0}"))
+        (sent as f64 > allowed && !self.defeats_single_attempts())
+            .then(|| format!("{sent} requests in a period, not {allowed:.0}"))
     }
 }

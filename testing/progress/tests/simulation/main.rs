@@ -4,6 +4,7 @@
 //! the disturbance has ended, because a queue that recovers once its callers leave can stay broken
 //! while they keep coming. `FENCELOCK_SEEDS` selects one seed, or a range such as `0..300`.
 
+mod backlog;
 mod call;
 mod checks;
 mod history;

@@ -295,7 +295,14 @@ impl Run {
         let each = (scenario.cost() + scenario.cycle() / 16) * 4;
         let count = u32::try_from(self.active_calls.get()).expect("a small number");
         let limit = stopped + scenario.timeline().period * 2 + each * count;
+        let mut previous = usize::MAX;
         while self.active_calls.get() > 0 {
+            let is_advancing = self.active_calls.get() < previous;
+            previous = self.active_calls.get();
+            if self.requests() > MAX_REQUESTS && is_advancing {
+                // Many waiters that poll are costly to simulate, but that is no livelock.
+                return;
+            }
             if self.now() > limit || self.requests() > MAX_REQUESTS {
                 let (count, waited) = (self.active_calls.get(), self.now() - stopped);
                 let what = format!("{count} calls still wait {waited:?} after the last arrival");

@@ -14,7 +14,7 @@ use crate::{
         result::AttemptResult,
         wait_state::{Followers, WaitState},
     },
-    engine::{Response, Traffic, WindowSlot, closed},
+    engine::{Outstanding, Response, Traffic, WindowSlot, closed},
     types::Error,
 };
 
@@ -27,21 +27,26 @@ pub(super) struct Sending {
     runtime: Option<rt::RuntimeId>,
 }
 
-/// Adds a slot to the local queues if a call is cancelled before its first reply. Otherwise a few
-/// slots could forever go to calls with less than a round trip left.
-struct Unanswered<'a, 'b>(&'a WaitState<'b>);
+/// Handles the cancellation of a call that waits for room or for a reply.
+struct Cancellation<'a, 'b> {
+    wait: &'a WaitState<'b>,
+    outstanding: Option<&'a Outstanding>,
+}
 
-impl Drop for Unanswered<'_, '_> {
-    fn drop(&mut self) {
-        self.0.followers().filter(|_| !self.0.was_refused).for_each(Followers::add_slot);
+impl Cancellation<'_, '_> {
+    async fn during<T>(self, step: impl Future<Output = T>) -> T {
+        let output = step.await;
+        std::mem::forget(self);
+        output
     }
 }
 
-async fn until_answered<T>(wait: &WaitState<'_>, step: impl Future<Output = T>) -> T {
-    let unanswered = Unanswered(wait);
-    let output = step.await;
-    std::mem::forget(unanswered);
-    output
+impl Drop for Cancellation<'_, '_> {
+    fn drop(&mut self) {
+        self.outstanding.inspect(|request| request.set_awaited(false));
+        // Otherwise a few slots could forever go to calls with less than a round trip left.
+        self.wait.followers().filter(|_| !self.wait.was_refused).for_each(Followers::add_slot);
+    }
 }
 
 impl PendingAcquire {
@@ -65,6 +70,7 @@ impl PendingAcquire {
             sending.runtime != rt::runtime_id()
                 || !(now < sending.by && sending.by <= wait.begin_request(now))
         });
+        self.outstanding.iter().filter(|_| self.is_sending()).for_each(|it| it.set_awaited(true));
         self.is_sending()
     }
 
@@ -82,7 +88,7 @@ impl PendingAcquire {
                 }
                 WindowSlot::acquire(&self.context, names, traffic, limit).await
             };
-            self.slot = Some(until_answered(wait, slot).await?);
+            self.slot = Some(Cancellation { wait, outstanding: None }.during(slot).await?);
         }
         Ok(())
     }
@@ -136,7 +142,8 @@ impl PendingAcquire {
         };
         let (call, by) = (call.get_mut().unwrap_or_else(PoisonError::into_inner), *by);
         let call = slot.send(&self.context, *sent, call, |it| it.result.is_ok());
-        let response = until_answered(wait, call).await;
+        let response =
+            Cancellation { wait, outstanding: self.outstanding.as_ref() }.during(call).await;
         self.sending = None;
         if !response.result.as_ref().is_err_and(|error| error.outcome() != Outcome::NotDone) {
             self.in_flight.count -= 1;

@@ -2,18 +2,20 @@
 //!
 //! A set that kept nothing could go from queue to queue forever, and one that kept everything would
 //! block the users of its free names. A set therefore keeps its names briefly at first, and four
-//! times as long after each failure, until that outlasts the holders it waits for.
+//! times as long after each hold that outlasted them. It never waits twice for the same hold.
 
 use std::time::Duration;
 
-use fencelock_core::{LockName, Moment, Names, Ttl};
+use fencelock_core::{Busy, FencingToken, LockName, Moment, Names};
 
 const FIRST_KEEP: Duration = Duration::from_millis(25);
 
 #[derive(Debug, Default)]
 pub(super) struct Reservations {
-    /// How often the set has given up its names.
+    /// The number of holds for which the set has given up its names.
     failures: u32,
+    /// The last of those holds.
+    outlasted_by: Option<(LockName, Option<FencingToken>)>,
     /// The name in whose queue the set waits.
     waits_at: Option<LockName>,
     /// When to give up the names, if any are kept.
@@ -21,13 +23,12 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    /// Returns for how long the next names are kept.
-    pub(super) fn keep_for(&self, round_trip: Duration, ttl: Ttl) -> Duration {
-        let factor = 4_u32.saturating_pow(self.failures);
-        FIRST_KEEP
-            .max(round_trip.saturating_mul(4))
-            .saturating_mul(factor)
-            .min(ttl.as_duration() / 2)
+    /// Returns for how long the next names are kept. Except on a slow store, that is less than the
+    /// claim, for which any frozen waiter can block a name.
+    pub(super) fn keep_for(&self, round_trip: Duration, claim: Duration) -> Duration {
+        let first = FIRST_KEEP.max(round_trip.saturating_mul(4));
+        let longest = (claim / 3 * 2).max(round_trip.saturating_mul(16));
+        first.saturating_mul(4_u32.saturating_pow(self.failures)).min(longest)
     }
 
     /// Returns when a request must give up the names.
@@ -35,22 +36,23 @@ impl Reservations {
         self.until.unwrap_or(Moment::NEVER)
     }
 
-    /// Returns whether a request that is sent at `now` keeps the names.
-    pub(super) fn on_send(&mut self, now: Moment) -> bool {
-        let gives_up = self.until.take_if(|until| *until <= now).is_some();
-        self.failures += u32::from(gives_up);
-        !gives_up
+    /// Handles the reply to a request that kept the names.
+    pub(super) fn on_kept(&mut self, names: &Names, busy: &Busy, now: Moment, keep_for: Duration) {
+        let last = self.waits_at.replace(busy.name.clone());
+        if busy.name == *names.first() {
+            self.until = None;
+        } else if last.is_some_and(|last| last != busy.name) {
+            let is_futile = self.outlasted_by == Some(hold(busy));
+            let until = if is_futile { now } else { now.saturating_add(keep_for) };
+            self.until = Some(until.min(self.until()));
+        }
     }
 
-    /// Handles a reply that the set waits at `name`. If it moved there, it may keep the earlier
-    /// names until `until`.
-    pub(super) fn on_queued(&mut self, names: &Names, name: &LockName, until: Option<Moment>) {
-        let has_moved = self.waits_at.replace(name.clone()).is_some_and(|last| last != *name);
-        if name == names.first() {
-            self.until = None;
-        } else if has_moved {
-            self.until = self.until.or(until);
-        }
+    /// Handles the reply to a request that gave up the names.
+    pub(super) fn on_given_up(&mut self, busy: &Busy) {
+        let previous = self.outlasted_by.replace(hold(busy));
+        self.failures += u32::from(previous != self.outlasted_by);
+        (self.waits_at, self.until) = (Some(busy.name.clone()), None);
     }
 
     /// Starts over with a new token, but remembers the failures.
@@ -59,26 +61,43 @@ impl Reservations {
     }
 }
 
+fn hold(busy: &Busy) -> (LockName, Option<FencingToken>) {
+    (busy.name.clone(), busy.holder.fencing_token)
+}
+
 #[cfg(test)]
 mod tests {
+    use fencelock_core::Holder;
+
     use super::*;
 
-    #[test]
-    fn names_are_kept_longer_after_each_failure_up_to_half_the_ttl() {
+    /// Moves a set from `a` to `b` once for each holder of `b`, and returns how long it kept `a`.
+    fn kept_millis<const N: usize>(holders: [u64; N]) -> [u128; N] {
         let [a, b] = ["a", "b"].map(|name| LockName::new(name).expect("a name"));
         let names = Names::new([a.clone(), b.clone()]).expect("two names");
         let (mut set, now) = (Reservations::default(), Moment::START);
-        let kept = [(); 5].map(|()| {
-            let keep = set.keep_for(Duration::ZERO, Ttl::from_millis(2_000).expect("a ttl"));
-            let until = now.saturating_add(keep);
-            set.on_queued(&names, &a, Some(until));
+        holders.map(|holder| {
+            let keep_for = set.keep_for(Duration::ZERO, Duration::from_secs(3));
+            set.on_kept(&names, &Busy::new(a.clone(), Holder::new(None)), now, keep_for);
             assert_eq!(set.until(), Moment::NEVER, "nothing comes before the first name");
-            set.on_queued(&names, &b, Some(until));
-            assert!(set.on_send(now) && !set.on_send(until));
-            set.on_queued(&names, &b, Some(until));
+            let mut busy = Busy::new(b.clone(), Holder::new(None));
+            busy.holder.fencing_token = FencingToken::new(holder).ok();
+            set.on_kept(&names, &busy, now, keep_for);
+            let kept = set.until().saturating_since(now);
+            set.on_given_up(&busy);
+            set.on_kept(&names, &busy, now, keep_for);
             assert_eq!(set.until(), Moment::NEVER, "a set that stays reserves nothing");
-            keep.as_millis()
-        });
-        assert_eq!(kept, [25, 100, 400, 1_000, 1_000]);
+            kept.as_millis()
+        })
+    }
+
+    #[test]
+    fn names_are_kept_longer_for_each_new_holder_but_less_than_the_claim() {
+        assert_eq!(kept_millis([1, 2, 3, 4, 5, 6]), [25, 100, 400, 1_600, 2_000, 2_000]);
+    }
+
+    #[test]
+    fn names_are_kept_only_once_for_a_long_holder() {
+        assert_eq!(kept_millis([1, 1, 1, 1, 2]), [25, 0, 0, 0, 100]);
     }
 }

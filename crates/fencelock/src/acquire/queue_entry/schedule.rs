@@ -68,7 +68,11 @@ impl Waiter<'_> {
             _ if self.is_subscribed => {
                 self.claim.max(self.reaction().saturating_add(self.keep_for))
             }
-            _ => self.claim.max(self.pace().saturating_add(self.keep_for)),
+            // Finding the grant and extending it take three more round trips than the interval.
+            _ => {
+                let least = self.pace().max(self.reaction().saturating_mul(2));
+                self.claim.max(least.saturating_add(self.keep_for))
+            }
         };
         let live = match (self.is_subscribed, self.is_barging) {
             (true, false) => EnqueueRequest::LIVE,
@@ -211,6 +215,7 @@ mod tests {
             (Waiter { mode: &Mode::Meeting { parties: 2 }, ..subscribed() }, 15_000, 30_000),
             (Waiter { claim: ms(100), ..polling() }, 500, 1_000),
             (Waiter { round_trip: ms(300), ..polling() }, 3_000, 2_400),
+            (Waiter { round_trip: ms(1_000), ..polling() }, 8_000, 8_000),
             (Waiter { place: 2_000, ..polling() }, 3_000, 6_000),
         ] {
             let entry = waiter.entry();

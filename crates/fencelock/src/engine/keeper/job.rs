@@ -14,7 +14,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use fencelock_core::{Mode, Moment, Names, ReleaseRequest, Released, Token};
 use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult, rt};
 
-use super::precedence::{PendingReleases, Precedence};
+use super::precedence::{PendingReleases, Precedence, Release};
 use crate::{
     engine::{cleanup::send_release, context::Context},
     lease::{Copies, LeaseCell},
@@ -99,8 +99,9 @@ impl Job {
     }
 
     /// Makes later acquires of the same names wait for the first attempt.
-    pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>) -> Self {
-        Self { precedence: Some(pending.add(self.names(), self.is_read)), ..self }
+    pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>, is_backup: bool) -> Self {
+        let release = Release { is_read: self.is_read, is_backup };
+        Self { precedence: Some(pending.add(self.names(), release)), ..self }
     }
 
     pub(crate) const fn request(&self) -> &ReleaseRequest {

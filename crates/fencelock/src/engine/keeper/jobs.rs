@@ -66,13 +66,11 @@ impl Jobs {
         self.waiting.insert((job.give_up, self.pushed), job);
     }
 
-    /// Makes the deferred job of `lease` due, unless it has been discarded.
-    pub(super) fn resume(&mut self, lease: usize) {
-        let key = self.deferred.remove(&lease);
-        if let Some(mut job) = key.and_then(|key| self.waiting.remove(&key)) {
-            job.deferred = false;
-            self.push(job);
-        }
+    /// Takes the deferred job of `lease` for [`Jobs::push`], unless it has been discarded.
+    pub(super) fn resume(&mut self, lease: usize) -> Option<Job> {
+        let mut job = self.waiting.remove(&self.deferred.remove(&lease)?)?;
+        job.deferred = false;
+        Some(job)
     }
 
     /// Starts due jobs, oldest first, while slots are free. [`Jobs::ended`] frees a slot.

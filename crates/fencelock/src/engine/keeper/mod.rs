@@ -215,13 +215,13 @@ impl Keeper {
 
     /// Queues a background release.
     pub(crate) fn push(&self, job: Job) {
-        self.queue(job.ahead_of_acquires(&self.pending_releases), Moment::START, Jobs::push);
+        self.queue(job.ahead_of_acquires(&self.pending_releases, false), Moment::START, Jobs::push);
     }
 
     /// Queues a release that the caller also sends itself. The keeper sends it at `due`, unless
     /// [`Keeper::answered`] is called first.
     pub(crate) fn push_backup(&self, job: Job, due: Moment) -> Option<JobKey> {
-        let job = job.ahead_of_acquires(&self.pending_releases);
+        let job = job.ahead_of_acquires(&self.pending_releases, true);
         self.queue(job, due, |jobs, job| jobs.push_at(job, due))
     }
 
@@ -238,7 +238,7 @@ impl Keeper {
         self.queue(Job::of_lease(cell), Moment::START, |jobs, job| {
             match cell.work.defers_release() {
                 true => jobs.defer(Arc::as_ptr(cell).addr(), job),
-                false => jobs.push(job.ahead_of_acquires(&self.pending_releases)),
+                false => jobs.push(job.ahead_of_acquires(&self.pending_releases, false)),
             }
         });
     }
@@ -247,7 +247,9 @@ impl Keeper {
     pub(crate) fn end_work(&self, cell: &Arc<LeaseCell>) {
         if cell.work.end() {
             let mut state = self.state();
-            state.jobs.resume(Arc::as_ptr(cell).addr());
+            if let Some(job) = state.jobs.resume(Arc::as_ptr(cell).addr()) {
+                state.jobs.push(job.ahead_of_acquires(&self.pending_releases, false));
+            }
             self.wake_by(state, Moment::START);
         }
     }

@@ -53,6 +53,14 @@ impl Outstanding {
         self.notify_close();
     }
 
+    /// Sets whether a task is waiting for the reply.
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        if !self.context.is_forked() {
+            self.context.keeper.state().requests.entries[self.key].is_awaited = is_awaited;
+            self.notify_close();
+        }
+    }
+
     /// Returns `true` if `close` has already queued the clean-up.
     pub(crate) fn is_taken_over(&self) -> bool {
         self.context.is_closed()

@@ -17,10 +17,17 @@ use fencelock_store::rt;
 /// Set once a release has been attempted.
 pub(crate) type Attempted = Arc<rt::sync::SetOnce<()>>;
 
-/// A name, and whether it is held for reading.
-type Key = (LockName, bool);
+/// A name and a kind of release. Releases of one kind are answered in order.
+type Key = (LockName, Release);
 
-/// The last release of each name that has not been attempted yet. Releases start in order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Release {
+    pub(super) is_read: bool,
+    /// Whether the caller sends it first, rather than the keeper.
+    pub(super) is_backup: bool,
+}
+
+/// The last release of each name and kind that has not been attempted yet.
 #[derive(Default)]
 pub(crate) struct PendingReleases {
     latest: Mutex<HashMap<Key, Attempted>>,
@@ -32,7 +39,7 @@ pub(crate) struct PendingReleases {
 pub(super) struct Precedence {
     all: Arc<PendingReleases>,
     names: Names,
-    is_read: bool,
+    release: Release,
     attempted: Attempted,
 }
 
@@ -41,11 +48,11 @@ impl PendingReleases {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(self: &Arc<Self>, names: &Names, is_read: bool) -> Precedence {
+    pub(super) fn add(self: &Arc<Self>, names: &Names, release: Release) -> Precedence {
         let (attempted, mut latest) = (Attempted::default(), self.latest());
-        latest.extend(names.iter().map(|name| ((name.clone(), is_read), Arc::clone(&attempted))));
+        latest.extend(names.iter().map(|name| ((name.clone(), release), Arc::clone(&attempted))));
         self.is_any.store(true, Ordering::Release);
-        Precedence { all: Arc::clone(self), names: names.clone(), is_read, attempted }
+        Precedence { all: Arc::clone(self), names: names.clone(), release, attempted }
     }
 
     /// Returns the releases that an acquire of `names` must follow. Readers do not exclude readers.
@@ -53,7 +60,10 @@ impl PendingReleases {
         if !self.is_any.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let keys = names.iter().flat_map(|name| [(name.clone(), false), (name.clone(), !is_read)]);
+        let kinds = [(false, false), (false, true), (true, false), (true, true)].into_iter();
+        let kinds = kinds.map(|(is_read, is_backup)| Release { is_read, is_backup });
+        let kinds = kinds.filter(|release| !(release.is_read && is_read));
+        let keys = kinds.flat_map(|release| names.iter().map(move |name| (name.clone(), release)));
         let latest = self.latest();
         keys.filter_map(|key| latest.get(&key).cloned()).collect()
     }
@@ -62,7 +72,7 @@ impl PendingReleases {
 impl Drop for Precedence {
     fn drop(&mut self) {
         let mut latest = self.all.latest();
-        for key in self.names.iter().map(|name| (name.clone(), self.is_read)) {
+        for key in self.names.iter().map(|name| (name.clone(), self.release)) {
             if latest.get(&key).is_some_and(|last| Arc::ptr_eq(last, &self.attempted)) {
                 latest.remove(&key);
             }

@@ -94,6 +94,18 @@ async fn close_removes_the_entry_of_a_waiter_that_does_not_run() {
 }
 
 #[tokio::test]
+async fn close_does_not_wait_for_a_request_whose_wait_was_cancelled() {
+    let sim = Simulation::connected().await;
+    sim.hold_as_other("job");
+    let mut queued = sim.mutex("job").enqueue().await.unwrap();
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
+    sim.clock.advance(secs(10));
+    drop(started(queued.granted()).await);
+    let _closing = started(sim.client.clone().try_close()).await;
+    until("the entry is withdrawn", || sim.waiting("job") == 0).await;
+}
+
+#[tokio::test]
 async fn quorum_repeats_the_release_of_a_cancelled_request_a_few_times() {
     let sim = Simulation::quorum(3);
     let _held = take(sim.quorum_client().mutex("job").ttl(secs(60))).await;

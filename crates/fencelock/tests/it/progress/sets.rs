@@ -90,3 +90,19 @@ async fn sets_make_progress_needs_postgres() {
 async fn sets_make_progress_needs_pgbouncer() {
     sets_make_progress(TestStore::pgbouncer()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn set_behind_a_long_holder_hardly_delays_the_users_of_its_other_name() {
+    let client = TestStore::memory().client();
+    let _leader = client.mutex("b").lock().await.unwrap();
+    let (both, other) = (client.mutexes(["a", "b"]), client.mutex("a").wait(millis(150)));
+    let traffic = async {
+        for _ in 0..3_000 {
+            other.run(|_| sleep(millis(100))).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = traffic => {}
+        _ = both.lock() => panic!("the set was granted a held name"),
+    }
+}
