@@ -15,7 +15,7 @@ use fencelock_testkit::{PgBouncer, Postgres};
 use crate::{
     check::{Finding, Rule, check},
     command::witness,
-    history::{Event, History},
+    history::{Event, History, Rounds},
     machine,
     options::Options,
     plan::{Scenario, Store, name, scenarios},
@@ -133,7 +133,7 @@ fn run_and_report(options: &Options, scenario: &Scenario, goal: &Goal<'_>) -> Su
         let aborted = history.events.iter().any(|event| matches!(event, Event::Aborted(_)));
         options.expect.iter().all(violates) && !aborted
     };
-    let History { grants, local_passes, events, .. } = history;
+    let History { grants, local_passes, events, rounds, .. } = history;
     let mut lines = vec![format!(
         "{} {} {}: {grants} grants, {local_passes} of them local passes, in {:.0?}",
         if passed { "ok" } else { "FAILED" },
@@ -141,8 +141,8 @@ fn run_and_report(options: &Options, scenario: &Scenario, goal: &Goal<'_>) -> Su
         name(&scenario.dialect),
         now() - start,
     )];
-    lines.extend(scenario.released.iter().map(|path| format!("upgraded from {}", path.display())));
-    lines.push(describe_recovery(&events));
+    lines.extend(scenario.released.iter().map(|it| format!("upgraded from {}", it.path.display())));
+    lines.push(describe_recovery(&events, &rounds));
     lines.extend(describe_findings(&findings));
     if !passed || options.verbose {
         let path = directory.keep().join("history.txt");
@@ -156,12 +156,14 @@ fn run_and_report(options: &Options, scenario: &Scenario, goal: &Goal<'_>) -> Su
     Summary { grants, local_passes, passed }
 }
 
-/// Lists each fault with the longest time from its repair until every client was served.
-fn describe_recovery(events: &[Event]) -> String {
+/// Lists each fault with the longest time from its repair until every client and the steady load
+/// were served.
+fn describe_recovery(events: &[Event], rounds: &Rounds) -> String {
     let (mut longest, mut count) = (BTreeMap::<_, Duration>::new(), 0);
     for event in events {
         if let Event::Injected { fault, repaired, to, .. } = *event {
             let longest = longest.entry(fault).or_default();
+            let to = rounds.recovery(repaired).unwrap_or(to).max(to);
             *longest = (to - repaired).max(*longest);
             count += 1;
         }

@@ -2,7 +2,7 @@
 
 use std::{
     io::PipeWriter,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
@@ -14,6 +14,7 @@ use crate::{
     history::{Event, Recorder},
     options::{Options, this_program},
     plan::{Fault, Scenario, Store},
+    released::Released,
     servers::{PASSWORD, Servers},
     target::Target,
     time::{PATIENCE, ms, now},
@@ -23,28 +24,14 @@ use crate::{
 pub(crate) const WORKERS: usize = 3;
 /// The client number of the worker that runs a burst. It does not use the proxies.
 const BURST_CLIENT: usize = 1_000_001;
+/// The client number of the worker that runs the steady load. It uses the proxies.
+const LOAD_CLIENT: usize = 1_000_002;
 
 /// Whether network faults affect a client. The others can take over its locks meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     Direct,
     Proxied,
-}
-
-/// The binary that an upgrade starts from.
-pub(crate) struct Released {
-    pub(crate) path: PathBuf,
-    /// The claims of version 0.1.0 are so short that they can expire without any fault.
-    pub(crate) has_short_claims: bool,
-}
-
-impl Released {
-    fn new(path: &Path) -> Self {
-        let version = Command::new(path).arg("--version").output().expect("the binary runs").stdout;
-        let has_short_claims =
-            String::from_utf8_lossy(&version).split_whitespace().any(|it| it == "0.1.0");
-        Self { path: path.to_owned(), has_short_claims }
-    }
 }
 
 /// The state that a scenario's threads share.
@@ -87,7 +74,7 @@ impl<'a> Context<'a> {
             sentinel_proxies: servers.sentinels().iter().map(Proxy::start).collect(),
             servers,
             client_clock: ServerClock::new(directory),
-            released: scenario.released.as_deref().map(Released::new),
+            released: scenario.released.clone(),
             upgraded: upgraded.into(),
             stopping: false.into(),
         }
@@ -129,7 +116,12 @@ pub(crate) struct Worker {
 impl Worker {
     /// Starts a worker. One of any [`WORKERS`] consecutive client numbers uses the proxies.
     pub(crate) fn start(context: &Context<'_>, client: usize, seed: u64) -> Self {
-        Self::spawn(context, client, seed, Workload::Steady)
+        Self::spawn(context, client, seed, Workload::Mixed)
+    }
+
+    /// Starts the worker that runs the steady load.
+    pub(crate) fn start_load(context: &Context<'_>, seed: u64) -> Self {
+        Self::spawn(context, LOAD_CLIENT, seed, Workload::Arrivals)
     }
 
     /// Runs a worker that exits after a burst.

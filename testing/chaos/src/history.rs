@@ -1,7 +1,7 @@
 //! The events of a scenario, in one file that every process appends to.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fs::File,
     io::{Read, Write},
     path::Path,
@@ -73,6 +73,16 @@ pub(crate) struct Grant {
     pub(crate) until: Time,
 }
 
+/// The calls of the steady load that started together.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub(crate) number: usize,
+    pub(crate) from: Time,
+    pub(crate) to: Time,
+    /// Whether every call got its lock.
+    pub(crate) served: bool,
+}
+
 /// How an operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Failure {
@@ -141,6 +151,8 @@ pub(crate) enum Event {
         leader: bool,
         at: Time,
     },
+    /// Every call of a round has ended.
+    Round(Round),
     /// An acquire returned after its wait limit.
     Overdue {
         deadline: Time,
@@ -190,6 +202,27 @@ impl Recorder {
     }
 }
 
+/// The rounds of the steady load, by number.
+#[derive(Default)]
+pub(crate) struct Rounds(BTreeMap<usize, Round>);
+
+impl Rounds {
+    pub(crate) fn add(&mut self, round: Round) {
+        self.0.insert(round.number, round);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns when two consecutive rounds that started after `since` had first been served in full.
+    pub(crate) fn recovery(&self, since: Time) -> Option<Time> {
+        let recent = self.0.values().rev().take_while(|round| round.from >= since);
+        let pairs = recent.filter_map(|first| Some((first, self.0.get(&(first.number + 1))?)));
+        pairs.filter(|(a, b)| a.served && b.served).map(|(a, b)| a.to.max(b.to)).min()
+    }
+}
+
 /// A client's latest grant.
 pub(crate) struct Progress {
     pub(crate) requested: Time,
@@ -208,6 +241,7 @@ pub(crate) struct History {
     pub(crate) grants: usize,
     pub(crate) local_passes: usize,
     pub(crate) used: BTreeSet<Usage>,
+    pub(crate) rounds: Rounds,
     pub(crate) progress: HashMap<usize, Progress>,
     /// The client of each command, by grant ID.
     commands: HashMap<u64, usize>,
@@ -224,6 +258,7 @@ impl History {
             grants: 0,
             local_passes: 0,
             used: BTreeSet::new(),
+            rounds: Rounds::default(),
             progress: HashMap::new(),
             commands: HashMap::new(),
         }
@@ -254,6 +289,10 @@ impl History {
             }
             Event::Ended { id, at, valid: true } => {
                 self.long_after.remove(id).filter(|(after, _)| at > after).map(|(_, usage)| usage)
+            }
+            Event::Round(round) => {
+                self.rounds.add(*round);
+                None
             }
             Event::Opened { .. } => Some(Usage::Latch),
             Event::Passed { .. } => Some(Usage::Barrier),

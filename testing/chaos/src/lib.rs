@@ -16,6 +16,7 @@ mod options;
 mod pacing;
 pub mod plan;
 mod random;
+mod released;
 mod run;
 mod servers;
 mod target;

@@ -7,6 +7,7 @@ use clap::Parser;
 use crate::{
     check::Rule,
     plan::{Dialect, Fault, Store, Variant},
+    released::Released,
 };
 
 /// Injects faults under Fencelock clients and checks their history.
@@ -38,8 +39,8 @@ pub(crate) struct Options {
     #[arg(long, value_parser = existing_file)]
     pub(crate) binary: Option<PathBuf>,
     /// A binary to upgrade from; enables the upgrade fault, and can be repeated
-    #[arg(long, value_parser = existing_file, required_if_eq("fault", "upgrade"))]
-    pub(crate) released: Vec<PathBuf>,
+    #[arg(long, value_parser = Released::probe, required_if_eq("fault", "upgrade"))]
+    pub(crate) released: Vec<Released>,
     /// Start only command-line clients
     #[arg(long)]
     pub(crate) no_library: bool,

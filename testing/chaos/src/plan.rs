@@ -1,11 +1,9 @@
 //! The stores, dialects and faults, and what SAFETY.md promises for each combination.
 
-use std::path::PathBuf;
-
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::{options::Options, random::Random};
+use crate::{options::Options, random::Random, released::Released};
 
 /// A store and its topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -172,7 +170,7 @@ impl Fault {
     fn effect_on_postgres(self, store: Store) -> Option<Effect> {
         use Store::{Pgbouncer, Postgres, PostgresAsync};
         Some(match (self, store) {
-            (Self::EmptyRestart | Self::Reshard | Self::FullMemory | Self::Upgrade, _)
+            (Self::EmptyRestart | Self::Reshard | Self::FullMemory, _)
             | (
                 Self::CrashFailover | Self::PauseFailover | Self::SplitBrain,
                 Postgres | Pgbouncer,
@@ -180,7 +178,7 @@ impl Fault {
             | (Self::PlannedFailover, Postgres | Pgbouncer)
             | (Self::ClockSkew, Postgres | Pgbouncer | PostgresAsync) => return None,
             (Self::KillClient | Self::PauseClient | Self::SignalCommand, _)
-            | (Self::ClientClock | Self::Overload, _) => Effect::None,
+            | (Self::ClientClock | Self::Overload | Self::Upgrade, _) => Effect::None,
             (Self::ForceRelease | Self::Flush | Self::ClockForward | Self::ClockSkew, _)
             | (Self::CrashFailover | Self::PauseFailover | Self::SplitBrain, PostgresAsync) => {
                 Effect::Overlap
@@ -224,7 +222,7 @@ pub(crate) struct Scenario {
     pub(crate) dialect: Dialect,
     pub(crate) faults: Vec<Fault>,
     /// The binary to upgrade from, if the faults include an upgrade.
-    pub(crate) released: Option<PathBuf>,
+    pub(crate) released: Option<Released>,
 }
 
 impl Scenario {
@@ -232,7 +230,8 @@ impl Scenario {
     pub(crate) fn flags(&self) -> String {
         let faults = self.faults.iter().map(name).collect::<Vec<_>>().join(",");
         let (store, dialect) = (name(&self.store), name(&self.dialect));
-        let released = self.released.as_ref().map(|path| format!(" --released {}", path.display()));
+        let released =
+            self.released.as_ref().map(|it| format!(" --released {}", it.path.display()));
         format!(
             "--store {store} --dialect {dialect} --fault {faults}{}",
             released.unwrap_or_default()
@@ -248,15 +247,16 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
     for store in or_all(&options.store) {
         for dialect in or_all(&options.dialect) {
             let mut faults = or_all(&options.fault);
+            let released = releases(options, store).next();
             faults.retain(|fault| match fault {
                 _ if !store.is_redis() && dialect != Dialect::Native => false,
-                Fault::Upgrade if options.released.is_empty() => false,
+                Fault::Upgrade if released.is_none() => false,
                 Fault::KillClient | Fault::PauseClient | Fault::Overload => !options.no_library,
                 // Other dialects have no restart guard.
                 Fault::EmptyRestart if store == Store::Quorum => dialect == Dialect::Native,
                 _ => fault.effect(store).is_some(),
             });
-            let released = options.released.first().filter(|_| faults.contains(&Fault::Upgrade));
+            let released = released.filter(|_| faults.contains(&Fault::Upgrade));
             scenarios.push(Scenario { store, dialect, faults, released: released.cloned() });
         }
     }
@@ -270,11 +270,15 @@ pub(crate) fn scenarios(options: &Options) -> Vec<Scenario> {
     scenarios
 }
 
+fn releases(options: &Options, store: Store) -> impl Iterator<Item = &Released> {
+    options.released.iter().filter(move |released| released.supports(store))
+}
+
 /// A store is upgraded only once, so each release after the first needs scenarios of its own.
 fn further_upgrades(scenarios: &[Scenario], options: &Options) -> Vec<Scenario> {
     let mut upgrades = Vec::new();
     for &Scenario { store, dialect, .. } in scenarios.iter().filter(|it| it.released.is_some()) {
-        upgrades.extend(options.released.iter().skip(1).map(|released| Scenario {
+        upgrades.extend(releases(options, store).skip(1).map(|released| Scenario {
             store,
             dialect,
             faults: vec![Fault::Upgrade],
@@ -308,13 +312,14 @@ fn sample(scenarios: &mut Vec<Scenario>, random: &mut Random) {
     }
 }
 
-/// Keeps the crash, with a failover if there is a replica, and three other faults.
+/// Keeps the crash, with a failover if there is a replica, the upgrade and three other faults.
 fn sample_postgres(faults: &mut Vec<Fault>, random: &mut Random) {
     let crash =
         if faults.contains(&Fault::CrashFailover) { Fault::CrashFailover } else { Fault::Crash };
-    let others = random.shuffled(faults.clone()).into_iter().filter(|fault| *fault != crash);
+    let kept = [crash, Fault::Upgrade];
+    let others = random.shuffled(faults.clone()).into_iter().filter(|fault| !kept.contains(fault));
     let others: Vec<_> = others.take(3).collect();
-    faults.retain(|fault| *fault == crash || others.contains(fault));
+    faults.retain(|fault| kept.contains(fault) || others.contains(fault));
 }
 
 #[cfg(test)]
@@ -324,7 +329,16 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Vec<Scenario> {
-        scenarios(&Options::parse_from(format!("campaign {flags}").split(' ')))
+        plan_with(flags, &[])
+    }
+
+    fn plan_with(flags: &str, released: &[Released]) -> Vec<Scenario> {
+        let options = Options::parse_from(format!("campaign {flags}").split(' '));
+        scenarios(&Options { released: released.to_vec(), ..options })
+    }
+
+    fn release(path: &str, has_postgres: bool) -> Released {
+        Released { path: path.into(), has_short_claims: false, has_postgres }
     }
 
     #[test]
@@ -336,7 +350,7 @@ mod tests {
     #[test]
     fn every_sample_has_every_store_dialect_and_fault() {
         for seed in 0..50 {
-            let plan = plan(&format!("--seed {seed} --released Cargo.toml"));
+            let plan = plan_with(&format!("--seed {seed}"), &[release("old", true)]);
             assert!(all().iter().all(|store| plan.iter().any(|it| it.store == *store)));
             assert!(all().iter().all(|dialect| plan.iter().any(|it| it.dialect == *dialect)));
             assert!(all().iter().all(|fault| plan.iter().any(|it| it.faults.contains(fault))));
@@ -345,12 +359,12 @@ mod tests {
 
     #[test]
     fn every_release_is_upgraded_on_every_store_that_it_has() {
-        let plan = plan("--dialect native --released Cargo.toml --released README.md");
-        let stores = all::<Store>().into_iter().filter(|store| !store.is_postgres());
-        for (store, file) in stores.flat_map(|it| [(it, "Cargo.toml"), (it, "README.md")]) {
-            let is_from =
-                |it: &Scenario| it.released.as_ref().is_some_and(|path| path.ends_with(file));
-            assert!(plan.iter().any(|it| it.store == store && is_from(it)), "{store:?} {file}");
+        let releases = [release("a", false), release("b", true), release("c", true)];
+        let plan = plan_with("--dialect native", &releases);
+        for store in all::<Store>() {
+            let upgrades = plan.iter().filter(|it| it.store == store);
+            let upgrades: Vec<_> = upgrades.filter_map(|it| it.released.clone()).collect();
+            assert_eq!(upgrades, releases[usize::from(store.is_postgres())..], "{store:?}");
         }
     }
 

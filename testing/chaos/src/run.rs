@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    check::{Rule, check},
+    check::{HORIZON, Rule, check},
     clients::{Context, WORKERS, Worker},
     command::{Role, witness::FAULT_MARKER},
     history::{Event, History, Progress, Recorder, Usage},
@@ -34,6 +34,8 @@ pub(crate) struct Run<'a> {
     pub(crate) context: &'a Context<'a>,
     pub(crate) random: Random,
     pub(crate) workers: Vec<Worker>,
+    /// The steady load, which is never killed and never steps aside.
+    load: Option<Worker>,
     /// The end of the last admitted window, which must not hide the effects of the next fault.
     pub(crate) next_fault_at: Time,
     scenario: &'a Scenario,
@@ -69,6 +71,7 @@ pub(crate) fn run(
                     context,
                     random,
                     workers,
+                    load: None,
                     next_fault_at: now(),
                     scenario,
                     history,
@@ -121,6 +124,7 @@ impl Run<'_> {
             self.await_coverage();
         }
         self.context.stopping.store(true, Ordering::Relaxed);
+        self.workers.extend(self.load.take());
         Worker::stop_all(&mut self.workers);
     }
 
@@ -148,6 +152,7 @@ impl Run<'_> {
         if !self.context.options.no_library {
             let start = |client| Worker::start(self.context, client, self.random.next());
             self.workers = (Role::ALL.len()..).take(WORKERS).map(start).collect();
+            self.load = Some(Worker::start_load(self.context, self.random.next()));
         }
     }
 
@@ -171,6 +176,18 @@ impl Run<'_> {
             let Scenario { store, dialect, .. } = self.scenario;
             println!("{store:?} {dialect:?}: {fault:?} at {from:.1?} took {:.1?}", to - from);
         }
+        self.await_load(repaired);
+    }
+
+    /// Waits until the steady load has recovered. The checker judges how long that took.
+    fn await_load(&mut self, repaired: Time) {
+        let Some(load) = &mut self.load else { return };
+        let ended = poll(|| {
+            load.assert_alive();
+            let rounds = &self.history.refresh().rounds;
+            rounds.recovery(repaired).is_some() || !rounds.is_empty() && now() > repaired + HORIZON
+        });
+        assert!(ended, "the steady load did not finish a round");
     }
 
     /// Waits for a new grant to every library client, or to a command if there are none.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use fencelock_testkit::{Process, RedisServer};
+use fencelock_testkit::{Postgres, Process, RedisServer};
 
 use crate::support::exclusion::serial;
 use crate::support::{Fixture, finish_within};
@@ -56,7 +56,7 @@ fn plain_dialect_loses_no_updates() {
 }
 
 #[test]
-#[ignore = "needs the released binary in RELEASED_FENCELOCK; testing/nightly builds it"]
+#[ignore = "needs PostgreSQL and the released binary in RELEASED_FENCELOCK; testing/nightly builds it"]
 fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     let released = std::env::var("RELEASED_FENCELOCK").expect("RELEASED_FENCELOCK is set");
     let programs = [released.as_str(), "$FENCELOCK"];
@@ -64,5 +64,17 @@ fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     for dialect in ["native", "plain", "redislock", "redisson", "redisson-rw", "symfony"] {
         let server = RedisServer::start();
         count_with(&programs, &Fixture::on(&server), 8, 20, &format!("--dialect {dialect}"));
+    }
+
+    let server = Postgres::start();
+    let fixture = Fixture::at(&server.url());
+    // The release creates the table. Those before 0.1.2 reject the URL instead.
+    let mut first = fixture.shell(&format!("\"{released}\" run counter -- true"));
+    let first = finish_within(COUNTED_WITHIN, &mut first);
+    if first.code == 0 {
+        count_with(&programs, &fixture, 8, 20, "");
+    } else {
+        assert!(matches!(first.code, 64 | 78), "only an unknown store is expected: {first:?}");
+        assert_eq!(server.sql("SELECT to_regclass('fencelock_locks')"), "");
     }
 }

@@ -2,6 +2,7 @@
 
 mod exclusion;
 mod holds;
+mod recovery;
 mod rendezvous;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+pub(crate) use self::recovery::HORIZON;
 use self::windows::Windows;
 use crate::{
     history::{Event, Failure},
@@ -40,6 +42,8 @@ pub(crate) enum Rule {
     Rendezvous,
     /// Acquires respect their wait limit, and queued waiters are served.
     BoundedWait,
+    /// A steady load with wait limits is served again soon after every fault.
+    Recovery,
     /// Every error and exit code has a cause.
     Errors,
     /// No lock, waiter, permanent key or process remains.
@@ -66,6 +70,7 @@ pub(crate) fn check(scenario: &Scenario, events: &[Event]) -> Vec<Finding> {
     let windows = Windows::new(events);
     let mut findings = progress(scenario, events);
     findings.extend(events.iter().filter_map(|event| single(event, &windows)));
+    findings.extend(recovery::check(events, &windows));
     findings.extend(rendezvous::check(events, &windows));
     for holds in holds::by_name(events).values() {
         findings.extend(exclusion::check(holds, scenario.store, &windows));

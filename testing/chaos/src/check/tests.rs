@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    history::{Grant, Lock, Mode, Mode::*, Usage},
+    history::{Grant, Lock, Mode, Mode::*, Round, Usage},
     plan::{Dialect, Store},
     time::ms,
 };
@@ -251,4 +251,43 @@ fn bystander_loss_needs_a_long_stall() {
     };
     assert_eq!(rules(900), [Rule::Bystander]);
     assert_eq!(rules(1100), []);
+}
+
+/// Judges rounds that start a second apart, from the repair of a fault. `+` is a served round.
+fn violations_of_load(rounds: &str, stall: Duration) -> Vec<Rule> {
+    let mut events =
+        vec![injected(Fault::Crash), Event::Stalled { from: ms(200), to: ms(200) + stall }];
+    let round = |number: usize, from, served| {
+        Event::Round(Round { number, from, to: from + ms(1000), served })
+    };
+    // These were served before the repair.
+    events.extend([round(0, ms(0), true), round(1, ms(199), true)]);
+    events.extend(
+        rounds
+            .bytes()
+            .enumerate()
+            .map(|(index, mark)| round(index + 2, ms(200 + 1000 * index as u64), mark == b'+')),
+    );
+    violations_of(&events)
+}
+
+#[test]
+fn steady_load_must_be_served_twice_in_a_row_after_a_fault() {
+    assert_eq!(violations_of_load("--++-", ms(0)), []);
+    for rounds in ["", "+", "----", "+-+-+"] {
+        assert_eq!(violations_of_load(rounds, ms(0)), [Rule::Recovery], "{rounds}");
+    }
+}
+
+#[test]
+fn late_recovery_needs_a_stall_of_the_machine() {
+    let after = |seconds: usize, stall| {
+        violations_of_load(&format!("{}++", "-".repeat(seconds - 2)), ms(stall))
+    };
+    let limit = usize::try_from(recovery::LIMIT.as_secs()).expect("a small number");
+    assert_eq!(after(limit, 0), []);
+    assert_eq!(after(limit + 1, 999), [Rule::Recovery]);
+    assert_eq!(after(limit + 1, 1000), []);
+    assert_eq!(after(100, 19_999), [Rule::Recovery]);
+    assert_eq!(after(100, 20_000), []);
 }

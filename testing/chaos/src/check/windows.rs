@@ -86,8 +86,12 @@ impl Windows {
     /// Returns `true` if stalls add up to more than half of `from..to`. Grants with a short TTL then
     /// arrive too late, and each one sends its waiter to the back of the queue.
     pub(super) fn is_mostly_stalled(&self, from: Time, to: Time) -> bool {
+        self.stalled_in_total(from, to) > (to - from) / 2
+    }
+
+    pub(super) fn stalled_in_total(&self, from: Time, to: Time) -> Duration {
         let within = |&(start, end): &(Time, Time)| end.min(to).saturating_sub(start.max(from));
-        self.stalls.iter().map(within).sum::<Duration>() > (to - from) / 2
+        self.stalls.iter().map(within).sum()
     }
 
     /// Returns the longest stall that touches `from..to`.

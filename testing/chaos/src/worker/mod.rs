@@ -1,5 +1,6 @@
 //! A process that uses the library from several tasks.
 
+mod arrivals;
 mod burst;
 mod hold;
 mod rendezvous;
@@ -40,7 +41,9 @@ pub(crate) struct Settings {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Workload {
     /// A few tasks that run until standard input closes.
-    Steady,
+    Mixed,
+    /// Calls with a wait limit that arrive at a steady rate until standard input closes.
+    Arrivals,
     /// Thousands of tasks that start at once.
     Burst,
 }
@@ -132,7 +135,8 @@ pub(crate) fn main(settings: Settings) {
     });
     runtime.block_on(async {
         match worker.settings.workload {
-            Workload::Steady => run_steadily(&worker, &mut random).await,
+            Workload::Mixed => run_mixed(&worker, &mut random).await,
+            Workload::Arrivals => arrivals::run(&worker, &mut random).await,
             Workload::Burst => burst::run(&worker, &mut random).await,
         }
         worker.recorder.record(&Event::Closed { client: worker.settings.client, at: now() });
@@ -140,7 +144,7 @@ pub(crate) fn main(settings: Settings) {
     });
 }
 
-async fn run_steadily(worker: &Arc<Worker>, random: &mut Random) {
+async fn run_mixed(worker: &Arc<Worker>, random: &mut Random) {
     let mut tasks = tokio::task::JoinSet::new();
     for index in 0..MIXED_TASKS + HOT_TASKS {
         let task = Task { worker: Arc::clone(worker), random: Random(random.next()) };

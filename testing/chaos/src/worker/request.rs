@@ -29,6 +29,7 @@ pub(super) struct Request {
     pub(super) usage: Usage,
     pub(super) name: &'static str,
     pub(super) semaphore: &'static str,
+    pub(super) set: [&'static str; 2],
     pub(super) owner: u8,
     pub(super) permits: u32,
     pub(super) ttl: Duration,
@@ -66,6 +67,7 @@ impl Request {
             usage,
             name,
             semaphore: SEMAPHORE,
+            set: [LOCKS[0], LOCKS[1]],
             owner: 0,
             permits: 1,
             ttl: ms(1000),
@@ -107,7 +109,7 @@ impl Request {
         let semaphore = || configure!(self, client.semaphore(self.semaphore, LIMIT));
         let [first, second, third] = LOCKS;
         Ok(Some(match self.usage {
-            Usage::Set => acquire!(Mutex, set([first, second])),
+            Usage::Set => acquire!(Mutex, set(self.set)),
             Usage::AcrossSlots => acquire!(Across, set([second, third]).across_slots()),
             Usage::Read => acquire!(Read, rwlock(self.name), read, try_read),
             Usage::Write => acquire!(Write, rwlock(self.name), write, try_write),
