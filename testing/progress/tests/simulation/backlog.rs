@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     failure,
+    run::run,
     scenario::{
         Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
     },
@@ -38,7 +39,12 @@ fn assert_recovery(patience: Patience) {
         (Lock::Readers, one),
         (Lock::Semaphore(200), one),
     ] {
-        assert_eq!(failure(&stalled(lock, names, patience)), None);
+        let mut scenario = stalled(lock, names, patience);
+        assert_eq!(failure(&scenario), None);
+        if names != Names::Private {
+            scenario.disturbance = Disturbance::LongHolder;
+            assert_eq!(failure(&scenario), None);
+        }
     }
 }
 
@@ -58,4 +64,15 @@ fn cancelled_calls_do_not_keep_a_busy_server_saturated() {
     // The load uses three quarters of the server.
     scenario.link.service = Service::OneByOne(Duration::from_micros(2_500));
     assert_eq!(failure(&scenario), None);
+}
+
+#[test]
+fn cancelled_call_costs_no_more_than_a_successful_one() {
+    let requests = |limit| {
+        let mut scenario = stalled(Lock::Mutex, Names::Private, Patience::Timeout(ms(limit)));
+        scenario.disturbance = Disturbance::None;
+        run(&scenario).last_requests
+    };
+    let (cancelled, successful) = (requests(100), requests(2_000));
+    assert!(cancelled < successful * 11 / 10, "{cancelled} requests against {successful}");
 }
