@@ -37,6 +37,7 @@ struct Settings {
     request_timeout: Option<f64>,
     connect_timeout: Option<f64>,
     max_ttl: Option<f64>,
+    warn_after: Option<f64>,
 }
 
 /// Applies the settings that both builders have.
@@ -45,7 +46,7 @@ macro_rules! configure {
         let mut builder = $builder;
         configure!(builder, $settings, String::as_str, dialect, key_prefix, password, label);
         let seconds = |seconds: &f64| Duration::from_secs_f64(*seconds);
-        configure!(builder, $settings, seconds, request_timeout, connect_timeout);
+        configure!(builder, $settings, seconds, request_timeout, connect_timeout, warn_after);
         builder
     }};
     ($builder:ident, $settings:expr, $convert:expr, $($name:ident),+) => {

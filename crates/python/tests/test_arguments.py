@@ -92,6 +92,7 @@ def test_bad_semaphore_size(locks: fencelock.Client) -> None:
         ("memory:", {"dialect": "redis-py"}, ValueError, "no dialect"),
         ("memory:", {"label": 1}, TypeError, "label"),
         ("memory:", {"request_timeout": 0}, ValueError, "request timeout"),
+        ("memory:", {"warn_after": -1}, ValueError, "warn_after"),
         ("memory:", {"max_ttl": 60}, ValueError, "quorum"),
     ],
 )

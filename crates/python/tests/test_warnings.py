@@ -5,13 +5,15 @@ import inspect
 import logging
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 import fencelock
 from fencelock import Client
-from support import LONG_TTL, eventually, program, started
+from servers import STORES
+from support import LIMIT, LONG_TTL, eventually, program, started
 
 
 def test_dropped_guard_warns_at_once_with_its_line(
@@ -51,6 +53,26 @@ def test_loss_is_logged_without_another_call(how: str) -> None:
     with started(program("idle", "lose_lock", how), stderr=subprocess.STDOUT) as process:
         assert "a lock was lost" in process.stdout.readline()
         assert process.poll() is None
+
+
+@pytest.mark.parametrize("url", STORES, indirect=True)
+@pytest.mark.parametrize("is_async", [False, True])
+def test_long_wait_names_the_holder_while_it_waits(
+    url: str, name: str, is_async: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    holder = fencelock.connect(url, label="billing", request_timeout=LIMIT)
+    locks = fencelock.connect(url, warn_after=1, request_timeout=LIMIT)
+    lock = locks.lock(name, wait=2 * LIMIT)
+    with holder, locks, ThreadPoolExecutor(1) as pool:
+        with holder.lock(name):
+            waiter = pool.submit(
+                lambda: asyncio.run(lock.acquire_async()) if is_async else lock.acquire()
+            )
+            # Less than the default of 30 seconds.
+            eventually(lambda: any(name in it and "billing" in it for it in caplog.messages), 25)
+            assert "still waiting" in caplog.text
+            assert not waiter.done()
+        waiter.result().release()
 
 
 def test_close_does_not_report_a_loss(

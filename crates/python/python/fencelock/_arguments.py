@@ -25,6 +25,7 @@ class Settings(NamedTuple):
     request_timeout: float | None
     connect_timeout: float | None
     max_ttl: float | None
+    warn_after: float | None = None
 
     def __repr__(self) -> str:
         # Error reporters print local variables, and the URLs may contain passwords too.

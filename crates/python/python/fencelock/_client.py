@@ -36,6 +36,7 @@ def connect(
     request_timeout: Duration | None = None,
     connect_timeout: Duration | None = None,
     max_ttl: Duration | None = None,
+    warn_after: Duration | None = None,
 ) -> Client:
     """Creates a client. It connects and starts its threads on first use.
 
@@ -49,6 +50,8 @@ def connect(
         connect_timeout: How long to retry a store that has never replied. The default is two
             seconds.
         max_ttl: The longest TTL on a quorum, as given to `fencelock init`. The default is a minute.
+        warn_after: How long a call waits before a warning names the holder or the outage. The
+            default is 30 seconds, and zero disables the warning.
 
     Raises:
         TypeError, ValueError: An argument is invalid.
@@ -62,6 +65,7 @@ def connect(
         _arguments.optional_seconds("request_timeout", request_timeout),
         _arguments.optional_seconds("connect_timeout", connect_timeout),
         _arguments.optional_seconds("max_ttl", max_ttl),
+        _arguments.optional_seconds("warn_after", warn_after),
     )
     if max_ttl is not None and len(settings.urls) == 1:
         raise ValueError("max_ttl applies only to a quorum; pass a list of several URLs")
