@@ -28,9 +28,7 @@ fn run(arguments: &Run, progress: &mut Progress) -> Result<u8, Failure> {
     let context = Context::load(arguments)?;
     let encoding = arguments.name.encoding();
     let names = context.names(&arguments.names, encoding)?;
-    if let Some(warning) = missing_separator::warning(&arguments.names, &arguments.command) {
-        context.console.warning(&warning);
-    }
+    missing_separator::warn(&context.console, &arguments.names, &arguments.command);
     let mode = guard::mode_of(&context.settings, &names)?;
     let floor = arguments.floor.parse(mode)?;
     let has_chosen_token = arguments.identity.has_chosen_token();

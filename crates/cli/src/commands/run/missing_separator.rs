@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use crate::base::console::{Console, Level};
 use crate::base::names::quoted;
 
 /// Programs that are commonly given `--` before a command or arguments that they pass on.
@@ -12,13 +13,31 @@ const PROGRAMS: &str = "aws-vault bundle cargo chroot doas docker doppler env fe
     gcloud git incus ionice kubectl lxc mise multipass nerdctl nice nohup npm npx nsenter oc op \
     pnpm podman poetry runuser setpriv ssh su sudo systemd-run timeout unshare uv vagrant xargs yarn";
 
-/// Returns a warning if a name other than the first is such a program.
-pub(super) fn warning(names: &[OsString], command: &[OsString]) -> Option<String> {
+/// Warns if a name other than the first is such a program.
+pub(super) fn warn(console: &Console, names: &[OsString], command: &[OsString]) {
     let is_program = |name: &OsString| {
         let file = Path::new(name).file_name().unwrap_or_default();
         PROGRAMS.split(' ').any(|program| file == program)
     };
-    let at = 1 + names.iter().skip(1).position(is_program)?;
+    let Some(at) = (1..names.len()).find(|&at| is_program(&names[at])) else { return };
+    let Some(message) = message(names, at, command) else { return };
+    if is_followed_by_quiet(&names[at]) {
+        Console::new(Level::Normal).warning(&message);
+    } else {
+        console.warning(&message);
+    }
+}
+
+/// Returns whether the quiet flag may be meant for `program`, as in `run deploy ssh -q db-1 -- reboot`.
+fn is_followed_by_quiet(program: &OsString) -> bool {
+    let ours = std::env::args_os().take_while(|word| word != "--");
+    ours.skip_while(|word| word != program).any(|word| {
+        let word = word.to_string_lossy();
+        word == "--quiet" || word.starts_with('-') && !word.starts_with("--") && word.contains('q')
+    })
+}
+
+fn message(names: &[OsString], at: usize, command: &[OsString]) -> Option<String> {
     let words = |words: &[OsString]| {
         words.iter().map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
     };
