@@ -347,7 +347,7 @@ pub(crate) struct Release {
     ///
     /// NUMBER is a shared holder's number in `show`, or the fencing token of an exclusive one.
     /// Exits with 79 if there is no such holder.
-    #[arg(long, value_name = "NUMBER", requires = "force")]
+    #[arg(long, value_name = "NUMBER", requires = "force", conflicts_with = "token")]
     pub(crate) holder: Option<u64>,
     /// Skip the confirmation for --force
     #[arg(long, requires = "force")]

@@ -2,7 +2,7 @@
 
 use fencelock::{
     Client, LockName,
-    admin::{Conditional, Inspection},
+    admin::{Conditional, HolderView, Inspection},
 };
 
 use crate::base::exit::Exit;
@@ -25,7 +25,7 @@ pub(super) async fn apply(
     action: Action,
 ) -> Result<u8, Failure> {
     let failure = |error| context.failure(&error);
-    let details = client.details(name).await.map_err(failure)?;
+    let mut details = client.details(name).await.map_err(failure)?;
     let (result, done) = match action {
         Action::Revoke => (client.revoke_holder(name, number).await, "revoked"),
         Action::ForceRelease => {
@@ -34,22 +34,24 @@ pub(super) async fn apply(
     };
     let (store, flags, word) =
         (client.store_display(), context.store.flags(), names::shell_words([name]));
-    let (result, state) = (result.map_err(failure)?, &details.state);
-    match (result, state) {
-        (Conditional::Applied, Inspection::Held(all)) => {
-            let share = details.shares.iter().find(|share| share.number == Some(number));
-            let holder = share.unwrap_or(all);
+    match result.map_err(failure)? {
+        Conditional::Applied => {
+            // A second inspection would miss a holder that releases at once.
+            let holder = affected(&mut details.state, &mut details.shares, number, action);
             view::print(&if context.settings.json {
-                let record = Record::held(name, all, client.capabilities().dialect);
-                record.with_details(&details, true).for_holder(&holder.into()).to_line()
+                let dialect = client.capabilities().dialect;
+                let record = match &details.state {
+                    Inspection::Held(all) => Record::held(name, all, dialect),
+                    _ => Record::new(name, dialect),
+                };
+                record.with_details(&details, true).for_holder(&(&holder).into()).to_line()
             } else {
-                let who = view::describe_holders(holder);
+                let who = view::describe_holders(&holder);
                 format!("{done} holder {number} of lock `{name}`, {who} [{store}]\n")
             })?;
             Ok(0)
         }
-        (Conditional::Applied, _) => Ok(0),
-        (Conditional::Unattended, _) => Err(Failure::usage(format!(
+        Conditional::Unattended => Err(Failure::usage(format!(
             "can't revoke holder {number} of lock `{name}` in {store}: no running process holds \
              it; to release it now, run `fencelock release{flags} {word} --force --holder {number}`"
         ))),
@@ -60,5 +62,44 @@ pub(super) async fn apply(
                  changed; list the holders with `fencelock show{flags} {word}`"
             ),
         )),
+    }
+}
+
+/// Records a revocation in the inspection that preceded it, and returns the affected holder.
+///
+/// Only the number is known of a holder that arrived after the inspection.
+fn affected(
+    state: &mut Inspection,
+    shares: &mut [HolderView],
+    number: u64,
+    action: Action,
+) -> HolderView {
+    let mut unseen = HolderView::default();
+    unseen.number = Some(number);
+    let all = match state {
+        Inspection::Held(all) => Some(all),
+        _ => None,
+    };
+    let holders = shares.iter_mut().chain(all).chain([&mut unseen]);
+    let mut found = None;
+    for holder in holders.filter(|holder| holder.number == Some(number)) {
+        holder.revoked |= matches!(action, Action::Revoke);
+        found.get_or_insert_with(|| holder.clone());
+    }
+    found.unwrap_or(unseen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_holder_is_not_mistaken_for_an_earlier_one() {
+        let mut earlier = HolderView::default();
+        (earlier.number, earlier.pid) = (Some(1), Some(42));
+        for (action, revoked) in [(Action::Revoke, true), (Action::ForceRelease, false)] {
+            let holder = affected(&mut Inspection::Held(earlier.clone()), &mut [], 2, action);
+            assert_eq!((holder.number, holder.pid, holder.revoked), (Some(2), None, revoked));
+        }
     }
 }

@@ -190,6 +190,8 @@ fn left(holder: &HolderView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use fencelock::admin::{Inspection, WaiterView};
+
     use super::*;
 
     #[test]
@@ -217,6 +219,30 @@ mod tests {
             .map(|line| line[..line.find("never").expect("a column")].width())
             .collect();
         assert_eq!(starts, [9, 9, 9], "{text}");
+    }
+
+    #[tokio::test]
+    async fn unlisted_holders_and_waiters_are_counted() {
+        let locks = fencelock::connect("memory:").await.expect("a client");
+        let (name, pool) = (LockName::new("pool").expect("a name"), locks.semaphore("pool", 18));
+        let mut permits = Vec::new();
+        for _ in 0..18 {
+            permits.push(pool.acquire().await.expect("a permit"));
+        }
+        let mut details = locks.details(&name).await.expect("details");
+        let Inspection::Held(mut holder) = details.state.clone() else { panic!("{details:?}") };
+        let text = show(&name, &holder, None, "native", "memory:");
+        assert!(text.contains("\nholder         and 2 more\n"), "{text}");
+
+        // A short list is complete: the rest of the queue has expired.
+        for (listed, waiting, more) in [(100, 103, Some("3")), (100, 100, None), (99, 103, None)] {
+            details.waiters = vec![WaiterView::default(); listed];
+            (details.waiting, holder.waiting) = (waiting, waiting);
+            let text = show(&name, &holder, Some(&details), "native", "memory:");
+            let counts: Vec<_> = text.lines().filter(|line| line.ends_with(" more")).collect();
+            let expected = more.map(|more| format!("waiter         and {more} more"));
+            assert_eq!(counts, expected.as_slice(), "{text}");
+        }
     }
 
     #[test]

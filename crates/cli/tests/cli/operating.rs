@@ -9,6 +9,7 @@ on_each_store!(
     show_reveals_a_deadlock,
     show_lists_every_holder_and_the_waiters_in_order,
     one_permit_can_be_revoked_or_forced,
+    revoking_one_holder_reports_it_as_revoked,
     busy_semaphore_can_be_resized,
 );
 
@@ -96,6 +97,35 @@ fn one_permit_can_be_revoked_or_forced(fixture: &Fixture) {
         assert_eq!(forced.code, code, "{forced:?}");
     }
     assert_eq!(fixture.run(["show", "job"]).code, 1);
+}
+
+fn revoking_one_holder_reports_it_as_revoked(fixture: &Fixture) {
+    let revoke = |name, number: &str| {
+        let record =
+            fixture.run(["revoke", name, "--holder", number, "--json"]).objects().remove(0);
+        let holders = record["holders"].as_array().unwrap().iter();
+        let holders: Vec<_> = holders.map(|it| json!([it["label"], it["revoked"]])).collect();
+        json!([record["holder"]["label"], record["revoked"], holders])
+    };
+    let hold = |label| fixture.hold(&["pool", "--limit", "2", "--label", label]);
+    let _holders = [hold("slow"), hold("healthy"), fixture.hold(&["job", "--label", "only"])];
+    assert_eq!(
+        revoke("pool", &number_of(fixture, "pool", "slow")),
+        json!(["slow", true, [["healthy", false], ["slow", true]]])
+    );
+    let token = show(fixture, "job")["fencing_token"].to_string();
+    assert_eq!(revoke("job", &token), json!(["only", true, [["only", true]]]));
+    fixture.release_holders();
+}
+
+#[test]
+fn release_refuses_a_holder_number_beside_a_token() {
+    let fixture = Fixture::new();
+    let token = fixture.acquire(&["job"]);
+    let release = ["release", "job", "--holder", "1"];
+    fixture.run([&release[..], &["--token", &token]].concat()).assert_refused(64, &["--holder"]);
+    fixture.run_with(&[("FENCELOCK_TOKEN", &token)], &release).assert_refused(64, &["--force"]);
+    assert_eq!(fixture.run(["show", "job"]).code, 0);
 }
 
 fn busy_semaphore_can_be_resized(fixture: &Fixture) {
