@@ -4,6 +4,7 @@ mod ended_shares;
 mod latch_barrier;
 mod leases;
 mod model;
+mod operating;
 mod options;
 mod real_stores;
 mod reentrant;

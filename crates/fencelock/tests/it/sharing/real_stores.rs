@@ -421,23 +421,6 @@ async fn leaked_share_is_renewed_and_released_by_token() {
     }
 }
 
-#[tokio::test]
-async fn semaphore_try_run_skips_work_until_a_stuck_permit_is_freed() {
-    for store in TestStore::all() {
-        let client = store.client();
-        let (what, pool) = (client.store_display(), client.semaphore("k", 3).ttl(TTL));
-        let (stuck, healthy) = (pool.acquire().await.unwrap(), pool.acquire().await.unwrap());
-        assert!(is_busy(pool.try_run_many(2, |_| async { panic!("{what}") }).await, &what));
-        assert_eq!(granted(pool.try_run(|held| async move { held.permits() }).await, &what), 1);
-
-        let _ = client.danger().force_release_holder("k", stuck.number().unwrap()).await.unwrap();
-        assert_eq!(client.details("k").await.unwrap().shares[0].number, healthy.number());
-        granted(pool.try_run_many(2, |_| async {}).await, &what);
-        assert_eq!(stuck.release().await, Released::Expired, "{what}");
-        assert_eq!(healthy.release().await, Released::Held, "{what}");
-    }
-}
-
 #[path = "../../../examples/rwlock.rs"]
 #[allow(dead_code)] // Its `main` is not called.
 mod rwlock_example;
