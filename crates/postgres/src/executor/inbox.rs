@@ -1,6 +1,7 @@
 //! The queue between callers and the worker thread.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -15,7 +16,10 @@ use fencelock_store::{
     transactional::{Call, Number, RequestQueue},
 };
 
-use super::job::{Job, Status, Ticket, Work};
+use super::{
+    job::{Job, Status, Ticket, Work},
+    patience::Deadline,
+};
 use crate::{error, sql::session::Settings};
 
 /// A waiter stays away from a crowded server for a doubling time within these bounds, plus up to as
@@ -35,6 +39,8 @@ pub(crate) struct Inbox {
 #[derive(Default)]
 struct State {
     jobs: RequestQueue<Job<Work>>,
+    /// The renewals among the jobs.
+    renewals: BTreeMap<Number, Deadline>,
     last_number: Number,
     activity: Activity,
     /// Whether a commit has timed out since the last request that succeeded.
@@ -83,7 +89,11 @@ impl Inbox {
             state.last_number += 1;
             let (number, status) = (state.last_number, Arc::clone(&status));
             let ticket = Ticket { number, call: Arc::clone(&call), by, status, reply };
-            state.jobs.push(number, &call, Job { work, ticket });
+            let job = Job { work, ticket };
+            if job.deadline().renews.is_some() {
+                state.renewals.insert(number, job.deadline());
+            }
+            state.jobs.push(number, &call, job);
         }
         self.changed.notify_one();
         match self.settings.clock.timeout_at(by, receiver).await {
@@ -156,8 +166,15 @@ impl Inbox {
 
     /// Removes the job to run next.
     pub(crate) fn pop(&self) -> Option<Job<Work>> {
-        let jobs = &mut self.state().jobs;
-        jobs.remove(jobs.first()?)
+        let mut state = self.state();
+        let number = state.jobs.first()?;
+        state.renewals.remove(&number);
+        state.jobs.remove(number)
+    }
+
+    /// Returns the deadlines of the waiting renewals.
+    pub(super) fn renewals(&self) -> Vec<Deadline> {
+        self.state().renewals.values().copied().collect()
     }
 
     /// Returns how many jobs have been submitted so far.

@@ -3,7 +3,11 @@
 use std::{
     any::Any,
     error::Error,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use fencelock_core::{Acquired, LockName, Moment, Renewed};
@@ -14,6 +18,7 @@ use fencelock_store::{
 };
 use futures_util::future::LocalBoxFuture;
 
+use super::patience::Deadline;
 use crate::{
     error,
     sql::session::{Failure, Session},
@@ -33,6 +38,8 @@ pub(crate) struct Operation {
     pub(crate) names: Vec<LockName>,
     /// Whether this is an acquire that would wait for a busy lock, and can do so outside the queue.
     pub(crate) may_wait: bool,
+    /// The shortest TTL, if this is a renewal.
+    pub(crate) renews: Option<Duration>,
     pub(crate) apply: Box<dyn Fn(&mut Rows) -> Answer + Send>,
 }
 
@@ -44,6 +51,7 @@ impl Operation {
         Self {
             names: names.to_vec(),
             may_wait: false,
+            renews: None,
             apply: Box::new(move |rows| Box::new(apply(rows))),
         }
     }
@@ -58,6 +66,16 @@ pub(crate) enum Work {
 pub(crate) struct Job<W> {
     pub(crate) work: W,
     pub(crate) ticket: Ticket,
+}
+
+impl Job<Work> {
+    pub(super) fn deadline(&self) -> Deadline {
+        let renews = match &self.work {
+            Work::Operation(operation) => operation.renews,
+            Work::Query(_) => None,
+        };
+        Deadline { by: self.ticket.by, renews }
+    }
 }
 
 pub(crate) struct Ticket {
@@ -79,7 +97,8 @@ impl Ticket {
         !self.is_abandoned(now) && self.status.claim()
     }
 
-    pub(crate) fn succeed(self, reply: Reply<Answer>) {
+    pub(crate) fn succeed(self, mut reply: Reply<Answer>) {
+        reply.once &= !self.status.is_repeated();
         let _ = self.reply.send(Ok(reply));
     }
 
@@ -114,7 +133,11 @@ enum Fate {
 
 /// Decides the race between a caller that gives up and the worker that applies its request.
 #[derive(Debug, Default)]
-pub(crate) struct Status(Mutex<Fate>);
+pub(crate) struct Status {
+    fate: Mutex<Fate>,
+    /// Whether an earlier attempt may have been applied.
+    is_repeated: AtomicBool,
+}
 
 impl Status {
     /// Returns `true` if the request may be applied.
@@ -127,7 +150,17 @@ impl Status {
         self.advance(&[(Fate::Claimed, Fate::Waiting), (Fate::TooLate, Fate::Withdrawn)]);
     }
 
-    /// Returns `true` if the request will never be applied.
+    /// Undoes the claim of a request that may have had an effect, and is safe to repeat.
+    pub(crate) fn repeat(&self) {
+        self.is_repeated.store(true, Ordering::SeqCst);
+        self.unclaim();
+    }
+
+    fn is_repeated(&self) -> bool {
+        self.is_repeated.load(Ordering::SeqCst)
+    }
+
+    /// Returns `true` if the request will not be applied from now on.
     pub(crate) fn withdraw(&self) -> bool {
         let steps = [(Fate::Waiting, Fate::Withdrawn), (Fate::Claimed, Fate::TooLate)];
         self.advance(&steps) == Fate::Withdrawn
@@ -139,12 +172,12 @@ impl Status {
 
     /// Withdraws the request if possible, and returns the outcome to report with a failure.
     pub(crate) fn outcome(&self) -> Outcome {
-        if self.withdraw() { Outcome::NotDone } else { Outcome::Unknown }
+        if self.withdraw() && !self.is_repeated() { Outcome::NotDone } else { Outcome::Unknown }
     }
 
     /// Takes the step that starts at the current fate, if there is one, and returns the result.
     fn advance(&self, steps: &[(Fate, Fate)]) -> Fate {
-        let mut fate = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fate = self.fate.lock().unwrap_or_else(PoisonError::into_inner);
         *fate = steps.iter().find(|(from, _)| *from == *fate).map_or(*fate, |(_, to)| *to);
         *fate
     }

@@ -3,6 +3,7 @@
 mod commit;
 pub(crate) mod inbox;
 pub(crate) mod job;
+mod patience;
 mod single;
 mod transaction;
 pub(crate) mod worker;

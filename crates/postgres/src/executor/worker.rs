@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
 
-use fencelock_core::{Incarnation, Moment};
+use fencelock_core::Incarnation;
 use fencelock_store::{
     Failovers, Outcome, StoreError, rt,
     transactional::{Call, Number},
@@ -15,6 +15,7 @@ use tokio_postgres::error::SqlState;
 use super::{
     inbox::{self, Activity, Inbox},
     job::{self, Job, Operation, Query, Work},
+    patience::{self, Deadline, MIN_SILENCE, Phase},
     transaction::{self, Scope},
 };
 use crate::sql::{
@@ -28,9 +29,8 @@ const BATCH_NAMES: usize = 256;
 /// After a batch of this many requests, the next one waits up to [`GATHER_TIME`] for their callers.
 const GATHER_FROM: usize = 4;
 const GATHER_TIME: Duration = Duration::from_millis(1);
-/// The bounds on how long a connection that has worked may be silent before it is replaced.
-const MIN_SILENCE: Duration = Duration::from_secs(2);
-const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// How often a silent connection's limit is recomputed, because more urgent renewals may arrive.
+const SILENCE_CHECK: Duration = Duration::from_millis(100);
 
 pub(crate) struct Worker {
     inbox: Arc<Inbox>,
@@ -138,7 +138,9 @@ impl Worker {
 
     async fn transact(&mut self, batch: Vec<Job<Operation>>) {
         let scope = Scope::of(&batch, |name| self.stuck.contains(name));
-        let patience = self.patience(batch.iter().map(|job| job.ticket.by));
+        let deadline =
+            |job: &Job<Operation>| Deadline { by: job.ticket.by, renews: job.work.renews };
+        let deadlines: Vec<_> = batch.iter().map(deadline).collect();
         let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
         let run = async |session: &mut Session| {
             if is_waiter && session.is_crowded.is_none() {
@@ -146,7 +148,7 @@ impl Worker {
             }
             transaction::run(session, &batch, &scope).await
         };
-        let failure = match self.attempt(patience, run).await {
+        let failure = match self.attempt(&deadlines, run).await {
             Ok(committed) => {
                 self.has_held |=
                     committed.replies.iter().flatten().any(|it| job::shows_lease(&it.answer));
@@ -216,8 +218,8 @@ impl Worker {
     }
 
     async fn query(&mut self, Job { work, ticket }: Job<Query>) {
-        let patience = self.patience([ticket.by]);
-        match self.attempt(patience, async |session| work(session).await).await {
+        let deadlines = [Deadline { by: ticket.by, renews: None }];
+        match self.attempt(&deadlines, async |session| work(session).await).await {
             Ok(reply) => ticket.succeed(reply),
             Err(failure) => self.recover(failure, [Job { work: Work::Query(work), ticket }]),
         }
@@ -255,19 +257,10 @@ impl Worker {
         false
     }
 
-    /// Returns the time until the last of `deadlines`.
-    fn patience(&self, deadlines: impl IntoIterator<Item = Moment>) -> Duration {
-        let last = deadlines.into_iter().max().unwrap_or_default();
-        last.saturating_since(self.inbox.settings.clock.now()).max(MIN_SILENCE)
-    }
-
-    /// Runs `work`, connecting first if necessary.
-    ///
-    /// A commit gets the whole `patience`. Before that, an old connection gets half, which leaves
-    /// time to try a new one if its server has vanished.
+    /// Runs `work`, connecting first if necessary, until it ends or [`patience`] runs out.
     async fn attempt<T>(
         &mut self,
-        patience: Duration,
+        running: &[Deadline],
         work: impl AsyncFnOnce(&mut Session) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let session = match &mut self.session {
@@ -279,16 +272,23 @@ impl Worker {
                 session
             }
         };
-        let (committing, start) = (Rc::clone(&session.committing), rt::monotonic_now());
-        let silence = match self.served_by {
-            Some(_) => (patience / 2).clamp(MIN_SILENCE, MAX_SILENCE),
-            None => patience,
-        };
+        let (committing, clock) = (Rc::clone(&session.committing), &self.inbox.settings.clock);
+        let (start, silent_since) = (clock.now(), rt::monotonic_now());
         let expiry = async {
-            rt::sleep(silence).await;
-            if committing.get().is_some() {
-                let elapsed = rt::monotonic_now().saturating_since(start);
-                rt::sleep(patience.saturating_sub(elapsed)).await;
+            rt::sleep(MIN_SILENCE).await;
+            loop {
+                let phase = match (committing.get(), &self.served_by) {
+                    (Some(_), _) => Phase::Committing,
+                    (None, Some(_)) => Phase::Reusing,
+                    (None, None) => Phase::Starting,
+                };
+                let mut waiting = self.inbox.renewals();
+                waiting.extend(self.postponed.iter().map(Job::deadline));
+                let limit = patience::limit(phase, (start, clock.now()), running, &waiting);
+                if rt::monotonic_now().saturating_since(silent_since) >= limit {
+                    break;
+                }
+                rt::sleep(SILENCE_CHECK).await;
             }
         };
         let attempt = async {
@@ -299,7 +299,7 @@ impl Worker {
         };
         let Some(result) = rt::first(attempt, expiry).await else {
             let outcome = committing.get().map_or(Outcome::NotDone, |_| Outcome::Unknown);
-            return Err(self.inbox.timed_out(outcome).into());
+            return Err(Failure::Silence(self.inbox.timed_out(outcome)));
         };
         let result = result?;
         self.inbox.note_success();
@@ -320,12 +320,22 @@ impl Worker {
     /// Drops the connection after a failure, and fails or postpones the affected jobs.
     ///
     /// If the connection had worked before, it may merely be stale, so the jobs that were not applied
-    /// get one more attempt on a new one.
+    /// get one more attempt on a new one. So does a renewal that may have been applied. After silence,
+    /// a renewal is repeated until its deadline.
     fn recover(&mut self, failure: Failure, jobs: impl IntoIterator<Item = Job<Work>>) {
         let (may_be_stale, was_connected) = (self.served_by.is_some(), self.session.is_some());
+        let may_renew_again = match failure {
+            Failure::Silence(_) => true,
+            Failure::Driver(_) => may_be_stale,
+            _ => false,
+        };
         let error = self.inbox.settings.error(failure);
         for job in jobs {
-            if may_be_stale && !job.ticket.status.is_claimed() {
+            let repeats = may_renew_again && matches!(*job.ticket.call, Call::Renew(_));
+            if repeats && job.ticket.status.is_claimed() {
+                job.ticket.status.repeat();
+            }
+            if repeats || may_be_stale && !job.ticket.status.is_claimed() {
                 self.postponed.push(job);
             } else {
                 job.ticket.fail(&error);

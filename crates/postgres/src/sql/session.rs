@@ -59,7 +59,7 @@ impl Settings {
             Failure::Driver(it) => {
                 error::from_driver(self.connector.config(), it, Outcome::NotDone)
             }
-            Failure::Store(error) => error,
+            Failure::Store(error) | Failure::Silence(error) => error,
         }
     }
 }
@@ -69,6 +69,8 @@ impl Settings {
 pub(crate) enum Failure {
     Driver(tokio_postgres::Error),
     Store(StoreError),
+    /// The server did not answer in time.
+    Silence(StoreError),
 }
 
 impl Failure {

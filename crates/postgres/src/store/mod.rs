@@ -151,7 +151,9 @@ impl Store for PostgresStore {
             let own = batch.to_vec();
             let renew_all =
                 move |rows: &mut Rows| own.iter().flat_map(|it| renew(rows, it)).collect();
-            self.operate(call, &names, by, renew_all).await
+            let mut operation = Operation::new::<Vec<Renewed>>(&names, renew_all);
+            operation.renews = batch.iter().map(|request| request.ttl.as_duration()).min();
+            self.submit(call, by, Work::Operation(operation)).await
         })
     }
 

@@ -311,10 +311,11 @@ async fn a_slow_commit_has_until_the_deadline_needs_postgres() {
 #[ignore = "needs PostgreSQL"]
 async fn a_silent_connection_is_replaced_before_the_deadline_needs_postgres() {
     let server = Postgres::start();
-    let (store, other) = (store(&server.url()), store(&server.url()));
-    let _ = take(&store, "first").await;
+    let store = store(&server.url());
+    crate::support::warm_up(&store).await;
+    // The holder knows its row, so it renews with the single statement.
+    let (token, _) = take(&store, "job").await;
     let pid = server.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'fencelock'");
-    let (token, _) = take(&other, "job").await;
     let pid = rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
     let renewed = store.renew(&[renewal("job", token)], after(Duration::from_secs(8))).await;

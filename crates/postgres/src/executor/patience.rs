@@ -1,0 +1,83 @@
+//! Decides how long a connection may be silent before it is replaced.
+//!
+//! A slow server and one that has vanished look the same. Giving up halfway to the end of a lease
+//! lets a slow commit finish, and still leaves time to renew on a new connection.
+
+use std::time::Duration;
+
+use fencelock_core::Moment;
+
+pub(super) const MIN_SILENCE: Duration = Duration::from_secs(2);
+const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// The limit in [`Phase::Reusing`], where starting again loses nothing.
+const MAX_STALE_SILENCE: Duration = Duration::from_secs(5);
+/// A renewal's commit may take this fraction of its TTL, if its deadline allows. The deadline of a
+/// manual renewal or a retry is a mere timeout, and halving that would protect no lease.
+const COMMIT_SHARE: u32 = 6;
+
+/// What the silent connection is doing.
+#[derive(Clone, Copy)]
+pub(super) enum Phase {
+    /// It is new, and has not begun to commit.
+    Starting,
+    /// It has worked before, and has not begun to commit.
+    Reusing,
+    Committing,
+}
+
+/// The urgency of a running or waiting request.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline {
+    pub(super) by: Moment,
+    /// The shortest TTL, if the request is a renewal.
+    pub(super) renews: Option<Duration>,
+}
+
+/// Returns how long after `start` to give up on the `running` requests.
+pub(super) fn limit(
+    phase: Phase,
+    (start, now): (Moment, Moment),
+    running: &[Deadline],
+    waiting: &[Deadline],
+) -> Duration {
+    let last = running.iter().map(|it| it.by).max().unwrap_or_default().saturating_since(start);
+    let own = match phase {
+        Phase::Reusing => (last / 2).min(MAX_STALE_SILENCE),
+        Phase::Starting | Phase::Committing => last,
+    };
+    let renewals = running.iter().chain(waiting).filter(|it| it.by > now).filter_map(|it| {
+        let (ttl, left) = (it.renews?, it.by.saturating_since(start));
+        Some(match phase {
+            Phase::Committing => (ttl / COMMIT_SHARE).clamp(left / 2, left),
+            Phase::Starting | Phase::Reusing => left / 2,
+        })
+    });
+    renewals.fold(own, Duration::min).clamp(MIN_SILENCE, MAX_SILENCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Phase::*, *};
+
+    #[test]
+    fn the_most_urgent_renewal_sets_the_limit() {
+        let at = |seconds| Moment::START.saturating_add(Duration::from_secs(seconds));
+        let other = |by| Deadline { by: at(by), renews: None };
+        let renewal = |by, ttl| Deadline { by: at(by), renews: Some(Duration::from_secs(ttl)) };
+        for (case, phase, running, waiting, expected) in [
+            ("default TTL", Committing, renewal(20, 30), other(3), 10),
+            ("long lease", Committing, renewal(2400, 3600), other(3), 30),
+            ("long lease, old connection", Reusing, renewal(2400, 3600), other(3), 5),
+            ("long lease, new connection", Starting, renewal(2400, 3600), other(3), 30),
+            ("short lease waits", Committing, renewal(2400, 3600), renewal(8, 12), 4),
+            ("short lease waits, new connection", Starting, other(60), renewal(8, 12), 4),
+            ("expired renewal waits", Committing, renewal(20, 30), renewal(1, 30), 10),
+            ("manual renewal", Committing, renewal(4, 30), other(3), 4),
+            ("acquire", Committing, other(9), other(3), 9),
+            ("short timeout", Reusing, other(1), other(3), 2),
+        ] {
+            let limit = limit(phase, (at(0), at(2)), &[running], &[waiting]);
+            assert_eq!(limit, Duration::from_secs(expected), "{case}");
+        }
+    }
+}
