@@ -3,33 +3,26 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use fencelock_core::{Incarnation, Moment};
 use fencelock_store::{
     Outcome, StoreError, StoreErrorKind, StoreResult,
-    rt::{
-        self,
-        sync::{Notify, oneshot, watch},
-    },
+    rt::sync::{Notify, oneshot, watch},
     transactional::{Call, Number, RequestQueue},
 };
 
 use super::{
+    backoff::Backoff,
     job::{Job, Status, Ticket, Work},
     patience::Deadline,
 };
 use crate::{error, sql::session::Settings};
 
-/// A waiter stays away from a crowded server for a doubling time within these bounds, plus up to as
-/// long again. Each attempt briefly takes one of the spare connections.
-const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(4);
-
 pub(crate) struct Inbox {
     pub(crate) settings: Arc<Settings>,
     state: Mutex<State>,
+    backoff: Mutex<Backoff>,
     /// Notified when a job arrives or the store closes.
     pub(crate) changed: Notify,
     /// The run of the server that last completed a request.
@@ -45,9 +38,6 @@ struct State {
     activity: Activity,
     /// Whether a commit has timed out since the last request that succeeded.
     is_commit_stuck: bool,
-    /// Until when waiters do not connect.
-    paused_until: Moment,
-    pause: Duration,
     is_closed: bool,
 }
 
@@ -66,6 +56,7 @@ impl Inbox {
         Self {
             settings: Arc::new(settings),
             state: Mutex::default(),
+            backoff: Mutex::default(),
             changed: Notify::new(),
             server: watch::Sender::new(None),
         }
@@ -145,23 +136,8 @@ impl Inbox {
         }
     }
 
-    /// Keeps waiters from connecting for a while, which leaves room for holders.
-    pub(crate) fn pause_waiters(&self) {
-        let (mut state, now) = (self.state(), rt::monotonic_now());
-        let is_repeated = now.saturating_since(state.paused_until) < MAX_PAUSE;
-        state.pause =
-            if is_repeated { state.pause * 2 } else { MIN_PAUSE }.clamp(MIN_PAUSE, MAX_PAUSE);
-        let jitter = state.pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX));
-        state.paused_until = now.saturating_add(state.pause + jitter);
-    }
-
-    /// Fails during that pause.
-    pub(crate) fn admit_waiter(&self) -> Result<(), StoreError> {
-        if rt::monotonic_now() >= self.state().paused_until {
-            return Ok(());
-        }
-        let cause = "a waiter leaves the last ones to holders and other applications";
-        Err(error::crowded(self.settings.connector.config(), cause))
+    pub(crate) fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes the job to run next.

@@ -1,5 +1,6 @@
 //! Queues requests, and runs them in batches on the store's thread.
 
+pub(crate) mod backoff;
 mod commit;
 pub(crate) mod inbox;
 pub(crate) mod job;

@@ -198,7 +198,7 @@ impl Worker {
         if self.has_held {
             session.is_crowded = Some(false);
         } else {
-            self.inbox.pause_waiters();
+            self.inbox.backoff().pause(false);
             self.disconnect();
         }
     }
@@ -344,7 +344,7 @@ impl Worker {
         if !was_connected {
             // Only a refusal for too many connections is partial.
             if error.is_partial() && !self.has_held {
-                self.inbox.pause_waiters();
+                self.inbox.backoff().pause(true);
             }
             self.fail_waiting(&error);
         }

@@ -9,7 +9,7 @@ use fencelock_core::{
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Mode, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
     RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest,
-    Shortened, Wakeup,
+    Shortened, Token, Wakeup,
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Modes, Outcome,
@@ -21,8 +21,11 @@ use fencelock_store::{
 use self::background::Background;
 use crate::{
     connect::Connector,
-    doctor,
-    executor::job::{self, Operation, Work},
+    doctor, error,
+    executor::{
+        backoff::Admission,
+        job::{self, Operation, Work},
+    },
     notifications::subscription,
     sql::{list, session::Settings},
     table::{rows::Rows, schema::Sql},
@@ -80,11 +83,43 @@ impl PostgresStore {
     ) -> BoxFuture<'_, StoreResult<A>> {
         Box::pin(async move {
             self.0.start(by)?;
-            if matches!(&work, Work::Operation(operation) if operation.may_wait) {
-                self.0.inbox.admit_waiter()?;
-            }
             self.0.inbox.submit(call, by, work).await
         })
+    }
+
+    /// Runs the acquire of a waiter, unless it has to stay away from a crowded server.
+    async fn poll(&self, token: Token, by: Moment, work: Work) -> StoreResult<Acquired> {
+        self.0.start(by)?;
+        let (inbox, clock) = (&self.0.inbox, &self.settings().clock);
+        let replay = |busy| {
+            let mut reply = Reply::new(Acquired::Busy(busy));
+            reply.once = true;
+            Ok(reply)
+        };
+        let admission = inbox.backoff().admit(token, by.saturating_since(clock.now()));
+        let last = match admission {
+            Admission::Send => None,
+            Admission::LastChance(busy) => Some(busy),
+            Admission::Replay(busy) => return replay(busy),
+            Admission::Refused => {
+                let cause = "it refused this client's last attempt to connect";
+                return Err(error::crowded(self.settings().connector.config(), cause));
+            }
+        };
+        match (inbox.submit(Call::Acquire(token), by, work).await, last) {
+            (Ok(reply), _) => {
+                if let Acquired::Busy(busy) = &reply.answer {
+                    inbox.backoff().note_busy(token, busy);
+                }
+                Ok(reply)
+            }
+            (Err(error), Some(busy))
+                if error.outcome() == Outcome::NotDone && clock.now() >= by =>
+            {
+                replay(busy)
+            }
+            (Err(error), _) => Err(error),
+        }
     }
 
     /// Runs `apply` on the rows of `names`. It must not use any other name.
@@ -134,6 +169,9 @@ impl Store for PostgresStore {
         // A barrier opens only if all of its parties are in the queue.
         operation.may_wait =
             request.place.is_some() && !matches!(request.mode, Mode::Meeting { .. });
+        if operation.may_wait {
+            return Box::pin(self.poll(request.token, by, Work::Operation(operation)));
+        }
         self.submit(call, by, Work::Operation(operation))
     }
 
