@@ -88,7 +88,11 @@ async fn access(session: &Session) -> Result<Check, Failure> {
         Check::warn(
             NAME,
             format!("{others} can read the holders' tokens or change locks"),
-            format!("REVOKE ALL ON {} FROM {others}", session.settings.sql.table),
+            format!(
+                "unless a Fencelock client gets its privileges that way, run: \
+                 REVOKE ALL ON {} FROM {others}",
+                session.settings.sql.table
+            ),
         )
     } else if clients.is_empty() {
         Check::ok(NAME, "the table has no grant to another role")

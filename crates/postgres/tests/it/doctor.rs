@@ -100,7 +100,11 @@ async fn other_roles_rights_and_transactions_are_reported_needs_postgres() {
     server.sql("GRANT ALL ON fencelock_locks TO anon; GRANT SELECT ON fencelock_locks TO PUBLIC");
     let url = format!("{}?user=app", server.url());
     assert_eq!(problems(&url).await, [("access", Status::Warn)]);
-    server.sql(&check(&url, "access").await.fix.unwrap());
+    // A client may inherit its privileges from such a role.
+    let fix = check(&url, "access").await.fix.unwrap();
+    let (condition, statement) = fix.split_once("run: ").unwrap();
+    assert!(condition.starts_with("unless a Fencelock client"), "{fix}");
+    server.sql(statement);
     assert_eq!(problems(&url).await, []);
 
     let _transaction = OpenTransaction::after(&server, "SELECT txid_current()");
