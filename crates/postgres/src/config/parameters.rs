@@ -14,10 +14,12 @@ enum Support {
     Ignored,
     /// Cannot be honoured, except for these values.
     Only(&'static [&'static str]),
+    /// Like `Only`, but the other values are stricter. The text says what to do instead.
+    OnlyWeak(&'static [&'static str], &'static str),
     /// Cannot be honoured. The text says what to do instead.
     Replaced(&'static str),
 }
-use Support::{Ignored, Only, Replaced, Used};
+use Support::{Ignored, Only, OnlyWeak, Replaced, Used};
 
 /// Each parameter with its variable, if it has one. Most are libpq's.
 const TABLE: &[(&str, &str, Support)] = &[
@@ -28,7 +30,11 @@ const TABLE: &[(&str, &str, Support)] = &[
     ("dbname", "PGDATABASE", Used),
     ("fallback_application_name", "", Used),
     ("gssdelegation", "", Ignored),
-    ("gssencmode", "PGGSSENCMODE", Only(&["disable", "prefer"])),
+    (
+        "gssencmode",
+        "PGGSSENCMODE",
+        OnlyWeak(&["disable", "prefer"], "encrypt with sslmode=verify-full instead"),
+    ),
     ("gsslib", "", Ignored),
     ("host", "PGHOST", Used),
     ("hostaddr", "PGHOSTADDR", Used),
@@ -54,13 +60,24 @@ const TABLE: &[(&str, &str, Support)] = &[
         Replaced("use channel_binding=require or sslmode=verify-full"),
     ),
     ("requirepeer", "PGREQUIREPEER", Replaced("use TCP with sslmode=verify-full")),
-    ("requiressl", "PGREQUIRESSL", Only(&["0"])),
+    (
+        "requiressl",
+        "PGREQUIRESSL",
+        OnlyWeak(&["0"], "replace it with sslmode=require or sslmode=verify-full"),
+    ),
     ("schema", "", Used),
     ("service", "PGSERVICE", Replaced("copy the service's settings into the URL")),
     ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Used),
     ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Used),
     ("sslcert", "PGSSLCERT", Used),
-    ("sslcertmode", "PGSSLCERTMODE", Only(&["allow"])),
+    (
+        "sslcertmode",
+        "PGSSLCERTMODE",
+        OnlyWeak(
+            &["allow"],
+            "choose the certificate with sslcert, and check the server with sslmode=verify-full",
+        ),
+    ),
     ("sslcompression", "", Ignored),
     ("sslcrl", "PGSSLCRL", Used),
     ("sslcrldir", "PGSSLCRLDIR", Replaced("join the lists into one file, and use sslcrl")),
@@ -148,6 +165,9 @@ impl Parameters {
             match (support, self.text(name)) {
                 (Replaced(advice), Some(_)) => {
                     return Err(self.error(name, &format!("is not supported; {advice}")));
+                }
+                (OnlyWeak(allowed, advice), Some(value)) if !allowed.contains(&value) => {
+                    return Err(self.error(name, &format!("has an unsupported value; {advice}")));
                 }
                 (Only(allowed), Some(value)) if !allowed.contains(&value) => {
                     let allowed = allowed.join(", ");
