@@ -14,7 +14,7 @@ use fencelock_store::{
 
 use super::{
     backoff::Backoff,
-    job::{Job, Status, Ticket, Work},
+    job::{Job, Responder, Status, Work},
     patience::Deadline,
 };
 use crate::{error, sql::session::Settings};
@@ -79,8 +79,8 @@ impl Inbox {
             }
             state.last_number += 1;
             let (number, status) = (state.last_number, Arc::clone(&status));
-            let ticket = Ticket { number, call: Arc::clone(&call), by, status, reply };
-            let job = Job { work, ticket };
+            let responder = Responder { number, call: Arc::clone(&call), by, status, reply };
+            let job = Job { work, responder };
             if job.deadline().renews.is_some() {
                 state.renewals.insert(number, job.deadline());
             }

@@ -65,7 +65,7 @@ pub(crate) enum Work {
 /// A request with its means of reply. `W` is its work.
 pub(crate) struct Job<W> {
     pub(crate) work: W,
-    pub(crate) ticket: Ticket,
+    pub(crate) responder: Responder,
 }
 
 impl Job<Work> {
@@ -74,11 +74,11 @@ impl Job<Work> {
             Work::Operation(operation) => operation.renews,
             Work::Query(_) => None,
         };
-        Deadline { by: self.ticket.by, renews }
+        Deadline { by: self.responder.by, renews }
     }
 }
 
-pub(crate) struct Ticket {
+pub(crate) struct Responder {
     pub(crate) number: Number,
     pub(crate) call: Arc<Call>,
     pub(crate) by: Moment,
@@ -86,7 +86,7 @@ pub(crate) struct Ticket {
     pub(crate) reply: oneshot::Sender<StoreResult<Answer>>,
 }
 
-impl Ticket {
+impl Responder {
     /// Returns whether the caller has given up.
     pub(crate) fn is_abandoned(&self, now: Moment) -> bool {
         now >= self.by && self.status.withdraw() || self.status.advance(&[]) == Fate::Withdrawn

@@ -32,10 +32,10 @@ const SHORTEST_LEASE: u32 = 20;
 /// Returns the reply, or `None` if the job had no effect and needs a transaction.
 pub(super) async fn run(
     session: &mut Session,
-    Job { work, ticket }: &Job<Operation>,
+    Job { work, responder }: &Job<Operation>,
 ) -> Result<Option<Reply<Answer>>, Failure> {
     let ([name], Call::Acquire(_) | Call::Renew(_) | Call::Release(_)) =
-        (&*work.names, &*ticket.call)
+        (&*work.names, &*responder.call)
     else {
         return Ok(None);
     };
@@ -58,7 +58,7 @@ pub(super) async fn run(
         && rows.table.waiting(name) == 0
         && rows.take_wakeups().is_empty()
         && !rows.has_expiry_by(horizon);
-    if !is_suitable || !ticket.claim(session.settings.clock.now()) {
+    if !is_suitable || !responder.claim(session.settings.clock.now()) {
         return Ok(None);
     }
     commit::take_warning(session);
@@ -66,7 +66,7 @@ pub(super) async fn run(
     let range = [earliest, earliest.saturating_add(slack)];
     let written = write(session, &changes, range, &mut is_unwritten).await;
     if is_unwritten {
-        ticket.status.unclaim();
+        responder.status.unclaim();
     }
     let Some((row, received)) = written? else {
         session.server_clock.forget();

@@ -39,7 +39,7 @@ impl Scope {
         let mut scope = Self::default();
         for job in batch {
             let names = job.work.names.iter().cloned();
-            match *job.ticket.call {
+            match *job.responder.call {
                 Call::Read => scope.read.extend(names),
                 _ => scope.written.extend(names.filter(|name| !is_stuck(name))),
             }
@@ -93,7 +93,7 @@ pub(crate) async fn run(
     // The wait for the rows may have outlasted a deadline.
     let now = session.settings.clock.now();
     let apply = |job: &Job<Operation>| {
-        job.ticket.claim(now).then(|| session.reply((job.work.apply)(&mut rows), &rows))
+        job.responder.claim(now).then(|| session.reply((job.work.apply)(&mut rows), &rows))
     };
     let replies = batch.iter().map(apply).collect();
     write(session, &rows, &first).await?;
@@ -104,7 +104,7 @@ pub(crate) async fn run(
 
 /// Returns whether a job is a read, or the poll of a waiter behind a pooler.
 fn may_only_read(session: &Session, job: &Job<Operation>) -> bool {
-    match *job.ticket.call {
+    match *job.responder.call {
         Call::Read => true,
         Call::Acquire(token) => {
             session.settings.is_pooled() && session.known.is_polling(&job.work.names, token)

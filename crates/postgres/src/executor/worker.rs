@@ -91,24 +91,26 @@ impl Worker {
     /// Takes the operations that can share a transaction, and the query that follows them, if any.
     fn next_batch(&mut self, is_closed: bool) -> (Vec<Job<Operation>>, Option<Job<Query>>) {
         let now = self.inbox.settings.clock.now();
-        self.postponed.sort_by_key(|job| job.ticket.number);
+        self.postponed.sort_by_key(|job| job.responder.number);
         let mut earlier = mem::take(&mut self.postponed).into_iter();
         let (mut batch, mut query, mut names) = (Vec::new(), None, 0);
         while names < BATCH_NAMES && query.is_none() {
-            let Some(Job { work, ticket }) = earlier.next().or_else(|| self.inbox.pop()) else {
+            let Some(Job { work, responder }) = earlier.next().or_else(|| self.inbox.pop()) else {
                 break;
             };
             match work {
-                _ if ticket.is_abandoned(now) => {}
-                _ if is_closed && !ticket.call.outlives_caller() => ticket.fail(&inbox::closed()),
-                Work::Operation(ref operation) if self.must_wait(operation, &ticket.call) => {
-                    self.postponed.push(Job { work, ticket });
+                _ if responder.is_abandoned(now) => {}
+                _ if is_closed && !responder.call.outlives_caller() => {
+                    responder.fail(&inbox::closed())
+                }
+                Work::Operation(ref operation) if self.must_wait(operation, &responder.call) => {
+                    self.postponed.push(Job { work, responder });
                 }
                 Work::Operation(work) => {
                     names += work.names.len().max(1);
-                    batch.push(Job { work, ticket });
+                    batch.push(Job { work, responder });
                 }
-                Work::Query(work) => query = Some(Job { work, ticket }),
+                Work::Query(work) => query = Some(Job { work, responder }),
             }
         }
         self.postponed.extend(earlier);
@@ -139,7 +141,7 @@ impl Worker {
     async fn transact(&mut self, batch: Vec<Job<Operation>>) {
         let scope = Scope::of(&batch, |name| self.stuck.contains(name));
         let deadline =
-            |job: &Job<Operation>| Deadline { by: job.ticket.by, renews: job.work.renews };
+            |job: &Job<Operation>| Deadline { by: job.responder.by, renews: job.work.renews };
         let deadlines: Vec<_> = batch.iter().map(deadline).collect();
         let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
         let run = async |session: &mut Session| {
@@ -156,7 +158,7 @@ impl Worker {
                 let (size, submitted) = (batch.len(), self.inbox.submitted());
                 for (job, reply) in batch.into_iter().zip(committed.replies) {
                     if let Some(reply) = reply {
-                        job.ticket.succeed(reply);
+                        job.responder.succeed(reply);
                     }
                 }
                 if !scope.written.is_empty() {
@@ -168,10 +170,10 @@ impl Worker {
             Err(failure) => failure,
         };
         let is_blocked = failure.is(&SqlState::LOCK_NOT_AVAILABLE)
-            && !batch.iter().any(|job| job.ticket.status.is_claimed());
+            && !batch.iter().any(|job| job.responder.status.is_claimed());
         let jobs = batch
             .into_iter()
-            .map(|Job { work, ticket }| Job { work: Work::Operation(work), ticket });
+            .map(|Job { work, responder }| Job { work: Work::Operation(work), responder });
         if !is_blocked {
             return self.recover(failure, jobs);
         }
@@ -217,11 +219,11 @@ impl Worker {
         }
     }
 
-    async fn query(&mut self, Job { work, ticket }: Job<Query>) {
-        let deadlines = [Deadline { by: ticket.by, renews: None }];
+    async fn query(&mut self, Job { work, responder }: Job<Query>) {
+        let deadlines = [Deadline { by: responder.by, renews: None }];
         match self.attempt(&deadlines, async |session| work(session).await).await {
-            Ok(reply) => ticket.succeed(reply),
-            Err(failure) => self.recover(failure, [Job { work: Work::Query(work), ticket }]),
+            Ok(reply) => responder.succeed(reply),
+            Err(failure) => self.recover(failure, [Job { work: Work::Query(work), responder }]),
         }
     }
 
@@ -331,14 +333,14 @@ impl Worker {
         };
         let error = self.inbox.settings.error(failure);
         for job in jobs {
-            let repeats = may_renew_again && matches!(*job.ticket.call, Call::Renew(_));
-            if repeats && job.ticket.status.is_claimed() {
-                job.ticket.status.repeat();
+            let repeats = may_renew_again && matches!(*job.responder.call, Call::Renew(_));
+            if repeats && job.responder.status.is_claimed() {
+                job.responder.status.repeat();
             }
-            if repeats || may_be_stale && !job.ticket.status.is_claimed() {
+            if repeats || may_be_stale && !job.responder.status.is_claimed() {
                 self.postponed.push(job);
             } else {
-                job.ticket.fail(&error);
+                job.responder.fail(&error);
             }
         }
         if !was_connected {
@@ -354,7 +356,7 @@ impl Worker {
     /// Reports a failed connection attempt to every waiting job, instead of repeating it for each.
     fn fail_waiting(&mut self, error: &StoreError) {
         let waiting = self.postponed.drain(..).chain(std::iter::from_fn(|| self.inbox.pop()));
-        waiting.for_each(|job| job.ticket.fail(error));
+        waiting.for_each(|job| job.responder.fail(error));
     }
 
     fn disconnect(&mut self) {
