@@ -37,6 +37,7 @@ async fn a_waiter_leaves_the_last_connection_to_a_holder_needs_postgres() {
         let (queued, crowded) = (waiter("job", None), waiter("job", None));
         assert_eq!(enqueue(&first, &queued).await, 1, "{limit}");
         assert!(matches!(acquire(&second, &crowded).await.unwrap(), Acquired::Busy(_)), "{limit}");
+        assert!(matches!(acquire(&second, &crowded).await.unwrap(), Acquired::Busy(_)), "paused");
         wait_for(&server, CONNECTIONS, "2");
 
         // A client that gets its lock may have the last connection.

@@ -322,3 +322,26 @@ async fn a_silent_connection_is_replaced_before_the_deadline_needs_postgres() {
     rustix::process::kill_process(pid, rustix::process::Signal::CONT).unwrap();
     assert!(renewed.unwrap().answer[0].remaining().is_some());
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_hanging_commit_gives_way_to_an_urgent_renewal_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let (long, short) = (take(&store, "long").await.0, take(&store, "short").await.0);
+    server.sql(
+        "CREATE SEQUENCE commits;
+         CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF nextval('commits') = 1 THEN PERFORM pg_sleep(600); END IF; RETURN NULL; END$$;
+         CREATE CONSTRAINT TRIGGER hang AFTER UPDATE ON fencelock_locks
+             INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hang()",
+    );
+    let (long, mut short) = ([renewal("long", long)], [renewal("short", short)]);
+    short[0].ttl = Ttl::from_millis(12_000).unwrap();
+    let mut hanging = store.renew(&long, after(Duration::from_secs(400)));
+    assert!(rt::once(std::pin::Pin::new(&mut hanging)).await.is_none());
+    wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
+    let urgent = store.renew(&short, after(Duration::from_secs(8))).await;
+    assert!(urgent.unwrap().answer[0].remaining().is_some());
+    assert!(hanging.await.unwrap().answer[0].remaining().is_some());
+}
