@@ -5,6 +5,7 @@ import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import make_dataclass
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -114,6 +115,32 @@ def test_mistakes_are_reported_early(locks: Client) -> None:
         locks.locked("{order}")(lambda order: None)(object())
     with pytest.raises(TypeError, match="after the release"):
         locks.locked("a")(lambda: asyncio.sleep(0))()
+
+
+def test_returned_generator_is_rejected(locks: Client, wrap: Callable) -> None:
+    async def rows() -> AsyncIterator[int]:
+        yield 1
+
+    for work in (lambda: (row for row in "ab"), rows):
+        with pytest.raises(TypeError, match="after the release"):
+            wrap(locks.locked("a"), work)(1)
+
+
+def test_name_must_be_the_same_in_every_process(locks: Client, wrap: Callable) -> None:
+    class Named:
+        def __str__(self) -> str:
+            return "named"
+
+    call = wrap(locks.locked("{order}"), lambda: "ran")
+    order, cycle = make_dataclass("Order", ["items"]), []
+    cycle.append(cycle)
+    for unstable in ({"a", "b"}, frozenset("ab"), [object()], (1, [Named()]), {1: {2}}, order({1})):
+        with pytest.raises(TypeError, match="another lock"):
+            call(unstable)
+    with pytest.raises(TypeError, match="its address"):
+        wrap(locks.locked("{order!r}"), lambda: "ran")(Named())
+    for stable in (Named(), [1, "a", None], {"a": (1.5, b"b")}, order([1]), cycle):
+        assert call(stable) == "ran"
 
 
 def test_type_checker_sees_the_signature(tmp_path: Path) -> None:

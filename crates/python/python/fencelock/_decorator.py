@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import inspect
 import re
 import string
-from collections.abc import Callable, Coroutine
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterable, Mapping, MappingView
+from types import SimpleNamespace
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from ._errors import Busy
@@ -58,7 +61,7 @@ def decorate(
         try:
             async with mutex:
                 has_started = True
-                return await function(*args, **kwargs)
+                return _reject_lazy(await function(*args, **kwargs))
         except Busy:
             if has_started or not skips:
                 raise
@@ -71,6 +74,8 @@ def _reject_lazy(result: object) -> object:
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError("the coroutine would run after the release; decorate its `async def`")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the returned generator would run after the release; return a list instead")
     return result
 
 
@@ -95,14 +100,46 @@ def _naming(name: Name, function: Callable[..., Any]) -> Callable[..., str | byt
 
 class _Formatter(string.Formatter):
     def convert_field(self, value: object, conversion: str | None) -> object:
-        kind: Any = type(value)
-        methods = ("__repr__", "__str__", "__format__")
-        if all(getattr(kind, method) is getattr(object, method) for method in methods):
-            raise TypeError(
-                f"a {kind.__name__} prints as its address, so each process would use another lock;"
-                " put one of its attributes in the name"
-            )
+        if conversion in ("r", "a") or _inherits(value, "__str__", "__format__"):
+            _check_repr(value, {})
         return super().convert_field(value, conversion)
+
+
+def _inherits(value: object, *methods: str) -> bool:
+    return all(getattr(type(value), method) is getattr(object, method) for method in methods)
+
+
+def _check_repr(value: object, seen: dict[int, object]) -> None:
+    """Raises `TypeError` if the value's `repr` is known to differ between processes."""
+    if id(value) in seen:
+        return
+    seen[id(value)] = value
+    kind = type(value).__name__
+    if isinstance(value, (set, frozenset)):
+        raise TypeError(
+            f"a {kind} prints in no fixed order, so each process could use another lock;"
+            " build the name from its sorted elements"
+        )
+    if _inherits(value, "__repr__") or inspect.isfunction(value) or inspect.isgenerator(value):
+        raise TypeError(
+            f"a {kind} prints as its address, so each process would use another lock;"
+            " put one of its attributes in the name"
+        )
+    for element in _elements(value):
+        _check_repr(element, seen)
+
+
+def _elements(value: object) -> Iterable[object]:
+    """Returns the values that a container prints."""
+    if isinstance(value, (list, tuple, deque, MappingView)) and isinstance(value, Iterable):
+        return value
+    if isinstance(value, Mapping):
+        return value.items()
+    if isinstance(value, SimpleNamespace):
+        return vars(value).values()
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return [getattr(value, field.name) for field in dataclasses.fields(value) if field.repr]
+    return ()
 
 
 _FORMATTER = _Formatter()
