@@ -72,7 +72,7 @@ def print(_, day):
         open(day, "w").close()
         if day == "killed":
             os.kill(os.getpid(), 9)
-        raise ConnectionError
+        raise redis.ConnectionError
     with open("sent", "a") as sent:
         sent.write(f"{day}\\n")
 """
