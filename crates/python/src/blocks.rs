@@ -1,10 +1,13 @@
 //! The open `with` blocks of one lock object.
 //!
-//! `__exit__` is not told which block is ending, so the block is recognised by its [`Site`]. If that
-//! fails, the exit is only counted, and the guards are kept until every block must have ended.
+//! `__exit__` is not told which block is ending, so the block is recognised by its [`Site`]. A
+//! `with` statement or `ExitStack` that enters the lock itself is always recognised. Any other exit
+//! may not be, and is then only counted: the guards of the blocks that it could have ended are kept
+//! until all of them must have ended.
 
 use std::{mem, sync::Mutex};
 
+use fencelock::store::rt;
 use pyo3::{PyTraverseError, PyVisit, exceptions::PyRuntimeError, prelude::*};
 
 use crate::{guard::Guard, lease::Lease, nesting::Owner, process::locked, site::Site};
@@ -17,14 +20,18 @@ pub(crate) struct Blocks(Mutex<State>);
 struct State {
     /// Oldest first.
     open: Vec<Block>,
-    /// How many of the open blocks have ended unrecognised. It is always fewer than all of them.
+    /// How many of the counted blocks have ended unrecognised. It is always fewer than all of them.
     unrecognised: usize,
+    /// The process in which they ended.
+    process: u32,
     has_warned: bool,
 }
 
 struct Block {
     site: Site,
     guard: Py<Guard>,
+    /// Whether the block's exit may go unrecognised.
+    is_loose: bool,
 }
 
 /// What the end of a block must do.
@@ -42,17 +49,31 @@ impl Block {
     fn lease(&self) -> &Lease {
         &self.guard.get().lease
     }
+
+    /// Returns `true` if a parent process started the block, which may never end in this one.
+    fn is_inherited(&self) -> bool {
+        self.lease().view().is_none()
+    }
+
+    fn is_counted(&self) -> bool {
+        self.is_loose && !self.is_inherited()
+    }
+
+    /// Returns `true` if no exit can be recognised as this block's.
+    fn is_anonymous(&self) -> bool {
+        !self.site.has_scope() && !self.site.is_wrapped()
+    }
 }
 
 impl Blocks {
     pub(crate) fn push(&self, site: Site, guard: Py<Guard>) {
-        locked(&self.0).open.push(Block { site, guard });
+        let is_loose = !site.has_scope() || site.is_wrapped();
+        locked(&self.0).open.push(Block { site, guard, is_loose });
     }
 
-    /// Ends the caller's block.
-    pub(crate) fn pop(&self, py: Python<'_>, task: Option<usize>) -> PyResult<Ending> {
-        let site = Site::current(py)?;
-        let own = locked(&self.0).take_own(&site);
+    /// Ends the block of the caller at `exit`.
+    pub(crate) fn pop(&self, py: Python<'_>, exit: &Site, task: Option<usize>) -> PyResult<Ending> {
+        let own = locked(&self.0).take_own(exit);
         let ending = match own {
             Some(block) => Ending(Some(block.guard), true, None),
             None => {
@@ -73,24 +94,51 @@ impl Blocks {
 
     pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
         let Ok(state) = self.0.try_lock() else { return Ok(()) };
-        state.open.iter().try_for_each(|block| {
-            visit.call(&block.guard)?;
-            block.site.objects().try_for_each(|object| visit.call(object))
-        })
+        state.open.iter().try_for_each(|block| visit.call(&block.guard))
     }
 }
 
 impl State {
+    fn counted(&self) -> impl DoubleEndedIterator<Item = &Block> {
+        self.open.iter().filter(|block| block.is_counted())
+    }
+
     fn take_own(&mut self, exit: &Site) -> Option<Block> {
-        let own = self.open.iter().rposition(|block| block.site.is_ended_by(exit));
-        Some(self.open.remove(own.or((self.open.len() == 1).then_some(0))?))
+        if mem::replace(&mut self.process, rt::process_id()) != self.process {
+            self.unrecognised = 0;
+        }
+        let blocks = || self.open.iter().enumerate();
+        let in_scope = blocks().filter(|(_, block)| block.site.shares_scope(exit));
+        // Of equal blocks, this picks the newest.
+        let own = in_scope.max_by_key(|(_, block)| block.site.shares_wrapper(exit)).or_else(|| {
+            // A wrapper that is itself shared does not tell its blocks apart.
+            let mut wrapped = blocks()
+                .filter(|(_, block)| !block.site.has_scope() && block.site.shares_wrapper(exit));
+            wrapped.next().filter(|_| wrapped.next().is_none())
+        });
+        let own = own.or_else(|| {
+            let inherited = blocks().find(|(_, block)| block.is_loose && block.is_inherited());
+            inherited.filter(|_| self.counted().next().is_none())
+        });
+        let (index, _) = own?;
+        Some(self.open.remove(index))
     }
 
     fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
-        let oldest = self.open.first()?;
+        if self.counted().next().is_none() {
+            // The caller is ending a scope's block early, as in order to enter it again.
+            self.open.iter_mut().for_each(|block| block.is_loose = true);
+        }
+        let count = self.counted().count();
+        if count == 0 {
+            // Only a parent's blocks are open, if any, and there is nothing to release.
+            return (!self.open.is_empty()).then_some(Ending(None, false, None));
+        }
         self.unrecognised += 1;
-        let is_last = self.unrecognised == self.open.len();
-        if !is_last && !mem::replace(&mut self.has_warned, true) {
+        let is_last = self.unrecognised == count;
+        let must_warn = !is_last && !mem::replace(&mut self.has_warned, true);
+        let oldest = self.counted().next()?;
+        if must_warn {
             tracing::warn!(
                 "{}: cannot tell which block has ended, so its release waits for the other blocks \
                  of this lock object; use a `with` statement, or one lock object for each block",
@@ -98,20 +146,23 @@ impl State {
             );
         }
         // The caller's own block has probably ended, so it must be free to start another.
-        let guess = self.open.iter().rfind(|block| block.lease().block_owner() == Some(owner));
+        let owned = self.counted().filter(|block| block.lease().block_owner() == Some(owner));
+        let guess = owned.max_by_key(|block| block.is_anonymous());
         guess.inspect(|block| block.lease().end_block());
+        // A block that may yet be recognised keeps its loss watch.
+        let guess = guess.filter(|block| is_last || block.is_anonymous());
+        let guess = guess.or(is_last.then_some(oldest));
         let is_lost = |block: &&Block| block.lease().is_active() && block.lease().loss().is_some();
         let guard = |block: &Block| block.guard.clone_ref(py);
-        let guess = guess.or(is_last.then_some(oldest));
-        Some(Ending(guess.map(guard), is_last, self.open.iter().find(is_lost).map(guard)))
+        Some(Ending(guess.map(guard), is_last, self.counted().find(is_lost).map(guard)))
     }
 
-    /// Takes all blocks if as many have ended.
+    /// Takes all counted blocks if as many have ended.
     fn take_ended(&mut self) -> Vec<Block> {
-        if self.unrecognised < self.open.len() {
+        if self.unrecognised == 0 || self.unrecognised < self.counted().count() {
             return Vec::new();
         }
         self.unrecognised = 0;
-        mem::take(&mut self.open)
+        self.open.extract_if(.., |block| block.is_counted()).collect()
     }
 }

@@ -197,9 +197,9 @@ impl Guard {
         })
     }
 
-    #[getter(_is_in_block)]
-    fn is_in_block(&self) -> bool {
-        self.lease.block_owner().is_some()
+    #[getter(_is_active)]
+    fn is_active(&self) -> bool {
+        self.lease.is_active()
     }
 }
 

@@ -105,7 +105,7 @@ impl Lock {
 
     fn __enter__<'py>(this: &Bound<'py, Self>) -> PyResult<Bound<'py, Guard>> {
         let py = this.py();
-        let (site, owner) = (Site::current(py)?, Owner::of_block(py, None)?);
+        let (site, owner) = (Site::of_enter(py, 0)?, Owner::of_block(py, None)?);
         let guard = Self::acquire(this)?.into_bound(py).cast_into::<Guard>()?;
         guard.get().begin_block(py, owner)?;
         // Python 3.14 raises a pending exception after this returns but before the block starts,
@@ -125,7 +125,7 @@ impl Lock {
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
         let (py, is_failing) = (kind.py(), !kind.is_none());
-        let Ending(guard, may_release, lost) = self.blocks.pop(py, None)?;
+        let Ending(guard, may_release, lost) = self.blocks.pop(py, &Site::of_exit(py, 0)?, None)?;
         if let Some(guard) = guard.filter(|_| may_release) {
             guard.get().exit(py, is_failing)?;
         }
@@ -172,13 +172,13 @@ impl Lock {
     /// Keeps the guard of a block that has started.
     #[pyo3(name = "_push")]
     fn push(&self, py: Python<'_>, guard: Py<Guard>) -> PyResult<()> {
-        self.blocks.push(Site::current(py)?, guard);
+        self.blocks.push(Site::of_enter(py, 1)?, guard);
         Ok(())
     }
 
     /// Ends the caller's block.
     #[pyo3(name = "_pop")]
     fn pop(&self, py: Python<'_>, task: usize) -> PyResult<Ending> {
-        self.blocks.pop(py, Some(task))
+        self.blocks.pop(py, &Site::of_exit(py, 1)?, Some(task))
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Package {
     pub(crate) checkpoint: Py<PyAny>,
     /// `sys._getframe`.
     pub(crate) get_frame: Py<PyAny>,
+    /// `opcode.opname`.
+    pub(crate) opcode_names: Vec<String>,
     /// `sys.modules`.
     modules: Py<PyDict>,
 }

@@ -1,13 +1,13 @@
 //! Describes where Python code called this module, without running bytecode.
 
-use pyo3::{exceptions::PyValueError, intern, prelude::*, types::PyString};
+use pyo3::{
+    exceptions::PyValueError,
+    intern,
+    prelude::*,
+    types::{PyBytes, PyString, PyWeakrefReference},
+};
 
 use crate::package::Package;
-
-/// `CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR`.
-const CAN_SUSPEND: u32 = 0x20 | 0x80 | 0x200;
-/// The bytes of bytecode over which one call can spread. Python 3.11 calls in `PRECALL` or `CALL`.
-const CALL_LENGTH: u32 = 4;
 
 /// Returns the caller's frame, or the one `depth` levels above it.
 fn frame(py: Python<'_>, depth: usize) -> PyResult<Option<Bound<'_, PyAny>>> {
@@ -27,80 +27,126 @@ pub(crate) fn line(py: Python<'_>, depth: usize) -> PyResult<String> {
     Ok(format!("{}:{line}", file.cast::<PyString>()?.to_string_lossy()))
 }
 
-/// The callers of `__enter__` or `__exit__`, up to the first that is not such a method itself.
-///
-/// A `with` statement calls both from one frame, whichever thread or task runs that frame.
-pub(crate) struct Site(Vec<Caller>);
+/// What called `__enter__` or `__exit__`. It keeps none of the program's objects alive, because
+/// their finalisers may be what ends the block.
+#[derive(Default)]
+pub(crate) struct Site {
+    /// The innermost context manager whose own method passed the call on.
+    wrapper: Option<Py<PyWeakrefReference>>,
+    is_wrapped: bool,
+    /// The scope that enters, if there is one, or those that may be exiting.
+    scopes: Vec<Scope>,
+}
 
-/// A frame, or an `ExitStack`.
-struct Caller {
-    /// The addresses of the object and, for a frame, of its code.
-    id: (usize, usize),
-    /// The frame's offset in its bytecode.
-    offset: Option<i32>,
-    /// Keeps the address from being reused.
-    object: Option<Py<PyAny>>,
+/// Something that ends its blocks itself, newest first, whichever thread or task runs it.
+///
+/// An address is reused only after its scope has gone, and then belongs to newer blocks.
+#[derive(PartialEq, Eq)]
+enum Scope {
+    /// A `with` statement, which makes both calls from one line of one frame.
+    Statement { frame: usize, code: usize, line: Option<u32> },
+    /// The callbacks of an `ExitStack` or `AsyncExitStack`, which `pop_all` moves as one object.
+    Stack(usize),
 }
 
 impl Site {
-    pub(crate) fn current(py: Python<'_>) -> PyResult<Self> {
-        let (mut callers, mut next) = (Vec::new(), frame(py, 0)?);
+    /// Describes a call of `__enter__` by the frame `depth` levels above the caller.
+    pub(crate) fn of_enter(py: Python<'_>, depth: usize) -> PyResult<Self> {
+        Self::new(frame(py, depth)?, true)
+    }
+
+    /// Describes a call of `__exit__` by the frame `depth` levels above the caller.
+    pub(crate) fn of_exit(py: Python<'_>, depth: usize) -> PyResult<Self> {
+        Self::new(frame(py, depth)?, false)
+    }
+
+    fn new(mut next: Option<Bound<'_, PyAny>>, is_enter: bool) -> PyResult<Self> {
+        let mut site = Self::default();
         while let Some(frame) = next.take().filter(|frame| !frame.is_none()) {
+            let py = frame.py();
             let code = frame.getattr(intern!(py, "f_code"))?;
+            if !is_enter || is_starting_with(&frame, &code)? {
+                let line = frame.getattr(intern!(py, "f_lineno"))?.extract()?;
+                let (frame, code) = (frame.as_ptr().addr(), code.as_ptr().addr());
+                site.scopes.push(Scope::Statement { frame, code, line });
+                if is_enter {
+                    break;
+                }
+            }
             let name = code.getattr(intern!(py, "co_name"))?;
             let name = name.cast::<PyString>()?.to_string_lossy();
-            if let Some(stack) = exit_stack(&frame, &name)? {
-                let id = (stack.as_ptr().addr(), 0);
-                callers.push(Caller { id, offset: None, object: Some(stack.unbind()) });
-                break;
-            }
-            callers.push(Caller::of_frame(&frame, &code)?);
-            if matches!(&*name, "__enter__" | "__exit__" | "__aenter__" | "__aexit__") {
+            if let Some(callbacks) = stack_callbacks(&frame, &code, &name) {
+                site.scopes.push(Scope::Stack(callbacks.as_ptr().addr()));
+            } else if matches!(&*name, "__enter__" | "__exit__" | "__aenter__" | "__aexit__") {
+                if !site.is_wrapped {
+                    let weak = receiver(&frame, &code).and_then(|it| PyWeakrefReference::new(&it));
+                    (site.wrapper, site.is_wrapped) = (weak.ok().map(Bound::unbind), true);
+                }
                 next = Some(frame.getattr(intern!(py, "f_back"))?);
             }
         }
-        Ok(Self(callers))
+        Ok(site)
     }
 
-    /// Returns `true` if a call at `exit` ends the block that started here.
-    pub(crate) fn is_ended_by(&self, exit: &Self) -> bool {
-        self.0.iter().any(|enter| exit.0.iter().any(|exit| enter.is_ended_by(exit)))
+    pub(crate) fn has_scope(&self) -> bool {
+        !self.scopes.is_empty()
     }
 
-    pub(crate) fn objects(&self) -> impl Iterator<Item = &Py<PyAny>> {
-        self.0.iter().filter_map(|caller| caller.object.as_ref())
-    }
-}
-
-impl Caller {
-    fn of_frame(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let py = frame.py();
-        // In Python 3.10, a frame owns its variables, and would keep an abandoned task alive.
-        let may_keep = py.version_info() >= (3, 11)
-            || code.getattr(intern!(py, "co_flags"))?.extract::<u32>()? & CAN_SUSPEND == 0;
-        Ok(Self {
-            id: (frame.as_ptr().addr(), code.as_ptr().addr()),
-            offset: Some(frame.getattr(intern!(py, "f_lasti"))?.extract()?),
-            object: may_keep.then(|| frame.clone().unbind()),
-        })
+    pub(crate) fn is_wrapped(&self) -> bool {
+        self.is_wrapped
     }
 
-    fn is_ended_by(&self, exit: &Self) -> bool {
-        // A thread pool's loop makes both calls from one place, on behalf of unrelated blocks.
-        let offsets = self.offset.zip(exit.offset);
-        self.id == exit.id && offsets.is_none_or(|(one, other)| one.abs_diff(other) > CALL_LENGTH)
+    pub(crate) fn shares_scope(&self, other: &Self) -> bool {
+        self.scopes.iter().any(|scope| other.scopes.contains(scope))
+    }
+
+    pub(crate) fn shares_wrapper(&self, other: &Self) -> bool {
+        // CPython has one weak reference without a callback for each living object.
+        self.wrapper.as_ref().zip(other.wrapper.as_ref()).is_some_and(|(one, other)| one.is(other))
     }
 }
 
-/// Returns the `ExitStack` or `AsyncExitStack` whose method `name` runs in `frame`.
-fn exit_stack<'py>(frame: &Bound<'py, PyAny>, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+/// Returns `true` if `frame` is at the start of a `with` or `async with` statement.
+fn is_starting_with(frame: &Bound<'_, PyAny>, code: &Bound<'_, PyAny>) -> PyResult<bool> {
+    let (py, names) = (frame.py(), &Package::get()?.opcode_names);
+    let offset: isize = frame.getattr(intern!(py, "f_lasti"))?.extract()?;
+    let bytecode = code.getattr(intern!(py, "co_code"))?.cast_into::<PyBytes>()?;
+    let executed = bytecode.as_bytes().get(..=offset.unsigned_abs()).unwrap_or_default();
+    for opcode in executed.iter().step_by(2).rev() {
+        match names.get(usize::from(*opcode)).map_or("", String::as_str) {
+            "SETUP_WITH" | "BEFORE_WITH" | "BEFORE_ASYNC_WITH" | "LOAD_SPECIAL" => return Ok(true),
+            // These call the method and await its result.
+            "CALL" | "GET_AWAITABLE" | "SEND" | "YIELD_FROM" | "CACHE" | "EXTENDED_ARG" => {}
+            "LOAD_CONST" | "LOAD_COMMON_CONSTANT" | "PUSH_NULL" => {}
+            _ => break,
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the `self` of the method that runs in `frame`.
+fn receiver<'py>(
+    frame: &Bound<'py, PyAny>,
+    code: &Bound<'py, PyAny>,
+) -> PyResult<Bound<'py, PyAny>> {
+    let py = frame.py();
+    let name = code.getattr(intern!(py, "co_varnames"))?.get_item(0)?;
+    frame.getattr(intern!(py, "f_locals"))?.get_item(name)
+}
+
+/// Returns the callbacks of the `ExitStack` or `AsyncExitStack` whose method `name` runs in `frame`.
+fn stack_callbacks<'py>(
+    frame: &Bound<'py, PyAny>,
+    code: &Bound<'py, PyAny>,
+    name: &str,
+) -> Option<Bound<'py, PyAny>> {
     let py = frame.py();
     if !matches!(name, "enter_context" | "enter_async_context" | "__exit__" | "__aexit__") {
-        return Ok(None);
+        return None;
     }
-    let module = frame.getattr(intern!(py, "f_globals"))?.get_item(intern!(py, "__name__"));
-    if !module.and_then(|module| module.eq(intern!(py, "contextlib"))).unwrap_or(false) {
-        return Ok(None);
+    let module = frame.getattr(intern!(py, "f_globals")).ok()?.get_item(intern!(py, "__name__"));
+    if !module.ok()?.eq(intern!(py, "contextlib")).ok()? {
+        return None;
     }
-    Ok(frame.getattr(intern!(py, "f_locals"))?.get_item(intern!(py, "self")).ok())
+    receiver(frame, code).ok()?.getattr(intern!(py, "_exit_callbacks")).ok()
 }

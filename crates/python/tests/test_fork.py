@@ -26,6 +26,10 @@ def test_child_never_releases_its_parents_lock(url: str, name: str) -> None:
     run(program("forks", "leave_blocks_in_children", url, name))
 
 
+def test_child_does_not_count_its_parents_blocks() -> None:
+    run(program("forks", "fork_with_open_blocks"))
+
+
 def test_fork_waits_for_the_logging_thread() -> None:
     run(program("forks", "fork_while_logging"))
 

@@ -3,9 +3,9 @@
 import asyncio
 import contextvars
 import gc
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, nullcontext, suppress
 
 import anyio
 import pytest
@@ -13,7 +13,7 @@ import pytest
 import fencelock
 from fencelock import Client, Guard, Lock
 from fencelock.testing import TestStore
-from support import LONG_TTL, eventually
+from support import LIMIT, LONG_TTL, eventually
 
 Block = tuple[Callable[[], Guard], Callable[[], object]]
 """The functions that start and end a block."""
@@ -60,6 +60,10 @@ def moved_stack(lock: Lock) -> Block:
     return start, lambda: moved.pop().close()
 
 
+def wrapper_calls(lock: Lock) -> Block:
+    return direct_calls(Wrapper(lock))
+
+
 def direct_calls(lock: Lock) -> Block:
     return lock.__enter__, lambda: lock.__exit__(None, None, None)
 
@@ -75,8 +79,8 @@ def one_function(lock: Lock) -> Block:
     return lambda: step(True), lambda: step(False)
 
 
-RECOGNISED = [generator, exit_stack, wrapped]
-UNRECOGNISED = [moved_stack, direct_calls, one_function]
+RECOGNISED = [generator, exit_stack, wrapped, moved_stack, wrapper_calls]
+UNRECOGNISED = [direct_calls, one_function]
 
 
 @pytest.fixture
@@ -131,7 +135,7 @@ def test_late_holder_spares_its_successor(
 
 
 @pytest.mark.parametrize("style", UNRECOGNISED)
-@pytest.mark.parametrize("other_style", [generator, direct_calls])
+@pytest.mark.parametrize("other_style", [wrapped, direct_calls])
 def test_unrecognised_block_keeps_its_permit_until_the_others_end(
     locks: Client,
     on: Callable,
@@ -152,9 +156,9 @@ def test_unrecognised_block_keeps_its_permit_until_the_others_end(
 
 def test_thread_can_lock_again_after_an_unrecognised_block(locks: Client, on: Callable) -> None:
     shared = locks.semaphore("render", 4)
-    start_other, end_other = generator(shared)
+    start_other, end_other = direct_calls(shared)
     on(0, start_other)
-    start, end = moved_stack(shared)
+    start, end = direct_calls(shared)
     start()
     end()
     with shared as held:
@@ -197,7 +201,7 @@ def test_async_block_ends_in_another_task(locks: Client, style: str) -> None:
         first, end = await asyncio.create_task(start())
         async with shared as second:
             await end()
-            assert (first.is_valid, second.is_valid) == (style == "moved stack", True)
+            assert (first.is_valid, second.is_valid) == (False, True)
 
     asyncio.run(main())
     eventually(lambda: locks.inspect("render") is None)
@@ -211,3 +215,159 @@ def test_block_that_never_ends_is_collected_with_its_lock(locks: Client) -> None
     start()
     gc.collect()
     eventually(lambda: locks.inspect("a") is None)
+
+
+async def start_in_task(lock: Lock, style: str) -> tuple[Guard, Callable[[], Awaitable]]:
+    if style == "direct calls":
+        return await lock.__aenter__(), lambda: lock.__aexit__(None, None, None)
+    stack = AsyncExitStack()
+    return await stack.enter_async_context(lock), stack.pop_all().aclose
+
+
+@pytest.mark.parametrize("style", ["moved stack", "direct calls"])
+def test_ending_another_block_keeps_the_loss_watch(
+    store: TestStore, locks: Client, style: str
+) -> None:
+    shared = locks.semaphore("render", 4, ttl=LONG_TTL)
+
+    async def main() -> None:
+        _, end = await asyncio.create_task(start_in_task(shared, style))
+        async with shared:
+            await end()
+            store.lose("render")
+            await asyncio.sleep(LIMIT)
+            pytest.fail("the block ran on without its permit")
+
+    with pytest.raises(fencelock.Lost):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize("style", ["moved stack", "direct calls"])
+def test_block_ended_by_another_task_cancels_nothing(
+    store: TestStore, locks: Client, on: Callable, style: str
+) -> None:
+    shared = locks.semaphore("render", 4, ttl=LONG_TTL)
+    start_other, end_other = generator(shared)
+    on(0, start_other)
+
+    async def main() -> None:
+        held, end = await start_in_task(shared, style)
+        await asyncio.create_task(end())
+        store.lose("render")
+        assert await held.wait_lost_async(LIMIT)
+        await asyncio.sleep(0.1)
+
+    asyncio.run(main())
+    with pytest.raises(fencelock.Lost):
+        on(0, end_other)
+
+
+def test_wrappers_in_one_function_release_their_own_permits(locks: Client) -> None:
+    shared = locks.semaphore("render", 4, wait=0)
+    one, two = Wrapper(shared), Wrapper(shared)
+    first = one.__enter__()
+    second = two.__enter__()
+    one.__exit__(None, None, None)
+    assert (first.is_valid, second.is_valid) == (False, True)
+    two.__exit__(None, None, None)
+    assert not second.is_valid
+
+
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_calls_in_one_function_are_no_pair(locks: Client, is_wrapped: bool) -> None:
+    shared = locks.semaphore("render", 4, wait=0)
+    shared = Wrapper(shared) if is_wrapped else shared
+    guards = [shared.__enter__(), shared.__enter__()]
+    shared.__exit__(None, None, None)
+    assert all(held.is_valid for held in guards)
+    shared.__exit__(None, None, None)
+    assert not any(held.is_valid for held in guards)
+
+
+def test_late_exit_inside_the_successors_block(store: TestStore, locks: Client) -> None:
+    shared = locks.lock("account", ttl=LONG_TTL)
+
+    async def main() -> None:
+        await asyncio.create_task(shared.__aenter__())
+        store.lose("account")
+        async with shared as successor:
+            with pytest.raises(fencelock.Lost):
+                await shared.__aexit__(None, None, None)
+            assert successor.is_valid
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("way", ["end", "return", "break", "raise"])
+def test_statement_is_recognised_however_it_ends(locks: Client, way: str) -> None:
+    shared = locks.semaphore("render", 4, wait=0)
+    guards = [shared.__enter__()]
+
+    async def main() -> None:
+        for _ in range(1):
+            async with (
+                nullcontext(),
+                shared as outer,
+            ):
+                with (
+                    nullcontext(),
+                    shared as inner,
+                ):
+                    guards.extend([outer, inner])
+                    if way == "return":
+                        return
+                    if way == "break":
+                        break
+                    if way == "raise":
+                        raise KeyError
+
+    for _ in range(20):  # The interpreter specialises code that runs often.
+        with suppress(KeyError):
+            asyncio.run(main())
+        assert [held for held in guards if held.is_valid] == guards[:1]
+    shared.__exit__(None, None, None)
+
+
+def test_statement_can_be_left_and_entered_again(locks: Client) -> None:
+    lock = locks.lock("a")
+    with lock:
+        lock.__exit__(None, None, None)
+        assert locks.inspect("a") is None
+        lock.__enter__()
+    assert locks.inspect("a") is None
+
+
+@pytest.mark.parametrize("style", [direct_calls, exit_stack, wrapper_calls])
+def test_finaliser_can_end_a_block(locks: Client, style: Callable) -> None:
+    shared = locks.lock("a", ttl=LONG_TTL)
+
+    class Holder:
+        def __init__(self) -> None:
+            start, self.end = style(shared)
+            self.__enter__(start)
+
+        def __enter__(self, start: Callable) -> None:
+            start()
+
+        def __del__(self) -> None:
+            self.end()
+
+    holder = Holder()
+    assert locks.inspect("a")
+    del holder
+    assert locks.inspect("a") is None
+
+
+@pytest.mark.parametrize("style", UNRECOGNISED)
+@pytest.mark.parametrize("other_style", [generator, exit_stack])
+def test_open_statement_delays_no_release(
+    locks: Client, on: Callable, style: Callable, other_style: Callable
+) -> None:
+    shared = locks.semaphore("render", 3, wait=0)
+    (start, end), (start_other, end_other) = style(shared), other_style(shared)
+    other = on(0, start_other)
+    for _ in range(5):
+        held = start()
+        end()
+        assert (held.is_valid, other.is_valid) == (False, True)
+    on(0, end_other)

@@ -10,6 +10,7 @@ Start with `connect`::
 
 import atexit
 import contextvars
+import opcode
 import sys
 
 from . import _log, _loops, _native
@@ -49,6 +50,7 @@ _native.install(
     wait_on_hub=_loops.wait_on_hub,
     checkpoint=lambda: None,
     get_frame=sys._getframe,
+    opcode_names=opcode.opname,
     modules=sys.modules,
 )
 # This follows the import of `logging`, so that it runs before that module locks itself for a fork.

@@ -95,9 +95,11 @@ class Lock(_native.Lock):
     `CancelledError`, except that Python 3.10 raises `Lost` if both happen together.
 
     Any number of threads and tasks can share the object. Each block releases its own guard, even if
-    it ends on another thread, provided that one `with` statement, function call or `ExitStack`
-    both enters and leaves it. Otherwise, as after `ExitStack.pop_all`, the release waits until the
-    object's other blocks have ended, and leaving raises `Lost` if any of them has lost its lock.
+    it ends on another thread, provided that one `with` statement or `ExitStack` enters and leaves
+    it, or the `__enter__` and `__exit__` methods of one wrapper do. Other direct calls of those
+    methods cannot be paired, so prefer `acquire`. If such blocks overlap, their release waits until
+    all have ended, along with any wrapper's. Until then, the loss of one raises `Lost` on leaving
+    any of them, and can cancel a task whose own block has ended.
 
     Locks are not re-entrant. Acquiring a name inside its own block raises `AlreadyHeld`, also with
     `try_acquire` or through another client of the store. A second permit or read lock may be tried,
@@ -189,7 +191,7 @@ class _LossWatch:
     def _cancel(self) -> None:
         task, guard = self.task(), self._guard()
         # The block may have released the lock early.
-        if task is not None and guard is not None and guard._is_in_block:
+        if task is not None and guard is not None and guard._is_active:
             self._has_cancelled = task.cancel()
 
     def stop(self) -> bool:

@@ -49,6 +49,25 @@ def leave_blocks_in_children(url: str, name: str) -> None:
     loose.release()
 
 
+def fork_with_open_blocks() -> None:
+    """The parent has two blocks, one of which has ended unrecognised."""
+    shared = fencelock.connect("memory:").semaphore("a", 4, wait=0)
+    shared.__enter__()
+    shared.__enter__()
+    shared.__exit__(None, None, None)
+    if child := os.fork():
+        join(child)
+    else:
+        guards = [shared.__enter__(), shared.__enter__()]
+        shared.__exit__(None, None, None)
+        assert all(held.is_valid for held in guards)
+        shared.__exit__(None, None, None)
+        assert not any(held.is_valid for held in guards)
+    with shared as held:
+        shared.__exit__(None, None, None)
+        assert held.is_valid
+
+
 def fork_while_logging() -> None:
     stream, is_logging = threading.Lock(), threading.Event()
 
