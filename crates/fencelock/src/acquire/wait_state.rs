@@ -348,6 +348,8 @@ impl<'a> WaitState<'a> {
             if now >= self.end && was_brief && (self.seen.is_some() || self.was_queued) {
                 return Err(self.expired());
             }
+            // If every wait is shorter than the request timeout, no other failure is ever seen.
+            self.followers().for_each(|followers| followers.failed(Some(&error)));
             return Err(error);
         }
         if is_rejected_grant(&error) {

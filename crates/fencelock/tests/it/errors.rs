@@ -90,6 +90,26 @@ async fn outage_after_first_contact_is_waited_out() {
     assert!(waiter.await.unwrap().is_ok());
 }
 
+#[tokio::test]
+async fn short_wait_behind_another_task_reports_a_silent_store() {
+    let sim = Simulation::connected().await;
+    sim.faulty.inject_all(Some(Fault::LostRequest));
+    let calls = sim.faulty.calls(Operation::Acquire);
+    let mut waiters = Vec::new();
+    // The last task is still in the local queue at its limit, behind the second one's request.
+    for wait in [200, 900, 400] {
+        let mutex = sim.mutex("job").wait(millis(wait));
+        waiters.push(tokio::spawn(async move { mutex.lock().await }));
+        until("the first request is sent", || sim.faulty.calls(Operation::Acquire) > calls).await;
+        tokio::task::yield_now().await;
+    }
+    sim.advance_until(secs(5), "the waits end", || waiters.iter().all(|it| it.is_finished())).await;
+    for waiter in waiters {
+        let error = waiter.await.unwrap().unwrap_err();
+        assert!(error.is_unavailable() || error.is_unknown(), "{error}");
+    }
+}
+
 /// The first attempt finds the lock busy. The second gets no reply, and has either 30 ms or most of
 /// the wait.
 #[tokio::test]
