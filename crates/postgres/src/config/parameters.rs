@@ -95,19 +95,27 @@ const TABLE: &[(&str, &str, Support)] = &[
     ),
     ("tcp_user_timeout", "", Used),
     ("user", "PGUSER", Used),
-    // These only tune the pool or the statement cache of another client.
-    ("connection_limit", "", Ignored),
-    ("max_connection_lifetime", "", Ignored),
-    ("max_idle_connection_lifetime", "", Ignored),
-    ("pgbouncer", "", Ignored),
-    ("pool", "", Ignored),
-    ("pool_max_conns", "", Ignored),
-    ("pool_min_conns", "", Ignored),
-    ("pool_timeout", "", Ignored),
-    ("prepared_statement_cache_size", "", Ignored),
-    ("statement_cache_size", "", Ignored),
-    ("supa", "", Ignored),
 ];
+
+/// Returns `true` for a parameter that only tunes another client's pool, cache or timeouts.
+pub(super) fn tunes_another_client(name: &str) -> bool {
+    matches!(
+        name,
+        "connection_limit"
+            | "max_connection_lifetime"
+            | "max_idle_connection_lifetime"
+            | "pgbouncer"
+            | "pool"
+            | "pool_max_conns"
+            | "pool_min_conns"
+            | "pool_timeout"
+            | "prepared_statement_cache_size"
+            | "socket_timeout"
+            | "statement_cache_size"
+            | "supa"
+            | "workaround"
+    )
+}
 
 pub(super) fn known(name: &str) -> Option<&'static str> {
     TABLE.iter().map(|(known, ..)| *known).find(|known| *known == name)
@@ -208,7 +216,7 @@ impl Parameters {
         };
         match seconds {
             Ok(seconds @ 0.001..=3600.0) => Ok(Some(Duration::from_secs_f64(seconds))),
-            _ => Err(self.error(name, "must be a duration from 1ms to 3600s, or be omitted")),
+            _ => Err(self.error(name, "must be from 1ms to 3600s, in the unit ms or s")),
         }
     }
 

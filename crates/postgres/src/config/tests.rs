@@ -96,6 +96,8 @@ fn invalid_parameters_are_refused_by_name() {
         ("connect_timeout=5s", "connect_timeout"),
         ("schema=", "schema"),
         ("schema=locks?sslmode=require", "second ?"),
+        ("pgbouncer=true?schema=locks", "second ?"),
+        ("supa=base-pooler.x?sslmode=verify-full", "second ?"),
         ("schema=a%00", "escape"),
         ("schema=locks\r", "control character"),
         (&long_schema, "63 bytes"),
@@ -121,10 +123,12 @@ fn an_applications_url_works_as_it_is() {
         "postgresql+psycopg://me@h/db",
         "postgresql+psycopg2_cffi://me@h/db?pool=5",
         "postgres://me@h/db?pgbouncer=true&connection_limit=1&pool_timeout=0",
-        "postgres://me@h/db?supa=base-pooler.x",
+        "postgres://me@h/db?supa=base-pooler.x&workaround=supabase-pooler.vercel&socket_timeout=5",
     ] {
         assert_eq!(valid(url, &[]).to_string(), "postgres://h:5432/db");
     }
+    let asyncpg = valid("postgresql+asyncpg://me@h/db?ssl=verify-full", &[]);
+    assert_eq!(asyncpg.tls.mode(), Mode::VerifyFull);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use super::{
 
 const ESCAPE: &str = "percent-encode special characters in the user name and password, such as \
                       %40 for @, %2F for /, %3F for ?, %26 for & and %25 for %";
+const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 
 pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
     let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_ours(scheme)) else {
@@ -74,19 +75,31 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
             return Err(invalid(format!("a PostgreSQL URL parameter has no value; {ESCAPE}")));
         };
         // This would otherwise select another schema, whose locks exclude no other client.
-        if name == "schema" && value.contains('?') {
+        if value.contains('?') && (name == "schema" || parameters::tunes_another_client(name)) {
             return Err(invalid("the PostgreSQL URL has a second ?; separate parameters with &"));
         }
         // Names are not decoded, so that whatever hides `password=` in a URL finds every password.
         match (name, decode(value)?) {
             // JDBC's spelling, which libpq also accepts.
             ("ssl", value) if value == "true" => found.set("sslmode", "require".into()),
-            (name, value) => {
+            // asyncpg's spelling.
+            ("ssl", value) if SSL_MODES.contains(&&*value) => found.set("sslmode", value),
+            (name, value) if parameters::tunes_another_client(name) => {
+                without_password(name, value)?;
+            }
+            (name, decoded) => {
                 let Some(known) = parameters::known(name) else {
                     return Err(unknown(name, may_be_secret || query.contains('@')));
                 };
                 may_be_secret |= known.ends_with("password");
-                found.set(known, without_password(known, value)?);
+                found.set(known, without_password(known, decoded)?);
+                // Released versions accept this, so refusing it would stop their users.
+                if value.contains("?schema=") && !may_be_secret {
+                    tracing::warn!(
+                        "the PostgreSQL URL has a second ?, so schema= is part of {known} and \
+                         selects nothing; separate parameters with & on all clients together"
+                    );
+                }
             }
         }
     }
@@ -112,8 +125,8 @@ fn unknown(name: &str, may_be_secret: bool) -> StoreError {
         _ if may_be_secret => format!("{subject}, which may be part of a password; {ESCAPE}"),
         // Without a parameter that verifies or selects the server, the URL would still connect.
         _ => format!(
-            "{subject} {name:?}; use psql's equivalent, such as sslmode or host, unless it only \
-             tunes another client"
+            "{subject} {name:?}; use psql's equivalent, such as sslmode or host, or leave it out \
+             if it only tunes another client"
         ),
     })
 }

@@ -84,8 +84,9 @@ impl Session {
         match self.client().batch_execute(&statements.join("; ")).await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 let message = format!(
-                    "the table {} does not exist, and this role may not create it; run `fencelock \
-                     init` as a role that may, or choose another schema with `?schema=NAME`",
+                    "the table {} does not exist, and this role may not create it; check that \
+                     `?schema=` is the same as on other clients, or run `fencelock init` as a role \
+                     that may",
                     sql.table
                 );
                 return Err(
