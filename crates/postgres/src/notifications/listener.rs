@@ -121,7 +121,7 @@ impl Listener {
         }
         let (connection, server) = match self.connection.take() {
             Some(open) => open,
-            None => self.open_tested().await?,
+            None => unless_crowded(self.open_tested().await?).await?,
         };
         bounded(async { Ok(notify::subscribe(&connection, listener, payloads).await?) }).await?;
         self.connection = Some((connection, server));
@@ -189,6 +189,18 @@ impl Listener {
         })
         .into())
     }
+}
+
+/// Closes a connection for notifications that a holder may need. Waiters then poll.
+async fn unless_crowded(
+    (connection, server): (Connection, Incarnation),
+) -> Result<(Connection, Incarnation), Failure> {
+    let row = connection.client.query_typed_one(session::IS_AMONG_LAST, &[]);
+    if bounded(async { Ok(row.await?.try_get::<_, Option<bool>>(0)?) }).await? != Some(true) {
+        return Ok((connection, server));
+    }
+    connection.close().await;
+    Err(StoreError::unsupported("the server has no connection to spare for notifications").into())
 }
 
 async fn receives_notifications(

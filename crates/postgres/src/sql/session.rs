@@ -26,6 +26,20 @@ use crate::{
     },
 };
 
+/// Asks whether this connection is among the last tenth that the server, the database or the role
+/// allows, or among the last one or two of a small limit.
+pub(crate) const IS_AMONG_LAST: &str = "SELECT bool_or(used > 1 \
+     AND used > most - greatest(most / 10, least(most / 4, 2), 1)) FROM (\
+     SELECT count(*) AS total, count(*) FILTER (WHERE usename = session_user) AS own, \
+     count(*) FILTER (WHERE datname = current_database()) AS here \
+     FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL) counts, \
+     LATERAL (VALUES (total, current_setting('max_connections')::int \
+     - current_setting('superuser_reserved_connections')::int \
+     - coalesce(current_setting('reserved_connections', true)::int, 0)), \
+     (own, (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user AND NOT rolsuper)), \
+     (here, (SELECT datconnlimit FROM pg_database WHERE datname = current_database()))\
+     ) limits (used, most) WHERE most > 0";
+
 /// How long a statement waits for a lock. It bounds the delay that one stuck row causes to others.
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The server ends a transaction that is idle for four round trips, within these bounds.
@@ -211,24 +225,12 @@ impl Session {
         Reply::new(answer).at(rows.now.lease).with_incarnation(self.incarnation.clone()).once(true)
     }
 
-    /// Returns whether this connection is among the last tenth that the server, the database or the
-    /// role allows, or among the last one or two of a small limit. A pooler decides that for itself.
+    /// Runs [`IS_AMONG_LAST`], unless a pooler decides that for itself.
     pub(crate) async fn is_among_last(&self) -> bool {
-        const QUERY: &str = "SELECT bool_or(used > 1 \
-             AND used > most - greatest(most / 10, least(most / 4, 2), 1)) FROM (\
-             SELECT count(*) AS total, count(*) FILTER (WHERE usename = session_user) AS own, \
-             count(*) FILTER (WHERE datname = current_database()) AS here \
-             FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL) counts, \
-             LATERAL (VALUES (total, current_setting('max_connections')::int \
-             - current_setting('superuser_reserved_connections')::int \
-             - coalesce(current_setting('reserved_connections', true)::int, 0)), \
-             (own, (SELECT rolconnlimit FROM pg_roles WHERE rolname = session_user AND NOT rolsuper)), \
-             (here, (SELECT datconnlimit FROM pg_database WHERE datname = current_database()))\
-             ) limits (used, most) WHERE most > 0";
         if self.settings.is_pooled() {
             return false;
         }
-        let row = self.without_flush(self.client().query_typed_one(QUERY, &[])).await;
+        let row = self.without_flush(self.client().query_typed_one(IS_AMONG_LAST, &[])).await;
         row.is_ok_and(|row| row.try_get(0).unwrap_or(false))
     }
 

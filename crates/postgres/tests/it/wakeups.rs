@@ -141,3 +141,19 @@ async fn notifications_can_bypass_a_pooler_needs_pgbouncer() {
         assert!(error.unwrap_err().to_string().contains("notify_host"));
     }
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn notifications_leave_the_last_connection_to_a_holder_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE ROLE app LOGIN CONNECTION LIMIT 2");
+    server.sql("CREATE DATABASE shop OWNER app");
+    let url = format!("{}?user=app&dbname=shop", server.url());
+    let listener = store(&format!("{url}&notify_port={}", server.port()));
+    let _ = take(&listener, "job").await;
+    let sink = std::sync::Arc::new(Subscriber::default());
+    let error = listener.listen(sink, soon(&listener)).await.unwrap_err();
+    assert!(error.to_string().contains("no connection to spare"), "{error}");
+    wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "1");
+    let _ = take(&store(&url), "other").await;
+}
