@@ -27,7 +27,7 @@ pub(super) async fn apply(
     let failure = |error| context.failure(&error);
     let mut details = client.details(name).await.map_err(failure)?;
     let (result, done) = match action {
-        Action::Revoke => (client.revoke_holder(name, number).await, "revoked"),
+        Action::Revoke => (client.revoke_holder(name, number).await, "asked for a release by"),
         Action::ForceRelease => {
             (client.danger().force_release_holder(name, number).await, "force-released")
         }

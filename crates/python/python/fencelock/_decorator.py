@@ -122,7 +122,7 @@ def _check_repr(value: object, seen: dict[int, object]) -> None:
         )
     if _inherits(value, "__repr__") or inspect.isfunction(value) or inspect.isgenerator(value):
         raise TypeError(
-            f"a {kind} prints as its address, so each process would use another lock;"
+            f"`{kind}` prints as its address, so each process would use another lock;"
             " put one of its attributes in the name"
         )
     for element in _elements(value):
