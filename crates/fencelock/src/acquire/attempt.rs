@@ -52,6 +52,8 @@ pub(crate) struct PendingAcquire {
     offer: Option<TokenOffer>,
     /// Whether the token is in the store's queue.
     queued: bool,
+    /// Whether the last reply created a lease of the whole TTL, less any time in transit.
+    is_whole: bool,
     /// The value that the request writes, if the store compares whole values.
     value: Option<Arc<Proof>>,
     /// The token that may release `value`, if other attempts write the same value.
@@ -75,6 +77,7 @@ impl PendingAcquire {
             slot: None,
             offer: None,
             queued: false,
+            is_whole: false,
             latest: None,
         }
     }

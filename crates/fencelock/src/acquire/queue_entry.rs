@@ -304,7 +304,11 @@ impl QueueEntry {
                     let others_wait = guard.cell().local.is_contended() || reserve > 0;
                     barging::note_grant(&context, plan, barges, others_wait);
                 }
+                let is_whole = pending.is_whole();
                 self.finish();
+                if is_whole {
+                    return Ok(Some(guard));
+                }
                 let left = guard.cell().remaining_at_grant();
                 self.short = Some((guard, left));
                 return self.extend_claim(wait).await;

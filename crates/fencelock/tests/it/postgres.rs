@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use fencelock::{
     Client, ErrorKind,
-    config::{ClientBuilder, Credentials, CredentialsProvider, RestartGuard},
+    config::{ClientBuilder, Credentials, CredentialsProvider, Renew, RestartGuard},
     error::RetryAdvice,
 };
 use fencelock_testkit::{Authority, Postgres, Process, eventually};
@@ -124,4 +124,90 @@ async fn redis_settings_are_refused() {
     }
     let error = builder("memory:").create_table().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
+}
+
+/// Makes the next `count` commits that change a lock take `seconds` each.
+fn delay_commits(server: &Postgres, count: u32, seconds: u32) {
+    server.sql(&format!(
+        "CREATE SEQUENCE commits;
+         CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF nextval('commits') <= {count} THEN PERFORM pg_sleep({seconds}); END IF;
+             RETURN NULL; END$$;
+         CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON fencelock_locks
+             INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()"
+    ));
+}
+
+/// Checks that a lease of `ttl` seconds outlives its first term despite [`delay_commits`].
+async fn lease_survives(ttl: u64, count: u32, seconds: u32) {
+    let (server, ttl) = (Postgres::start(), Duration::from_secs(ttl));
+    let client = Client::builder(server.url()).build().unwrap();
+    let guard = client.mutex("job").ttl(ttl).lock().await.unwrap();
+    delay_commits(&server, count, seconds);
+    tokio::time::sleep(ttl).await;
+    assert!(guard.is_valid(), "{guard:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn lease_survives_a_commit_that_hangs_needs_postgres() {
+    lease_survives(12, 1, 600).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn lease_survives_slow_commits_needs_postgres() {
+    lease_survives(15, 100, 3).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn short_lease_survives_the_hanging_renewal_of_a_long_one_needs_postgres() {
+    let (server, ttl) = (Postgres::start(), Duration::from_secs(12));
+    let client = builder(&server.url()).build().unwrap();
+    let long = client.mutex("long").ttl(ttl * 300).lock().await.unwrap();
+    let short = client.mutex("short").ttl(ttl).lock().await.unwrap();
+    delay_commits(&server, 1, 600);
+    let (renewed, ()) = tokio::join!(long.renew(ttl * 300), tokio::time::sleep(ttl));
+    assert!(short.is_valid(), "{short:?}");
+    renewed.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn wait_on_a_crowded_server_ends_as_on_any_other_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE ROLE app LOGIN CONNECTION LIMIT 2");
+    server.sql("CREATE DATABASE shop OWNER app");
+    let url = format!("{}?user=app&dbname=shop", server.url());
+    let [holder, first, second] = [(); 3].map(|()| builder(&url).build().unwrap());
+    let guard = holder.mutex("job").lock().await.unwrap();
+    // Each waiter's pause outlasts its wait.
+    let wait = Duration::from_millis(990);
+    let error = first.mutex("job").wait(wait).lock().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
+    let connections = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'";
+    eventually(LONG_TIMEOUT, "the waiter has left", || server.sql(connections) == "1");
+
+    let mutex = second.mutex("job").wait(wait);
+    let release = async {
+        tokio::time::sleep(wait / 3).await;
+        guard.release().await
+    };
+    let (granted, _) = tokio::join!(mutex.lock(), release);
+    assert!(granted.unwrap().is_valid());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn manual_lease_is_granted_in_one_commit_needs_postgres() {
+    let server = Postgres::start();
+    let client = builder(&server.url()).build().unwrap();
+    let mutex = client.mutex("job").ttl(Duration::from_secs(600)).renewal(Renew::Manual);
+    mutex.lock().await.unwrap().release().await;
+    delay_commits(&server, 0, 0);
+    for _ in 0..5 {
+        mutex.lock().await.unwrap().release().await;
+    }
+    assert_eq!(server.sql("SELECT last_value FROM commits"), "10");
 }

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{Acquired, Fence, Grant, HandOff, Mode, Moment, Refusal, min_validity};
+use fencelock_core::{
+    Acquired, Fence, Grant, HandOff, Mode, Moment, Novelty, Refusal, min_validity,
+};
 use fencelock_store::{Reply, StoreError, StoreErrorKind};
 
 use super::PendingAcquire;
@@ -14,7 +16,15 @@ use crate::{
     types::{Error, ErrorKind, limits},
 };
 
+/// A store may deduct up to this fraction of the TTL from a new lease, for its time in transit.
+const DEDUCTION: u32 = 20;
+
 impl PendingAcquire {
+    /// Returns `true` if the granted lease is new and has its whole TTL, unlike a claim.
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
     /// Interprets a response, turning a grant into a guard.
     pub(super) fn interpret(
         &mut self,
@@ -110,6 +120,8 @@ impl PendingAcquire {
         if let Fence::Behind(_) = grant.fence {
             return Err(self.error(ErrorKind::Internal, "the fencing token was not written"));
         }
+        let ttl = self.request.ttl.as_duration();
+        self.is_whole = grant.novelty == Novelty::Fresh && grant.remaining >= ttl - ttl / DEDUCTION;
         let granted = Granted {
             ttl: self.request.ttl,
             left: grant.remaining,
