@@ -101,7 +101,7 @@ impl Worker {
             match work {
                 _ if responder.is_abandoned(now) => {}
                 _ if is_closed && !responder.call.outlives_caller() => {
-                    responder.fail(&inbox::closed())
+                    responder.fail(&inbox::closed());
                 }
                 Work::Operation(ref operation) if self.must_wait(operation, &responder.call) => {
                     self.postponed.push(Job { work, responder });

@@ -101,7 +101,7 @@ impl Network {
             match (next, action) {
                 (_, Some(action)) => action(),
                 (Some(next), None) => {
-                    _ = self.clock.timeout_at(next, self.changed.notified()).await
+                    _ = self.clock.timeout_at(next, self.changed.notified()).await;
                 }
                 (None, None) => {}
             }
