@@ -2,7 +2,7 @@
 //!
 //! The conformance suite lets a store list no shares or waiters. These stores must list them.
 
-use fencelock::{Attempt, Released, admin::DetailsView};
+use fencelock::{Attempt, Released, admin::DetailsView, blocking};
 
 use crate::support::{TestStore, secs, until_async};
 
@@ -47,6 +47,18 @@ async fn details_list_every_share_and_the_first_waiters(store: &TestStore) {
     waiters.shutdown().await;
 }
 
+fn blocking_try_run_runs_or_skips(store: &TestStore) {
+    let client = blocking::Client::new(store.tolerant_client()).unwrap();
+    let pool = client.semaphore("k", 3).ttl(secs(600));
+    let ran = pool.try_run_many(2, |outer| {
+        assert!(matches!(pool.try_run_many(2, |_| unreachable!()), Ok(Attempt::<()>::Busy(_))));
+        (outer.permits(), pool.try_run(|inner| inner.permits()).unwrap().granted())
+    });
+    assert_eq!(ran.unwrap().granted(), Some((2, Some(1))));
+    let _all = pool.try_acquire_many(3).unwrap().granted().expect("the permits were released");
+    assert!(matches!(pool.try_run(|_| unreachable!()), Ok(Attempt::<()>::Busy(_))));
+}
+
 #[tokio::test]
 async fn semaphore_try_run() {
     for store in TestStore::all() {
@@ -71,4 +83,15 @@ async fn details_of_a_crowded_semaphore() {
 #[ignore = "needs PostgreSQL"]
 async fn details_of_a_crowded_semaphore_needs_postgres() {
     details_list_every_share_and_the_first_waiters(&TestStore::postgres()).await;
+}
+
+#[test]
+fn blocking_semaphore_try_run() {
+    TestStore::all().iter().for_each(blocking_try_run_runs_or_skips);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn blocking_semaphore_try_run_needs_postgres() {
+    blocking_try_run_runs_or_skips(&TestStore::postgres());
 }
