@@ -26,7 +26,9 @@ fn commands_reach_every_node() {
         assert_eq!(busy.code, 75, "{busy:?}");
         assert!(!token.is_empty());
     }
-    let listed = fixture.run(["ls", "--json"]).objects();
+    let listed = fixture.run(["ls", "--json"]);
+    assert_eq!(listed.code, 0, "{listed:?}");
+    let listed = listed.objects();
     let mut listed: Vec<&str> = listed.iter().map(|lock| lock["name"].as_str().unwrap()).collect();
     listed.sort_unstable();
     let mut all = names;
