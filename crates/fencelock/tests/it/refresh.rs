@@ -77,8 +77,8 @@ async fn unanswered<T: std::fmt::Debug>(
     while sim.faulty.calls(verb) == before {
         assert!(poll_once(&mut call).is_none());
     }
-    // A renewal gets twice as long after a timeout.
-    sim.clock.advance(secs(2));
+    // Timeouts grow, up to five times the configured second.
+    sim.clock.advance(secs(5));
     let error = call.await.unwrap_err();
     assert!(error.is_unknown() && !error.to_string().contains("being released"), "{error}");
     error.to_string()
