@@ -77,9 +77,13 @@ async fn unanswered<T: std::fmt::Debug>(
     while sim.faulty.calls(verb) == before {
         assert!(poll_once(&mut call).is_none());
     }
-    // Timeouts grow, up to five times the configured second.
-    sim.clock.advance(secs(5));
-    let error = call.await.unwrap_err();
+    // The timeout varies, and a caller that oversleeps it gets another attempt, so take small steps.
+    let error = loop {
+        sim.clock.advance(millis(100));
+        if let Some(result) = poll_once(&mut call) {
+            break result.unwrap_err();
+        }
+    };
     assert!(error.is_unknown() && !error.to_string().contains("being released"), "{error}");
     error.to_string()
 }
