@@ -103,7 +103,9 @@ impl Release {
         let mut call = script.key(key);
         call.arg(arguments);
         let reply: String = if self.has_envelope {
-            call.arg("!").invoke::<(String, String)>(connection).expect("a reply").1
+            // Version 0.1.1 pairs the tag with the result, and later versions join them.
+            let parts: Vec<String> = call.arg("!").invoke(connection).expect("a reply");
+            parts.concat().strip_prefix('!').expect("the tag").to_owned()
         } else {
             call.invoke(connection).expect("a reply")
         };
