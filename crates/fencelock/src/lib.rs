@@ -276,8 +276,23 @@ pub mod sync {
 /// To fail or delay one request, wrap a [`testing::MemoryStore`] in a
 /// [`testing::FaultyStore`] and pass it to [`Client::with_store`].
 ///
+/// # What to expect
+///
+/// - A dropped guard is released when the test next yields, for example at
+///   `tokio::task::yield_now().await`. Call `release` if the next line depends on it.
+/// - After `run` returns `Lost`, the release finishes in the background. Wait for the lock with
+///   `lock()` instead of asserting at once that it is free.
+/// - A client that has never reached its store gives up at the connect timeout, whatever its wait.
+///   To test a running service, take one lock before you disconnect.
+///
 /// # The paused clock
 ///
+/// - Use `sleep` to let time pass, because it stops at every renewal on the way.
+///   `tokio::time::advance` jumps in one step, as if the process had been frozen, so a jump past a
+///   lease's deadline loses the lock.
+/// - Test against real stores without pausing. Every other store, and every quorum, keeps real
+///   time. Tokio would skip ahead while the store is busy, so your own `timeout` could expire at
+///   once.
 /// - Retries have random jitter. Assert a range for the moment at which a waiter notices an expired
 ///   lease or the end of an outage.
 /// - Prefer `start_paused`. `tokio::time::pause()` also works, but a release or renewal that began

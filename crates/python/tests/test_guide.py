@@ -23,6 +23,7 @@ ROOT = TESTS.parents[2]
 PAGES = [
     "docs/guide/getting-started.md",
     "docs/guide/python.md",
+    "docs/guide/testing.md",
     "README.md",
     "crates/python/README.md",
 ]

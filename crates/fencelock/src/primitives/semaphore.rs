@@ -32,6 +32,7 @@ use crate::{
 ///
 /// Permits are held concurrently, so their numbers cannot order writes. [`Permit::number`] is a
 /// plain integer that the [`fenced`](crate::fenced) helpers do not accept.
+/// If each permit stands for a distinct resource, also lock that resource with a mutex.
 ///
 /// # Examples
 ///

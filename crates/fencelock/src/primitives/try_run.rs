@@ -13,6 +13,13 @@ impl Mutex {
     /// This makes one attempt, like [`Mutex::try_lock`], and then continues like [`Mutex::run`].
     /// Use it for a job that is scheduled on several machines. Set [`min_hold`](Mutex::min_hold)
     /// too, so that a machine with a late clock does not repeat a job that has already finished.
+    /// [`Guard::release_now`](crate::Guard::release_now) bypasses it, for a job that should be
+    /// retried after a failure.
+    ///
+    /// If the timer fires more often than machines can be late, put the scheduled time in the
+    /// lock's name. Take that time from the schedule, not from the clock, so that all machines use
+    /// the same name. A slow job can then overlap the next one. If it must not, use one name and a
+    /// `min_hold` shorter than the interval.
     ///
     /// | Result | Meaning |
     /// |---|---|

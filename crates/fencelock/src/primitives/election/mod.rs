@@ -216,6 +216,9 @@ impl Election {
     ///
     /// `shutdown` is polled by the same task as `work`, so a synchronous step delays it.
     ///
+    /// To limit a term, wrap the work in `tokio::time::timeout` and return `Continue`. To limit a
+    /// shutdown, drop this future.
+    ///
     /// # Errors
     ///
     /// Same as [`Election::lead`]. Also returns `Lost` if leadership is lost after the shutdown,
