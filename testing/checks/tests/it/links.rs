@@ -1,4 +1,4 @@
-//! Checks that paths and links in the documentation exist.
+//! Checks that the documentation's paths, links and anchors exist, and that the index is complete.
 
 use std::{
     fs,
@@ -29,32 +29,78 @@ fn paths_in_the_architecture_page_exist() {
     }
 }
 
+/// Returns the Markdown files under `folder`.
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() && !["target", "node_modules", ".git"].iter().any(|it| path.ends_with(it))
+        {
+            found.extend(pages(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// Returns the lines of `text` that are outside code blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```").step_by(2).flat_map(str::lines)
+}
+
+/// Returns the file and the anchor, which may be empty, of each relative link on `page`.
+fn links(page: &Path) -> Vec<(PathBuf, String)> {
+    let text = fs::read_to_string(page).expect("it is text");
+    prose(&text)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| rest.split(')').next())
+        .filter(|link| !link.contains("://"))
+        .map(|link| {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let file = if path.is_empty() { page.to_owned() } else { page.with_file_name(path) };
+            (file, anchor.to_owned())
+        })
+        .collect()
+}
+
+/// Returns the anchors that GitHub gives to the headings of `text`.
+fn anchors(text: &str) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
+    };
+    prose(text).filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
 #[test]
-fn relative_links_resolve() {
-    let mut documents: Vec<PathBuf> = Vec::new();
-    let mut folders = vec![root()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder") {
-            let path = entry.expect("an entry").path();
-            let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-            if path.is_dir() && name != "target" && name != "node_modules" && name != ".git" {
-                folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "md") {
-                documents.push(path);
+fn anchors_omit_punctuation_and_comments_in_code() {
+    let text = "# The store's `max_ttl`\n```sh\n# a comment\n```\n## From 0.1.2, re-entry\n";
+    assert_eq!(anchors(text), ["the-stores-max_ttl", "from-012-re-entry"]);
+}
+
+#[test]
+fn relative_links_and_their_anchors_resolve() {
+    let pages = pages(&root());
+    assert!(pages.len() > 5);
+    let mut broken = Vec::new();
+    for page in pages {
+        for (file, anchor) in links(&page) {
+            let has_anchor =
+                || fs::read_to_string(&file).is_ok_and(|text| anchors(&text).contains(&anchor));
+            if !file.exists() || !(anchor.is_empty() || has_anchor()) {
+                broken.push(format!("{} links to {}#{anchor}", page.display(), file.display()));
             }
         }
     }
-    assert!(documents.len() > 5);
-    for document in documents {
-        let text = fs::read_to_string(&document).expect("it is text");
-        for rest in text.split("](").skip(1) {
-            let link = rest.split(')').next().unwrap_or_default();
-            let path = link.split('#').next().unwrap_or_default();
-            if path.is_empty() || path.contains("://") {
-                continue;
-            }
-            let target = document.parent().expect("a folder").join(path);
-            assert!(target.exists(), "{} links to {path}", document.display());
-        }
-    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn index_lists_every_page_of_the_manual() {
+    let index = root().join("docs/README.md");
+    let listed: Vec<_> = links(&index).iter().flat_map(|(file, _)| file.canonicalize()).collect();
+    let mut missing = pages(&root().join("docs"));
+    missing.retain(|page| *page != index && !listed.contains(page));
+    assert!(missing.is_empty(), "docs/README.md does not list {missing:#?}");
 }
