@@ -30,7 +30,7 @@ fn include_pages(path: &Path, modules: &mut impl Write) -> io::Result<()> {
 fn main() -> io::Result<()> {
     let folder = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
     let mut modules = fs::File::create(Path::new(&folder).join("pages.rs"))?;
-    for path in ["../../README.md", "../../docs"] {
+    for path in ["../../README.md", "../../crates/fencelock/README.md", "../../docs"] {
         println!("cargo::rerun-if-changed={path}");
         include_pages(Path::new(path), &mut modules)?;
     }
