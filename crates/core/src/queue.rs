@@ -162,7 +162,9 @@ impl HandOff {
     /// `received + claim`.
     ///
     /// Returns `None` if the wakeup does not match the last completed poll, or if more time passed
-    /// in the store than locally, which indicates a clock step. The waiter must then poll.
+    /// in the store than locally, which indicates a clock step. The waiter must then poll. A step
+    /// that is small enough to hide in the messages' transit time goes unnoticed, and makes the
+    /// result too long by at most the wakeup's transit time.
     #[must_use]
     pub fn left(
         &self,

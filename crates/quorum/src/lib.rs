@@ -12,6 +12,26 @@
 //! grants the lock again can break mutual exclusion; `SAFETY.md` describes when.
 //!
 //! Each node is a [`Store`](fencelock_store::Store), and so is [`QuorumStore`].
+//!
+//! # Limits
+//!
+//! - A quorum of `q` out of `n` nodes tolerates `n - q` unavailable nodes, and `2q - n - 1` nodes
+//!   that lose a lease undetected.
+//! - The partial grants of a failed attempt are released. If the process exits first, they last at
+//!   most one TTL.
+//! - A release returns `Unknown` if silent nodes could decide the result. In dialects other than
+//!   native, it can wrongly return `Expired` if a renewal starts at the same instant and overtakes
+//!   it.
+//! - An inspection reports a holder that has a majority, or could have one counting silent nodes.
+//!   While a new holder is still writing its fencing token, it can report the previous holder's.
+//! - A term that a majority has accepted may still belong to a candidate that gave up before it
+//!   led.
+//! - A client quarantines a node when it sees another server process at that address. Clients that
+//!   start after the change cannot see it.
+//! - A step of a node's clock is logged, but ends no lease.
+//!
+//! Semaphores are not supported, because per-node limits do not give a global limit: three nodes
+//! with two permits each can grant majorities to three clients.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -7,6 +7,27 @@
 //! The Lua scripts implement the same rules as [`LockTable`](fencelock_core::LockTable), and tests
 //! compare the two. This crate keeps no lock state and never modifies a value
 //! that it cannot parse.
+//!
+//! # Limits
+//!
+//! - On a cluster, clock steps are not detected, and an acquire carries no deadline for the server
+//!   to check. One that arrives after its caller has given up can take the lock, which then stays
+//!   held until the client's background release arrives or the lease expires.
+//! - After the server's clock steps back, a native ticket cannot be adopted while its fencing token
+//!   is over ten seconds ahead of that clock.
+//! - With more than eight shared holders, the remaining time that a contender sees is a lower
+//!   bound. Inspection stays exact.
+//! - A native record remembers the last 32 released shares, and a retried release older than that
+//!   returns `Expired`. Plain string formats remember no released tokens, so a retried release that
+//!   finds no key returns `Unknown`.
+//! - If the replica that a Sentinel has selected is frozen or cut off, requests wait until it
+//!   answers or Sentinel's `failover-timeout` ends. If it rejects its promotion, clients that saw
+//!   the failover start return to the old primary after about 7 s, and later clients wait for the
+//!   timeout.
+//! - After a manual swap under Sentinel, the Sentinels name a replica for tens of seconds, during
+//!   which requests fail and leases expire.
+//! - Releases are never acknowledged, so one that a failover loses leaves the lock held until it
+//!   expires.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -4,6 +4,10 @@
 //! only its own requests. Releases take room from acquires but not the reverse, and renewals bypass
 //! the window. A window grows while replies are prompt and halves when they are late, which keeps
 //! the server's backlog well below the request timeout.
+//!
+//! Requests whose token may already hold a lease or queue entry alternate with new acquires.
+//! Serving them last would let their entries expire, and serving them first would let polling
+//! starve new callers.
 
 use std::{
     collections::HashMap,

@@ -9,6 +9,10 @@
 //! A pass needs no request: the next fencing token comes from the range reserved with the
 //! lease, and the deadline is unchanged. The number of passes and their total duration are
 //! limited so that other processes do not starve.
+//!
+//! Unused tokens push the sequence ahead of the clock, so a range shrinks to fit the previous
+//! turn's usage. A client that never had to wait learns of other waiters only when it renews, so
+//! its turn can last until then.
 
 use std::{
     sync::{PoisonError, atomic::Ordering},

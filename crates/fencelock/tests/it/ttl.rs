@@ -104,7 +104,7 @@ async fn drift_that_leaves_no_validity_is_rejected() {
 async fn configured_allowances_shorten_grants_and_renewals() {
     let drift = Drift::DEFAULT.step(secs(500)).margin(secs(300));
     let client = Client::builder("memory:").drift(drift).build().unwrap();
-    // The formula in SAFETY.md gives (1000 - 500 - 300) / 1.01 = 198 s.
+    // The formula of `Drift` gives (1000 - 500 - 300) / 1.01 = 198 s.
     let expected = secs(150)..millis(198_020);
     let guard = client.mutex("job").ttl(secs(1000)).lock().await.unwrap();
     assert!(expected.contains(&guard.validity_left()), "{guard:?}");

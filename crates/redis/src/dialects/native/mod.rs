@@ -1,8 +1,8 @@
 //! The native dialect. Each lock is one key: a fixed-width string, or a hash while the lock has
 //! waiters or multiple holders.
 //!
-//! Each submodule builds the request and parses the reply for one operation. The script headers,
-//! especially that of `acquire.lua`, document the layout, arguments and replies.
+//! Each submodule builds the request and parses the reply for one operation. The script headers
+//! document the arguments and replies, and `scripts/native/README.md` the stored formats.
 
 mod acquire;
 mod calls;

@@ -3,6 +3,9 @@
 //! Invoking a script costs the server more than the lock logic does, so requests that are ready
 //! together share a call (see [`BatchEntry`]). Each caller receives the reply that its own script would
 //! have returned. A request that the bundle leaves undecided has not started and is resent alone.
+//!
+//! Redis checks memory only at a script's first write, so a bundle starts with a write that needs
+//! memory. Clusters and the strict restart guard do not use bundles.
 
 use std::ops::Range;
 
