@@ -1,4 +1,4 @@
-//! Checks the table at the top of SAFETY.md against the tests that it names.
+//! Checks the fault tables in SAFETY.md against the tests that they name.
 
 use std::{fs, path::Path};
 
@@ -16,37 +16,51 @@ fn read(path: &str) -> String {
     fs::read_to_string(root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
+/// Returns the rows of every store's table.
 fn rows() -> Vec<Row> {
     let text = read("SAFETY.md");
     let is_row = |line: &&str| line.starts_with('|');
-    text.lines().skip_while(|line| !is_row(line)).take_while(is_row).skip(2).map(parse).collect()
+    let mut rows = Vec::new();
+    for section in text.split("\n### ").filter(|section| section.contains("\n| Fault |")) {
+        let heading = section.lines().next().expect("a heading");
+        let table = section.lines().skip_while(|line| !is_row(line)).take_while(is_row);
+        rows.extend(table.skip(2).map(|line| parse(heading, line)));
+    }
+    rows
 }
 
-fn parse(line: &str) -> Row {
+fn parse(heading: &str, line: &str) -> Row {
     let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [_, label, exclusion, fencing, _, tests] = cells[..] else {
-        panic!("not six cells: {line}")
+    let (set_ups, exclusion, fencing, tests) = match cells[..] {
+        [_, set_ups, exclusion, fencing, _, tests] => (set_ups, exclusion, fencing, tests),
+        [_, exclusion, fencing, _, tests] => ("All", exclusion, fencing, tests),
+        _ => panic!("not five or six cells: {line}"),
     };
-    let stores = label.to_lowercase().split(", ").flat_map(stores).collect();
+    let stores = set_ups.split(", ").flat_map(|set_up| stores(heading, set_up)).copied().collect();
     let tests = tests.split(", ").map(|test| test.replace('`', "")).collect();
     Row { stores, excludes: exclusion.starts_with("Yes"), fences: fencing == "Yes", tests }
 }
 
-/// Returns the stores that one term of the second column stands for.
-fn stores(term: &str) -> Vec<Store> {
-    let mut stores = all::<Store>();
-    stores.retain(|&store| match term {
-        "all" => true,
-        "remote" => store != Store::Sqlite,
-        "any redis" => store.is_redis(),
-        "native quorum" => store == Store::Quorum,
-        "postgresql" => store.is_postgres(),
-        "synchronous" => store == Store::PostgresSync,
-        "asynchronous" => store == Store::PostgresAsync,
-        _ => term == name(&store),
-    });
-    assert!(!stores.is_empty(), "no store is called {term:?}");
-    stores
+/// Returns the campaign's stores for one set-up in the table under `heading`.
+fn stores(heading: &str, set_up: &str) -> &'static [Store] {
+    use Store::{
+        Acknowledged, Cluster, Pgbouncer, Postgres, PostgresAsync, PostgresSync, Quorum, Redis,
+        Sentinel, Sqlite,
+    };
+    match (heading, set_up) {
+        ("PostgreSQL", "All") => &[Postgres, Pgbouncer, PostgresSync, PostgresAsync],
+        ("PostgreSQL", "Any connected replica") => &[PostgresSync, PostgresAsync],
+        ("PostgreSQL", "Synchronous replica") => &[PostgresSync],
+        ("PostgreSQL", "Asynchronous replica") => &[PostgresAsync],
+        ("Redis and Valkey", "All") => &[Redis, Sentinel, Acknowledged, Cluster],
+        ("Redis and Valkey", "One server") => &[Redis],
+        ("Redis and Valkey", "Sentinel") => &[Sentinel],
+        ("Redis and Valkey", "Sentinel with `replicas=N`") => &[Acknowledged],
+        ("Redis and Valkey", "Cluster") => &[Cluster],
+        ("Quorum", "All") => &[Quorum],
+        ("SQLite", "All") => &[Sqlite],
+        _ => panic!("{heading} has no set-up called {set_up:?}"),
+    }
 }
 
 #[test]
