@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
 
 use fencelock_core::Incarnation;
 use fencelock_store::{
-    Failovers, Outcome, StoreError, rt,
+    Failovers, Outcome, rt,
     transactional::{Call, Number},
 };
 use tokio_postgres::error::SqlState;
@@ -332,6 +332,7 @@ impl Worker {
             _ => false,
         };
         let error = self.inbox.settings.error(failure);
+        let mut failed = Vec::new();
         for job in jobs {
             let repeats = may_renew_again && matches!(*job.responder.call, Call::Renew(_));
             if repeats && job.responder.status.is_claimed() {
@@ -340,7 +341,7 @@ impl Worker {
             if repeats || may_be_stale && !job.responder.status.is_claimed() {
                 self.postponed.push(job);
             } else {
-                job.responder.fail(&error);
+                failed.push(job);
             }
         }
         if !was_connected {
@@ -348,15 +349,15 @@ impl Worker {
             if error.is_partial() && !self.has_held {
                 self.inbox.backoff().pause(true);
             }
-            self.fail_waiting(&error);
+            // The waiting jobs share the failed attempt to connect, instead of each repeating it.
+            failed.append(&mut self.postponed);
+            failed.extend(std::iter::from_fn(|| self.inbox.pop()));
         }
         self.disconnect();
-    }
-
-    /// Reports a failed connection attempt to every waiting job, instead of repeating it for each.
-    fn fail_waiting(&mut self, error: &StoreError) {
-        let waiting = self.postponed.drain(..).chain(std::iter::from_fn(|| self.inbox.pop()));
-        waiting.for_each(|job| job.responder.fail(error));
+        // This comes last, so that a caller who tries again at once gets a new attempt.
+        for job in failed {
+            job.responder.fail(&error);
+        }
     }
 
     fn disconnect(&mut self) {

@@ -2,8 +2,13 @@
 
 use std::{
     fs::{self, Permissions},
+    future::poll_fn,
     os::unix::fs::PermissionsExt,
+    pin::pin,
     sync::{Arc, Mutex},
+    task::{Context, Wake, Waker},
+    thread,
+    time::Duration,
 };
 
 use fencelock_store::{Credentials, CredentialsProvider, StoreErrorKind::Denied};
@@ -58,6 +63,33 @@ async fn password_file_is_private_and_reread_needs_postgres() {
 
     fs::set_permissions(&file, Permissions::from_mode(0o640)).unwrap();
     assert_fails(builder(&url), Denied, "chmod 600").await;
+}
+
+/// Stalls the thread that wakes the task, as if the woken task had taken its core.
+struct Preempting(Waker);
+
+impl Wake for Preempting {
+    fn wake(self: Arc<Self>) {
+        self.0.wake_by_ref();
+        thread::sleep(Duration::from_millis(300));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn immediate_retry_does_not_get_the_previous_error_needs_postgres() {
+    let (_server, url) = server("md5");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let store = builder(&format!("{url}?passfile={}", file.path().display())).build().unwrap();
+    let mut first = pin!(connect(&store));
+    let refused = poll_fn(|context| {
+        let waker = Waker::from(Arc::new(Preempting(context.waker().clone())));
+        first.as_mut().poll(&mut Context::from_waker(&waker))
+    });
+    assert_eq!(refused.await.unwrap_err().kind(), Denied);
+
+    fs::write(&file, "*:*:*:app:s3\\:cr@t\n").unwrap();
+    connect(&store).await.unwrap();
 }
 
 #[tokio::test]
