@@ -117,11 +117,12 @@ pub(crate) async fn lock(
     trace.waited(result.and_then(|guard| plan.above_floor(guard)))
 }
 
+/// Every waiting task holds this future, so the rarer strategies are boxed.
 async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, options, plan, .. } = *wait;
     if wait.is_single_attempt() {
         wait.trace.count_request();
-        match attempt::once(wait).await? {
+        match Box::pin(attempt::once(wait)).await? {
             AttemptResult::Granted(guard) => return Ok(guard),
             AttemptResult::Busy(busy) => wait.busy(&busy),
             AttemptResult::Queued(queued, _) => wait.busy(&queued.busy),

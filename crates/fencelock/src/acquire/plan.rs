@@ -4,7 +4,7 @@
 
 mod claim;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{AcquireRequest, ChosenToken, Metadata, Mode, Names, Token, Ttl};
 use fencelock_store::{Capabilities, rt};
@@ -20,7 +20,7 @@ use crate::{
 /// A validated acquire request. Each attempt sends it with a fresh token.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    request: AcquireRequest,
+    request: Arc<AcquireRequest>,
     /// A fixed token for all attempts, which makes them idempotent.
     token: Option<Token>,
     pub(crate) lease_options: LeaseOptions,
@@ -96,7 +96,7 @@ impl Plan {
         }
         let is_raw = can.whole_values && options.raw_metadata.is_some();
         Ok(Self {
-            request,
+            request: Arc::new(request),
             is_raw,
             claim: claim::choose(options.claim, ttl.as_duration())?,
             token: None,
@@ -107,7 +107,7 @@ impl Plan {
     /// Returns the request with a new token. A token could be reused after a plain busy reply, but
     /// always replacing it is simpler and costs about 100 ns.
     pub(crate) fn fresh_request(&self) -> AcquireRequest {
-        let mut request = self.request.clone();
+        let mut request = AcquireRequest::clone(&self.request);
         request.token = self.token.unwrap_or_else(rt::fresh_token);
         request
     }
@@ -117,7 +117,7 @@ impl Plan {
         Self { token: Some(token), ..self }
     }
 
-    pub(crate) const fn chosen_token(&self) -> Option<&ChosenToken> {
+    pub(crate) fn chosen_token(&self) -> Option<&ChosenToken> {
         self.request.chosen_token.as_ref()
     }
 
@@ -125,15 +125,15 @@ impl Plan {
         self.is_raw
     }
 
-    pub(crate) const fn mode(&self) -> &Mode {
+    pub(crate) fn mode(&self) -> &Mode {
         &self.request.mode
     }
 
-    pub(crate) const fn ttl(&self) -> Ttl {
+    pub(crate) fn ttl(&self) -> Ttl {
         self.request.ttl
     }
 
-    pub(crate) const fn is_barging(&self) -> bool {
+    pub(crate) fn is_barging(&self) -> bool {
         self.request.barging
     }
 

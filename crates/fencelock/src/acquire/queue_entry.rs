@@ -160,7 +160,8 @@ impl QueueEntry {
         if !std::mem::take(&mut self.should_subscribe) {
             return;
         }
-        match self.context.clock.timeout_at(limit, wait.subscribe()).await {
+        // Boxed, because most calls never subscribe, and this would double the size of their future.
+        match Box::pin(self.context.clock.timeout_at(limit, wait.subscribe())).await {
             // Resend now, so that the store learns of the subscription.
             Some(Some(_)) => self.schedule.resend_now(),
             Some(None) => {

@@ -36,7 +36,7 @@ pub(crate) async fn send_release(
     };
     match rest(min_hold_end, now) {
         None => context.call_at(now, context.store.release(request, by)).await.result,
-        Some(rest) => keep(context, request, rest, min_hold_end, by).await,
+        Some(rest) => Box::pin(keep(context, request, rest, min_hold_end, by)).await,
     }
 }
 
@@ -107,6 +107,7 @@ pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Opti
         let (context, now) = (&permit.0, permit.0.clock.now());
         let by = context.patient_limit(now, Moment::NEVER);
         let sending = send_release(context, &request, Moment::START, now, by);
+        rt::pin!(sending);
         let result = match &window {
             Some(slot) => slot.send(context, now, sending, Result::is_ok).await,
             None => sending.await,

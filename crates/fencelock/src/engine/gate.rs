@@ -172,6 +172,9 @@ impl<P: Policy> Gate<P> {
     fn change<T>(&self, change: impl FnOnce(&mut State<P>) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state);
+        if state.waiting() == 0 {
+            return result;
+        }
         let admitted: Vec<_> = std::iter::from_fn(|| state.admit_next()).collect();
         drop(state);
         admitted.into_iter().for_each(Waker::wake);
@@ -306,7 +309,8 @@ impl<P: Policy> SlotHandle<P> {
         if end == Moment::NEVER {
             return admitted.await;
         }
-        rt::first(admitted, sleep_until(&context.clock, end)).await.unwrap_or(false)
+        // Boxed, so that a task without a limit does not carry a timer.
+        rt::first(admitted, Box::pin(sleep_until(&context.clock, end))).await.unwrap_or(false)
     }
 
     /// Runs `future`, and keeps the slot for as long as it is polled.

@@ -105,10 +105,9 @@ impl WindowSlot {
         &self,
         context: &Context,
         sent: Moment,
-        request: impl Future<Output = T>,
+        request: impl Future<Output = T> + Unpin,
         is_reply: impl FnOnce(&T) -> bool,
     ) -> T {
-        rt::pin!(request);
         let result = self.0.keep_during(request).await;
         if !context.is_forked() {
             let sample = Sample { sent, ended: context.clock.now(), is_reply: is_reply(&result) };

@@ -136,6 +136,7 @@ pub(crate) async fn try_send(
         let now = context.clock.now();
         let sending =
             send_release(context, request, min_hold_end, now, context.patient_limit(now, end));
+        rt::pin!(sending);
         let error = match slot.send(context, now, sending, Result::is_ok).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,

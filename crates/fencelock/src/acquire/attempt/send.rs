@@ -27,17 +27,15 @@ pub(super) struct Sending {
     runtime: Option<rt::RuntimeId>,
 }
 
-/// Handles the cancellation of a call that waits for room or for a reply.
+/// Handles the cancellation of a call that waits for room or for a reply, unless it is disarmed.
 struct Cancellation<'a, 'b> {
     wait: &'a WaitState<'b>,
     outstanding: Option<&'a Outstanding>,
 }
 
 impl Cancellation<'_, '_> {
-    async fn during<T>(self, step: impl Future<Output = T>) -> T {
-        let output = step.await;
+    fn disarm(self) {
         std::mem::forget(self);
-        output
     }
 }
 
@@ -82,13 +80,13 @@ impl PendingAcquire {
             let is_urgent = is_follow_up || self.is_from_a_holder();
             let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
             let (names, limit) = (&self.request.names, wait.admission_limit());
-            let slot = async {
-                if !is_follow_up {
-                    self.follow_own_releases(limit()).await;
-                }
-                WindowSlot::acquire(&self.context, names, traffic, limit).await
-            };
-            self.slot = Some(Cancellation { wait, outstanding: None }.during(slot).await?);
+            let cancellation = Cancellation { wait, outstanding: None };
+            if !is_follow_up {
+                self.follow_own_releases(limit()).await;
+            }
+            let slot = WindowSlot::acquire(&self.context, names, traffic, limit).await;
+            cancellation.disarm();
+            self.slot = Some(slot?);
         }
         Ok(())
     }
@@ -141,9 +139,9 @@ impl PendingAcquire {
             unreachable!("a request in flight has a slot");
         };
         let (call, by) = (call.get_mut().unwrap_or_else(PoisonError::into_inner), *by);
-        let call = slot.send(&self.context, *sent, call, |it| it.result.is_ok());
-        let response =
-            Cancellation { wait, outstanding: self.outstanding.as_ref() }.during(call).await;
+        let cancellation = Cancellation { wait, outstanding: self.outstanding.as_ref() };
+        let response = slot.send(&self.context, *sent, call, |it| it.result.is_ok()).await;
+        cancellation.disarm();
         self.sending = None;
         if !response.result.as_ref().is_err_and(|error| error.outcome() != Outcome::NotDone) {
             self.in_flight.count -= 1;
