@@ -1,4 +1,4 @@
-"""Runs the benchmark and updates the scenarios' sections in docs/benchmarks.md."""
+"""Runs the benchmark and updates bench/results and the summary in docs/benchmarks.md."""
 
 import argparse
 import resource
@@ -28,7 +28,9 @@ def run(name: str, quick: bool) -> None:
             section = SCENARIOS[name].measure(testbed)
     finally:
         signal.alarm(0)
-    print(*section.tables, f"({time.monotonic() - start:.0f} s)", sep="\n\n", flush=True)
+    headlines = (": ".join(cells) for cells in section.headlines)
+    duration = f"({time.monotonic() - start:.0f} s)"
+    print(*section.tables, *headlines, duration, sep="\n\n", flush=True)
     if not quick:
         page.publish(name, section)
 

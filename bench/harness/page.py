@@ -1,34 +1,49 @@
-"""Rewrites the marked sections of docs/benchmarks.md."""
+"""Rewrites the marked sections of the results, and their rows in the manual's summary."""
 
+import re
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from matplotlib.figure import Figure
 
 from . import plots, versions
 from .programs import ROOT
+from .tables import row
 
-PAGE = ROOT / "docs/benchmarks.md"
+RESULTS = ROOT / "bench/results/README.md"
+SUMMARY = ROOT / "docs/benchmarks.md"
 
 
 class Section(NamedTuple):
     tables: list[str]
     plot: Figure | None = None
+    headlines: Sequence[Sequence[str]] = ()
+    """Rows of the summary, each of which replaces the row with the same first cell."""
 
 
 def publish(name: str, section: Section) -> None:
     parts = list(section.tables)
     if section.plot:
-        image = f"benchmarks/{name}.svg"
-        plots.save(section.plot, PAGE.parent / image)
-        parts.append(f"![Plot of the {name} results]({image})")
+        plots.save(section.plot, RESULTS.parent / f"{name}.svg")
+        parts.append(f"![Plot of the {name} results]({name}.svg)")
     parts.append(f"<sub>`bench/run {name}`, {versions.describe_run()}</sub>")
     replace(name, "\n\n".join(parts))
+    for cells in section.headlines:
+        replace_headline(cells)
 
 
 def replace(name: str, text: str) -> None:
     begin, end = f"<!-- begin:{name} -->", f"<!-- end:{name} -->"
-    before, _, rest = PAGE.read_text("utf-8").partition(begin)
+    before, _, rest = RESULTS.read_text("utf-8").partition(begin)
     _, found, after = rest.partition(end)
     if not found:
-        raise RuntimeError(f"{PAGE} lacks {begin} or {end}")
-    PAGE.write_text(f"{before}{begin}\n\n{text}\n\n{end}{after}", "utf-8")
+        raise RuntimeError(f"{RESULTS} lacks {begin} or {end}")
+    RESULTS.write_text(f"{before}{begin}\n\n{text}\n\n{end}{after}", "utf-8")
+
+
+def replace_headline(cells: Sequence[str]) -> None:
+    old = re.compile(f"^{re.escape(row(cells[:1]))}.*", re.MULTILINE)
+    text, count = old.subn(row(cells), SUMMARY.read_text("utf-8"))
+    if count != 1:
+        raise RuntimeError(f"{SUMMARY} needs exactly one row for {cells[0]!r}")
+    SUMMARY.write_text(text, "utf-8")

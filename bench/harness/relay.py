@@ -11,9 +11,17 @@ Chunks = SimpleQueue[tuple[float, bytes] | None]
 
 
 def start(listener: socket.socket, port: int, delay: float) -> None:
-    """Relays the listener's next connection to a local port, with a delay in each direction."""
-    near, _ = listener.accept()
-    far = socket.create_connection(("127.0.0.1", port))
+    """Relays connections to a local port, with a delay in each direction, until shut down."""
+    Thread(target=accept, args=(listener, port, delay), daemon=True).start()
+
+
+def accept(listener: socket.socket, port: int, delay: float) -> None:
+    with suppress(OSError):
+        while True:
+            join(listener.accept()[0], socket.create_connection(("127.0.0.1", port)), delay)
+
+
+def join(near: socket.socket, far: socket.socket, delay: float) -> None:
     for source, sink in [(near, far), (far, near)]:
         sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         queue = Chunks()

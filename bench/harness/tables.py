@@ -51,7 +51,20 @@ def ratio_row(results: Results, metric: str, library: Library, baseline: Library
     return [f"{library.label} ÷ {baseline.label} ({metric.removesuffix(', µs')})", summary(ratios)]
 
 
+def headline(
+    workload: str, results: Results, metric: str, peer: str, *, is_time: bool = False
+) -> list[str]:
+    """Returns a row of the summary: the first case's speed as a multiple of the peer's."""
+    own, other = column(next(iter(results.values())), metric), column(results[peer], metric)
+    speeds = map(divide, other, own) if is_time else map(divide, own, other)
+    return [workload, peer, summary(list(speeds))]
+
+
+def row(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
 def markdown(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    lines = [f"| {' | '.join(row)} |" for row in [headings, *rows]]
+    lines = [row(cells) for cells in [headings, *rows]]
     lines.insert(1, "|---|" + "--:|" * (len(headings) - 1))
     return "\n".join(lines)

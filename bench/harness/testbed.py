@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from redis import Redis
 
+from . import relay
 from .programs import WORKER, Library, postgres_program
 
 
@@ -137,6 +138,13 @@ class Testbed(ExitStack):
         nodes = [self.redis() for _ in range(servers)]
         self.run(WORKER, "init", *(node.url for node in nodes))
         return nodes
+
+    def relay(self, store: Store, delay: float) -> int:
+        """Returns a port that leads to the store, with a delay in each direction."""
+        listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
+        self.callback(listener.shutdown, socket.SHUT_RDWR)
+        relay.start(listener, int(store.url.rpartition(":")[2]), delay)
+        return int(listener.getsockname()[1])
 
     def sqlite(self) -> Store:
         return Store(f"sqlite:{tempfile.mkdtemp(dir=self.folder)}/locks.db")

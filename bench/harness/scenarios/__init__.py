@@ -1,11 +1,11 @@
-"""The scenarios, each of which fills the section of the same name in docs/benchmarks.md."""
+"""The scenarios, each of which fills the section of the same name in bench/results."""
 
 from collections.abc import Callable
 from typing import NamedTuple
 
 from ..page import Section
 from ..testbed import Testbed
-from . import burst, contended, costs, growth, postgres, python, uncontended
+from . import burst, contended, costs, distant, growth, postgres, python, uncontended
 
 
 class Scenario(NamedTuple):
@@ -25,6 +25,7 @@ SCENARIOS = {
     "contention": Scenario(contended.contention, ALL_WORKERS),
     "local-pass": Scenario(contended.local_pass, ["rust"]),
     "wakeup": Scenario(contended.wakeup, ["rust"]),
+    "round-trip": Scenario(distant.round_trip, ["rust"]),
     "burst": Scenario(burst.burst, ["rust", "java", "node"], limit_seconds=1500),
     "holders": Scenario(growth.holders, ["rust"]),
     "waiters": Scenario(growth.waiters, ["rust", "cli"]),

@@ -9,7 +9,7 @@ from .. import versions
 from ..measure import Sample, interleave
 from ..page import Section
 from ..programs import FENCELOCK, REDIS_SEMAPHORE, REDISSON_PERMIT, Library, rust
-from ..tables import column, markdown, summary
+from ..tables import column, headline, markdown, summary
 from ..testbed import Testbed, Worker, peak_memory_bytes
 
 RUN_LIMIT_SECONDS = 20
@@ -42,17 +42,20 @@ WORKLOADS = [
 
 
 def burst(testbed: Testbed) -> Section:
-    tables = [measure(testbed, workload) for workload in WORKLOADS]
-    return Section([*tables, versions.describe_node()])
+    parts = [measure(testbed, workload) for workload in WORKLOADS]
+    tables = [table for part in parts for table in part.tables]
+    headlines = [cells for part in parts for cells in part.headlines]
+    return Section([*tables, versions.describe_node()], headlines=headlines)
 
 
-def measure(testbed: Testbed, workload: Workload) -> str:
+def measure(testbed: Testbed, workload: Workload) -> Section:
     sizes = [size // QUICK_DIVISOR for size in workload.sizes] if testbed.quick else workload.sizes
     cases = {
         (library.label, tasks): partial(run, testbed.quick, workload, library, tasks)
         for tasks in sizes
         for library in workload.libraries
     }
+    results = interleave(testbed, cases, ROUNDS)
     rows = (
         [
             f"{label}, {tasks:,} tasks",
@@ -60,9 +63,22 @@ def measure(testbed: Testbed, workload: Workload) -> str:
             f"{sum(column(samples, FAILED)):,} of {tasks * len(samples):,}",
             f"{sum(column(samples, LOST))} of {len(samples)}" if LOST in samples[0] else "n/a",
         ]
-        for (label, tasks), samples in interleave(testbed, cases, ROUNDS).items()
+        for (label, tasks), samples in results.items()
     )
-    return markdown([workload.title, SECONDS, *COSTS, FAILED, LOST], rows)
+    labels = [library.label for library in workload.libraries]
+    headlines = [
+        headline(
+            f"Burst of {tasks:,} tasks, {workload.title.lower()}",
+            {label: results[label, tasks] for label in labels},
+            SECONDS,
+            peer,
+            is_time=True,
+        )
+        for tasks in sizes
+        for peer in labels[1:2]
+    ]
+    table = markdown([workload.title, SECONDS, *COSTS, FAILED, LOST], rows)
+    return Section([table], headlines=headlines)
 
 
 def run(quick: bool, workload: Workload, library: Library, tasks: int) -> Sample:

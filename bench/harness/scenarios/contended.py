@@ -17,8 +17,8 @@ from ..measure import (
 )
 from ..page import Section
 from ..plots import bars
-from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, STRICT, rust
-from ..tables import add_ratio, markdown, ratio_row, table
+from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, RSLOCK, STRICT, rust
+from ..tables import add_ratio, headline, markdown, ratio_row, table
 from ..testbed import Testbed, Worker
 
 WAKEUP = "Release to grant, µs"
@@ -42,7 +42,12 @@ def contention(testbed: Testbed) -> Section:
         table("64 tasks", many, CYCLES, HAND_OFFS, PROCESS_HAND_OFFS, LONGEST_WAIT, SERVER_CPU),
     ]
     panels = {"4 tasks in 4 processes (higher is better)": few, "64 tasks in 4 processes": many}
-    return Section(tables, bars(panels, HAND_OFFS))
+    headlines = [
+        headline("4 processes, one name: cycles", few, CYCLES, RSLOCK.label),
+        headline("4 processes, one name: hand-offs", few, HAND_OFFS, RSLOCK.label),
+        headline("64 tasks in 4 processes, one name: hand-offs", many, HAND_OFFS, RSLOCK.label),
+    ]
+    return Section(tables, bars(panels, HAND_OFFS), headlines)
 
 
 def local_pass(testbed: Testbed) -> Section:

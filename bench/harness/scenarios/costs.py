@@ -2,15 +2,13 @@
 
 import math
 import shutil
-import socket
 import time
 from functools import partial
 
-from .. import relay
 from ..measure import Sample, interleave
 from ..page import Section
 from ..programs import CLI, FENCELOCK, PERMIT, PLAIN, READER
-from ..tables import add_ratio, column, markdown, number, summary, table
+from ..tables import add_ratio, column, headline, markdown, number, summary, table
 from ..testbed import Store, Testbed, Worker, wait_until
 
 DURATION = "Duration, ms"
@@ -46,7 +44,10 @@ def command(testbed: Testbed) -> Section:
     server.script_flush()
     traffic.append(["No scripts cached", bytes_sent()])
     times = table("Command", results, DURATION, add_ratio(results, DURATION, "`flock`"))
-    return Section([times, markdown(["One `run` on Redis", "Bytes sent"], traffic)])
+    return Section(
+        [times, markdown(["One `run` on Redis", "Bytes sent"], traffic)],
+        headlines=[headline("`fencelock run`, SQLite", results, DURATION, "`flock`", is_time=True)],
+    )
 
 
 def renewals(testbed: Testbed) -> Section:
@@ -102,9 +103,7 @@ def replicated(testbed: Testbed) -> Store:
     """Starts a primary with one distant replica."""
     store = testbed.redis()
     primary, replica = testbed.connect(store), testbed.connect(testbed.redis())
-    listener = testbed.enter_context(socket.create_server(("127.0.0.1", 0)))
-    replica.replicaof(*listener.getsockname())
-    relay.start(listener, primary.info("server")["tcp_port"], REPLICA_DELAY_SECONDS)
+    replica.replicaof("127.0.0.1", str(testbed.relay(store, REPLICA_DELAY_SECONDS)))
     # The first key arrives with the snapshot, and the second on the command stream.
     for key in ("snapshot", "stream"):
         primary.set(key, "")

@@ -15,7 +15,7 @@ from ..measure import (
 )
 from ..page import Section
 from ..programs import BUILD, FENCELOCK, Library, rust
-from ..tables import add_ratio, table
+from ..tables import add_ratio, headline, table
 from ..testbed import Store, Testbed
 from ..versions import describe_postgres
 from .uncontended import MANY_NAMES
@@ -30,13 +30,12 @@ LIBRARIES = [FENCELOCK, POOLED, LEASE, PGLOCK, ADVISORY]
 
 
 def postgres(testbed: Testbed) -> Section:
-    tables = []
-    for title, delay_us in [("This disk", 0), ("With 2 ms added to each flush", 2_000)]:
-        tables += [f"**{title}**", *measure(testbed, testbed.postgres(delay_us))]
-    return Section([*tables, describe_postgres()])
+    fast, slow = (measure(testbed, testbed.postgres(delay_us)) for delay_us in (0, 2_000))
+    tables = ["**This disk**", *fast.tables, "**With 2 ms added to each flush**", *slow.tables]
+    return Section([*tables, describe_postgres()], headlines=fast.headlines)
 
 
-def measure(testbed: Testbed, store: Store) -> list[str]:
+def measure(testbed: Testbed, store: Store) -> Section:
     leases = "CREATE TABLE leases (name text PRIMARY KEY, owner int, expires_at timestamptz)"
     testbed.run("psql", store.url, "--command", leases)
     pooler = testbed.pgbouncer(store)
@@ -51,7 +50,7 @@ def measure(testbed: Testbed, store: Store) -> list[str]:
         warm_up(testbed, groups, names)
         return compare(testbed, groups, names, rounds=11, seconds=0.4)
 
-    tables = []
+    tables, headlines = [], []
     for title, libraries, names in [
         ("One task", [*LIBRARIES, TRANSACTION], ["job"]),
         ("64 tasks, a name each", LIBRARIES, MANY_NAMES),
@@ -59,8 +58,13 @@ def measure(testbed: Testbed, store: Store) -> list[str]:
         results = run(libraries, names)
         ratio = add_ratio(results, CYCLES, LEASE.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
+        headlines.append(headline(f"{title}, PostgreSQL", results, CYCLES, LEASE.label))
 
     results = run([FENCELOCK, POOLED, NOTIFIED, LEASE, PGLOCK, ADVISORY], ["job"], processes=4)
     ratio = add_ratio(results, HAND_OFFS, PGLOCK.label)
     tables.append(table("4 processes, one name", results, CYCLES, HAND_OFFS, ratio, LONGEST_WAIT))
-    return tables
+    for route, library in [("PostgreSQL", FENCELOCK), ("PgBouncer", POOLED)]:
+        pair = {label: results[label] for label in (library.label, PGLOCK.label)}
+        workload = f"4 processes, one name, {route}: hand-offs"
+        headlines.append(headline(workload, pair, HAND_OFFS, PGLOCK.label))
+    return Section(tables, headlines=headlines)

@@ -4,7 +4,7 @@ from ..measure import CLIENT_CPU, CYCLE_TIME, CYCLES, SERVER_CPU, compare, warm_
 from ..page import Section
 from ..plots import bars
 from ..programs import FENCELOCK, MINIMAL_FENCED, PEERS, PLAIN, RAW, RSLOCK, rust
-from ..tables import add_ratio, table
+from ..tables import add_ratio, headline, table
 from ..testbed import Testbed
 
 LIBRARIES = [FENCELOCK, PLAIN, RAW, MINIMAL_FENCED, *PEERS]
@@ -16,10 +16,11 @@ def latency(testbed: Testbed) -> Section:
     groups = [testbed.start(library, testbed.redis()) for library in LIBRARIES]
     warm_up(testbed, groups, ["job"])
     results = compare(testbed, groups, ["job"], rounds=15, seconds=0.1)
-    ratios = [add_ratio(results, CYCLE_TIME, baseline.label) for baseline in (RAW, MINIMAL_FENCED)]
+    ratios = [add_ratio(results, CYCLE_TIME, other.label) for other in (RSLOCK, MINIMAL_FENCED)]
     return Section(
         [table("One task", results, CYCLE_TIME, *ratios, CLIENT_CPU, SERVER_CPU)],
         bars({"One task on one core (lower is better)": results}, CYCLE_TIME),
+        [headline("One task, on one core", results, CYCLE_TIME, RSLOCK.label, is_time=True)],
     )
 
 
@@ -31,6 +32,7 @@ def throughput(testbed: Testbed) -> Section:
     return Section(
         [table("64 tasks", results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU)],
         bars({"64 tasks, a name each (higher is better)": results}, CYCLES),
+        [headline("64 tasks, a name each", results, CYCLES, RSLOCK.label)],
     )
 
 
@@ -38,12 +40,13 @@ def quorum(testbed: Testbed) -> Section:
     libraries = [FENCELOCK, PLAIN, RSLOCK]
     groups = [testbed.start(library, *testbed.quorum(5)) for library in libraries]
     warm_up(testbed, groups, MANY_NAMES)
-    tables = []
+    tables, headlines = [], []
     for title, names, seconds in [("One task", ["job"], 0.1), ("64 tasks", MANY_NAMES, 0.25)]:
         results = compare(testbed, groups, names, rounds=9, seconds=seconds)
         ratio = add_ratio(results, CYCLES, RSLOCK.label)
         tables.append(table(title, results, CYCLES, ratio, CLIENT_CPU, SERVER_CPU))
-    return Section(tables)
+        headlines.append(headline(f"{title}, quorum of five", results, CYCLES, RSLOCK.label))
+    return Section(tables, headlines=headlines)
 
 
 def sqlite(testbed: Testbed) -> Section:
@@ -52,4 +55,7 @@ def sqlite(testbed: Testbed) -> Section:
     warm_up(testbed, groups, ["job"])
     results = compare(testbed, groups, ["job"], rounds=7, seconds=0.2)
     ratio = add_ratio(results, CYCLE_TIME, bare.label)
-    return Section([table("One task", results, CYCLE_TIME, ratio, CLIENT_CPU)])
+    return Section(
+        [table("One task", results, CYCLE_TIME, ratio, CLIENT_CPU)],
+        headlines=[headline("One task, SQLite", results, CYCLE_TIME, bare.label, is_time=True)],
+    )

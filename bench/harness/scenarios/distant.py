@@ -1,0 +1,61 @@
+"""Redis at the distance of another availability zone."""
+
+import time
+from statistics import median
+
+from ..measure import CYCLES, HAND_OFFS, Results, compare, warm_up
+from ..page import Section
+from ..programs import FENCELOCK, PLAIN, RSLOCK
+from ..tables import add_ratio, column, headline, markdown, number, summary
+from ..testbed import Store, Testbed
+from .uncontended import MANY_NAMES
+
+ROUND_TRIP_SECONDS = 0.001
+LIBRARIES = [FENCELOCK, PLAIN, RSLOCK]
+WORKLOADS = [
+    ("One task", ["job"], 1, CYCLES),
+    ("64 tasks, a name each", MANY_NAMES, 1, CYCLES),
+    ("4 processes, one name", ["job"], 4, HAND_OFFS),
+]
+
+
+def round_trip(testbed: Testbed) -> Section:
+    # The relay's own threads take part of the round trip.
+    overhead = ping(testbed, distant(testbed, ROUND_TRIP_SECONDS / 2)) - ROUND_TRIP_SECONDS
+    delay = max(0, (ROUND_TRIP_SECONDS - overhead) / 2)
+    rows, headlines = [], []
+    for title, names, processes, metric in WORKLOADS:
+        groups = [
+            testbed.start(library, distant(testbed, delay), processes=processes)
+            for library in LIBRARIES
+        ]
+        warm_up(testbed, groups, names)
+        results = compare(testbed, groups, names, rounds=9, seconds=0.4)
+        ratio = add_ratio(results, metric, RSLOCK.label)
+        rows.append([f"{title}, {metric.lower()}", *cells(results, metric, ratio)])
+        workload = f"{title}, 1 ms away" + (": hand-offs" if metric == HAND_OFFS else "")
+        headlines.append(headline(workload, results, metric, RSLOCK.label))
+    headings = ["Workload", *(library.label for library in LIBRARIES), "Fencelock ÷ rslock"]
+    measured = number(ping(testbed, distant(testbed, delay)) * 1e3)
+    note = f"A `PING` through the relay took {measured} ms."
+    return Section([markdown(headings, rows), note], headlines=headlines)
+
+
+def cells(results: Results, metric: str, ratio: str) -> list[str]:
+    rates = [summary(column(samples, metric)) for samples in results.values()]
+    return [*rates, summary(column(results[FENCELOCK.label], ratio))]
+
+
+def distant(testbed: Testbed, delay: float) -> Store:
+    store = testbed.redis()
+    return store._replace(url=f"redis://127.0.0.1:{testbed.relay(store, delay)}")
+
+
+def ping(testbed: Testbed, store: Store) -> float:
+    """Returns the median round trip, in seconds."""
+    client, times = testbed.connect(store), []
+    for _ in range(200):
+        start = time.monotonic()
+        client.ping()
+        times.append(time.monotonic() - start)
+    return median(times)
