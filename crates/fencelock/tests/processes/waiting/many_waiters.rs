@@ -16,6 +16,8 @@ use crate::{
 const TASKS: u64 = 10_000;
 /// An interval in which no heartbeat is due, unless the machine is overloaded.
 const SILENCE: Duration = Duration::from_secs(3);
+/// The limit on the future of a task that locks and releases. A burst allocates one for each task.
+const FUTURE_BYTES: u64 = 3 * 1024;
 /// The limit on resident memory per waiting task, in addition to its future.
 const BYTES_PER_TASK: u64 = 1024;
 /// The limit per name, which needs a local queue and an entry in the store.
@@ -95,6 +97,7 @@ fn wait_for(tasks: u64, names: u64) {
          {future}); {} connections; {commands} commands, {scripts} of them requests, in {SILENCE:?}",
         second.clients
     );
+    assert!(future <= FUTURE_BYTES, "{future} bytes");
     let most = tasks * BYTES_PER_TASK + names * BYTES_PER_NAME;
     assert!(after - before < most, "{} bytes", after - before);
     assert!(CONNECTIONS.contains(&second.clients), "{} connections", second.clients);
