@@ -1,6 +1,6 @@
 //! Store errors, and whether the failed request may have taken effect.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 /// Whether a failed request may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,12 +46,15 @@ pub enum StoreErrorKind {
 ///
 /// A `fencelock::Error` includes the message in its own. The `StoreError` that is its source
 /// therefore displays only the kind and the outcome, and [`message`](Self::message) returns the text.
-#[derive(Debug)]
+///
+/// To report one failure for several requests, clone it and set each request's outcome with
+/// [`with_outcome`](Self::with_outcome). Clones share the cause.
+#[derive(Clone, Debug)]
 pub struct StoreError {
     kind: StoreErrorKind,
     outcome: Outcome,
     message: Cow<'static, str>,
-    source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
     is_partial: bool,
     is_pending: bool,
     is_reachable: bool,
@@ -84,6 +87,15 @@ impl StoreError {
         }
     }
 
+    /// Replaces the outcome, for a request other than the one that failed.
+    ///
+    /// This clears [`grant_kept`](Self::grant_kept), which is part of the old outcome. Everything
+    /// else describes the failure and is kept.
+    #[must_use]
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
+        Self { outcome, is_grant_kept: false, ..self }
+    }
+
     /// Takes over the cause of `other`. Use this instead of [`with_source`](Self::with_source) if
     /// the message already includes that of `other`.
     #[must_use]
@@ -100,7 +112,7 @@ impl StoreError {
     /// Attaches the underlying cause.
     #[must_use]
     pub fn with_source(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self { source: Some(source.into()), ..self }
+        Self { source: Some(Arc::from(source.into())), ..self }
     }
 
     /// Marks the failure as partial: other servers of the store replied, so the address is correct
@@ -249,5 +261,27 @@ impl fmt::Display for StoreError {
 impl std::error::Error for StoreError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.source.as_ref().map(|source| &**source as _)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{error::Error as _, io};
+
+    use super::*;
+
+    #[test]
+    fn copy_with_another_outcome_describes_the_same_failure() {
+        let error = StoreError::new(StoreErrorKind::NoQuorum, Outcome::Unknown, "failed")
+            .with_source(io::Error::other("reset"))
+            .with_init_advice("run init");
+        let error = error.partial().pending().login_rejected().grant_kept();
+
+        let copy = error.clone().with_outcome(Outcome::NotDone);
+        assert_eq!((copy.kind(), copy.outcome()), (StoreErrorKind::NoQuorum, Outcome::NotDone));
+        assert_eq!((copy.message(), copy.init_advice()), ("failed", Some("run init")));
+        assert!(copy.source().is_some_and(|cause| cause.is::<io::Error>()));
+        assert!(copy.is_partial() && copy.is_pending() && copy.is_login_rejected());
+        assert!(error.is_grant_kept() && !copy.is_grant_kept());
     }
 }

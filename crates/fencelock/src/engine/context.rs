@@ -420,15 +420,7 @@ impl Context {
     ) -> StoreError {
         match previous {
             Some(previous) if last.is_transient() && self.clock.now() >= end => {
-                let message = previous.message().to_owned();
-                let mut error = StoreError::new(previous.kind(), last.outcome(), message);
-                if let Some(advice) = previous.init_advice() {
-                    error = error.with_init_advice(advice);
-                }
-                if previous.is_login_rejected() {
-                    error = error.login_rejected();
-                }
-                error.with_source_of(previous)
+                previous.with_outcome(last.outcome())
             }
             _ => last,
         }

@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    error::Error,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -20,7 +19,6 @@ use futures_util::future::LocalBoxFuture;
 
 use super::patience::Deadline;
 use crate::{
-    error,
     sql::session::{Failure, Session},
     table::rows::Rows,
 };
@@ -104,20 +102,7 @@ impl Responder {
 
     /// Replies with a copy of `error`, which a whole batch shares.
     pub(crate) fn fail(self, error: &StoreError) {
-        let mut copy = StoreError::new(error.kind(), self.status.outcome(), error.to_string());
-        if let Some(source) = error.source() {
-            copy = copy.with_source(error::with_causes(source));
-        }
-        if error.is_reachable() {
-            copy = copy.reachable();
-        }
-        if error.is_partial() {
-            copy = copy.partial();
-        }
-        if error.is_login_rejected() {
-            copy = copy.login_rejected();
-        }
-        let _ = self.reply.send(Err(copy));
+        let _ = self.reply.send(Err(error.clone().with_outcome(self.status.outcome())));
     }
 }
 

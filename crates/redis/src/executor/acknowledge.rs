@@ -188,10 +188,7 @@ impl Rounds {
                 Err(NoResponse::Failed(failure)) => {
                     Err(self.failed(within, failure.clone().into()))
                 }
-                Err(NoResponse::Ended(error)) => {
-                    let copy = StoreError::new(error.kind(), error.outcome(), error.to_string());
-                    Err(self.failed(within, copy))
-                }
+                Err(NoResponse::Ended(error)) => Err(self.failed(within, error.clone())),
             };
             // The caller may have been cancelled.
             let _ = grant.result.send(result);

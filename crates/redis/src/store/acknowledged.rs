@@ -202,7 +202,7 @@ impl Acknowledged<'_> {
 
 /// Reports an operation that executed but may not survive a failover.
 fn unknown(error: StoreError) -> StoreError {
-    StoreError::new(error.kind(), Outcome::Unknown, error.to_string()).with_source_of(error)
+    error.with_outcome(Outcome::Unknown)
 }
 
 /// Turns hand-offs into retry hints. A hand-off is not acknowledged, but the waiter's own request

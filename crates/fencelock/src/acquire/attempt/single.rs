@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fencelock_store::{Outcome, StoreError};
+use fencelock_store::Outcome;
 
 use super::PendingAcquire;
 use crate::{
@@ -40,11 +40,7 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
         if let Err(error) = Box::pin(pending.prepare_retake(chosen, plan.is_raw(), limit)).await {
             wait.note_delay(by);
             // No acquire has been sent, whatever became of the inspection.
-            let error = match error.outcome() {
-                Outcome::NotDone => error,
-                _ => StoreError::new(error.kind(), Outcome::NotDone, error.to_string()),
-            };
-            return pending.failed(error).map(AttemptResult::Failed);
+            return pending.failed(error.with_outcome(Outcome::NotDone)).map(AttemptResult::Failed);
         }
     }
     let mut pause = FIRST_PAUSE;
