@@ -99,9 +99,11 @@ impl SlotMap {
     /// Returns the primaries, keyed by their lowest slot.
     pub(super) fn primaries(&self) -> BTreeMap<u16, Address> {
         let mut seen = std::collections::HashSet::new();
-        let mut primaries = BTreeMap::new();
+        let (mut primaries, mut previous) = (BTreeMap::new(), None);
         for (slot, address) in (0..SLOTS).zip(&self.slots) {
+            // The slots of a range share one address, so each range is hashed only once.
             if let Some(address) = address
+                && !previous.replace(address).is_some_and(|it| Arc::ptr_eq(it, address))
                 && seen.insert(address)
             {
                 primaries.insert(slot, Arc::clone(address));
