@@ -1,7 +1,7 @@
 //! Receives the wrapper's signals through a descriptor.
 //!
 //! Signals queue there, so none is lost between the wait for the lock and the start of the command.
-//! `supervise.rs` decides what each one does to the command.
+//! `supervise/decide.rs` decides what each one does to the command.
 //!
 //! HUP, INT and QUIT that were ignored when the process was started stay ignored, for the command
 //! too and without being forwarded: that is how `nohup` and the background jobs of a script work.

@@ -3,6 +3,7 @@
 //! One loop waits for the command's exit, signals, stop requests, new lease deadlines, the
 //! watchdog's death and the time to kill. It does no I/O to any store.
 
+mod decide;
 mod drain;
 mod forward;
 mod job;
@@ -14,8 +15,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::sync::watch;
 
+use self::decide::{History, Receiver};
 use self::drain::Drain;
-use self::forward::Receiver;
 use self::terminate::PendingTerm;
 use super::clock::Deadline;
 use super::outcome::{Notice, Outcome, Stop, StopReason};
@@ -68,19 +69,15 @@ pub(crate) async fn supervise(
         signals,
         controls,
         drain: Drain::default(),
-        last_signal: None,
+        history: History::default(),
         pending_term: None,
         kill_at: None,
         stopped_by_us: None,
         ended: None,
         revoked: false,
-        end_requests: 0,
         killed: false,
         suspended: false,
         stop_with_child: false,
-        saw_signal: false,
-        end_requested: false,
-        hung_up: false,
         warned_not_permitted: false,
     };
     let outcome = supervisor.run(watchdog).await;
@@ -99,8 +96,7 @@ struct Supervisor<'a> {
     controls: Controls<'a>,
     tree: Box<dyn Tree>,
     drain: Drain,
-    /// The last signal, its receiver, and until when a copy counts as a duplicate.
-    last_signal: Option<(Signal, Receiver, Deadline)>,
+    history: History,
     pending_term: Option<PendingTerm>,
     /// When to send KILL, once a stop has begun.
     kill_at: Option<Deadline>,
@@ -109,18 +105,11 @@ struct Supervisor<'a> {
     ended: Option<Status>,
     /// Whether a revoke asked the command to stop.
     revoked: bool,
-    /// Counts each TERM, and each INT that arrives while the command is being stopped.
-    end_requests: u32,
     killed: bool,
     /// The group has been stopped, by us or by the terminal.
     suspended: bool,
     /// A TSTP was passed on: when the command stops, so do we.
     stop_with_child: bool,
-    /// Whether any signal was passed on to the command.
-    saw_signal: bool,
-    /// Whether TERM, INT or QUIT was forwarded. HUP is separate because it may only reload.
-    end_requested: bool,
-    hung_up: bool,
     warned_not_permitted: bool,
 }
 
@@ -271,8 +260,10 @@ impl Supervisor<'_> {
             // This process catches the signal; the rest of the job receives it as if typed.
             let _ = rustix::process::kill_current_process_group(keyboard_signal);
         }
-        let ended_by_hang_up = self.hung_up && status == Status::Signal(Signal::HUP.as_raw());
-        let end_requested = self.end_requested || ended_by_hang_up || keyboard_signal.is_some();
+        let ended_by_hang_up =
+            self.history.hung_up && status == Status::Signal(Signal::HUP.as_raw());
+        let end_requested =
+            self.history.end_requested || ended_by_hang_up || keyboard_signal.is_some();
         let (stopped_by_us, left_behind) = (self.stopped_by_us, self.drain.left_behind);
         Ok(Outcome { status, stopped_by_us, end_requested, left_behind, keyboard_signal })
     }
@@ -281,7 +272,7 @@ impl Supervisor<'_> {
     /// script around `run` would otherwise continue.
     fn keyboard_signal(&self, status: Status) -> Option<Signal> {
         let had_terminal = self.child.terminal.as_ref().is_some_and(Terminal::is_lent);
-        if !had_terminal || self.saw_signal || self.stopped_by_us.is_some() {
+        if !had_terminal || self.history.saw_signal || self.stopped_by_us.is_some() {
             return None;
         }
         let ended_by =

@@ -90,10 +90,10 @@ impl Supervisor<'_> {
 
     /// Returns whether every descendant has to end, by KILL if necessary.
     fn is_forced(&self, status: Status) -> bool {
-        let was_stopped = self.killed || self.kill_at.is_some() || self.end_requests > 0;
+        let was_stopped = self.killed || self.kill_at.is_some() || self.history.end_requests > 0;
         let was_interrupted = match status {
-            Status::Signal(_) => !self.revoked || self.end_requested,
-            Status::Code(code) => code != 0 && (self.end_requested || self.hung_up),
+            Status::Signal(_) => !self.revoked || self.history.end_requested,
+            Status::Code(code) => code != 0 && (self.history.end_requested || self.history.hung_up),
         };
         was_stopped || was_interrupted
     }
