@@ -2,6 +2,9 @@
 //!
 //! To the library, the Python code is scoped work in a long synchronous step. It therefore keeps a
 //! lost lock until that code has finished, and reports a loss that only the release reveals.
+//!
+//! This relies on the polling order that `Mutex::run` documents, which the library tests in
+//! `scoped/polling.rs`.
 
 use std::{
     future::poll_fn,

@@ -118,6 +118,8 @@ pub(crate) async fn finish<T>(guard: Guard, output: T) -> Result<T, Error> {
 }
 
 /// Runs `work` with `here` recorded as held, until it finishes or the lock is lost.
+///
+/// The order of the steps is a contract, which [`Mutex::run`](crate::Mutex::run) documents.
 pub(crate) async fn scoped<Fut: Future>(
     here: Vec<ScopedLock>,
     work: impl FnOnce() -> Fut,

@@ -410,6 +410,18 @@ impl Mutex {
     /// runtime to poll this future, so blocking code and spawned tasks must check
     /// [`Held::is_valid`] themselves. To skip the work if the lock is busy, use [`Mutex::try_run`].
     ///
+    /// # Polling order
+    ///
+    /// Code that polls this future by hand, such as a language binding, can rely on the following.
+    /// It also holds for the `run` methods of [`RwLock`](crate::RwLock) and
+    /// [`Semaphore`](crate::Semaphore).
+    ///
+    /// - Once `work` has been called, each poll of this future polls it exactly once, whether or
+    ///   not it asked to be woken, and nothing else polls it. The poll that calls it is the first.
+    /// - Each poll first checks the lease. If that is lost, `work` is dropped without being polled.
+    /// - Between polls, the lease is renewed and [`Held`] reports its state. Neither a loss nor
+    ///   [`Client::close`] releases the lock while `work` exists.
+    ///
     /// # Errors
     ///
     /// Same as [`Mutex::lock`], or `Lost` if the lock is lost before `work` finishes or the release

@@ -6,6 +6,7 @@ mod every_api;
 mod every_lock_type;
 mod examples;
 mod lock_types;
+mod polling;
 mod run;
 mod stream;
 mod try_run;
