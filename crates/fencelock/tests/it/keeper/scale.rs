@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use fencelock::{
     Client, Guard, LossReason, Released,
     config::Renew,
-    store::{Store, StoreErrorKind, core::RenewRequest, rt},
+    store::{Store, StoreErrorKind, core::RenewRequest},
     sync::{LeaseState, Moment},
     testing::{Fault, FaultyStore, Operation},
 };
@@ -54,8 +54,8 @@ fn all(guards: &[Guard], done: impl Fn(&Guard) -> bool) -> impl Fn() -> bool {
     move || guards.iter().all(&done)
 }
 
-/// Leases that were acquired at random times must be renewed in time but not early, in full batches
-/// that follow each other closely.
+/// Leases that were acquired at an uneven rate must be renewed in time but not early, in full
+/// batches that follow each other closely.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     const LEASES: usize = 10_000;
@@ -69,11 +69,12 @@ async fn ten_thousand_leases_are_renewed_in_time_and_in_full_batches() {
     let validity = millis(29_698);
     let in_time = |guard: &Guard| guard.validity_left() + LATEST >= validity;
     let mut guards: Vec<Guard> = Vec::with_capacity(LEASES);
-    let mut left = LEASES;
+    let (mut left, mut size) = (LEASES, 0);
     while left > 0 {
-        // Acquire between 0 and 152 leases in each step.
-        let chance = usize::try_from(rt::chance() % 40).expect("a small number");
-        for _ in 0..(chance * chance / 10).min(left) {
+        // Acquire between 0 and 152 leases in each step. The sequence is fixed, because it decides
+        // how full the last batch of each burst is, and with that the mean.
+        size = (size + 17) % 40;
+        for _ in 0..(size * size / 10).min(left) {
             let mutex = watched.client.mutex(format!("job:{left}")).ttl(TTL);
             guards.push(take(mutex).await);
             left -= 1;
