@@ -1,15 +1,18 @@
 //! The client's settings on a PostgreSQL store.
 
-use std::{fs, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use fencelock::{
     Client, ErrorKind,
     config::{ClientBuilder, Credentials, CredentialsProvider, Renew, RestartGuard},
     error::RetryAdvice,
+    store::Clock,
+    testing::ManualClock,
 };
+use fencelock_postgres::PostgresStore;
 use fencelock_testkit::{Authority, Postgres, Process, eventually};
 
-use crate::support::LONG_TIMEOUT;
+use crate::support::{LONG_TIMEOUT, millis, until, within};
 
 fn builder(url: &str) -> ClientBuilder {
     Client::builder(url).request_timeout(LONG_TIMEOUT).connect_timeout(LONG_TIMEOUT)
@@ -176,26 +179,45 @@ async fn short_lease_survives_the_hanging_renewal_of_a_long_one_needs_postgres()
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn wait_on_a_crowded_server_ends_as_on_any_other_needs_postgres() {
-    let server = Postgres::start();
+    let server = Postgres::builder().setting("log_connections", "on").start();
     server.sql("CREATE ROLE app LOGIN CONNECTION LIMIT 2");
     server.sql("CREATE DATABASE shop OWNER app");
     let url = format!("{}?user=app&dbname=shop", server.url());
-    let [holder, first, second] = [(); 3].map(|()| builder(&url).build().unwrap());
+    // The waits run on a manual clock, so that they outlast any delay in connecting.
+    let clock = ManualClock::new();
+    let [holder, first, second] = [(); 3].map(|()| {
+        let store = PostgresStore::builder(&url).unwrap().clock(Clock::Manual(clock.clone()));
+        Client::with_store(Arc::new(store.build().unwrap()))
+    });
     let guard = holder.mutex("job").lock().await.unwrap();
-    // Each waiter's pause outlasts its wait.
-    let wait = Duration::from_millis(990);
-    let error = first.mutex("job").wait(wait).lock().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
-    let connections = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'";
-    eventually(LONG_TIMEOUT, "the waiter has left", || server.sql(connections) == "1");
 
-    let mutex = second.mutex("job").wait(wait);
-    let release = async {
-        tokio::time::sleep(wait / 3).await;
-        guard.release().await
+    // A waiter leaves the server after its first reply, for at least a second of real time. Its
+    // last check is due 250 ms before the end of its wait.
+    let (wait, last_check) = (millis(990), millis(740));
+    let connections = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'";
+    let has_left = || server.sql(connections) == "1";
+    let start = async |client: Client| {
+        let (refused, mut is_refused) = tokio::sync::mpsc::unbounded_channel();
+        let mutex = client.mutex("job").wait(wait).on_busy(move |_| _ = refused.send(()));
+        let waiter = tokio::spawn(async move { mutex.lock().await });
+        within(is_refused.recv()).await.unwrap();
+        until("the waiter has left", has_left).await;
+        waiter
     };
-    let (granted, _) = tokio::join!(mutex.lock(), release);
-    assert!(granted.unwrap().is_valid());
+    let logins = || server.log().matches("connection authorized: user=app").count();
+
+    let waiter = start(first).await;
+    let before = logins();
+    clock.advance(last_check);
+    until("the waiter has checked again and left", || logins() > before && has_left()).await;
+    clock.advance(wait - last_check);
+    let error = within(waiter).await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::WaitExpired, "{error}");
+
+    let waiter = start(second).await;
+    guard.release().await;
+    clock.advance(last_check);
+    assert!(within(waiter).await.unwrap().unwrap().is_valid());
 }
 
 #[tokio::test]
