@@ -140,7 +140,7 @@ def render(held: Annotated[fencelock.Guard, Depends(hold_permit)]):
 
 def test_fastapi_handler(tmp_path: Path) -> None:
     example = example_with("FastAPI").replace("wait=5", f"wait={LIMIT} if account != 2 else 0")
-    with redis_server() as server, fencelock.connect(server.url) as locks:
+    with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
         save(example + FASTAPI_ROUTES, server, tmp_path)
         with serving(tmp_path) as post:
             with ThreadPoolExecutor(80) as pool:
@@ -156,7 +156,7 @@ def test_fastapi_handler(tmp_path: Path) -> None:
 
 
 def test_leader_gives_way_when_revoked(tmp_path: Path) -> None:
-    with redis_server() as server, fencelock.connect(server.url) as locks:
+    with redis_server() as server, fencelock.connect(server.url, request_timeout=LIMIT) as locks:
         example = example_with("def lead").replace("wait=5", f"wait={LIMIT}")
         command = [sys.executable, save(f"{example}\nlead(threading.Event())", server, tmp_path)]
         with started(command) as first:

@@ -2,12 +2,16 @@
 
 use fencelock_testkit::RedisCluster;
 
-use crate::support::Fixture;
+use crate::support::{Fixture, PATIENT};
+
+fn fixture_on(cluster: &RedisCluster) -> Fixture {
+    Fixture::at(&format!("{}?{PATIENT}", cluster.url()))
+}
 
 #[test]
 fn commands_reach_every_node() {
     let cluster = RedisCluster::start();
-    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
+    let fixture = fixture_on(&cluster);
     let names = ["alpha", "beta", "gamma", "job:{1", "delta"];
     let servers: std::collections::BTreeSet<usize> = names
         .iter()
@@ -19,7 +23,7 @@ fn commands_reach_every_node() {
         assert_eq!(ended.code, 0, "{ended:?}");
         assert!(ended.stdout.trim().parse::<u64>().is_ok(), "{ended:?}");
         assert_eq!(fixture.run(["show", name]).code, 1, "{name} is free");
-        let token = fixture.acquire(&[name]);
+        let token = fixture.acquire(&[name, "--ttl", "10m"]);
         let shown = fixture.run(["show", name, "--json"]).objects();
         assert_eq!((shown.len(), &shown[0]["dialect"]), (1, &"native".into()));
         let busy = fixture.run(["run", name, "-n", "--", "true"]);
@@ -43,14 +47,14 @@ fn commands_reach_every_node() {
 #[test]
 fn init_is_refused() {
     let cluster = RedisCluster::start();
-    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
+    let fixture = fixture_on(&cluster);
     fixture.run(["init"]).assert_refused(64, &["cluster", "nothing to initialise"]);
 }
 
 #[test]
 fn cross_slot_names_are_refused_with_a_hint() {
     let cluster = RedisCluster::start();
-    let fixture = Fixture::new().set("FENCELOCK_STORE", &cluster.url());
+    let fixture = fixture_on(&cluster);
     let ended = fixture.run(["run", "alpha", "beta", "--", "touch", "ran"]);
     ended.assert_refused(64, &["`alpha`", "`beta`", "slots", "{order}"]);
     assert!(!fixture.path("ran").exists());

@@ -9,7 +9,9 @@ use std::time::Duration;
 use fencelock_testkit::process::Signal;
 use fencelock_testkit::{Postgres, Process, RedisServer, ServerClock, eventually};
 
-use crate::support::{Fixture, LIMIT, default_signals, finish, on_each_store, wait_for_stderr};
+use crate::support::{
+    Fixture, LIMIT, PATIENT, default_signals, finish, on_each_store, wait_for_stderr,
+};
 
 on_each_store!(floor_raises_the_fencing_token);
 
@@ -57,7 +59,8 @@ impl Move {
     fn new(skew: fn(&ServerClock, Duration), job: &str) -> Self {
         let (redis, postgres) = (RedisServer::start(), Postgres::builder().clock().start());
         skew(postgres.clock(), Duration::from_secs(5));
-        let (old, new) = (redis.url(), format!("{}?schema=fencelock", postgres.url()));
+        let old = format!("{}?{PATIENT}", redis.url());
+        let new = format!("{}?schema=fencelock&{PATIENT}", postgres.url());
         let folder = Path::new(env!("CARGO_BIN_EXE_fencelock")).parent().unwrap();
         let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
         let fixture = Fixture::new().set("OLD", &old).set("NEW", &new).set("PATH", &path);

@@ -2,7 +2,7 @@
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Fixture, finish, wait_for_stderr};
+use crate::support::{Fixture, PATIENT, finish, wait_for_stderr};
 
 const FENCELOCK: &str = env!("CARGO_BIN_EXE_fencelock");
 
@@ -33,7 +33,7 @@ fn a_denied_call_says_that_the_password_was_removed() {
 #[test]
 fn the_maximum_ttl_is_inherited() {
     let servers = [(); 3].map(|()| RedisServer::start());
-    let urls = servers.each_ref().map(RedisServer::url);
+    let urls = servers.each_ref().map(|server| format!("{}?{PATIENT}", server.url()));
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     assert_eq!(fixture.run(["init", "--max-ttl=1h"]).code, 0);
     for inner in [["renew", "x"], ["acquire", "y"]] {

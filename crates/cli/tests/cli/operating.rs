@@ -90,7 +90,7 @@ fn one_permit_can_be_revoked_or_forced(fixture: &Fixture) {
     fixture.release_holders();
     assert_eq!((finish(&mut stuck).code, finish(&mut healthy).code), (79, 0));
 
-    fixture.acquire(&["job"]);
+    fixture.acquire(&["job", "--ttl", "10m"]);
     let token = show(fixture, "job")["fencing_token"].to_string();
     for (number, code) in [("1", 79), (&token, 0)] {
         let forced = fixture.run(["release", "job", "--force", "--yes", "--holder", number]);

@@ -20,6 +20,10 @@ use tempfile::TempDir;
 /// The timeout for any wait, sized for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
+/// The query of a store's URL in a test that is not about timeouts. Each command connects anew,
+/// and one that does not wait has only the request timeout, a second by default, to do so.
+pub(crate) const PATIENT: &str = "request_timeout=30s";
+
 /// The directories and the environment of one test.
 pub(crate) struct Fixture {
     home: TempDir,
@@ -170,7 +174,7 @@ pub(crate) fn each_store() -> (RedisServer, Vec<Fixture>) {
 macro_rules! on_each_store {
     ($($case:ident),+ $(,)?) => {$(
         mod $case {
-            use crate::support::Fixture;
+            use crate::support::{Fixture, PATIENT};
 
             #[test]
             fn sqlite() {
@@ -179,14 +183,15 @@ macro_rules! on_each_store {
 
             #[test]
             fn redis() {
-                super::$case(&Fixture::on(&fencelock_testkit::RedisServer::start()));
+                let server = fencelock_testkit::RedisServer::start();
+                super::$case(&Fixture::at(&format!("{}?{PATIENT}", server.url())));
             }
 
             #[test]
             #[ignore = "needs PostgreSQL"]
             fn needs_postgres() {
                 let server = fencelock_testkit::Postgres::start();
-                super::$case(&Fixture::at(&format!("{}?schema=fencelock", server.url())));
+                super::$case(&Fixture::at(&format!("{}?schema=fencelock&{PATIENT}", server.url())));
             }
         }
     )+};

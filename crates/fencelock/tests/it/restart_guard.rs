@@ -5,17 +5,21 @@ use std::time::{Duration, Instant};
 use fencelock::{
     Attempt, Client, Error, ErrorKind, Released,
     admin::{IfUsed, Initialised, Inspection},
-    config::RestartGuard,
+    config::{ClientBuilder, RestartGuard},
 };
 use fencelock_testkit::RedisServer;
 
-use crate::support::within;
+use crate::support::{TIMEOUT, quorum_builder, secs, within};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// Prepares a client whose first connection does not time out on a loaded machine.
+fn builder(server: &RedisServer) -> ClientBuilder {
+    Client::builder(server.url()).request_timeout(TIMEOUT).connect_timeout(TIMEOUT)
+}
+
 async fn initialise(server: &RedisServer) -> Initialised {
-    let written = Client::builder(server.url()).initialise(MINUTE, IfUsed::Refuse).await;
-    written.expect("the server replies")
+    builder(server).initialise(MINUTE, IfUsed::Refuse).await.expect("the server replies")
 }
 
 fn assert_names_init(error: &Error, kind: ErrorKind) {
@@ -34,11 +38,11 @@ fn assert_names_init(error: &Error, kind: ErrorKind) {
 #[tokio::test]
 async fn single_server_is_guarded_only_on_request() {
     let server = RedisServer::start();
-    let open = Client::builder(server.url()).build().unwrap();
+    let open = builder(&server).build().unwrap();
     let guard =
         within(open.mutex("open").lock()).await.expect("an unguarded client is not refused");
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
-        let locks = Client::builder(server.url()).restart_guard(guard).build().unwrap();
+        let locks = builder(&server).restart_guard(guard).connect_timeout(secs(2)).build().unwrap();
         assert_names_init(&locks.mutex("k").try_lock().await.unwrap_err(), ErrorKind::Unavailable);
         // The server is reachable, so its refusal does not end the wait early.
         let (start, wait) = (Instant::now(), Duration::from_secs(3));
@@ -49,7 +53,7 @@ async fn single_server_is_guarded_only_on_request() {
     assert_eq!(within(guard.release()).await, Released::Held);
     assert_eq!(initialise(&server).await, Initialised::Written { max_ttl: MINUTE });
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
-        let locks = Client::builder(server.url()).restart_guard(guard).build().unwrap();
+        let locks = builder(&server).restart_guard(guard).build().unwrap();
         let guard =
             within(locks.mutex("k").lock()).await.expect("the initialised server grants the lock");
         assert_eq!(within(guard.release()).await, Released::Held);
@@ -61,7 +65,7 @@ async fn initialised_server_hands_off_as_usual() {
     let server = RedisServer::start();
     let _ = initialise(&server).await;
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
-        let client = || Client::builder(server.url()).restart_guard(guard).build().unwrap();
+        let client = || builder(&server).restart_guard(guard).build().unwrap();
         let (first, second) = (client(), client());
         let held = within(first.mutex("k").lock()).await.expect("the lock is free");
         let waiting = tokio::spawn(async move {
@@ -85,7 +89,7 @@ async fn renewal_above_the_guards_limit_fails_and_keeps_the_lease() {
     let server = RedisServer::start();
     let _ = initialise(&server).await;
     let guarded = RestartGuard::Uptime(Duration::from_secs(10));
-    let locks = Client::builder(server.url()).restart_guard(guarded).build().unwrap();
+    let locks = builder(&server).restart_guard(guarded).build().unwrap();
     let error = locks.mutex("k").ttl(Duration::from_secs(11)).try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     let short = locks.mutex("k").ttl(Duration::from_secs(10));
@@ -103,26 +107,25 @@ async fn renewal_above_the_guards_limit_fails_and_keeps_the_lease() {
 #[tokio::test]
 async fn quorum_is_guarded_by_default() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
-    let locks = fencelock::connect_quorum(&urls).await.unwrap();
+    let locks = quorum_builder(&servers).build().unwrap();
     let error = locks.mutex("k").try_lock().await.unwrap_err();
     assert_names_init(&error, ErrorKind::NoQuorum);
 
-    // A wait lasts for its full limit, even on a client's first request.
-    let fresh = fencelock::connect_quorum(&urls).await.unwrap();
-    let waiting = tokio::spawn(async move { within(fresh.mutex("waits").lock()).await });
-    let bounded = fencelock::connect_quorum(&urls).await.unwrap();
-    let (start, wait) = (Instant::now(), Duration::from_secs(3));
+    // A wait outlasts the connect timeout, even on a client's first request.
+    let connect = || quorum_builder(&servers).connect_timeout(secs(6)).build().unwrap();
+    let (fresh, bounded) = (connect(), connect());
+    let waiting = tokio::spawn(async move { fresh.mutex("waits").lock().await });
+    let (start, wait) = (Instant::now(), secs(7));
     let error = within(bounded.mutex("k").wait(wait).lock()).await.unwrap_err();
     assert_names_init(&error, ErrorKind::NoQuorum);
     assert!(error.to_string().contains("can grant locks in "), "{error}");
     assert!(start.elapsed() >= wait, "{:?}", start.elapsed());
     assert!(!waiting.is_finished(), "an unlimited wait continues");
 
-    let durable = Client::quorum_builder(&urls).quarantine(Duration::ZERO).build().unwrap();
+    let durable = quorum_builder(&servers).quarantine(Duration::ZERO).build().unwrap();
     let guard = within(durable.mutex("k").lock()).await.expect("there is no quarantine");
     assert_eq!(within(guard.release()).await, Released::Held);
-    let plain = Client::quorum_builder(&urls).dialect("plain").build().unwrap();
+    let plain = quorum_builder(&servers).dialect("plain").build().unwrap();
     let guard = within(plain.mutex("k").lock()).await.expect("the plain dialect has no guard");
     assert_eq!(within(guard.release()).await, Released::Held);
 
@@ -131,7 +134,7 @@ async fn quorum_is_guarded_by_default() {
     }
     let guard = within(locks.mutex("k").lock()).await.expect("a majority is initialised");
     assert_eq!(within(guard.release()).await, Released::Held);
-    let guard = waiting.await.expect("the task does not panic").expect("a majority is initialised");
+    let guard = within(waiting).await.unwrap().expect("a majority is initialised");
     assert_eq!(within(guard.release()).await, Released::Held);
 }
 
@@ -140,12 +143,11 @@ async fn quorum_is_guarded_by_default() {
 #[tokio::test]
 async fn restarted_node_cannot_grant_a_held_lock_again() {
     let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-    let urls: Vec<String> = servers.iter().map(RedisServer::url).collect();
     for server in &servers {
         let _ = initialise(server).await;
     }
     servers[2].kill();
-    let first = fencelock::connect_quorum(&urls).await.unwrap();
+    let first = quorum_builder(&servers).build().unwrap();
     let held = within(first.mutex("k").ttl(MINUTE).lock())
         .await
         .expect("two of three nodes grant the lock");
@@ -154,13 +156,13 @@ async fn restarted_node_cannot_grant_a_held_lock_again() {
     servers[1].kill();
     servers[1].restart();
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
-        let second = Client::quorum_builder(&urls).restart_guard(guard).build().unwrap();
+        let second = quorum_builder(&servers).restart_guard(guard).build().unwrap();
         let attempt = second.mutex("k").try_lock().await;
         assert!(!matches!(attempt, Ok(Attempt::Granted(_))), "{guard:?}: {attempt:?}");
     }
     assert!(held.is_valid());
     // Without the guard there are two holders, which shows that the guard refused above.
-    let open = Client::quorum_builder(&urls).restart_guard(RestartGuard::Off).build().unwrap();
+    let open = quorum_builder(&servers).restart_guard(RestartGuard::Off).build().unwrap();
     let attempt = open.mutex("k").try_lock().await;
     assert!(matches!(attempt, Ok(Attempt::Granted(_))) && held.is_valid(), "{attempt:?}");
 }

@@ -22,5 +22,8 @@ pub(crate) fn quorum_builder(servers: &[RedisServer]) -> QuorumBuilder {
 }
 
 pub(crate) fn quorum_builder_at(urls: impl IntoIterator<Item = String>) -> QuorumBuilder {
-    Client::quorum_builder(urls).node_timeout(REQUEST_TIMEOUT).request_timeout(REQUEST_TIMEOUT)
+    Client::quorum_builder(urls)
+        .node_timeout(REQUEST_TIMEOUT)
+        .request_timeout(REQUEST_TIMEOUT)
+        .connect_timeout(REQUEST_TIMEOUT)
 }

@@ -6,13 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencelock::{
-    Client, ErrorKind, FencingToken, admin::Inspection, connect_quorum, election::Observed,
-};
+use fencelock::{Client, ErrorKind, FencingToken, admin::Inspection, election::Observed};
 use fencelock_testkit::RedisServer;
 use tokio::sync::{mpsc, watch};
 
-use crate::support::secs;
+use crate::support::{quorum_builder, quorum_servers, secs};
 
 /// A limit that only a fault reaches, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -113,17 +111,8 @@ async fn observer_sees_all_terms_in_order_on_sqlite() {
 
 #[tokio::test]
 async fn observer_sees_all_terms_in_order_on_a_quorum() {
-    let servers = [RedisServer::start(), RedisServer::start(), RedisServer::start()];
-    let mut clients = Vec::new();
-    for server in &servers {
-        let builder = Client::builder(server.url());
-        builder.initialise(secs(60), fencelock::admin::IfUsed::Accept).await.unwrap();
-    }
-    for _ in 0..4 {
-        let urls = servers.iter().map(|server| server.url());
-        clients.push(connect_quorum(urls).await.unwrap());
-    }
-    three_candidates_and_an_observer(clients.try_into().unwrap()).await;
+    let servers = quorum_servers(secs(60)).await;
+    three_candidates_and_an_observer(four(|| quorum_builder(&servers).build().unwrap())).await;
 }
 
 #[tokio::test]

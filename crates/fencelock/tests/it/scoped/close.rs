@@ -114,7 +114,8 @@ fn sqlite_lock_is_released_after_the_step() {
 fn quorum_lock_is_released_after_the_step() {
     let servers = [(); 3].map(|()| RedisServer::start());
     for server in &servers {
-        runtime().block_on(Client::builder(server.url()).initialise(TTL, IfUsed::Accept)).unwrap();
+        let builder = Client::builder(server.url()).request_timeout(TIMEOUT);
+        runtime().block_on(builder.initialise(TTL, IfUsed::Accept)).unwrap();
     }
     let connect = || {
         let quorum = Client::quorum_builder(servers.iter().map(RedisServer::url));
