@@ -52,9 +52,11 @@ def ratio_row(results: Results, metric: str, library: Library, baseline: Library
 
 
 def headline(
-    workload: str, results: Results, metric: str, peer: str, *, is_time: bool = False
+    workload: str, results: Results, metric: str, *peers: str, is_time: bool = False
 ) -> list[str]:
-    """Returns a row of the summary: the first case's speed as a multiple of the peer's."""
+    """Returns a row of the summary: the first case's speed as a multiple of the best peer's."""
+    best = min if is_time else max
+    peer = best(peers, key=lambda label: median(column(results[label], metric)))
     own, other = column(next(iter(results.values())), metric), column(results[peer], metric)
     speeds = map(divide, other, own) if is_time else map(divide, own, other)
     return [workload, peer, summary(list(speeds))]

@@ -71,11 +71,11 @@ def measure(testbed: Testbed, workload: Workload) -> Section:
             f"Burst of {tasks:,} tasks, {workload.title.lower()}",
             {label: results[label, tasks] for label in labels},
             SECONDS,
-            peer,
+            *labels[1:],
             is_time=True,
         )
         for tasks in sizes
-        for peer in labels[1:2]
+        if len(labels) > 1
     ]
     table = markdown([workload.title, SECONDS, *COSTS, FAILED, LOST], rows)
     return Section([table], headlines=headlines)

@@ -17,7 +17,7 @@ from ..measure import (
 )
 from ..page import Section
 from ..plots import bars
-from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, RSLOCK, STRICT, rust
+from ..programs import BARGING, FENCELOCK, MINIMAL_QUEUE, PEERS, STRICT, rust
 from ..tables import add_ratio, headline, markdown, ratio_row, table
 from ..testbed import Testbed, Worker
 
@@ -42,10 +42,11 @@ def contention(testbed: Testbed) -> Section:
         table("64 tasks", many, CYCLES, HAND_OFFS, PROCESS_HAND_OFFS, LONGEST_WAIT, SERVER_CPU),
     ]
     panels = {"4 tasks in 4 processes (higher is better)": few, "64 tasks in 4 processes": many}
+    peers = [peer.label for peer in PEERS]
     headlines = [
-        headline("4 processes, one name: cycles", few, CYCLES, RSLOCK.label),
-        headline("4 processes, one name: hand-offs", few, HAND_OFFS, RSLOCK.label),
-        headline("64 tasks in 4 processes, one name: hand-offs", many, HAND_OFFS, RSLOCK.label),
+        headline("4 processes, one name: cycles", few, CYCLES, *peers),
+        headline("4 processes, one name: hand-offs", few, HAND_OFFS, *peers),
+        headline("64 tasks in 4 processes, one name: hand-offs", many, HAND_OFFS, *peers),
     ]
     return Section(tables, bars(panels, HAND_OFFS), headlines)
 
