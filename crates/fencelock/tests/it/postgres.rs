@@ -196,6 +196,7 @@ async fn wait_on_a_crowded_server_ends_as_on_any_other_needs_postgres() {
     let (wait, last_check) = (millis(990), millis(740));
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'";
     let has_left = || server.sql(connections) == "1";
+    #[allow(clippy::async_yields_async)] // The caller awaits the task after it has moved the clock.
     let start = async |client: Client| {
         let (refused, mut is_refused) = tokio::sync::mpsc::unbounded_channel();
         let mutex = client.mutex("job").wait(wait).on_busy(move |_| _ = refused.send(()));
