@@ -47,7 +47,7 @@ fn skip_is_silent_only_with_quiet_and_code_0() {
 fn failures_are_printed_and_reported_as_unavailable() {
     let server = RedisServer::start();
     server.cli(&["RPUSH", "fencelock:job", "data"]);
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     for (flag, code) in
         [("--ttl=1m", 0), ("--foreign-exit-code=65", 65), (NO_SERVER, 69), ("--ttl=soon", 64)]
     {

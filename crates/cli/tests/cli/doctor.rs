@@ -153,7 +153,7 @@ fn the_documented_minimal_users_get_no_warning() {
 #[test]
 fn faults_of_a_single_server_are_found() {
     let server = durable().clock().config("rename-command", "HDEL \"\"").start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     assert!(
         assert_finds(&fixture, "fail", "permissions", "renamed: hdel").contains("rename-command")
     );
@@ -174,10 +174,10 @@ fn faults_of_a_single_server_are_found() {
 fn a_replica_and_its_lag_are_found() {
     let service = Replicated::without_sentinels(1);
     let [primary, replica] = service.servers() else { panic!("two servers") };
-    assert_finds(&Fixture::on(replica), "fail", "role", "a replica");
-    assert_finds(&Fixture::on(primary), "warn", "acknowledgement", "failover");
+    assert_finds(&Fixture::at(&replica.url()), "fail", "role", "a replica");
+    assert_finds(&Fixture::at(&primary.url()), "warn", "acknowledgement", "failover");
     replica.freeze();
-    assert_finds(&Fixture::on(primary), "warn", "replication", "lag");
+    assert_finds(&Fixture::at(&primary.url()), "warn", "replication", "lag");
 }
 
 #[test]

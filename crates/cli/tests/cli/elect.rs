@@ -227,7 +227,7 @@ fn term_ends_candidate_and_leader() {
 #[test]
 fn election_survives_an_outage() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let elector = start(&fixture, &["--ttl", "1s"], LEAD);
     await_terms(&fixture, 1);
     let command = pid(&fixture);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use fencelock_testkit::{Process, RedisServer};
 
-use crate::support::{Fixture, default_signals, finish};
+use crate::support::{Fixture, PATIENT, default_signals, finish};
 
 /// Runs the page's `fencelock` commands in order, and asserts that each starts the job it names.
 fn run_examples(page: &str) {
@@ -17,7 +17,7 @@ fn run_examples(page: &str) {
     let mut commands = 0;
     for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
         if line.starts_with("export FENCELOCK_STORE=redis://") {
-            fixture = fixture.set("FENCELOCK_STORE", &server.url());
+            fixture = fixture.set("FENCELOCK_STORE", &format!("{}?{PATIENT}", server.url()));
         }
         let line = line.replace("cargo run --", "fencelock").replace("sleep ", "true ");
         if !line.starts_with("fencelock ") {

@@ -42,7 +42,7 @@ fn redis_text(server: &RedisServer) -> String {
 #[test]
 fn restarted_server_needs_confirmation() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     assert_eq!(fixture.run(["init"]).code, 0);
     server.restart();
     let ended = fixture.run(["init"]);

@@ -187,7 +187,7 @@ fn killed_watchdog_exits_70() {
 #[test]
 fn restart_with_aof_keeps_the_lock() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let mut run = fixture.hold(&["job", "--ttl", "20s", "-v"]);
     let mut waiter = fixture.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`");
@@ -204,7 +204,7 @@ fn restart_with_aof_keeps_the_lock() {
 #[test]
 fn empty_restart_loses_the_lock_and_tokens_increase() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let script = format!("echo $FENCELOCK_FENCING_TOKEN > first; {EXITS_ON_TERM}");
     let mut run = start(&fixture, &["--ttl", "2s"], &script);
     server.kill();

@@ -11,7 +11,7 @@ use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
 fn only_an_explicit_wait_outlasts_a_replica() {
     let service = Replicated::without_sentinels(1);
     let replica = &service.servers()[1];
-    let fixture = Fixture::on(replica);
+    let fixture = Fixture::at(&replica.url());
     let mut waiters = ["native", "plain", "redisson"].map(|dialect| {
         fixture.start(["run", dialect, "--dialect", dialect, "--wait", "60s", "--", "true"])
     });
@@ -42,7 +42,7 @@ fn only_an_explicit_wait_outlasts_sentinels_without_a_primary() {
 fn connect_timeout_waits_for_a_store_that_has_never_replied() {
     let server = RedisServer::start();
     server.kill();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let once = ["acquire", "a", "-n", "--connect-timeout", "60s"];
     let mut waiters =
         [fixture.start(once), fixture.start(["acquire", "b", "--connect-timeout", "60s"])];
@@ -59,7 +59,7 @@ fn connect_timeout_waits_for_a_store_that_has_never_replied() {
 #[test]
 fn a_refusal_is_named_when_waiting_renewing_and_releasing() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let token = fixture.acquire(&["kept", "--ttl", "5m"]);
     let mut holder = fixture.hold(&["job", "--ttl", "4s"]);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -96,7 +96,7 @@ fn invalid_data_in_a_secondary_key_is_named() {
             server.cli(&["DEL", key]);
             server.cli(&[plant, key, "junk"]);
             server.cli(&["ACL", "SETUSER", "default", rules]);
-            Fixture::on(&server)
+            Fixture::at(&server.url())
                 .run(format!("acquire job -E 0 --dialect {dialect}").split(' '))
                 .assert_refused(69, &["invalid data", key]);
         }
@@ -175,7 +175,7 @@ fn a_server_message_ends_with_a_whole_sentence() {
 #[test]
 fn a_release_is_retried_while_the_server_loads() {
     let server = reloadable();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let token = fixture.acquire(&["job", "--ttl", "5m"]);
     start_loading(&server);
     eventually(LIMIT, "one release sends many requests", || {
@@ -214,7 +214,8 @@ fn a_young_quorum_does_not_blame_other_faults_on_a_restart() {
 fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::url).join(" ");
-    let (single, quorum) = (Fixture::on(&servers[0]), Fixture::new().set("FENCELOCK_STORE", &urls));
+    let (single, quorum) =
+        (Fixture::at(&servers[0].url()), Fixture::new().set("FENCELOCK_STORE", &urls));
     eventually(LIMIT, "init", || quorum.run(["init"]).code == 0);
     let cases = [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")];
     let waiters = cases.map(|(fixture, lock)| {
@@ -235,8 +236,14 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
     }
 }
 
+/// Returns 1 if the first queue entry has a listener, whose ID is all zeros until it has subscribed.
+const IS_SUBSCRIBED: &str = "local entry = redis.call('HGET', KEYS[1], 'w1') \
+    return entry and string.find(string.sub(entry, 96, 111), '[^0]') and 1 or 0";
+
 /// Starts a waiter and hands it the lock while its requests are held, so that its claim expires.
 /// Returns once the waiter has reported the loss. The requests are still held.
+///
+/// A waiter that polls just then receives no claim, so that case starts again.
 fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture, Process) {
     for _ in 0..5 {
         proxy.heal();
@@ -246,8 +253,9 @@ fn lose_a_claim(server: &RedisServer, proxy: &Proxy, command: &str) -> (Fixture,
         let token = direct.acquire(&["job", "--ttl", "5m"]);
         let mut waiter = fixture.start(format!("{command} -- echo ran").split(' '));
         wait_for_stderr(&mut waiter, "waiting for");
-        // Let the waiter subscribe. If it is slower, the check below repeats the attempt.
-        std::thread::sleep(Duration::from_millis(500));
+        eventually(LIMIT, "the waiter's subscription", || {
+            format!("{:?}", server.cli(&["EVAL", IS_SUBSCRIBED, "1", "fencelock:job"])) == "int(1)"
+        });
         proxy.hold_requests();
         assert_eq!(direct.run(["release", "job", "--token", &token]).code, 0);
         let mut stderr = String::new();

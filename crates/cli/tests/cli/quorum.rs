@@ -403,6 +403,6 @@ fn a_failed_attempt_releases_its_minority_vote_before_exiting() {
     servers[1..].iter().for_each(RedisServer::freeze);
     let ended = fixture(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
     assert_eq!(ended.code, 69, "{ended:?}");
-    let shown = Fixture::on(&servers[0]).run(["show", "job"]);
+    let shown = Fixture::at(&servers[0].url()).run(["show", "job"]);
     assert_eq!(shown.code, 1, "{shown:?}");
 }

@@ -256,7 +256,7 @@ fn the_command_inherits_no_connection() {
 #[test]
 fn waiter_survives_a_restart() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let _token = fixture.acquire(&["job", "--ttl", "1m"]);
     let mut waiter = fixture.start(["run", "job", "--", "true"]);
     crate::support::wait_for_stderr(&mut waiter, "waiting for lock");

@@ -148,7 +148,7 @@ fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
 fn an_outage_is_marked_and_other_dialects_are_read_only_needs_tmux() {
     let server = RedisServer::start();
     server.cli(&["SET", "job", "token"]);
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let top = Terminal::start(&fixture, "$F top --dialect plain");
     top.expect("no expiry");
     server.freeze();

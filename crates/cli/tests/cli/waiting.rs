@@ -79,7 +79,7 @@ fn queue_position_is_shown() {
 #[test]
 fn outage_and_recovery_are_reported_once() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let mut holder = fixture.hold(&["job", "--ttl", "1m"]);
     let mut waiter = fixture.start(["run", "job", "--", "true"]);
     wait_for_stderr(&mut waiter, "waiting for lock `job`, position 1 of 1");
@@ -108,7 +108,7 @@ fn wait_ends_on_time_during_an_outage() {
             [&["run", "job", "--wait", "1s", "--", "true"][..], &["acquire", "job", "--wait", "1s"]]
         {
             let server = RedisServer::start();
-            let fixture = Fixture::on(&server);
+            let fixture = Fixture::at(&server.url());
             let _token = fixture.acquire(&["job", "--ttl", "1m"]);
             let start = Instant::now();
             let mut waiter = fixture.start(words);

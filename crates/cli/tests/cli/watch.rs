@@ -30,7 +30,7 @@ fn each_change_of_holder_or_queue_is_one_line() {
 #[test]
 fn an_outage_is_fatal_only_at_start_up() {
     let server = RedisServer::start();
-    let (fixture, proxy) = (Fixture::on(&server), Proxy::start(&server));
+    let (fixture, proxy) = (Fixture::at(&server.url()), Proxy::start(&server));
     let command = ["watch", "job", "--store", &proxy.url()];
     let mut watch = fixture.start(command);
     watch.wait_for_stdout(LIMIT, " free");

@@ -63,7 +63,7 @@ fn the_released_binary_and_this_one_exclude_each_other_needs_release() {
     count_with(&programs, &Fixture::new(), 8, 50, "");
     for dialect in ["native", "plain", "redislock", "redisson", "redisson-rw", "symfony"] {
         let server = RedisServer::start();
-        count_with(&programs, &Fixture::on(&server), 8, 20, &format!("--dialect {dialect}"));
+        count_with(&programs, &Fixture::at(&server.url()), 8, 20, &format!("--dialect {dialect}"));
     }
 
     let server = Postgres::start();

@@ -31,7 +31,7 @@ fn assert_succeeds(process: &mut Process) -> Finished {
 #[test]
 fn restart_with_aof_keeps_holder_and_waiters() {
     let server = RedisServer::builder().persistence(Persistence::Aof).start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let witness = fixture.witness("job");
     let flags = ["job", "--ttl", "15s", "-v"];
     let mut holder = fixture.run_inside(&witness, &flags, UNTIL_GO);
@@ -66,7 +66,7 @@ fn restart_with_aof_keeps_holder_and_waiters() {
 #[test]
 fn empty_restart_is_detected_at_the_next_renewal() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     // Use separate witnesses, because the overlap is expected and must be measured.
     let (first, second) = (fixture.witness("first"), fixture.witness("second"));
     let (interval, grace) = (Duration::from_secs(1), Duration::from_millis(400));
@@ -121,7 +121,7 @@ fn absent_server_is_named_within_three_seconds() {
 fn frozen_server_is_named_within_three_seconds() {
     let server = RedisServer::start();
     server.freeze();
-    assert_unavailable(&Fixture::on(&server), &server.url(), &server.addr());
+    assert_unavailable(&Fixture::at(&server.url()), &server.url(), &server.addr());
     server.resume();
 }
 

@@ -48,9 +48,9 @@ impl Fixture {
         Self { home, variables: Vec::new() }
     }
 
-    /// Creates a fixture that uses `server`.
+    /// Creates a fixture that uses `server` [patiently](PATIENT). A test of an outage uses `at`.
     pub(crate) fn on(server: &RedisServer) -> Self {
-        Self::at(&server.url())
+        Self::at(&format!("{}?{PATIENT}", server.url()))
     }
 
     /// Creates a fixture that uses the store at `url`.
@@ -184,7 +184,7 @@ macro_rules! on_each_store {
             #[test]
             fn redis() {
                 let server = fencelock_testkit::RedisServer::start();
-                super::$case(&Fixture::at(&format!("{}?{PATIENT}", server.url())));
+                super::$case(&Fixture::on(&server));
             }
 
             #[test]

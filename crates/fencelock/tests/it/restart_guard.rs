@@ -158,7 +158,11 @@ async fn restarted_node_cannot_grant_a_held_lock_again() {
     for guard in [RestartGuard::Uptime(MINUTE), RestartGuard::Strict(MINUTE)] {
         let second = quorum_builder(&servers).restart_guard(guard).build().unwrap();
         let attempt = second.mutex("k").try_lock().await;
-        assert!(!matches!(attempt, Ok(Attempt::Granted(_))), "{guard:?}: {attempt:?}");
+        let is_refused = match &attempt {
+            Ok(attempt) => matches!(attempt, Attempt::Busy(_)),
+            Err(error) => error.to_string().contains("restart"),
+        };
+        assert!(is_refused, "{guard:?}: {attempt:?}");
     }
     assert!(held.is_valid());
     // Without the guard there are two holders, which shows that the guard refused above.

@@ -37,7 +37,7 @@ fn command_is_dead_before_the_lease_ends() {
 
 fn silent_store() {
     let server = RedisServer::start();
-    let fixture = Fixture::on(&server);
+    let fixture = Fixture::at(&server.url());
     let (mut run, group) = start(&fixture, &["--ttl", &lease()], IGNORES_TERM);
     server.freeze();
     assert_dies_within_the_lease(group);
