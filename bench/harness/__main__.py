@@ -28,7 +28,7 @@ def run(name: str, quick: bool) -> None:
             section = SCENARIOS[name].measure(testbed)
     finally:
         signal.alarm(0)
-    headlines = (": ".join(cells) for cells in section.headlines)
+    headlines = (f"{what}: {ratio} of {peer}'s speed" for what, peer, ratio in section.headlines)
     duration = f"({time.monotonic() - start:.0f} s)"
     print(*section.tables, *headlines, duration, sep="\n\n", flush=True)
     if not quick:
