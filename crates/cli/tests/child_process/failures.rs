@@ -43,17 +43,11 @@ fn frozen_wrapper_cannot_extend_the_deadline() {
     assert!(is_alive(command));
     let frozen = Instant::now();
     driver.signal(Signal::STOP);
-    // Unlike the time at which it is found dead, this does not grow if the test is delayed.
-    let mut last_alive = Duration::ZERO;
-    until("the group is empty", || {
-        let (now, is_empty) = (frozen.elapsed(), members_of(command).is_empty());
-        last_alive = if is_empty { last_alive } else { now };
-        is_empty
-    });
+    until("the group is empty", || members_of(command).is_empty());
     let died_after = frozen.elapsed();
     assert!(is_stopped(driver.pid()));
     assert!(died_after > lease / 2, "killed too early: {died_after:?}");
-    assert!(last_alive < lease + Duration::from_millis(500), "too late: {last_alive:?}");
+    assert!(died_after < lease + Duration::from_millis(500), "too late: {died_after:?}");
     until("the watchdog has ended", || !is_alive(watchdog));
     driver.signal(Signal::CONT);
     let ended = driver.ended();
