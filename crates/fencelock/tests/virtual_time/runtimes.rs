@@ -1,6 +1,7 @@
 //! The memory store's clock and keeper when runtimes are blocked, shared or shut down.
 
 use fencelock::{blocking, testing::TestStore};
+use fencelock_store::{Clock, MemoryStore, Store as _};
 use fencelock_testkit::eventually;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -98,4 +99,20 @@ async fn dropped_clients_leave_no_tasks() {
         std::thread::sleep(millis(1));
         tokio::task::yield_now().await;
     }
+}
+
+/// The keeper's thread makes this check. A wrong answer would let it take renewals, which the paused
+/// runtime does not wait for.
+#[test]
+fn clock_that_skips_ahead_appears_paused_to_other_threads() {
+    let Clock::Tokio(clock) = MemoryStore::new().clock() else { panic!("a test build") };
+    let runtime = paused();
+    runtime.block_on(async { clock.follow_current_runtime() });
+    std::thread::scope(|scope| {
+        let wrong = scope.spawn(|| (0..200_000).filter(|_| !clock.is_paused()).count());
+        while !wrong.is_finished() {
+            runtime.block_on(async { sleep(millis(1)).await });
+        }
+        assert_eq!(wrong.join().unwrap(), 0);
+    });
 }

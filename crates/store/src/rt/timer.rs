@@ -70,18 +70,26 @@ pub fn has_timers() -> bool {
     }
 }
 
-/// Returns `true` if the current runtime's clock stands still while the system's advances.
+/// Returns `true` if the current runtime's clock is paused. Tokio has no way to ask for that.
 pub(super) fn is_paused() -> bool {
     let can_pause = |it: Handle| it.runtime_flavor() == RuntimeFlavor::CurrentThread;
     if !CAN_PAUSE || !Handle::try_current().is_ok_and(can_pause) {
         return false;
     }
-    let before = tokio::time::Instant::now();
-    let real = Instant::now();
-    while Instant::now() == real {
+    // A paused runtime on another thread can skip ahead during a sample. If this thread was
+    // descheduled for longer than the skip, that sample looks like one of a running clock.
+    (0..4).any(|_| departs_from_real_time())
+}
+
+/// Samples the current runtime's clock. Unless it is paused, it advances, but no more than the
+/// system's.
+fn departs_from_real_time() -> bool {
+    let (outer, before, inner) = (Instant::now(), tokio::time::Instant::now(), Instant::now());
+    while Instant::now() == inner {
         std::hint::spin_loop();
     }
-    tokio::time::Instant::now() == before
+    let advanced = before.elapsed();
+    advanced.is_zero() || advanced > outer.elapsed()
 }
 
 /// Returns this thread's helper, unless the current runtime's timers count real time.
