@@ -15,9 +15,10 @@ use crate::{
     time::{ms, now},
 };
 
-/// Returns how many scenarios fit into the CPU time that this process can get, at five per core.
+/// Returns how many scenarios fit into the CPU time that this process can get, at two per core.
 ///
-/// With too many, every request times out and no scenario makes progress.
+/// A scenario needs about 0.4 of a core. With too many, each request waits for the CPU for a tenth
+/// of a second or more, and the steady load exceeds what its locks can serve even without a fault.
 pub(crate) fn capacity() -> usize {
     let end = now() + ms(500);
     let spin = || {
@@ -28,7 +29,7 @@ pub(crate) fn capacity() -> usize {
         let threads = [(); 4].map(|()| scope.spawn(spin));
         threads.into_iter().filter_map(|thread| thread.join().ok()).sum()
     });
-    (used.as_millis() / 100).clamp(1, 8) as usize
+    ((used.as_millis() + 125) / 250).clamp(1, 8) as usize
 }
 
 /// Returns `true` if this process's threads have had less than a tenth of the CPU time that they

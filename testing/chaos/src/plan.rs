@@ -288,7 +288,7 @@ fn further_upgrades(scenarios: &[Scenario], options: &Options) -> Vec<Scenario> 
     upgrades
 }
 
-/// Reduces the full matrix to about a minute by dealing out the faults that all topologies share.
+/// Reduces the full matrix to a few minutes by dealing out the faults that all topologies share.
 fn sample(scenarios: &mut Vec<Scenario>, random: &mut Random) {
     for dialect in [Dialect::Redislock, Dialect::Redisson] {
         let store = random.pick(&[Store::Redis, Store::Sentinel, Store::Cluster, Store::Quorum]);
