@@ -77,8 +77,9 @@ pub(crate) fn request(failure: &Failure, script: &str, key: Option<&[u8]>) -> Op
     if let Some(key) = key {
         request.arg(key);
     }
+    let quoted: Vec<_> = script.split('\'').collect();
     for (command, words) in COMMANDS {
-        if script.contains(&format!("'{command}'")) && (key.is_some() || words.is_empty()) {
+        if quoted.contains(command) && (key.is_some() || words.is_empty()) {
             request.arg(command.as_bytes()).arg(words.len().to_string().as_bytes());
             for word in *words {
                 request.arg(word.as_bytes());
