@@ -1,11 +1,9 @@
 //! Waits ride out outages, and errors name their cause.
 
-use std::time::Duration;
-
 use fencelock_testkit::{Process, Proxy, RedisServer, Replicated, eventually};
 
 use crate::support::faults::{break_disk, redis, reloadable, start_loading};
-use crate::support::{Finished, Fixture, LIMIT, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, LIMIT, PATIENT, finish, wait_for_stderr};
 
 #[test]
 fn only_an_explicit_wait_outlasts_a_replica() {
@@ -237,8 +235,8 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
 }
 
 /// Returns 1 if the first queue entry has a listener, whose ID is all zeros until it has subscribed.
-const IS_SUBSCRIBED: &str = "local entry = redis.call('HGET', KEYS[1], 'w1') \
-    return entry and string.find(string.sub(entry, 96, 111), '[^0]') and 1 or 0";
+const IS_SUBSCRIBED: &str = "local entry = redis.pcall('HGET', KEYS[1], 'w1') \
+    return type(entry) == 'string' and string.find(string.sub(entry, 96, 111), '[^0]') and 1 or 0";
 
 /// Starts a waiter and hands it the lock while its requests are held, so that its claim expires.
 /// Returns once the waiter has reported the loss. The requests are still held.
@@ -289,7 +287,9 @@ fn a_claim_lost_before_the_command_starts_does_not_end_the_wait() {
 fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
-    for command in ["run job --wait 3s --claim 4s", "run job --chosen-token me --claim 1s"] {
+    for command in
+        ["run job --ttl 5m --wait 10s --claim 11s", "run job --chosen-token me --claim 1s"]
+    {
         let (_bench, mut waiter) = lose_a_claim(&server, &proxy, command);
         let ended = finish(&mut waiter);
         assert!([69, 79].contains(&ended.code) && ended.stdout.is_empty(), "{command}: {ended:?}");
@@ -297,11 +297,32 @@ fn a_lost_claim_ends_a_wait_that_has_expired_or_has_a_chosen_token() {
     }
 }
 
+/// Runs a command one request at a time, and calls `between` while each request is held. Once that
+/// returns `false`, the command runs freely.
+fn step_through(proxy: &Proxy, words: &str, mut between: impl FnMut() -> bool) -> Finished {
+    let fixture = Fixture::at(&format!("{}?{PATIENT}", proxy.url()));
+    proxy.hold_requests();
+    let mut process = fixture.start(words.split_whitespace());
+    let mut arrives = |held: fn(&Proxy) -> u64| {
+        eventually(LIMIT, "the next step", || held(proxy) > 0 || process.exited().is_some());
+        process.exited().is_none()
+    };
+    while arrives(Proxy::held_requests) && between() {
+        proxy.hold_replies();
+        proxy.release_requests();
+        arrives(Proxy::held_replies);
+        proxy.hold_requests();
+        proxy.release_replies();
+    }
+    proxy.heal();
+    finish(&mut process)
+}
+
 #[test]
 fn acquire_waits_again_after_an_unconfirmed_grant() {
     let server = RedisServer::start();
     let proxy = Proxy::start(&server);
-    let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
+    let absent = server.cli(&["EXISTS", "absent"]);
     for (mode, dialect, key) in [
         ("", "native", "fencelock:job"),
         ("--shared", "native", "fencelock:job"),
@@ -309,24 +330,12 @@ fn acquire_waits_again_after_an_unconfirmed_grant() {
         ("", "redislock", "job"),
         ("", "redisson", "job"),
     ] {
+        redis(&server, "FLUSHALL");
         let words = format!("acquire job --ttl 5m --dialect {dialect} {mode}");
-        let absent = server.cli(&["EXISTS", "absent"]);
-        let mut token = String::new();
-        // A loaded machine can miss the interval between the grant and its confirmation.
-        eventually(LIMIT, "a second wait", || {
-            redis(&server, "FLUSHALL");
-            proxy.delay_replies(Duration::from_millis(300));
-            let mut acquire = fixture.start(words.split_whitespace());
-            eventually(LIMIT, "the grant", || server.cli(&["EXISTS", key]) != absent);
-            redis(&server, "FLUSHALL");
-            proxy.heal();
-            let ended = finish(&mut acquire);
-            assert_eq!(ended.code, 0, "{words}: {ended:?}");
-            token = ended.stdout;
-            ended.stderr.contains("waiting again")
-        });
-        let released =
-            fixture.run(["release", "job", "--dialect", dialect, "--token", token.trim()]);
+        let ended = step_through(&proxy, &words, || server.cli(&["DEL", key]) == absent);
+        assert!(ended.code == 0 && ended.stderr.contains("waiting again"), "{words}: {ended:?}");
+        let release = ["release", "job", "--dialect", dialect, "--token", ended.stdout.trim()];
+        let released = Fixture::on(&server).run(release);
         assert_eq!(released.code, 0, "{words}: {released:?}");
     }
 }
@@ -334,19 +343,10 @@ fn acquire_waits_again_after_an_unconfirmed_grant() {
 #[test]
 fn the_third_unconfirmed_grant_ends_the_wait() {
     let server = RedisServer::start();
-    let proxy = Proxy::start(&server);
-    proxy.delay_replies(Duration::from_millis(200));
-    let fixture = Fixture::new().set("FENCELOCK_STORE", &proxy.url());
-    // On a loaded machine, one of the grants can survive until it is confirmed.
-    eventually(LIMIT, "three lost grants", || {
-        let mut acquire = fixture.start(["acquire", "job", "--ttl", "5m"]);
-        eventually(LIMIT, "the wait ends", || {
-            redis(&server, "FLUSHALL");
-            acquire.exited().is_some()
-        });
-        let ended = finish(&mut acquire);
-        let resumes = ended.stderr.matches("waiting again").count();
-        assert!(ended.code == 0 || (ended.code, resumes) == (79, 2), "{ended:?}");
-        ended.code == 79
+    let ended = step_through(&Proxy::start(&server), "acquire job --ttl 5m", || {
+        redis(&server, "FLUSHALL");
+        true
     });
+    let resumes = ended.stderr.matches("waiting again").count();
+    assert_eq!((ended.code, resumes), (79, 2), "{ended:?}");
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testkit::RedisServer;
 
-use crate::support::{Finished, Fixture, finish, wait_for_stderr};
+use crate::support::{Finished, Fixture, PATIENT, finish, wait_for_stderr};
 
 /// Starts initialised servers, which can vote immediately.
 fn servers(count: usize) -> Vec<RedisServer> {
@@ -15,12 +15,17 @@ fn servers(count: usize) -> Vec<RedisServer> {
 }
 
 fn urls(servers: &[RedisServer]) -> Vec<String> {
-    servers.iter().map(RedisServer::url).collect()
+    servers.iter().map(|server| format!("{}?{PATIENT}", server.url())).collect()
 }
 
-/// Returns a fixture whose store is a quorum of `servers`.
+/// Returns a fixture that uses a quorum of `servers` [patiently](PATIENT).
 fn fixture(servers: &[RedisServer]) -> Fixture {
-    Fixture::new().set("FENCELOCK_STORE", &urls(servers).join(" "))
+    Fixture::at(&urls(servers).join(" "))
+}
+
+/// Returns a fixture with the default timeouts, for a test of a lost majority.
+fn with_default_timeouts(servers: &[RedisServer]) -> Fixture {
+    Fixture::at(&servers.iter().map(RedisServer::url).collect::<Vec<_>>().join(" "))
 }
 
 /// The time limit for a call that finds no quorum: the two-second connect timeout, plus a margin
@@ -96,8 +101,8 @@ fn command_receives_all_stores_and_increasing_tokens() {
 #[test]
 fn majority_down_exits_69_and_names_each_node() {
     let servers = servers(5);
-    let fixture = fixture(&servers);
-    let token = fixture.acquire(&["held", "--ttl", "1m"]);
+    let token = fixture(&servers).acquire(&["held", "--ttl", "1m"]);
+    let fixture = with_default_timeouts(&servers);
     for server in &servers[..3] {
         server.kill();
     }
@@ -245,7 +250,7 @@ fn password_file_has_one_line_or_one_per_store() {
         |password: &str| RedisServer::builder().password(&format!("\"{password}\"")).start();
     let servers: Vec<RedisServer> = passwords.iter().map(|password| start(password)).collect();
     let urls: Vec<String> =
-        servers.iter().map(|server| format!("redis://{}/0", server.addr())).collect();
+        servers.iter().map(|server| format!("redis://{}/0?{PATIENT}", server.addr())).collect();
     let fixture = Fixture::new().set("FENCELOCK_STORE", &urls.join(" "));
     let file = fixture.write("each", &format!("{}\n", passwords.join("\n")));
     let fixture = fixture.set("FENCELOCK_STORE_PASSWORD_FILE", file.to_str().unwrap());
@@ -268,7 +273,7 @@ fn password_file_has_one_line_or_one_per_store() {
     // A single password applies to every URL that has none.
     let same: Vec<RedisServer> = (0..3).map(|_| start("shared")).collect();
     let mut urls: Vec<String> =
-        same.iter().map(|server| format!("redis://{}/0", server.addr())).collect();
+        same.iter().map(|server| format!("redis://{}/0?{PATIENT}", server.addr())).collect();
     urls[1] = format!("redis://:shared@{}/0", same[1].addr());
     fixture.write("each", "shared\n");
     let variables = [("FENCELOCK_STORE", urls.join(" "))];
@@ -401,8 +406,9 @@ fn node_restarted_empty_does_not_vote() {
 fn a_failed_attempt_releases_its_minority_vote_before_exiting() {
     let servers = servers(3);
     servers[1..].iter().for_each(RedisServer::freeze);
-    let ended = fixture(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
+    let ended =
+        with_default_timeouts(&servers).run(["run", "job", "-n", "--ttl", "60s", "--", "true"]);
     assert_eq!(ended.code, 69, "{ended:?}");
-    let shown = Fixture::at(&servers[0].url()).run(["show", "job"]);
+    let shown = Fixture::on(&servers[0]).run(["show", "job"]);
     assert_eq!(shown.code, 1, "{shown:?}");
 }
