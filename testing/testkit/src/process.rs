@@ -15,8 +15,13 @@ pub use rustix::process::Signal;
 
 use crate::sys;
 
-/// The polling interval.
-pub(crate) const POLL_STEP: Duration = Duration::from_millis(2);
+/// Returns the pause before the next check of a condition that has been awaited since `start`.
+///
+/// A check may open a connection or start a program, so long waits check less often.
+#[must_use]
+pub fn poll_interval(start: Instant) -> Duration {
+    (start.elapsed() / 16).clamp(Duration::from_millis(1), Duration::from_millis(25))
+}
 
 /// Polls until `happened` returns `true`.
 ///
@@ -33,7 +38,7 @@ pub fn eventually(within: Duration, what: &str, mut happened: impl FnMut() -> bo
             return;
         }
         assert!(!late, "did not happen within {within:?}: {what}");
-        std::thread::sleep(POLL_STEP);
+        std::thread::sleep(poll_interval(start));
     }
 }
 
@@ -142,7 +147,7 @@ impl Process {
                 self.stdout(),
                 self.stderr()
             );
-            std::thread::sleep(POLL_STEP);
+            std::thread::sleep(poll_interval(start));
         }
     }
 

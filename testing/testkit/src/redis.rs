@@ -350,7 +350,7 @@ impl RedisServer {
             if start.elapsed() > START_WITHIN {
                 break Err(self.start_failure(&format!("no answer within {START_WITHIN:?}")));
             }
-            std::thread::sleep(process::POLL_STEP);
+            std::thread::sleep(process::poll_interval(start));
         };
         // Keep the child even if it never replied, so that it is killed on drop.
         *self.lock_child() = Some(child);

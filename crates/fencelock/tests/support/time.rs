@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fencelock_testkit::{eventually, process::poll_interval};
 use tokio::runtime::{Builder, Runtime};
 
 /// The limit for anything that should happen promptly. It is shorter than the default TTL, so an
@@ -34,10 +35,10 @@ pub(crate) fn background_runtime() -> Runtime {
 
 /// Waits until `done` returns `true`. Panics after [`TIMEOUT`].
 pub(crate) async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
+    let start = Instant::now();
     while !done() {
-        assert!(Instant::now() < end, "timed out waiting until {what}");
-        tokio::time::sleep(millis(1)).await;
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
+        tokio::time::sleep(poll_interval(start)).await;
     }
 }
 
@@ -54,11 +55,7 @@ pub(crate) async fn until_async(what: &str, mut done: impl AsyncFnMut() -> bool)
 
 /// Works like [`until`], but blocks the thread.
 pub(crate) fn until_blocking(what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < end, "timed out waiting until {what}");
-        std::thread::sleep(millis(1));
-    }
+    eventually(TIMEOUT, what, done);
 }
 
 /// Awaits `future`. Panics after [`TIMEOUT`].
