@@ -185,13 +185,20 @@ fn a_release_is_retried_while_the_server_loads() {
     });
 }
 
+/// Runs `init` [patiently](PATIENT), for a fixture that keeps the default timeouts.
+fn initialise(fixture: &Fixture, servers: &[RedisServer; 3]) {
+    let urls = servers.each_ref().map(|server| format!("{}?{PATIENT}", server.url()));
+    let ended = fixture.run(["init", "--store", &urls.join(" ")]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+}
+
 #[test]
 fn a_young_quorum_does_not_blame_other_faults_on_a_restart() {
     let servers = [(); 3].map(|()| reloadable());
     let fixture = Fixture::new()
         .set("FENCELOCK_STORE", &servers.each_ref().map(RedisServer::url).join(" "))
         .set("FENCELOCK_MAX_TTL", "10m");
-    eventually(LIMIT, "init", || fixture.run(["init"]).code == 0);
+    initialise(&fixture, &servers);
     let assert_names = |cause: &str| {
         eventually(LIMIT, cause, || {
             let stderr = fixture.run(["acquire", "job", "-n"]).stderr;
@@ -214,7 +221,7 @@ fn a_sleeping_waiter_names_a_fault_that_began_during_its_wait() {
     let urls = servers.each_ref().map(RedisServer::url).join(" ");
     let (single, quorum) =
         (Fixture::at(&servers[0].url()), Fixture::new().set("FENCELOCK_STORE", &urls));
-    eventually(LIMIT, "init", || quorum.run(["init"]).code == 0);
+    initialise(&quorum, &servers);
     let cases = [(&single, "a"), (&single, "b --dialect redisson"), (&quorum, "c")];
     let waiters = cases.map(|(fixture, lock)| {
         let acquire = |wait| fixture.start(format!("acquire {lock} --ttl 1m -w {wait}").split(' '));
@@ -307,7 +314,11 @@ fn step_through(proxy: &Proxy, words: &str, mut between: impl FnMut() -> bool) -
         eventually(LIMIT, "the next step", || held(proxy) > 0 || process.exited().is_some());
         process.exited().is_none()
     };
-    while arrives(Proxy::held_requests) && between() {
+    for step in 0.. {
+        assert!(step < 100, "`{words}` keeps sending requests");
+        if !(arrives(Proxy::held_requests) && between()) {
+            break;
+        }
         proxy.hold_replies();
         proxy.release_requests();
         arrives(Proxy::held_replies);
