@@ -116,3 +116,12 @@ fn clock_that_skips_ahead_appears_paused_to_other_threads() {
         assert_eq!(wrong.join().unwrap(), 0);
     });
 }
+
+#[tokio::test]
+async fn running_clock_never_appears_paused() {
+    let Clock::Tokio(clock) = MemoryStore::new().clock() else { panic!("a test build") };
+    clock.follow_current_runtime();
+    assert!((0..20_000).all(|_| !clock.is_paused()));
+    tokio::time::pause();
+    assert!(clock.is_paused());
+}

@@ -77,7 +77,8 @@ pub(super) fn is_paused() -> bool {
         return false;
     }
     // A paused runtime on another thread can skip ahead during a sample. If this thread was
-    // descheduled for longer than the skip, that sample looks like one of a running clock.
+    // descheduled for longer than the skip, that sample looks like one of a running clock, so
+    // several must agree.
     (0..4).any(|_| departs_from_real_time())
 }
 
