@@ -15,7 +15,8 @@ use crate::{
     time::{ms, now},
 };
 
-/// Returns how many scenarios fit into the CPU time that this process can get, at two per core.
+/// Returns how many scenarios fit into the CPU time that this process can get, at two per core and
+/// eight at most.
 ///
 /// A scenario needs about 0.4 of a core. With too many, each request waits for the CPU for a tenth
 /// of a second or more, and the steady load exceeds what its locks can serve even without a fault.
