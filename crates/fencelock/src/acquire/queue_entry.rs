@@ -205,6 +205,10 @@ impl QueueEntry {
 
     /// Handles pending wakeups, returning a guard if one is a usable hand-off.
     async fn read_mailbox(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
+        // A wakeup may be newer than the reply in flight, which would overwrite its effect.
+        if self.pending.as_ref().is_some_and(PendingAcquire::is_sending) {
+            return Ok(None);
+        }
         let PendingWakeups { granted, retry, next, turns } = self.mailbox.take();
         self.is_racing |= turns > 0;
         if let Some(next) = next {

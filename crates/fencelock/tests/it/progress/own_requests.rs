@@ -117,3 +117,20 @@ async fn quorum_repeats_the_release_of_a_cancelled_request_a_few_times() {
     let releases = sim.faulty.calls(Operation::Release);
     assert!((2..=10).contains(&releases), "{releases} releases");
 }
+
+#[tokio::test]
+async fn resumed_request_does_not_hide_a_later_wakeup() {
+    for names in [&["a"][..], &["a", "b"]] {
+        let sim = Simulation::connected().await;
+        let other = sim.other();
+        let held = take(other.mutex("a").ttl(secs(600))).await;
+        let mut queued = sim.client.mutexes(names.iter().copied()).enqueue().await.unwrap();
+        sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
+        sim.clock.advance(secs(10));
+        drop(started(queued.granted()).await);
+        held.release().await;
+        sim.faulty.resume();
+        // The clock stands still, so no heartbeat can make up for the wakeup.
+        assert!(within(queued.granted()).await.unwrap().is_valid());
+    }
+}
