@@ -24,7 +24,7 @@ pub struct TokenLease {
     pub(crate) value: Option<Arc<Proof>>,
 }
 
-/// How long a renewal is retried if the store does not reply.
+/// How long a renewal is retried if the store does not reply, unless one request may take longer.
 const RENEW_LIMIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -76,7 +76,9 @@ impl TokenLease {
         let hint = "the lease was not released, but rely only on its previous expiry";
         let failed = |error: Error| named(error.with_hint(hint));
         let request = self.renew_request(ttl);
-        let end = self.context.clock.now().saturating_add(RENEW_LIMIT);
+        let now = self.context.clock.now();
+        let end =
+            self.context.patient_limit(now, Moment::NEVER).max(now.saturating_add(RENEW_LIMIT));
         let mut previous = None;
         loop {
             let by = self.context.patient_limit(self.context.clock.now(), end);

@@ -59,3 +59,14 @@ async fn wait_of_a_few_milliseconds_gets_a_whole_attempt() {
     }))
     .await;
 }
+
+#[tokio::test]
+async fn renewal_by_token_gets_the_whole_request_timeout() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(&server);
+    let client = Client::builder(proxy.url()).request_timeout(secs(20)).build().unwrap();
+    let ticket = take(client.mutex("job").ttl(secs(60))).await.leak().await.unwrap();
+    proxy.delay_replies(millis(2_200));
+    let lease = client.lease(ticket.names().clone(), ticket.token());
+    assert!(lease.renew(secs(600)).await.unwrap() > secs(60));
+}
