@@ -92,12 +92,13 @@ async fn ask(
     round.until(|results| answered(results) >= quorum.needed).await;
     quorum.measure(round.results(), sent);
     let count = renewal.batch.len();
-    round
-        .until(|results| {
-            answered(results) >= quorum.needed
-                && (0..count).all(|lease| verdict(quorum, results, lease) != Renewed::Unknown)
-        })
-        .await;
+    let decided = |results: &[_]| {
+        (0..count).filter(|lease| verdict(quorum, results, *lease) != Renewed::Unknown).count()
+    };
+    round.until(|results| decided(results) >= count.min(1)).await;
+    // A lease that depends on a silent node must not hold up the results of the others.
+    let limit = quorum.node_by(quorum.clock.now(), by);
+    quorum.clock.timeout_at(limit, round.until(|results| decided(results) == count)).await;
     let results = round.results();
     if answered(results) < quorum.needed {
         let describe = |_: &Vec<Renewed>| "answered";

@@ -8,6 +8,7 @@ mod data_loss;
 mod fencing;
 mod lost_replies;
 mod reentrant;
+mod slow_node;
 mod split_votes;
 mod support;
 mod wakeups;
