@@ -145,7 +145,7 @@ fn delay_commits(server: &Postgres, count: u32, seconds: u32) {
 async fn lease_survives(ttl: u64, count: u32, seconds: u32) {
     let (server, ttl) = (Postgres::start(), Duration::from_secs(ttl));
     let client = Client::builder(server.url()).build().unwrap();
-    let guard = client.mutex("job").ttl(ttl).lock().await.unwrap();
+    let guard = client.mutex("job").ttl(ttl).wait(LONG_TIMEOUT).lock().await.unwrap();
     delay_commits(&server, count, seconds);
     tokio::time::sleep(ttl).await;
     assert!(guard.is_valid(), "{guard:?}");
@@ -160,7 +160,7 @@ async fn lease_survives_a_commit_that_hangs_needs_postgres() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn lease_survives_slow_commits_needs_postgres() {
-    lease_survives(15, 100, 3).await;
+    lease_survives(21, 100, 3).await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Acquired, LockName, Moment, Renewed};
+use fencelock_core::{Acquired, LockName, Moment, Renewed, StoreTime};
 use fencelock_store::{
     Outcome, Reply, StoreError, StoreResult,
     rt::sync::oneshot,
@@ -38,6 +38,8 @@ pub(crate) struct Operation {
     pub(crate) may_wait: bool,
     /// The shortest TTL, if this is a renewal.
     pub(crate) renews: Option<Duration>,
+    /// The store time from which the operation must read the server's clock instead of estimating it.
+    pub(crate) exact_from: Option<StoreTime>,
     pub(crate) apply: Box<dyn Fn(&mut Rows) -> Answer + Send>,
 }
 
@@ -50,6 +52,7 @@ impl Operation {
             names: names.to_vec(),
             may_wait: false,
             renews: None,
+            exact_from: None,
             apply: Box::new(move |rows| Box::new(apply(rows))),
         }
     }

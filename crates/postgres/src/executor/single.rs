@@ -46,6 +46,9 @@ pub(super) async fn run(
     };
     let manual_time = session.settings.manual_time().map(rows::store_time);
     let mut rows = session.rows_at(manual_time.unwrap_or(earliest));
+    if work.exact_from.is_some_and(|from| from <= rows.now.lease.saturating_add(slack)) {
+        return Ok(None);
+    }
     let horizon = rows.now.lease.saturating_add(slack * SHORTEST_LEASE);
     if !session.known.take(name, &mut rows) || rows.has_expiry_by(horizon) {
         return Ok(None);

@@ -27,11 +27,26 @@ impl ServerClock {
     }
 
     /// Returns the earliest time at which a statement sent `now` should run, and how much later it
-    /// may be.
+    /// may be. An old reply gives no estimate, because a lease would be cut short by its drift.
     pub(crate) fn range(&self, now: Moment, round_trip: Duration) -> Option<(StoreTime, Duration)> {
         let (time, received) = self.0?;
         let elapsed = now.saturating_since(received);
         let drift = elapsed / SLEW;
-        Some((time.saturating_add(elapsed - drift), JITTER + round_trip * 2 + drift * 2))
+        let slack = JITTER + round_trip * 2 + drift * 2;
+        (drift <= JITTER).then(|| (time.saturating_add(elapsed - drift), slack))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_reply_gives_no_estimate() {
+        let mut clock = ServerClock::default();
+        clock.note(StoreTime::default(), Moment::START);
+        let after = |seconds| Moment::START.saturating_add(Duration::from_secs(seconds));
+        assert!(clock.range(after(40), Duration::ZERO).is_some());
+        assert!(clock.range(after(41), Duration::ZERO).is_none());
     }
 }

@@ -9,12 +9,13 @@ use fencelock_core::{
     ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
     ListRequest, LockName, Mode, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
     RenewRequest, Renewed, RevokeRequest, Revoked, Rules, SetLimitRequest, ShortenRequest,
-    Shortened, Token, Wakeup,
+    Shortened, StoreTime, Token, Wakeup,
 };
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, Failovers, Modes, Outcome,
     Reply, ShareRequest, Store, StoreError, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
+    rt,
     transactional::Call,
 };
 
@@ -63,7 +64,9 @@ impl PostgresStore {
         let is_new = self.submit(Call::Admin, by, create).await?.answer;
         if is_new {
             // The table becomes durable with its first row. A later sweep deletes this empty one.
-            let names = [LockName::new("fencelock:init").expect("the name is valid")];
+            // Its name is random, or a subscriber's row would conflict with its publisher's.
+            let name = format!("fencelock:init:{:x}", rt::chance());
+            let names = [LockName::new(name).expect("the name is valid")];
             let own = names.clone();
             let confirm = move |rows: &mut Rows| rows.confirm_if(true, &own);
             let _ = self.operate(Call::Admin, &names, by, confirm).await?;
@@ -166,6 +169,7 @@ impl Store for PostgresStore {
         let (call, own) = (Call::Acquire(request.token), request.clone());
         let mut operation =
             Operation::new(request.names.as_slice(), move |rows| rows.acquire(&own));
+        operation.exact_from = request.deadline;
         // A barrier opens only if all of its parties are in the queue.
         operation.may_wait =
             request.place.is_some() && !matches!(request.mode, Mode::Meeting { .. });
@@ -191,6 +195,8 @@ impl Store for PostgresStore {
                 move |rows: &mut Rows| own.iter().flat_map(|it| renew(rows, it)).collect();
             let mut operation = Operation::new::<Vec<Renewed>>(&names, renew_all);
             operation.renews = batch.iter().map(|request| request.ttl.as_duration()).min();
+            // No later renewal makes up for an early estimate, so a minimum hold would end too soon.
+            operation.exact_from = batch.iter().any(|it| it.unattended).then(StoreTime::default);
             self.submit(call, by, Work::Operation(operation)).await
         })
     }

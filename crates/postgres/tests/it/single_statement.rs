@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use fencelock_core::{Acquired, ForceReleaseRequest, Inspection, NotHeld, Released, Renewed, Ttl};
 use fencelock_postgres::PostgresStore;
-use fencelock_store::{Store, rt};
+use fencelock_store::{ManualClock, Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres};
 
 use crate::support::{
-    acquire, enqueue, inspect, locking_transactions, logged_problems, name, release, renewal,
-    request, soon, store, take, waiter,
+    acquire, enqueue, inspect, locking_transactions, logged_problems, manual_store, name, release,
+    renewal, request, soon, store, take, waiter,
 };
 
 async fn renew(store: &PostgresStore, token: fencelock_core::Token) -> Renewed {
@@ -98,4 +98,33 @@ async fn a_clock_step_neither_revives_nor_ends_a_lease_needs_postgres() {
     server.clock().step_back(Duration::from_secs(3_600));
     rt::sleep(Duration::from_millis(200)).await;
     assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Busy(_)));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_last_renewal_gets_its_whole_ttl_needs_postgres() {
+    let server = Postgres::start();
+    let store = store(&server.url());
+    let (token, _) = take(&store, "job").await;
+    let mut last = [renewal("job", token)];
+    last[0].unattended = true;
+    for _ in 0..5 {
+        let reply = store.renew(&last, soon(&store)).await.unwrap();
+        assert_eq!(reply.answer[0].remaining(), Some(last[0].ttl.as_duration()));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_acquire_near_its_deadline_reads_the_time_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let store = manual_store(&server.url(), &ManualClock::new());
+    let now = store.connect(soon(&store)).await.unwrap().at.unwrap();
+    for _ in 0..5 {
+        let (mut request, before) = (request("job"), locking_transactions(&server));
+        request.deadline = Some(now.saturating_add(Duration::from_millis(1)));
+        assert!(matches!(acquire(&store, &request).await.unwrap(), Acquired::Granted(_)));
+        assert!(locking_transactions(&server) > before);
+        assert_eq!(release(&store, "job", request.token).await, Released::Held);
+    }
 }

@@ -9,7 +9,7 @@ use fencelock_testkit::Postgres;
 use futures_util::future::join_all;
 
 use crate::support::{
-    acquire, inspect, logged_problems, name, release, request, soon, store, take, warm_up,
+    acquire, inspect, logged_problems, name, release, request, soon, store, take, wait_for, warm_up,
 };
 
 const GUIDE: &str = include_str!("../../../../docs/operating/postgres.md");
@@ -188,4 +188,21 @@ async fn a_trigger_that_drops_writes_is_an_error_needs_postgres() {
     );
     let error = acquire(&store, &request("second")).await.unwrap_err();
     assert_eq!(error.kind(), StoreErrorKind::Protocol, "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_initialised_subscriber_can_copy_the_table_needs_postgres() {
+    let publisher = Postgres::builder().setting("wal_level", "logical").start();
+    let subscriber = Postgres::start();
+    for server in [&subscriber, &publisher] {
+        let store = store(&server.url());
+        assert!(store.create_table(soon(&store)).await.unwrap());
+    }
+    publisher.sql("CREATE PUBLICATION everything FOR ALL TABLES");
+    let url = publisher.url();
+    subscriber.sql(&format!("CREATE SUBSCRIPTION copy CONNECTION '{url}' PUBLICATION everything"));
+    wait_for(&subscriber, "SELECT srsubstate IN ('s', 'r') FROM pg_subscription_rel", "t");
+    let _ = take(&store(&url), "job").await;
+    wait_for(&subscriber, "SELECT count(*) FROM fencelock_locks WHERE name = 'job'", "1");
 }
