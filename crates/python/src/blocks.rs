@@ -125,9 +125,11 @@ impl State {
     }
 
     fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
-        if self.counted().next().is_none() {
-            // The caller is ending a scope's block early, as in order to enter it again.
-            self.open.iter_mut().for_each(|block| block.is_loose = true);
+        // The caller may be ending its scope's block early, in order to enter it again. If no block
+        // is loose, it is certainly ending some scope's.
+        let is_early = self.counted().next().is_none();
+        for block in &mut self.open {
+            block.is_loose |= is_early || block.lease().block_owner() == Some(owner);
         }
         let count = self.counted().count();
         if count == 0 {

@@ -337,6 +337,22 @@ def test_statement_can_be_left_and_entered_again(locks: Client) -> None:
     assert locks.inspect("a") is None
 
 
+@pytest.mark.parametrize("style", RECOGNISED + UNRECOGNISED)
+def test_leaving_a_statement_early_spares_other_blocks(
+    locks: Client, on: Callable, style: Callable
+) -> None:
+    shared = locks.semaphore("render", 4, wait=0, ttl=LONG_TTL)
+    start_other, end_other = style(shared)
+    other = on(0, start_other)
+    with shared:
+        shared.__exit__(None, None, None)
+        assert other.is_valid
+        shared.__enter__()
+    assert other.is_valid
+    on(0, end_other)
+    eventually(lambda: locks.inspect("render") is None)
+
+
 @pytest.mark.parametrize("style", [direct_calls, exit_stack, wrapper_calls])
 def test_finaliser_can_end_a_block(locks: Client, style: Callable) -> None:
     shared = locks.lock("a", ttl=LONG_TTL)
