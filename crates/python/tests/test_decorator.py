@@ -1,6 +1,7 @@
 """`Client.locked`, on functions and coroutines."""
 
 import asyncio
+import functools
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -139,6 +140,9 @@ def test_name_must_be_the_same_in_every_process(locks: Client, wrap: Callable) -
             call(unstable)
     with pytest.raises(TypeError, match="its address"):
         wrap(locks.locked("{order!r}"), lambda: "ran")(Named())
+    for method in (Named().__str__, "a".lower, object().__str__, functools.partial(Named.__str__)):
+        with pytest.raises(TypeError, match="its address"):
+            call(method)
     for stable in (Named(), [1, "a", None], {"a": (1.5, b"b")}, order([1]), cycle):
         assert call(stable) == "ran"
 

@@ -9,7 +9,7 @@ import re
 import string
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, MappingView
-from types import SimpleNamespace
+from types import MethodWrapperType, SimpleNamespace
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from ._errors import Busy
@@ -120,7 +120,8 @@ def _check_repr(value: object, seen: dict[int, object]) -> None:
             f"a {kind} prints in no fixed order, so each process could use another lock;"
             " build the name from its sorted elements"
         )
-    if _inherits(value, "__repr__") or inspect.isfunction(value) or inspect.isgenerator(value):
+    is_function = inspect.isroutine(value) or isinstance(value, (functools.partial, MethodWrapperType))
+    if _inherits(value, "__repr__") or is_function or inspect.isgenerator(value):
         raise TypeError(
             f"`{kind}` prints as its address, so each process would use another lock;"
             " put one of its attributes in the name"
