@@ -328,7 +328,8 @@ impl Mutex {
     /// Joins the store's wait queue and returns a handle that keeps the position.
     ///
     /// Use this with `select!` in a loop, where each new `lock()` future would start at the back of
-    /// the queue.
+    /// the queue. If a PostgreSQL server has too few connections for another waiter, this waits for
+    /// room or for the lock, within the wait limit.
     ///
     /// # Errors
     ///
