@@ -16,7 +16,7 @@ mod schedule;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, Moment, Queued, StoreTime};
+use fencelock_core::{AcquireRequest, Kind, Moment, Queued, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
@@ -237,12 +237,16 @@ impl QueueEntry {
         self.extend_claim(wait).await
     }
 
-    /// Extends a manually renewed claim to its full TTL. The guard stays in `self` until then, so
-    /// cancellation does not lose it.
+    /// Extends a claim to its full TTL, unless the keeper can. The guard stays in `self` until then,
+    /// so cancellation does not lose it.
     async fn extend_claim(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         let ttl = self.plan.ttl().as_duration();
         let Some((guard, left)) = &self.short else { return Ok(None) };
-        if self.plan.lease_options.renewal == Renew::Manual && *left < ttl {
+        // A round trip can take twice as long as the grant took to arrive. If less than that remains,
+        // the claim could expire after the caller's work has started.
+        let is_late = guard.validity_left() < *left / 3 * 2
+            && matches!(self.plan.mode().kind(), Kind::Lock | Kind::Semaphore);
+        if *left < ttl && (is_late || self.plan.lease_options.renewal == Renew::Manual) {
             // `min_hold` does not apply until the caller has the lock.
             guard.cell().limits.set_min_hold_enabled(false);
             let tried_at = self.context.clock.now();
@@ -258,8 +262,8 @@ impl QueueEntry {
                 // If the claim expired, queue again.
                 return if error.is_lost() { Ok(None) } else { Err(error) };
             }
-            guard.cell().limits.set_min_hold_enabled(true);
         }
+        guard.cell().limits.set_min_hold_enabled(true);
         Ok(self.short.take().map(|(guard, _)| guard))
     }
 

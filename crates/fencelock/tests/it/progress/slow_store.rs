@@ -8,7 +8,7 @@ use fencelock::{
 use fencelock_testkit::{Proxy, RedisServer};
 use futures_util::future::join_all;
 
-use crate::support::{Simulation, millis, secs, take, until};
+use crate::support::{Simulation, millis, secs, started, take, until, within};
 
 #[tokio::test]
 async fn late_reply_to_a_renewal_counts_while_the_lease_is_valid() {
@@ -69,4 +69,30 @@ async fn renewal_by_token_gets_the_whole_request_timeout() {
     proxy.delay_replies(millis(2_200));
     let lease = client.lease(ticket.names().clone(), ticket.token());
     assert!(lease.renew(secs(600)).await.unwrap() > secs(60));
+}
+
+#[tokio::test]
+async fn late_hand_off_is_extended_before_the_work_starts() {
+    let sim = Simulation::connected().await;
+    let other = sim.other();
+    let held = take(other.mutex("job")).await;
+    let mut queued = sim.mutex("job").min_hold(secs(10)).enqueue().await.unwrap();
+    held.release().await;
+    sim.clock.advance(secs(2));
+    // The keeper may send an extension too.
+    (0..2).for_each(|_| sim.faulty.inject(Operation::Renew, Fault::HoldReply));
+    let granted = started(queued.granted()).await;
+    let resume = async {
+        loop {
+            sim.faulty.resume();
+            tokio::time::sleep(millis(1)).await;
+        }
+    };
+    let hold = async {
+        let guard = granted.await.unwrap();
+        assert!(guard.validity_left() > secs(20), "{guard:?}");
+        guard.release().await;
+    };
+    within(fencelock::store::rt::first(hold, resume)).await;
+    assert!(sim.is_held("job"), "the minimum hold applies");
 }
