@@ -97,11 +97,13 @@ const TABLE: &[(&str, &str, Support)] = &[
     ("user", "PGUSER", Used),
 ];
 
-/// Returns `true` for a parameter that only tunes another client's pool, cache or timeouts.
+/// Returns `true` for a parameter that only tunes another client's pool, cache, timeouts or encoding.
 pub(super) fn tunes_another_client(name: &str) -> bool {
     matches!(
         name,
-        "connection_limit"
+        "charset"
+            | "connection_limit"
+            | "encoding"
             | "max_connection_lifetime"
             | "max_idle_connection_lifetime"
             | "pgbouncer"
@@ -110,6 +112,7 @@ pub(super) fn tunes_another_client(name: &str) -> bool {
             | "pool_min_conns"
             | "pool_timeout"
             | "prepared_statement_cache_size"
+            | "serverVersion"
             | "socket_timeout"
             | "statement_cache_size"
             | "supa"

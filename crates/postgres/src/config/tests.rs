@@ -124,6 +124,7 @@ fn an_applications_url_works_as_it_is() {
         "postgresql+psycopg2_cffi://me@h/db?pool=5",
         "postgres://me@h/db?pgbouncer=true&connection_limit=1&pool_timeout=0",
         "postgres://me@h/db?supa=base-pooler.x&workaround=supabase-pooler.vercel&socket_timeout=5",
+        "postgres://me@h/db?encoding=unicode&serverVersion=16&charset=utf8",
     ] {
         assert_eq!(valid(url, &[]).to_string(), "postgres://h:5432/db");
     }

@@ -105,8 +105,7 @@ impl Facts {
 
     pub(super) fn durability(&self) -> Check {
         const NAME: &str = "durability";
-        let fix =
-            |setting| format!("ALTER SYSTEM SET {setting} = on; then SELECT pg_reload_conf()");
+        let fix = |setting| format!("ALTER SYSTEM SET {setting} = on; SELECT pg_reload_conf()");
         if !self.fsync {
             Check::warn(NAME, "fsync is off, so a power failure can lose locks", fix("fsync"))
         } else if !self.full_page_writes {

@@ -29,6 +29,8 @@ const GRANTEES: &str = "SELECT coalesce(quote_ident(r.rolname), 'PUBLIC') AS rol
      AND (r.oid IS NULL OR r.rolname <> current_user \
       AND (current_setting('is_superuser')::bool OR NOT pg_has_role(r.oid, 'USAGE'))) \
      GROUP BY r.rolname, r.rolcanlogin ORDER BY 1";
+const SUBSCRIPTIONS: &str = "SELECT FROM pg_subscription_rel JOIN pg_class c ON c.oid = srrelid \
+     JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::name AND c.relname = $2::name";
 const OTHER_SCHEMAS: &str = "SELECT n.nspname::text AS schema, \
      has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AS may_read \
      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
@@ -134,6 +136,11 @@ async fn other_schemas(session: &Session) -> Result<Check, Failure> {
 
 async fn publications(session: &Session) -> Result<Check, Failure> {
     const NAME: &str = "publications";
+    if !query(session, SUBSCRIPTIONS).await?.is_empty() {
+        let detail =
+            "the table is a subscriber's copy, so its locks do not exclude the publisher's";
+        return Ok(Check::warn(NAME, detail, "point every client at the publisher"));
+    }
     let Some(names) = session.publications().await? else {
         return Ok(Check::ok(NAME, "none includes the table"));
     };

@@ -205,4 +205,8 @@ async fn an_initialised_subscriber_can_copy_the_table_needs_postgres() {
     wait_for(&subscriber, "SELECT srsubstate IN ('s', 'r') FROM pg_subscription_rel", "t");
     let _ = take(&store(&url), "job").await;
     wait_for(&subscriber, "SELECT count(*) FROM fencelock_locks WHERE name = 'job'", "1");
+
+    let copy = store(&subscriber.url());
+    let checks = copy.diagnose(&DiagnoseRequest::new(name("scratch")), soon(&copy)).await.checks;
+    assert!(checks.iter().any(|check| check.detail.contains("subscriber's copy")), "{checks:?}");
 }
