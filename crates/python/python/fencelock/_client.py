@@ -247,7 +247,7 @@ class Client(_native.Client):
 
         Every guard becomes lost, and waits and later calls raise `Closed`. The lock of an open
         `with` block is released when the block ends, and other locks are released at once. The call
-        waits up to two seconds for that, and logs each lock that may still be held.
+        waits about two seconds at most, and logs each lock that may still be held.
         """
         if closing := self._start_close():
             closing.run()
