@@ -208,12 +208,16 @@ impl<'a> WaitState<'a> {
         if self.is_single_attempt() {
             return self.context.call_limit_from(now, self.request_limit());
         }
-        if !self.delay.has_tried {
-            // After a backlog, each call gets its turn just before its limit. If that cut off its
-            // request, no call would ever succeed again.
-            let fair_end = now.saturating_add(fair_try(self.context));
-            self.delay.extension = self.delay.extension.max(Some(fair_end));
-        }
+        // After a backlog, each call gets its turn just before its limit. If that cut off its
+        // request, each grant would be wasted, and no call would ever succeed again.
+        let allowance = match self.delay.has_tried {
+            false => Some(fair_try(self.context)),
+            true if now < self.end && self.last_error.is_none() => {
+                Some(self.context.expected_reply())
+            }
+            true => None,
+        };
+        self.delay.extension = self.delay.extension.max(allowance.map(|it| now.saturating_add(it)));
         self.context.patient_limit(now, self.limit())
     }
 

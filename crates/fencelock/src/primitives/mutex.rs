@@ -64,7 +64,8 @@ impl Mutex {
     /// has replied, even a Sentinel or a replica, transient errors are retried until it ends.
     ///
     /// The limit does not cut off the call's first request before 100 ms or four round trips have
-    /// passed. A limit shorter than that allows a whole attempt, as a limit of zero does.
+    /// passed. A limit shorter than that allows a whole attempt, as a limit of zero does. While
+    /// the store is answering, a later request gets three round trips.
     pub fn wait(mut self, wait: impl Into<Wait>) -> Self {
         self.options.wait = Some(wait.into());
         self

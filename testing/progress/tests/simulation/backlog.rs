@@ -76,3 +76,14 @@ fn cancelled_call_costs_no_more_than_a_successful_one() {
     let (cancelled, successful) = (requests(100), requests(2_000));
     assert!(cancelled < successful * 11 / 10, "{cancelled} requests against {successful}");
 }
+
+#[test]
+fn a_wait_limit_does_not_waste_the_grant_of_a_retry() {
+    // A polling registry, and sets that must ask again for their turn, on a distant store.
+    for seed in [3_192, 3_590] {
+        let mut scenario = Scenario::of(seed);
+        let Patience::Timeout(limit) = scenario.patience else { panic!("{scenario:?}") };
+        scenario.patience = Patience::Wait(limit);
+        assert_eq!(failure(&scenario), None);
+    }
+}
