@@ -83,12 +83,17 @@ impl Judge<'_> {
             && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
     }
 
+    /// Returns `true` if looping tasks cancel their calls sooner than the queue can serve them all.
+    fn cancels_its_turns(&self) -> bool {
+        matches!(
+            (self.scenario.arrivals, self.scenario.patience),
+            (Arrivals::Loop { tasks, .. }, Patience::Timeout(limit))
+                if self.scenario.cost() * tasks > limit
+        )
+    }
+
     fn recovery(&self) -> Option<String> {
-        // Tasks that cancel their calls and retry at once can ask for more than any lock can serve.
-        if let (Arrivals::Loop { tasks, .. }, Patience::Timeout(limit)) =
-            (self.scenario.arrivals, self.scenario.patience)
-            && self.scenario.cost() * tasks > limit
-        {
+        if self.cancels_its_turns() {
             return None;
         }
         let [before, after] = [0, 1].map(|index| self.grants_in(&self.periods[index]));
@@ -103,6 +108,13 @@ impl Judge<'_> {
         };
         // The margin covers the chance in a small number of arrivals.
         let is_low = after + 2 * before.isqrt() + 1 < before * 3 / 4;
+        // That would excuse a slow load which is no longer served at all.
+        let has_ended = |call: &&Call| {
+            self.periods[1].contains(&call.started)
+                && call.result.as_ref().is_some_and(|(at, _)| self.periods[1].contains(at))
+        };
+        let ended = self.calls.iter().filter(has_ended).count();
+        let is_low = is_low || after == 0 && before.min(ended) >= 3;
         is_low.then(|| format!("{before} grants in a period before, and {after} after"))
     }
 
@@ -124,6 +136,12 @@ impl Judge<'_> {
         }
         let bound = ms(1_500) + scenario.request_time() * 20;
         for (name, mut changes) in changes {
+            // In order of arrival, each such grant can reach its caller too late, as SAFETY.md says.
+            // The store must still keep granting. One node's grants say nothing about a quorum's.
+            if self.cancels_its_turns() && scenario.store != StoreKind::Quorum {
+                let own = self.outcomes.releases.iter().filter(|it| name == "all" || it.0 == name);
+                changes.extend(own.flat_map(|&(_, at)| [(at, 0, 1), (at, 0, -1)]));
+            }
             changes.push((self.outcomes.stopped, 0, 1));
             changes.sort_by_key(|&(at, waiting, holding)| (at, -waiting, -holding));
             let (mut waiting, mut holding, mut idle_since) = (0, 0, None);

@@ -44,6 +44,8 @@ pub(crate) struct Outcomes {
     pub(crate) kept_bystander: bool,
     /// When the load stopped.
     pub(crate) stopped: Duration,
+    /// The leases that the first server saw released, by their first name.
+    pub(crate) releases: Vec<(String, Duration)>,
 }
 
 struct Run {
@@ -124,7 +126,11 @@ impl Run {
             self.finish().await;
         }
         let history = std::mem::take(&mut *self.history.borrow_mut());
-        Outcomes { history, last_requests, kept_bystander, stopped }
+        let start = store_now(self.network.clock.now().saturating_sub(self.now())).lease;
+        let releases = (self.network.state().servers[0].releases.iter())
+            .map(|(name, at)| (name.to_string(), at.saturating_since(start)))
+            .collect();
+        Outcomes { history, last_requests, kept_bystander, stopped, releases }
     }
 
     fn now(&self) -> Duration {

@@ -7,7 +7,7 @@ use std::{
 
 use fencelock_core::{
     AcquireRequest, Acquired, ListenerId, LockName, LockTable, Moment, Queued, RecordState,
-    ReleaseRequest, Released, StoreNow, Token, Wakeup,
+    ReleaseRequest, Released, StoreNow, StoreTime, Token, Wakeup,
 };
 use fencelock_store::WakeupSink;
 
@@ -29,6 +29,8 @@ pub(crate) struct Server {
     hints: Vec<(ListenerId, Wakeup)>,
     /// Every name that was ever requested.
     names: BTreeSet<LockName>,
+    /// When a release ended a lease, including one that never reached its caller.
+    pub(crate) releases: Vec<(LockName, StoreTime)>,
 }
 
 impl Server {
@@ -42,6 +44,7 @@ impl Server {
             hinted: BTreeMap::new(),
             hints: Vec::new(),
             names: BTreeSet::new(),
+            releases: Vec::new(),
         }
     }
 
@@ -76,6 +79,9 @@ impl Server {
 
     pub(crate) fn release(&mut self, request: &ReleaseRequest, now: StoreNow) -> Released {
         let (answer, name) = (self.table.release(request, now), request.names.first());
+        if answer == Released::Held {
+            self.releases.push((name.clone(), now.lease));
+        }
         let Some(waiters) = self.hinted.get_mut(name) else { return answer };
         waiters.retain(|(_, token)| *token != request.token);
         if !self.table.record(name).is_some_and(|record| record.is_live(now)) {
