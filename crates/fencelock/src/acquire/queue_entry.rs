@@ -16,7 +16,7 @@ mod schedule;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, Kind, Moment, Queued, StoreTime};
+use fencelock_core::{AcquireRequest, Moment, Queued, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
@@ -63,6 +63,10 @@ pub(crate) struct QueueEntry {
     is_racing: bool,
     /// Whether the last reply showed that a barging request would be granted.
     can_overtake: bool,
+    /// Whether a wakeup was read since the last request was sent, whose reply may then be outdated.
+    was_woken: bool,
+    /// Whether the caller keeps the entry after a wait has ended.
+    outlives_waits: bool,
     /// A grant that may be shorter than the TTL, and its duration.
     short: Option<(Guard, Duration)>,
 }
@@ -85,6 +89,8 @@ impl QueueEntry {
             should_subscribe: false,
             is_racing: false,
             can_overtake: false,
+            was_woken: false,
+            outlives_waits: false,
             short: None,
         }
     }
@@ -125,6 +131,7 @@ impl QueueEntry {
 
     /// Sends requests until the entry is queued or the lock is granted.
     pub(crate) async fn take(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
+        self.outlives_waits = true;
         while !self.is_queued() {
             if let Some(guard) = self.step(wait).await? {
                 return Ok(Some(guard));
@@ -205,12 +212,9 @@ impl QueueEntry {
 
     /// Handles pending wakeups, returning a guard if one is a usable hand-off.
     async fn read_mailbox(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-        // A wakeup may be newer than the reply in flight, which would overwrite its effect.
-        if self.pending.as_ref().is_some_and(PendingAcquire::is_sending) {
-            return Ok(None);
-        }
         let PendingWakeups { granted, retry, next, turns } = self.mailbox.take();
         self.is_racing |= turns > 0;
+        self.was_woken |= granted.is_some() || retry || next.is_some();
         if let Some(next) = next {
             self.schedule.on_next(next, jitter);
         }
@@ -244,13 +248,15 @@ impl QueueEntry {
         let Some((guard, left)) = &self.short else { return Ok(None) };
         // A round trip can take twice as long as the grant took to arrive. If less than that remains,
         // the claim could expire after the caller's work has started.
-        let is_late = guard.validity_left() < *left / 3 * 2
-            && matches!(self.plan.mode().kind(), Kind::Lock | Kind::Semaphore);
-        if *left < ttl && (is_late || self.plan.lease_options.renewal == Renew::Manual) {
+        let is_late = || guard.validity_left() < *left / 3 * 2 && self.plan.mode().kind().is_held();
+        let must_extend = || self.plan.lease_options.renewal == Renew::Manual || is_late();
+        if *left < ttl && must_extend() {
             // `min_hold` does not apply until the caller has the lock.
             guard.cell().limits.set_min_hold_enabled(false);
             let tried_at = self.context.clock.now();
-            if let Err(mut error) = guard.renew(ttl).await {
+            if let Err(mut error) = guard.renew(ttl).await
+                && must_extend()
+            {
                 if error.retry() == RetryAdvice::Later {
                     match self.back_off(wait, error, tried_at).await {
                         Ok(()) => return Ok(None),
@@ -286,13 +292,18 @@ impl QueueEntry {
             pending
         });
         if !pending.can_resume(wait) {
+            self.was_woken = false;
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
             let keeps = plan.names().len() > 1 && context.clock.now() < self.reservations.until();
             let mut entry =
                 waiter(&context, plan, &self.reservations, subscribed, self.schedule.place())
                     .entry();
             entry.keeps_reservations = keeps;
-            pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
+            // Entries that leave as soon as they are confirmed could pass the lock around forever.
+            let stays = self.outlives_waits || tokens_wanted > Some(0) || wait.outlasts_a_reply();
+            if stays || pending.is_queued() || !plan.mode().kind().is_held() {
+                pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
+            }
             pending.set_barging(should_barge);
             if tokens_wanted.is_none() {
                 pending.keep_order();
@@ -335,6 +346,9 @@ impl QueueEntry {
                     self.reservations.on_given_up(&queued.busy);
                 }
                 self.schedule.resend_by(self.reservations.until());
+                if self.was_woken {
+                    self.schedule.resend_now();
+                }
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
                 }
@@ -347,6 +361,10 @@ impl QueueEntry {
             AttemptResult::Busy(busy) => {
                 wait.busy(&busy);
                 self.schedule.on_busy(&waiter, context.clock.now());
+                // This reply may have shown that there is time to queue after all.
+                if place.is_none() && wait.outlasts_a_reply() {
+                    self.schedule.resend_now();
+                }
                 return Ok(None);
             }
             AttemptResult::Failed(error) => error,

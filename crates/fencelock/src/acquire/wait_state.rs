@@ -180,6 +180,11 @@ impl<'a> WaitState<'a> {
         self.end == self.start
     }
 
+    /// Returns `true` if the wait limit is at least a round trip.
+    pub(super) fn outlasts_a_reply(&self) -> bool {
+        self.end.saturating_since(self.start) >= self.context.round_trip.typical()
+    }
+
     /// Returns a function that tells how long a request may wait to be sent.
     pub(super) fn admission_limit(&self) -> impl Fn() -> Moment {
         let single =

@@ -65,7 +65,8 @@ impl Mutex {
     ///
     /// The limit does not cut off the call's first request before 100 ms or four round trips have
     /// passed. A limit shorter than that allows a whole attempt, as a limit of zero does. While
-    /// the store is answering, a later request gets three round trips.
+    /// the store is answering, a later request gets three round trips. A hand-off that arrives late
+    /// is extended before the call returns, which can take one more request.
     pub fn wait(mut self, wait: impl Into<Wait>) -> Self {
         self.options.wait = Some(wait.into());
         self

@@ -6,7 +6,8 @@ use crate::{
     failure,
     run::run,
     scenario::{
-        Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
+        Arrivals, BRIEF_WAIT, Disturbance, Link, Lock, Names, Patience, Scenario, Service,
+        StoreKind, ms,
     },
 };
 
@@ -84,6 +85,15 @@ fn a_wait_limit_does_not_waste_the_grant_of_a_retry() {
         let mut scenario = Scenario::of(seed);
         let Patience::Timeout(limit) = scenario.patience else { panic!("{scenario:?}") };
         scenario.patience = Patience::Wait(limit);
+        assert_eq!(failure(&scenario), None);
+    }
+}
+
+#[test]
+fn waits_shorter_than_a_round_trip_do_not_block_each_other() {
+    for seed in [5_598, 12_287] {
+        let scenario = Scenario::of(seed);
+        assert_eq!(scenario.patience, Patience::Wait(BRIEF_WAIT));
         assert_eq!(failure(&scenario), None);
     }
 }

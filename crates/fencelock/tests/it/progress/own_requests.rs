@@ -134,3 +134,16 @@ async fn resumed_request_does_not_hide_a_later_wakeup() {
         assert!(within(queued.granted()).await.unwrap().is_valid());
     }
 }
+
+#[tokio::test]
+async fn cancelled_request_does_not_delay_a_hand_off() {
+    let sim = Simulation::connected().await;
+    let other = sim.other();
+    let held = take(other.mutex("job").ttl(secs(600))).await;
+    let mut queued = sim.mutex("job").enqueue().await.unwrap();
+    sim.faulty.inject(Operation::Acquire, Fault::HoldRequest);
+    sim.clock.advance(secs(10));
+    drop(started(queued.granted()).await);
+    held.release().await;
+    assert!(within(queued.granted()).await.unwrap().is_valid());
+}

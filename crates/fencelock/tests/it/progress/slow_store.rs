@@ -96,3 +96,19 @@ async fn late_hand_off_is_extended_before_the_work_starts() {
     within(fencelock::store::rt::first(hold, resume)).await;
     assert!(sim.is_held("job"), "the minimum hold applies");
 }
+
+#[tokio::test]
+async fn short_wait_queues_once_the_store_proves_fast() {
+    let sim = Simulation::new();
+    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
+    let warm = sim.mutex("warm");
+    let slow = started(warm.lock()).await;
+    sim.clock.advance(millis(300));
+    sim.faulty.resume();
+    let _held = slow.await.unwrap();
+
+    sim.hold_as_other("job");
+    let mutex = sim.mutex("job").wait(millis(200));
+    let _waiter = tokio::spawn(async move { mutex.lock().await });
+    until("the waiter is queued", || sim.waiting("job") == 1).await;
+}
