@@ -125,11 +125,13 @@ impl State {
     }
 
     fn count_unrecognised(&mut self, py: Python<'_>, owner: Owner) -> Option<Ending> {
-        // The caller may be ending its scope's block early, in order to enter it again. If no block
-        // is loose, it is certainly ending some scope's.
+        // A caller that entered no block by hand may be ending its scope's block early, in order to
+        // enter it again. If no block is loose, it is certainly ending some scope's.
+        let is_own = |block: &Block| block.lease().block_owner() == Some(owner);
         let is_early = self.counted().next().is_none();
+        let may_be_early = !self.counted().any(|block| is_own(block) && block.is_anonymous());
         for block in &mut self.open {
-            block.is_loose |= is_early || block.lease().block_owner() == Some(owner);
+            block.is_loose |= is_early || may_be_early && is_own(block);
         }
         let count = self.counted().count();
         if count == 0 {
@@ -148,7 +150,7 @@ impl State {
             );
         }
         // The caller's own block has probably ended, so it must be free to start another.
-        let owned = self.counted().filter(|block| block.lease().block_owner() == Some(owner));
+        let owned = self.counted().filter(|block| is_own(block));
         let guess = owned.max_by_key(|block| block.is_anonymous());
         guess.inspect(|block| block.lease().end_block());
         // A block that may yet be recognised keeps its loss watch.

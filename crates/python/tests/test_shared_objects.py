@@ -328,6 +328,15 @@ def test_statement_is_recognised_however_it_ends(locks: Client, way: str) -> Non
     shared.__exit__(None, None, None)
 
 
+def test_direct_calls_inside_a_statement_release_their_permit(locks: Client) -> None:
+    shared = locks.semaphore("render", 2, wait=0)
+    with shared as outer:
+        for _ in range(3):
+            inner = shared.__enter__()
+            shared.__exit__(None, None, None)
+            assert (outer.is_valid, inner.is_valid) == (True, False)
+
+
 def test_statement_can_be_left_and_entered_again(locks: Client) -> None:
     lock = locks.lock("a")
     with lock:
