@@ -265,7 +265,8 @@ impl Judge<'_> {
         let is_polled = scenario.store != StoreKind::HandOffs || scenario.lock == Lock::Registry;
         // The shortest average time between the polls of one waiter.
         let poll = if is_polled { ms(30) } else { ms(500) };
-        let mut allowed = 20.0;
+        let bystander_renewals = scenario.timeline().period.div_duration_f64(scenario.ttl / 3);
+        let mut allowed = 20.0 + bystander_renewals;
         for call in self.calls {
             let until = call.ended.map(|it| it.0).or(call.result.as_ref().map(|it| it.0));
             let until = until.unwrap_or(period.end).min(period.end);
