@@ -120,7 +120,8 @@ def _check_repr(value: object, seen: dict[int, object]) -> None:
             f"a {kind} prints in no fixed order, so each process could use another lock;"
             " build the name from its sorted elements"
         )
-    is_function = inspect.isroutine(value) or isinstance(value, (functools.partial, MethodWrapperType))
+    wrappers = (functools.partial, MethodWrapperType)
+    is_function = inspect.isroutine(value) or isinstance(value, wrappers)
     if _inherits(value, "__repr__") or is_function or inspect.isgenerator(value):
         raise TypeError(
             f"`{kind}` prints as its address, so each process would use another lock;"
