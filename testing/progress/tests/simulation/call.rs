@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use fencelock::{
     Client, Error, Guard, Wait,
+    election::Leadership,
     registry::{Registry, RegistryGuard},
     sync::{CompositeGuard, Permit, ReadGuard, ReentrantGuard, WriteGuard},
 };
@@ -93,6 +94,20 @@ macro_rules! holds {
 holds!(Guard: fencing_token, WriteGuard: fencing_token, ReadGuard, Permit, ReentrantGuard);
 holds!(CompositeGuard, RegistryGuard);
 
+impl Hold for Leadership {
+    fn is_valid(&self) -> bool {
+        self.is_leader()
+    }
+
+    fn release(self: Box<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(async { _ = self.resign().await })
+    }
+
+    fn fencing_token(&self) -> Option<u64> {
+        self.term().map(u64::from)
+    }
+}
+
 pub(crate) type Holds = Vec<Box<dyn Hold>>;
 
 /// A client and its registry.
@@ -128,6 +143,11 @@ pub(crate) async fn acquire(
         (Lock::Readers | Lock::ReadersAndWriters, _) => Box::new(rwlock().write().await?),
         (Lock::StrictMutex, _) => Box::new(mutex(name).strict_fifo().lock().await?),
         (Lock::BargingMutex, _) => Box::new(mutex(name).barging().lock().await?),
+        (Lock::Enqueued, _) => Box::new(mutex(name).enqueue().await?.granted().await?),
+        (Lock::Election, _) => {
+            let election = client.election(name).ttl(ttl).wait(wait);
+            Box::new(election.campaign(request.client.to_string()).await?)
+        }
         (Lock::Sets(_), _) => {
             let set = client.mutexes(request.names.iter().map(String::as_str));
             Box::new(set.ttl(ttl).wait(wait).lock().await?)

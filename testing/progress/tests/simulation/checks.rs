@@ -218,14 +218,6 @@ impl Judge<'_> {
             scenario.disturbance,
             Disturbance::None | Disturbance::LongHolder | Disturbance::LatencyStep(_)
         );
-        if let (Arrivals::Burst { calls }, Service::OneByOne(service)) =
-            (scenario.arrivals, scenario.link.service)
-            && scenario.clients > 4
-            && service * calls > scenario.ttl / 6
-        {
-            // The initial windows of so many clients add up to a backlog of several seconds.
-            return None;
-        }
         if !self.outcomes.kept_bystander && (answers || scenario.disturbed_for < scenario.ttl / 3) {
             return Some("the bystander lost its lease".to_owned());
         }

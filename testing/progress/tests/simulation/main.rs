@@ -2,7 +2,13 @@
 //!
 //! A seed decides the store, its latency, the workload and a disturbance. The load continues after
 //! the disturbance has ended, because a queue that recovers once its callers leave can stay broken
-//! while they keep coming. `FENCELOCK_SEEDS` selects one seed, or a range such as `0..300`.
+//! while they keep coming.
+//!
+//! | Variable | Effect |
+//! |---|---|
+//! | `FENCELOCK_SEEDS` | Selects one seed, or a range such as `0..300`. |
+//! | `FENCELOCK_MATCHING` | Keeps the scenarios that have all of these words, such as `Quorum Burst`. |
+//! | `FENCELOCK_TRACE` | Prints every reply. |
 
 mod backlog;
 mod call;
@@ -18,7 +24,7 @@ use std::{
     ops::Range,
     sync::{
         Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     thread,
 };
@@ -46,15 +52,16 @@ fn failure(scenario: &Scenario) -> Option<String> {
 
 #[test]
 fn every_seed_makes_progress() {
-    let (seeds, failures) = (seeds(), Mutex::new(Vec::new()));
-    assert!(!seeds.is_empty(), "FENCELOCK_SEEDS selects no seed");
-    let next = AtomicU64::new(seeds.start);
+    let words = std::env::var("FENCELOCK_MATCHING").unwrap_or_default();
+    let matches = |it: &Scenario| words.split(' ').all(|word| format!("{it:?}").contains(word));
+    let scenarios: Vec<_> = seeds().map(Scenario::of).filter(matches).collect();
+    assert!(!scenarios.is_empty(), "no seed is selected");
+    let (next, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
-        let mine = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        for seed in mine.take_while(|seed| *seed < seeds.end) {
-            if let Some(failure) = failure(&Scenario::of(seed)) {
+        while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Some(failure) = failure(scenario) {
                 println!("{failure}");
-                failures.lock().expect("no panic").push(seed);
+                failures.lock().expect("no panic").push(scenario.seed);
             }
         }
     };

@@ -22,6 +22,7 @@ pub(crate) type Action = Box<dyn FnOnce() + Send>;
 
 pub(crate) struct Network {
     pub(crate) clock: Clock,
+    pub(crate) start: Moment,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -79,7 +80,8 @@ impl Network {
             delivered: BTreeMap::new(),
         };
         let clock = Clock::Tokio(rt::danger_simulate(scenario.seed));
-        let network = Arc::new(Self { clock, state: Mutex::new(state), changed: Notify::new() });
+        let (start, state) = (clock.now(), Mutex::new(state));
+        let network = Arc::new(Self { clock, start, state, changed: Notify::new() });
         tokio::spawn(Arc::clone(&network).deliver());
         network
     }

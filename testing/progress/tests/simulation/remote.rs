@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -28,6 +28,8 @@ use crate::{
     server::Server,
 };
 
+static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var("FENCELOCK_TRACE").is_ok());
+
 pub(crate) struct Remote {
     network: Arc<Network>,
     connection: Connection,
@@ -41,17 +43,22 @@ impl Remote {
     }
 
     /// Sends a request, which the server executes even if the caller stops waiting.
-    fn call<A: Send + 'static>(
+    fn call<A: fmt::Debug + Send + 'static>(
         &self,
         by: Moment,
         execute: impl FnOnce(&mut Server, StoreNow) -> A + Send + 'static,
     ) -> BoxFuture<'_, StoreResult<A>> {
         let (connection, (sender, reply)) = (self.connection, oneshot::channel());
+        let (start, sent) = (self.network.start, self.network.clock.now());
         let arrive = move |state: &mut State, now| {
             let due = state.servers[connection.server].accept(state.link.service, now);
             state.schedule(due, move |state, now| {
                 let server = &mut state.servers[connection.server];
                 let answer = Reply::new(execute(server, store_now(now))).at(store_now(now).lease);
+                if *IS_TRACED {
+                    let [sent, now] = [sent, now].map(|at| at.saturating_since(start).as_millis());
+                    println!("{now} ms, sent at {sent}: {connection:?} {:?}", answer.answer);
+                }
                 notify(state, connection.server, now);
                 let is_lost = state.loses_replies && state.random.random_bool(0.5);
                 state.transmit((connection, Direction::ToClient), now, move |_, _| {

@@ -46,6 +46,9 @@ pub(crate) enum Lock {
     Mutex,
     StrictMutex,
     BargingMutex,
+    /// A mutex whose callers join its queue first, and then wait.
+    Enqueued,
+    Election,
     Readers,
     ReadersAndWriters,
     Semaphore(u32),
@@ -190,6 +193,12 @@ impl Scenario {
             closes: random.random_bool(0.5),
         };
         scenario.draw_load(random);
+        // These variants are drawn last, because they carry the same load.
+        scenario.lock = match lock {
+            Lock::StrictMutex => pick(random, &[lock, lock, Lock::Enqueued]),
+            Lock::Reentrant => pick(random, &[lock, lock, Lock::Election]),
+            _ => lock,
+        };
         scenario
     }
 
