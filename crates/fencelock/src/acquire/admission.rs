@@ -90,7 +90,7 @@ async fn enter(
     wait: &mut WaitState<'_>,
     queue: Arc<Gate<Queue>>,
 ) -> Result<SlotHandle<Queue>, Error> {
-    let is_strict = wait.options.order == Order::Strict && !wait.options.needs_sharing;
+    let is_strict = wait.options.order == Order::Strict && wait.context.store.capabilities().queue;
     let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
     let handle = match queue.try_enter(&waiter) {
         Ok(handle) => handle,

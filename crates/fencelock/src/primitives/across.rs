@@ -188,7 +188,7 @@ impl AcrossSlots {
             part.options.names = Ok(names);
             // A local hand-off would separate this lease from the other parts.
             if part.options.order == Order::Turns {
-                part.options.order = Order::Strict;
+                part.options.order = Order::OwnLease;
             }
             part
         };

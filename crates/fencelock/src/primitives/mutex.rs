@@ -495,7 +495,7 @@ impl Mutex {
         mutex.options.mode = mode;
         mutex.options.needs_sharing = true;
         if mutex.options.order == Order::Turns {
-            mutex.options.order = Order::Strict;
+            mutex.options.order = Order::OwnLease;
         }
         mutex
     }
