@@ -11,6 +11,7 @@
 //! Wakeups are optional, because the [`Schedule`] repeats the request without them.
 
 mod barging;
+mod claim;
 mod reservations;
 mod schedule;
 
@@ -21,6 +22,7 @@ use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
 use self::{
+    claim::Claim,
     reservations::Reservations,
     schedule::{Schedule, Waiter},
 };
@@ -29,7 +31,7 @@ use super::{
     plan::Plan,
     result::AttemptResult,
     retake,
-    retry::{failure_pause, jitter},
+    retry::{back_off, jitter},
     wait_state::WaitState,
     withdrawal::{TokenOffer, Withdrawal},
 };
@@ -37,7 +39,7 @@ use crate::{
     engine::{Context, Registration},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
-    types::{Error, Position, Renew, RetryAdvice},
+    types::{Error, Position, RetryAdvice},
 };
 
 /// A queue entry, which exists in the store after the first busy reply.
@@ -56,19 +58,15 @@ pub(crate) struct QueueEntry {
     reservations: Reservations,
     /// When the last request was sent, whatever its result.
     tried_at: Moment,
-    failures: u32,
     /// Whether the last request was queued without a subscription.
     should_subscribe: bool,
     /// Whether the store has announced a free lock since the last reply.
     is_racing: bool,
     /// Whether the last reply showed that a barging request would be granted.
     can_overtake: bool,
-    /// Whether a wakeup was read since the last request was sent, whose reply may then be outdated.
-    was_woken: bool,
     /// Whether the caller keeps the entry after a wait has ended.
     outlives_waits: bool,
-    /// A grant that may be shorter than the TTL, and its duration.
-    short: Option<(Guard, Duration)>,
+    claim: Option<Claim>,
 }
 
 impl QueueEntry {
@@ -85,13 +83,11 @@ impl QueueEntry {
             schedule: Schedule::default(),
             reservations: Reservations::default(),
             tried_at: Moment::START,
-            failures: 0,
             should_subscribe: false,
             is_racing: false,
             can_overtake: false,
-            was_woken: false,
             outlives_waits: false,
-            short: None,
+            claim: None,
         }
     }
 
@@ -182,7 +178,7 @@ impl QueueEntry {
     /// Handles pending wakeups, or else sleeps, or else sends a request.
     async fn step(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.check_open()?;
-        if self.short.is_some() {
+        if self.claim.is_some() {
             return self.extend_claim(wait).await;
         }
         if self.offer.take_if(|offer| offer.is_withdrawn()).is_some() {
@@ -214,16 +210,14 @@ impl QueueEntry {
     async fn read_mailbox(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         let PendingWakeups { granted, retry, next, turns } = self.mailbox.take();
         self.is_racing |= turns > 0;
-        self.was_woken |= granted.is_some() || retry || next.is_some();
         if let Some(next) = next {
             self.schedule.on_next(next, jitter);
         }
-        if retry {
-            self.schedule.resend_now();
+        // If a hand-off is unusable, a request returns the same grant.
+        if retry || granted.is_some() {
+            self.schedule.on_wakeup();
         }
         let Some((hand_off, notified_at)) = granted else { return Ok(None) };
-        // If the hand-off is unusable, a request returns the same grant.
-        self.schedule.resend_now();
         let (Some((seen, sent)), Some(pending)) = (self.last_request, &mut self.pending) else {
             return Ok(None);
         };
@@ -237,40 +231,26 @@ impl QueueEntry {
             return Ok(None);
         };
         self.finish();
-        self.short = Some((guard, hand_off.claim));
+        self.claim = Some(Claim::new(guard, hand_off.claim));
         self.extend_claim(wait).await
     }
 
-    /// Extends a claim to its full TTL, unless the keeper can. The guard stays in `self` until then,
-    /// so cancellation does not lose it.
+    /// Completes the grant, if there is one. It stays in `self` until then, so cancellation does not
+    /// lose it.
     async fn extend_claim(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-        let ttl = self.plan.ttl().as_duration();
-        let Some((guard, left)) = &self.short else { return Ok(None) };
-        // A round trip can take twice as long as the grant took to arrive. If less than that remains,
-        // the claim could expire after the caller's work has started.
-        let is_late = || guard.validity_left() < *left / 3 * 2 && self.plan.mode().kind().is_held();
-        let must_extend = || self.plan.lease_options.renewal == Renew::Manual || is_late();
-        if *left < ttl && must_extend() {
-            // `min_hold` does not apply until the caller has the lock.
-            guard.cell().limits.set_min_hold_enabled(false);
-            let tried_at = self.context.clock.now();
-            if let Err(mut error) = guard.renew(ttl).await
-                && must_extend()
-            {
-                if error.retry() == RetryAdvice::Later {
-                    match self.back_off(wait, error, tried_at).await {
-                        Ok(()) => return Ok(None),
-                        Err(last) => error = last,
-                    }
-                }
-                self.short = None;
-                self.schedule.resend_now();
-                // If the claim expired, queue again.
-                return if error.is_lost() { Ok(None) } else { Err(error) };
-            }
+        let Some(claim) = &self.claim else { return Ok(None) };
+        let tried_at = self.context.clock.now();
+        let Err(mut error) = claim.extend(&self.plan).await else {
+            return Ok(self.claim.take().map(Claim::into_guard));
+        };
+        if error.retry() == RetryAdvice::Later {
+            let Err(last) = back_off(wait, error, tried_at).await else { return Ok(None) };
+            error = last;
         }
-        guard.cell().limits.set_min_hold_enabled(true);
-        Ok(self.short.take().map(|(guard, _)| guard))
+        self.claim = None;
+        self.schedule.resend_now();
+        // If the claim expired, queue again.
+        if error.is_lost() { Ok(None) } else { Err(error) }
     }
 
     fn finish(&mut self) {
@@ -292,7 +272,7 @@ impl QueueEntry {
             pending
         });
         if !pending.can_resume(wait) {
-            self.was_woken = false;
+            self.schedule.on_sending();
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
             let keeps = plan.names().len() > 1 && context.clock.now() < self.reservations.until();
             let mut entry =
@@ -330,12 +310,11 @@ impl QueueEntry {
                     return Ok(Some(guard));
                 }
                 let left = guard.cell().remaining_at_grant();
-                self.short = Some((guard, left));
+                self.claim = Some(Claim::new(guard, left));
                 return self.extend_claim(wait).await;
             }
             AttemptResult::Queued(queued, times) => {
                 self.last_request = times;
-                self.failures = 0;
                 wait.queued(&queued);
                 let entry = place.unwrap_or_else(|| waiter.entry());
                 self.schedule.on_queued(&waiter, &entry, &queued, context.clock.now(), jitter);
@@ -346,9 +325,6 @@ impl QueueEntry {
                     self.reservations.on_given_up(&queued.busy);
                 }
                 self.schedule.resend_by(self.reservations.until());
-                if self.was_woken {
-                    self.schedule.resend_now();
-                }
                 if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
                     return Ok(Some(guard));
                 }
@@ -373,7 +349,7 @@ impl QueueEntry {
                 error
             }
         };
-        self.back_off(wait, error, tried_at).await.map(|()| None)
+        back_off(wait, error, tried_at).await.map(|()| None)
     }
 
     fn should_barge(&self) -> bool {
@@ -390,23 +366,6 @@ impl QueueEntry {
         if self.should_barge() != barged {
             self.schedule.resend_now();
         }
-    }
-
-    /// Pauses after a transient error, or returns it if the wait has ended.
-    async fn back_off(
-        &mut self,
-        wait: &mut WaitState<'_>,
-        error: Error,
-        tried_at: Moment,
-    ) -> Result<(), Error> {
-        let context = wait.context;
-        let error = wait.failed(error, tried_at)?;
-        let pause = failure_pause(self.failures);
-        self.failures += 1;
-        let retry_limit = wait.retry_limit(&error);
-        let again = context.clock.now().saturating_add(pause);
-        context.clock.sleep_until(again.min(retry_limit)).await;
-        if context.clock.now() >= retry_limit { Err(error) } else { Ok(()) }
     }
 }
 

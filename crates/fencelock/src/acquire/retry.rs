@@ -62,11 +62,8 @@ pub(super) async fn repeat(
             AttemptResult::Busy(busy) => (busy, false),
             AttemptResult::Queued(queued, _) => (queued.busy, true),
             AttemptResult::Failed(error) | AttemptResult::UsedUp(error) => {
-                let error = wait.failed(error, tried_at)?;
-                if pace.sleep_after_failure(wait.retry_limit(&error)).await {
-                    continue;
-                }
-                return Err(error);
+                back_off(wait, error, tried_at).await?;
+                continue;
             }
         };
         wait.busy(&busy);
@@ -82,37 +79,43 @@ pub(super) async fn repeat(
 pub(super) struct Pace<'a> {
     context: &'a Context,
     backoff: Backoff<'a>,
-    failures: u32,
     end: Moment,
 }
 
 impl<'a> Pace<'a> {
     fn new(context: &'a Context, retry: &'a RetryStrategy, end: Moment) -> Self {
-        Self { context, backoff: retry.start(), failures: 0, end }
+        Self { context, backoff: retry.start(), end }
     }
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     pub(super) async fn sleep(&mut self, holder_remaining: Option<Duration>) -> bool {
-        self.failures = 0;
         let Some(pause) = self.backoff.next_delay(rt::chance()) else { return false };
         // Retry just after the lease expires if that is sooner.
         let after = jitter(AFTER_LEASE_END) + ONE_TICK;
         let lease_end = holder_remaining.map(|left| left.saturating_add(after));
-        self.pause(pause.min(lease_end.unwrap_or(Duration::MAX)), self.end).await
+        let pause = pause.min(lease_end.unwrap_or(Duration::MAX)).max(RetryStrategy::MIN_DELAY);
+        sleep_within(self.context, pause, self.end).await
     }
+}
 
-    /// Backs off after a transient failure.
-    async fn sleep_after_failure(&mut self, end: Moment) -> bool {
-        let pause = failure_pause(self.failures);
-        self.failures += 1;
-        self.pause(pause, end).await
-    }
+/// Pauses after a transient error of the request sent at `tried_at`, or returns the error that ends
+/// the wait.
+pub(super) async fn back_off(
+    wait: &mut WaitState<'_>,
+    error: Error,
+    tried_at: Moment,
+) -> Result<(), Error> {
+    let error = wait.failed(error, tried_at)?;
+    let pause = failure_pause(wait.failures);
+    wait.failures = wait.failures.saturating_add(1);
+    let goes_on = sleep_within(wait.context, pause, wait.retry_limit(&error)).await;
+    if goes_on { Ok(()) } else { Err(error) }
+}
 
-    async fn pause(&self, pause: Duration, end: Moment) -> bool {
-        let until = self.context.clock.now().saturating_add(pause.max(RetryStrategy::MIN_DELAY));
-        self.context.clock.sleep_until(until.min(end)).await;
-        self.context.clock.now() < end
-    }
+/// Sleeps for `pause`, and returns `false` if `end` came first.
+async fn sleep_within(context: &Context, pause: Duration, end: Moment) -> bool {
+    context.clock.sleep_until(context.clock.now().saturating_add(pause).min(end)).await;
+    context.clock.now() < end
 }
 
 /// Returns an exponential delay, with jitter, after consecutive failures.

@@ -89,6 +89,8 @@ pub(super) struct Schedule {
     due: Moment,
     /// The position in the last reply, and when a reply first showed that place.
     position: Option<(Position, Moment)>,
+    /// Whether a wakeup came after the last request was sent, whose reply may then be outdated.
+    was_woken: bool,
 }
 
 impl Schedule {
@@ -112,8 +114,18 @@ impl Schedule {
         self.due = self.due.min(moment);
     }
 
+    pub(super) fn on_sending(&mut self) {
+        self.was_woken = false;
+    }
+
+    pub(super) fn on_wakeup(&mut self) {
+        self.was_woken = true;
+        self.resend_now();
+    }
+
     /// Handles the news that this waiter is first, and that the lease before it ends at `end`.
     pub(super) fn on_next(&mut self, end: Moment, jitter: impl Fn(Duration) -> Duration) {
+        self.was_woken = true;
         self.resend_by(end.saturating_add(POLL_SPACING + jitter(POLL_SPACING)));
     }
 
@@ -149,7 +161,7 @@ impl Schedule {
             interval =
                 interval.min(left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)));
         }
-        self.due = now.saturating_add(interval);
+        self.due = if self.was_woken { Moment::START } else { now.saturating_add(interval) };
     }
 
     /// Handles a failure to subscribe. Each hand-off then waits for a poll, so waiters near the
@@ -254,6 +266,17 @@ mod tests {
             schedule.on_unsubscribed(&polling(), at(now));
             assert_eq!(schedule.due(), at(due));
         }
+    }
+
+    #[test]
+    fn reply_to_a_request_from_before_a_wakeup_does_not_postpone_the_next() {
+        let mut schedule = Schedule::default();
+        schedule.on_wakeup();
+        queue(&mut schedule, subscribed(), 1, 30_000, 0);
+        assert_eq!(schedule.due(), Moment::START);
+        schedule.on_sending();
+        queue(&mut schedule, subscribed(), 1, 30_000, 0);
+        assert_eq!(schedule.due(), at(10_000));
     }
 
     #[test]

@@ -1,0 +1,46 @@
+//! Extends the short lease of a hand-off before its caller starts work, unless the keeper can.
+
+use std::time::Duration;
+
+use crate::{
+    acquire::plan::Plan,
+    guard::Guard,
+    types::{Error, Renew},
+};
+
+/// A grant that may be shorter than the TTL.
+pub(super) struct Claim {
+    guard: Guard,
+    term: Duration,
+}
+
+impl Claim {
+    pub(super) const fn new(guard: Guard, term: Duration) -> Self {
+        Self { guard, term }
+    }
+
+    /// Renews the lease for the full TTL if that cannot be left to the keeper.
+    pub(super) async fn extend(&self, plan: &Plan) -> Result<(), Error> {
+        if !self.needs_extension(plan) {
+            return Ok(());
+        }
+        // `min_hold` does not apply until the caller has the lock.
+        self.guard.cell().limits.set_min_hold_enabled(false);
+        let renewed = self.guard.renew(plan.ttl().into()).await;
+        // The keeper may have succeeded meanwhile.
+        if self.needs_extension(plan) { renewed } else { Ok(()) }
+    }
+
+    fn needs_extension(&self, plan: &Plan) -> bool {
+        // A round trip can take twice as long as the grant took to arrive. If less than that remains,
+        // the claim could expire after the caller's work has started.
+        let is_late =
+            || self.guard.validity_left() < self.term / 3 * 2 && plan.mode().kind().is_held();
+        self.term < plan.ttl().into() && (plan.lease_options.renewal == Renew::Manual || is_late())
+    }
+
+    pub(super) fn into_guard(self) -> Guard {
+        self.guard.cell().limits.set_min_hold_enabled(true);
+        self.guard
+    }
+}
