@@ -20,18 +20,16 @@ use super::{
     attempt::PendingAcquire,
     result::AttemptResult,
     retake,
-    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, Pace, Strategy, jitter},
+    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, POLL_INTERVAL, Pace, Strategy},
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Registration, wake_winner},
+    engine::{Context, Registration, jitter, wake_winner},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
     types::Error,
 };
 
-/// Bounds the delay caused by a wakeup that went to a paused process.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// On a distant quorum, ballots are this many round trips apart, or they would keep colliding.
 const POLL_ROUND_TRIPS: u32 = 128;
 /// A waiter is woken by the first node, and again once a majority has chosen it, which rules out a

@@ -7,7 +7,7 @@
 //! Notifications are only hints. A timer fires when the blocking lease should expire, or at the
 //! polling interval if some holders send no notifications.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencelock_core::{Busy, EnqueueRequest};
 use fencelock_store::{Hints, rt};
@@ -15,13 +15,15 @@ use fencelock_store::{Hints, rt};
 use super::{
     attempt::PendingAcquire,
     result::AttemptResult,
-    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, Pace, Strategy, jitter},
+    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, POLL_INTERVAL, Pace, Strategy},
     wait_state::WaitState,
 };
-use crate::{engine::wake_winner, guard::Guard, lease::Mailbox, types::Error};
-
-/// Bounds the delay caused by a lost notification when all holders send them.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+use crate::{
+    engine::{jitter, wake_winner},
+    guard::Guard,
+    lease::Mailbox,
+    types::Error,
+};
 
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>, hints: Hints) -> Result<Guard, Error> {

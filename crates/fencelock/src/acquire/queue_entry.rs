@@ -31,12 +31,12 @@ use super::{
     plan::Plan,
     result::AttemptResult,
     retake,
-    retry::{back_off, jitter},
+    retry::back_off,
     wait_state::WaitState,
     withdrawal::{TokenOffer, Withdrawal},
 };
 use crate::{
-    engine::{Context, Registration},
+    engine::{Context, Registration, jitter},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
     types::{Error, Position, RetryAdvice},

@@ -6,7 +6,11 @@ use fencelock_core::{Backoff, Busy, Moment, RetryStrategy};
 use fencelock_store::rt;
 
 use super::{result::AttemptResult, wait_state::WaitState};
-use crate::{engine::Context, guard::Guard, types::Error};
+use crate::{
+    engine::{Context, jitter},
+    guard::Guard,
+    types::Error,
+};
 
 /// A way to repeat attempts on a busy lock.
 pub(super) trait Strategy {
@@ -106,8 +110,7 @@ pub(super) async fn back_off(
     tried_at: Moment,
 ) -> Result<(), Error> {
     let error = wait.failed(error, tried_at)?;
-    let pause = failure_pause(wait.failures);
-    wait.failures = wait.failures.saturating_add(1);
+    let pause = wait.failures.next_pause();
     let goes_on = sleep_within(wait.context, pause, wait.retry_limit(&error)).await;
     if goes_on { Ok(()) } else { Err(error) }
 }
@@ -118,24 +121,8 @@ async fn sleep_within(context: &Context, pause: Duration, end: Moment) -> bool {
     context.clock.now() < end
 }
 
-/// Returns an exponential delay, with jitter, after consecutive failures.
-pub(super) fn failure_pause(failures: u32) -> Duration {
-    let factor = 1u32.checked_shl(failures).unwrap_or(u32::MAX);
-    // A short outage is noticed quickly when it ends, and a long one costs little.
-    let longest = FAILURE_PAUSE_STEP.saturating_mul(failures);
-    let longest = longest.clamp(SHORT_OUTAGE_PAUSE, LONGEST_FAILURE_PAUSE);
-    let pause = FIRST_FAILURE_PAUSE.saturating_mul(factor).min(longest);
-    pause / 2 + jitter(pause / 2)
-}
-
-pub(super) fn jitter(span: Duration) -> Duration {
-    span.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX))
-}
-
 /// Spreads the retries of the waiters for an expired lease.
 pub(super) const AFTER_LEASE_END: Duration = Duration::from_millis(10);
 pub(super) const ONE_TICK: Duration = Duration::from_millis(1);
-const FIRST_FAILURE_PAUSE: Duration = Duration::from_millis(10);
-const SHORT_OUTAGE_PAUSE: Duration = Duration::from_millis(500);
-const FAILURE_PAUSE_STEP: Duration = Duration::from_millis(50);
-const LONGEST_FAILURE_PAUSE: Duration = Duration::from_secs(2);
+/// Bounds the delay caused by a wakeup that was lost, or that went to a paused process.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use fencelock_core::{Busy, Mode, Moment, Queued};
 
 use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
-    engine::{Context, LongWait},
+    engine::{Context, Failures, LongWait},
     lease::{Mailbox, Subscriber},
     types::{BusyView, Error, ErrorKind, HolderView, Position, rounded},
 };
@@ -70,8 +70,8 @@ pub(crate) struct WaitState<'a> {
     reported_error: bool,
     /// The last failure since the store's last normal reply, ignoring requests that were cut off.
     pub(super) last_error: Option<Error>,
-    /// The number of failures since that reply.
-    pub(super) failures: u32,
+    /// All failures since that reply.
+    pub(super) failures: Failures,
     /// The times of the first and latest rejected grant in the current incident.
     rejected: Option<(Moment, Moment)>,
     /// The attempts that were too late or unacknowledged. Each can cost the queue position.
@@ -127,7 +127,7 @@ impl<'a> WaitState<'a> {
             was_queued: false,
             reported_error: false,
             last_error: None,
-            failures: 0,
+            failures: Failures::default(),
             rejected: None,
             missed_turns: 0,
             requests: 0,
@@ -315,7 +315,7 @@ impl<'a> WaitState<'a> {
 
     fn refused(&mut self, busy: &Busy, position: Option<Position>) {
         let (view, now) = (BusyView { position, ..BusyView::of(busy) }, self.context.clock.now());
-        (self.was_refused, self.failures) = (true, 0);
+        (self.was_refused, self.failures) = (true, Failures::default());
         self.followers().for_each(|followers| followers.saw(&view, now, &self.mailbox));
         // The holder's own tasks may be waiting behind this one.
         if let Some(owner) = busy.holder.sharing.as_ref().and_then(|it| it.owner.as_ref())

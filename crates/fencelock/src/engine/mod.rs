@@ -7,6 +7,7 @@ mod gate;
 mod keeper;
 mod long_wait;
 mod owners;
+mod pause;
 mod reserve;
 mod reused;
 mod stalls;
@@ -20,6 +21,7 @@ pub(crate) use self::{
     keeper::{Job, Outstanding},
     long_wait::LongWait,
     owners::{Registration, is_held_by, wake_winner},
+    pause::{Failures, jitter},
     reserve::reserve_more,
     window::{Traffic, WindowSlot, closed, inspect},
 };

@@ -13,7 +13,10 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, InFlight, Job, Outstanding, checked_ttl, loss_reason, release_unconfirmed},
+    engine::{
+        Context, Failures, InFlight, Job, Outstanding, checked_ttl, loss_reason,
+        release_unconfirmed,
+    },
     lease::{Granted, LeaseCell, LeaseInfo, Policy, Renewal},
     types::{Error, ErrorKind, Renew, Ticket, metadata},
 };
@@ -199,6 +202,7 @@ impl<'a> Exchange<'a> {
     /// Sends the exchange, and resends it while the outcome is unknown.
     async fn run(&mut self, limit: Moment) -> Result<(Grant, Moment), Failure> {
         let context = self.context;
+        let mut failures = Failures::default();
         loop {
             let by = context.call_limit(limit);
             self.request.deadline = self.in_flight.add(context, by);
@@ -216,7 +220,7 @@ impl<'a> Exchange<'a> {
                 },
                 Err(error) => {
                     let again = error.is_transient() && error.outcome() == Outcome::Unknown;
-                    let next = context.clock.now().saturating_add(PAUSE);
+                    let next = context.clock.now().saturating_add(failures.next_pause());
                     if again && next < limit {
                         context.clock.sleep_until(next).await;
                         continue;
@@ -237,9 +241,6 @@ impl<'a> Exchange<'a> {
         self.context.store_error(error).with_names(&self.request.names)
     }
 }
-
-/// The delay between resends, while the connection is restored.
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 
 impl Drop for Exchange<'_> {
     fn drop(&mut self) {

@@ -7,7 +7,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Job, Outstanding, Traffic, WindowSlot, send_release},
+    engine::{Context, Failures, Job, Outstanding, Traffic, WindowSlot, send_release},
     lease::{Ending, LeaseCell},
     types::Error,
 };
@@ -43,8 +43,6 @@ impl Released {
 
 /// How long a release is retried before the keeper takes over, unless the store is slower.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 /// Works like [`try_release`], but returns `Unknown` on an error.
 pub(crate) async fn release(guard: Guard) -> Released {
@@ -130,7 +128,7 @@ pub(crate) async fn try_send(
     let end = context.clock.now().saturating_add(limit);
     let mut unsure = false;
     let mut previous = None;
-    let mut pause = FIRST_PAUSE;
+    let mut failures = Failures::default();
     loop {
         let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
         let now = context.clock.now();
@@ -143,13 +141,12 @@ pub(crate) async fn try_send(
         };
         drop(slot);
         unsure |= error.outcome() == Outcome::Unknown;
-        let next = context.clock.now().saturating_add(pause);
+        let next = context.clock.now().saturating_add(failures.next_pause());
         if !error.is_transient() || next >= end {
             return Err(context.last_cause(error, previous, end));
         }
         previous = Some(error);
         context.clock.sleep_until(next).await;
-        pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
     }
 }
 

@@ -10,7 +10,7 @@ use fencelock_store::{Outcome, rt};
 
 use super::{Guard, Released, detach, release};
 use crate::{
-    engine::{Context, checked_ttl, loss_reason},
+    engine::{Context, Failures, checked_ttl, loss_reason},
     types::{Error, ErrorKind, Renew, Ticket, holder},
 };
 
@@ -26,7 +26,6 @@ pub struct TokenLease {
 
 /// How long a renewal is retried if the store does not reply, unless one request may take longer.
 const RENEW_LIMIT: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(50);
 
 impl TokenLease {
     pub(crate) fn new(context: Arc<Context>, names: Names, token: Token) -> Self {
@@ -80,10 +79,11 @@ impl TokenLease {
         let end =
             self.context.patient_limit(now, Moment::NEVER).max(now.saturating_add(RENEW_LIMIT));
         let mut previous = None;
+        let mut failures = Failures::default();
         loop {
             let by = self.context.patient_limit(self.context.clock.now(), end);
             let response = self.context.renew(&request, by).await;
-            let next = self.context.clock.now().saturating_add(PAUSE);
+            let next = self.context.clock.now().saturating_add(failures.next_pause());
             match response.result.map(|reply| reply.answer) {
                 Ok(Renewed::Extended { remaining, .. }) => return Ok(remaining),
                 Ok(Renewed::NotHeld(why)) => {

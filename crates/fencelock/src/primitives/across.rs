@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     acquire::Attempt,
-    engine::{Context, loss_reason},
+    engine::{Context, Failures, loss_reason},
     guard::{Guard, GuardSet, Held, Released, ScopedLock, check_released, first, scope},
     types::{Error, ErrorKind, Order},
 };
@@ -251,12 +251,10 @@ async fn raise(
     to: FencingToken,
     end: Moment,
 ) -> Result<Option<FencingToken>, Error> {
-    const FIRST_PAUSE: Duration = Duration::from_millis(5);
-    const LONGEST_PAUSE: Duration = Duration::from_millis(100);
     let context: &Arc<Context> = guard.context();
     let named = |error: Error| error.with_lock(guard.names(), &context.display);
     let request = RaiseFenceRequest::new(guard.names().clone(), guard.cell().info.token, to);
-    let mut pause = FIRST_PAUSE;
+    let mut failures = Failures::default();
     loop {
         guard.check_live()?;
         let by = context.call_limit(guard.deadline());
@@ -279,13 +277,12 @@ async fn raise(
             Ok(_) => return Err(named(Error::unexpected_reply())),
             // The request is idempotent.
             Err(error) if error.is_transient() => {
-                let next = context.clock.now().saturating_add(pause);
+                let next = context.clock.now().saturating_add(failures.next_pause());
                 // Renewals keep moving the deadline, so apply the wait limit too.
                 if next >= guard.deadline().min(end) {
                     return Err(named(Error::from_store(error)));
                 }
                 context.clock.sleep_until(next).await;
-                pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }

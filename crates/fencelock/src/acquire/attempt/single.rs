@@ -1,12 +1,11 @@
 //! Drives an attempt that does not queue, as `try_lock` and polling waiters make it.
 
-use std::time::Duration;
-
 use fencelock_store::Outcome;
 
 use super::PendingAcquire;
 use crate::{
     acquire::{result::AttemptResult, wait_state::WaitState},
+    engine::Failures,
     types::Error,
 };
 
@@ -43,7 +42,7 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
             return pending.failed(error.with_outcome(Outcome::NotDone)).map(AttemptResult::Failed);
         }
     }
-    let mut pause = FIRST_PAUSE;
+    let mut failures = Failures::default();
     let mut previous = None;
     loop {
         if context.is_closed() {
@@ -60,19 +59,14 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
             }
             Err(error) => {
                 let (transient, limit) = (error.is_transient(), wait.request_limit());
-                let next = context.clock.now().saturating_add(pause);
+                let next = context.clock.now().saturating_add(failures.next_pause());
                 if !transient || !pending.is_uncertain() || next >= limit {
                     let error = context.last_cause(error, previous, limit);
                     return pending.failed(error).map(AttemptResult::Failed);
                 }
                 previous = Some(error);
                 context.clock.sleep_until(next).await;
-                pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
             }
         }
     }
 }
-
-/// The first delay between resends, while the connection is restored.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);

@@ -12,11 +12,11 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use fencelock_core::{Mode, Moment, Names, ReleaseRequest, Released, Token};
-use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult, rt};
+use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult};
 
 use super::precedence::{PendingReleases, Precedence, Release};
 use crate::{
-    engine::{cleanup::send_release, context::Context},
+    engine::{cleanup::send_release, context::Context, pause::jitter},
     lease::{Copies, LeaseCell},
     types::Error,
 };
@@ -199,8 +199,8 @@ impl Job {
         if now >= self.give_up {
             return None;
         }
-        let jitter = self.pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX) / 4.0);
-        let pause = (self.pause - jitter).min(until_refused.saturating_add(FIRST_PAUSE));
+        let pause =
+            (self.pause - jitter(self.pause / 4)).min(until_refused.saturating_add(FIRST_PAUSE));
         let again = now.saturating_add(pause).min(self.give_up);
         // A late copy is rare, so a confirmed release is repeated only a few times.
         self.pause = match self.confirmed {
@@ -246,6 +246,7 @@ impl Drop for RunningJob {
 #[cfg(test)]
 mod tests {
     use fencelock_core::{LockName, StoreTime};
+    use fencelock_store::rt;
 
     use super::*;
 

@@ -1,14 +1,11 @@
 //! The guards and scoped view of a read-write lock.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use fencelock_core::{DowngradeRequest, Downgraded, FencingToken, Token};
 
 use crate::{
-    engine::{Context, loss_reason},
+    engine::{Context, Failures, loss_reason},
     guard::{Guard, Held},
     primitives::macros::{guard_methods, held_methods, shared_leak},
     types::{Error, SharedToken, Ticket},
@@ -136,16 +133,12 @@ impl WriteGuard {
     }
 }
 
-/// The first retry delay if the store does not reply.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-
 /// Converts the lease to a shared one. The request is idempotent.
 async fn downgrade(guard: &Guard) -> Result<(), Error> {
     let context: &Arc<Context> = guard.context();
     let named = |error: Error| error.with_lock(guard.names(), &context.display);
     let request = DowngradeRequest::new(guard.name().clone(), guard.cell().info.token);
-    let mut pause = FIRST_PAUSE;
+    let mut failures = Failures::default();
     loop {
         guard.check_live()?;
         let by = context.call_limit(guard.deadline());
@@ -163,12 +156,11 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
             }
             Ok(_) => return Err(named(Error::unexpected_reply())),
             Err(error) if error.is_transient() => {
-                let next = context.clock.now().saturating_add(pause);
+                let next = context.clock.now().saturating_add(failures.next_pause());
                 if next >= guard.deadline() {
                     return Err(named(Error::from_store(error)));
                 }
                 context.clock.sleep_until(next).await;
-                pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }
