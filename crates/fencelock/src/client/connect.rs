@@ -144,7 +144,8 @@ impl ClientBuilder {
     ///
     /// A store that has been replying slowly gets three round trips instead. A call that waits also
     /// doubles the timeout after each request without a reply. Both stop at five times this value.
-    /// The reply to an automatic renewal counts for as long as its lease is valid.
+    /// The reply to an automatic renewal counts for as long as its lease is valid, and
+    /// [`Guard::renew`](crate::Guard::renew) has its own limit.
     pub fn request_timeout(mut self, request_timeout: Duration) -> Self {
         self.settings.request_timeout = request_timeout;
         self.has_request_timeout = true;

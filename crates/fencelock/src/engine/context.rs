@@ -228,7 +228,7 @@ impl Context {
         cell: &LeaseCell,
         request: &RenewRequest,
     ) -> Option<Response<Renewed>> {
-        let by = self.patient_limit(self.clock.now(), cell.deadline());
+        let by = self.lease_limit(cell.deadline());
         if cell.renewal_sent(request.ttl, by) { Some(self.renew(request, by).await) } else { None }
     }
 
@@ -313,6 +313,14 @@ impl Context {
     pub(crate) fn patient_limit(&self, now: Moment, limit: Moment) -> Moment {
         let timeout = self.round_trip.timeout(self.settings.request_timeout, MAX_STRETCH);
         self.call_limit_from(now, limit).max(now.saturating_add(timeout).min(limit))
+    }
+
+    /// Returns the timeout for a holder's request about a lease that ends at `deadline`. Even the
+    /// first slow reply counts, as long as half of the lease remains for another attempt.
+    pub(crate) fn lease_limit(&self, deadline: Moment) -> Moment {
+        let (now, longest) = (self.clock.now(), self.settings.request_timeout * MAX_STRETCH);
+        let timeout = (deadline.saturating_since(now) / 2).min(longest);
+        self.patient_limit(now, deadline).max(now.saturating_add(timeout))
     }
 
     /// Returns how long the store may take to reply before that is unusual.

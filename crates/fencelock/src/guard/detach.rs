@@ -39,7 +39,7 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         let mut request = exchange_request(context, &cell.info.names, cell.info.token, ttl)?;
         request.metadata = cell.info.metadata.clone();
         let (to, mut exchange) = (request.to, Exchange::new(context, request));
-        let limit = context.call_limit(cell.deadline());
+        let limit = context.lease_limit(cell.deadline());
         let (grant, _) = exchange.run(limit).await.map_err(|why| match why {
             Failure::NotHeld(reason) => {
                 context.lose(cell, reason);
@@ -204,7 +204,7 @@ impl<'a> Exchange<'a> {
         let context = self.context;
         let mut failures = Failures::default();
         loop {
-            let by = context.call_limit(limit);
+            let by = context.patient_limit(context.clock.now(), limit);
             self.request.deadline = self.in_flight.add(context, by);
             self.outstanding = Some(Outstanding::new(context, self.clean_up()));
             let response = context.call(context.store.exchange_token(&self.request, by)).await;

@@ -24,7 +24,7 @@ pub struct TokenLease {
     pub(crate) value: Option<Arc<Proof>>,
 }
 
-/// How long a renewal is retried if the store does not reply, unless one request may take longer.
+/// For how long a renewal is retried. The last request still gets its whole timeout.
 const RENEW_LIMIT: Duration = Duration::from_secs(2);
 
 impl TokenLease {
@@ -75,13 +75,11 @@ impl TokenLease {
         let hint = "the lease was not released, but rely only on its previous expiry";
         let failed = |error: Error| named(error.with_hint(hint));
         let request = self.renew_request(ttl);
-        let now = self.context.clock.now();
-        let end =
-            self.context.patient_limit(now, Moment::NEVER).max(now.saturating_add(RENEW_LIMIT));
+        let end = self.context.clock.now().saturating_add(RENEW_LIMIT);
         let mut previous = None;
         let mut failures = Failures::default();
         loop {
-            let by = self.context.patient_limit(self.context.clock.now(), end);
+            let by = self.context.patient_limit(self.context.clock.now(), Moment::NEVER);
             let response = self.context.renew(&request, by).await;
             let next = self.context.clock.now().saturating_add(failures.next_pause());
             match response.result.map(|reply| reply.answer) {
@@ -104,7 +102,7 @@ impl TokenLease {
                 Ok(_) if next < end => {}
                 Ok(_) => return Err(failed(Error::unconfirmed_renewal())),
             }
-            self.context.clock.sleep_until(next.min(Moment::NEVER)).await;
+            self.context.clock.sleep_until(next).await;
             rt::yield_now().await;
         }
     }

@@ -170,7 +170,8 @@ async fn shorten(context: &Context, lease: &RenewRequest, limit: Moment) -> Stor
     let mut request = ShortenRequest::new(lease.names.clone(), lease.token, lease.ttl);
     request.retain = lease.retain;
     request.value.clone_from(&lease.value);
-    context.call(context.store.shorten(&request, context.call_limit(limit))).await.result
+    let by = context.patient_limit(context.clock.now(), limit);
+    context.call(context.store.shorten(&request, by)).await.result
 }
 
 /// Returns the shortest ttl of the lease's names, or the reason why it is not held.

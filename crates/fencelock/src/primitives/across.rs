@@ -257,7 +257,7 @@ async fn raise(
     let mut failures = Failures::default();
     loop {
         guard.check_live()?;
-        let by = context.call_limit(guard.deadline());
+        let by = context.patient_limit(context.clock.now(), guard.deadline());
         let response = context.call(context.store.raise_fence(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             Ok(Raised::Raised) => return Ok(None),
