@@ -32,8 +32,8 @@ use crate::fork;
 /// Synchronisation primitives for tasks.
 pub mod sync {
     pub use tokio::sync::{
-        Mutex, MutexGuard, Notify, OnceCell, OwnedMutexGuard, SetOnce, broadcast, mpsc, oneshot,
-        watch,
+        Mutex, MutexGuard, Notify, OnceCell, OwnedMutexGuard, Semaphore, SemaphorePermit, SetOnce,
+        broadcast, mpsc, oneshot, watch,
     };
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A node that is down collects one pending release per lease, and independent retries would swamp
 //! a busy client. They therefore run one at a time, with a growing pause, until the node replies.
+//! Even then only a few run at once, or their backlog would make the node time out again.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -12,11 +13,22 @@ use fencelock_core::Moment;
 use fencelock_store::{Clock, rt};
 
 /// The retry state of one node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Backoff {
+    slots: rt::sync::Semaphore,
     turns: rt::sync::Mutex<()>,
     state: Mutex<State>,
 }
+
+impl Default for Backoff {
+    fn default() -> Self {
+        let slots = rt::sync::Semaphore::new(Self::MOST_AT_ONCE);
+        Self { slots, turns: rt::sync::Mutex::default(), state: Mutex::default() }
+    }
+}
+
+/// The right to send one retry, which is the only one if the node is failing.
+type Turn<'a> = (rt::sync::SemaphorePermit<'a>, Option<rt::sync::MutexGuard<'a, ()>>);
 
 /// Set while the node fails.
 type State = Option<Failing>;
@@ -30,22 +42,20 @@ struct Failing {
 impl Backoff {
     pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(20);
     pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+    const MOST_AT_ONCE: usize = 16;
 
     /// Waits until the node may be tried, or returns `None` at `until`. Hold the result for the
     /// duration of the request.
-    pub(crate) async fn turn(
-        &self,
-        clock: &Clock,
-        until: Moment,
-    ) -> Option<Option<rt::sync::MutexGuard<'_, ()>>> {
+    pub(crate) async fn turn(&self, clock: &Clock, until: Moment) -> Option<Turn<'_>> {
+        let slot = clock.timeout_at(until, self.slots.acquire()).await?.ok()?;
         if self.state().is_none() {
-            return Some(None);
+            return Some((slot, None));
         }
         let turn = clock.timeout_at(until, self.turns.lock()).await?;
         // An earlier retry may have succeeded.
-        let Some(Failing { again_at, .. }) = *self.state() else { return Some(None) };
+        let Some(Failing { again_at, .. }) = *self.state() else { return Some((slot, None)) };
         clock.sleep_until(again_at.min(until)).await;
-        (clock.now() < until).then_some(Some(turn))
+        (clock.now() < until).then_some((slot, Some(turn)))
     }
 
     /// Resets the pause after a reply.
@@ -95,7 +105,7 @@ mod tests {
         let clock = Clock::Manual(manual.clone());
         let end = manual.now().saturating_add(Duration::from_millis(1));
         let turn = backoff.turn(&clock, end).await;
-        assert!(matches!(turn, Some(None)), "a healthy node needs no turn");
+        assert!(matches!(turn, Some((_, None))), "a healthy node needs no turn");
         backoff.failed(manual.now());
         let mut waiting = std::pin::pin!(backoff.turn(&clock, end));
         let early = rt::first(waiting.as_mut(), rt::yield_now()).await;

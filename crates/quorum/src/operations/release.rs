@@ -116,7 +116,10 @@ pub(crate) async fn release(
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.release(request, by));
     round.forward_results();
-    round.until(|results| verdict(quorum, results).is_some()).await;
+    let is_decided = |results: &[_]| verdict(quorum, results).is_some();
+    round.until(|results| answered(results) >= quorum.needed || is_decided(results)).await;
+    quorum.measure(round.results(), now);
+    round.until(is_decided).await;
     match verdict(quorum, round.results()) {
         Some(answer) => Ok(Reply::new(answer)),
         None => {
