@@ -1,6 +1,6 @@
 //! Sends releases, both for known leases and for requests whose outcome is unknown.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use fencelock_core::{
     Moment, NotHeld, ReleaseRequest, Released, RenewRequest, Renewed, ShortenRequest, Shortened,
@@ -17,8 +17,23 @@ use crate::{
 /// The error message when an earlier request with the same value does not finish in time.
 pub(crate) const REQUEST_IN_FLIGHT: &str = "an earlier request for this lock is still in progress";
 
+/// Runs [`send_release`] in a slot of a window, until `limit` at the latest.
+pub(crate) async fn release_in(
+    slot: &WindowSlot,
+    context: &Context,
+    request: &ReleaseRequest,
+    min_hold_end: Moment,
+    limit: Moment,
+) -> StoreResult<Released> {
+    let now = context.clock.now();
+    let sending =
+        send_release(context, request, min_hold_end, now, context.patient_limit(now, limit));
+    rt::pin!(sending);
+    slot.send(context, now, sending, Result::is_ok).await
+}
+
 /// Releases a lease or, before `min_hold_end`, leaves it to expire at that time.
-pub(crate) async fn send_release(
+pub(super) async fn send_release(
     context: &Context,
     request: &ReleaseRequest,
     min_hold_end: Moment,
@@ -92,50 +107,23 @@ fn ended(why: &NotHeld) -> Released {
 /// no copy of the request can arrive.
 ///
 /// The acquire's `window` slot is kept until that first release ends, because the store may not
-/// have read the acquire yet. Its reply counts for the window in place of the acquire's.
+/// have read the acquire yet. Its reply counts for the window in place of the acquire's. Without
+/// room in the window, the keeper sends the first release too.
 pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Option<WindowSlot>) {
-    let (permit, has_room) = CleanupPermit::begin(context);
-    if rt::runtime_id().is_none() || !(has_room || window.is_some()) {
-        return context.keeper.push(job);
-    }
+    let slot = || window.or_else(|| WindowSlot::try_for_release(context, job.names()));
+    let Some(slot) = rt::runtime_id().and_then(|_| slot()) else { return context.keeper.push(job) };
     // The keeper steps in if this runtime is blocked or ends. Sending both releases at once would
     // make a cancelled call cost more than a successful one.
     let (request, now) = (job.request().clone(), context.clock.now());
     let due = context.call_limit_from(now, now.saturating_add(context.expected_reply()));
     let backup = context.keeper.push_backup(job, due);
+    let context = Arc::clone(context);
     try_spawn(async move {
-        let (context, now) = (&permit.0, permit.0.clock.now());
-        let by = context.patient_limit(now, Moment::NEVER);
-        let sending = send_release(context, &request, Moment::START, now, by);
-        rt::pin!(sending);
-        let result = match &window {
-            Some(slot) => slot.send(context, now, sending, Result::is_ok).await,
-            None => sending.await,
-        };
+        let result = release_in(&slot, &context, &request, Moment::START, Moment::NEVER).await;
         if let (Some(backup), Ok(reply)) = (backup, result) {
-            context.keeper.answered(context, backup, reply);
+            context.keeper.answered(&context, backup, reply);
         }
     });
-}
-
-/// Limits the number of clean-up releases on the application's runtimes.
-struct CleanupPermit(Arc<Context>);
-
-impl CleanupPermit {
-    /// Each lasts at most one request, so more than this means that the store is unresponsive.
-    const MAX: usize = 128;
-
-    /// Counts a release, and returns whether it is within the limit.
-    fn begin(context: &Arc<Context>) -> (Self, bool) {
-        let running = context.inline_cleanups.fetch_add(1, Ordering::Relaxed);
-        (Self(Arc::clone(context)), running < Self::MAX)
-    }
-}
-
-impl Drop for CleanupPermit {
-    fn drop(&mut self) {
-        self.0.inline_cleanups.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Counts the copies of one request that the store may execute without the client seeing a reply.

@@ -6,7 +6,7 @@ use std::{
     panic::{self, AssertUnwindSafe},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -107,8 +107,6 @@ pub(crate) struct Context {
     /// When a request last failed as [pending](StoreError::pending), in nanoseconds.
     last_pending: AtomicU64,
     closed: AtomicBool,
-    /// How many releases of unknown grants run outside the keeper.
-    pub(crate) inline_cleanups: AtomicUsize,
     pub(crate) reused: ReusedValues,
 }
 
@@ -154,7 +152,6 @@ impl Context {
             reached: AtomicBool::new(false),
             last_pending: AtomicU64::new(0),
             closed: AtomicBool::new(false),
-            inline_cleanups: AtomicUsize::new(0),
             reused: ReusedValues::default(),
         }
     }

@@ -15,7 +15,7 @@ pub(crate) mod subscriptions;
 mod window;
 
 pub(crate) use self::{
-    cleanup::{InFlight, REQUEST_IN_FLIGHT, release_unconfirmed, send_release},
+    cleanup::{InFlight, REQUEST_IN_FLIGHT, release_in, release_unconfirmed},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
     gate::{Gate, Policy, SlotHandle},
     keeper::{Job, Outstanding},

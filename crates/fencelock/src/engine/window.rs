@@ -39,12 +39,16 @@ pub(crate) enum Traffic {
     /// An acquire from a holder, or whose token may already have a lease or queue entry.
     Urgent,
     Release,
+    /// A release that the keeper repeats. These have a window of their own, which starts small
+    /// because the store has just been slow.
+    Repeat,
 }
 
 #[derive(PartialEq, Eq, Hash)]
 struct Key {
     runtime: Option<rt::RuntimeId>,
     shard: u64,
+    is_for_repeats: bool,
 }
 
 /// The windows of a client.
@@ -52,15 +56,19 @@ struct Key {
 pub(crate) struct Windows(Mutex<HashMap<Key, Arc<Gate<Window>>>>);
 
 impl Windows {
-    fn get(&self, key: Key) -> Arc<Gate<Window>> {
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn get(context: &Context, names: &Names, traffic: Traffic) -> Arc<Gate<Window>> {
+        let (shard, is_for_repeats) =
+            (context.store.shard(names.first()), traffic == Traffic::Repeat);
+        let key = Key { runtime: rt::runtime_id(), shard, is_for_repeats };
+        let mut windows = context.windows.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(window) = windows.get(&key) {
             return Arc::clone(window);
         }
         if windows.len() >= MAX_IDLE_WINDOWS {
             windows.retain(|_, window| Arc::strong_count(window) > 1);
         }
-        Arc::clone(windows.entry(key).or_insert_with(|| Gate::new(Window::default())))
+        let size = if is_for_repeats { MIN_SIZE } else { INITIAL_SIZE };
+        Arc::clone(windows.entry(key).or_insert(Gate::new(Window { size, ..Window::default() })))
     }
 }
 
@@ -68,6 +76,11 @@ impl Windows {
 pub(crate) struct WindowSlot(SlotHandle<Window>);
 
 impl WindowSlot {
+    /// Takes room for a release if there is any.
+    pub(super) fn try_for_release(context: &Context, names: &Names) -> Option<Self> {
+        Windows::get(context, names, Traffic::Release).try_enter(&Traffic::Release).ok().map(Self)
+    }
+
     /// Waits for room in the window until `limit`, which may move later meanwhile.
     pub(crate) async fn acquire(
         context: &Context,
@@ -75,16 +88,13 @@ impl WindowSlot {
         traffic: Traffic,
         limit: impl Fn() -> Moment,
     ) -> Result<Self, StoreError> {
-        let window = context
-            .windows
-            .get(Key { runtime: rt::runtime_id(), shard: context.store.shard(names.first()) });
-        let handle = match window.try_enter(&traffic) {
+        let handle = match Windows::get(context, names, traffic).try_enter(&traffic) {
             Ok(handle) => return Ok(Self(handle)),
             Err(handle) => handle,
         };
         let start = context.clock.now();
         while !handle.admitted(context, &traffic, limit()).await {
-            if context.is_closed() && traffic == Traffic::Release {
+            if context.is_closed() && matches!(traffic, Traffic::Release | Traffic::Repeat) {
                 // The store is about to close, so this is the last chance to free the lock.
                 break;
             }
@@ -168,7 +178,7 @@ impl Policy for Window {
         match traffic {
             Traffic::Acquire => Lane::Normal,
             Traffic::Urgent => Lane::Express,
-            Traffic::Release => Lane::Priority,
+            Traffic::Release | Traffic::Repeat => Lane::Priority,
         }
     }
 }

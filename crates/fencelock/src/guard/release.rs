@@ -7,7 +7,7 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Failures, Job, Outstanding, Traffic, WindowSlot, send_release},
+    engine::{Context, Failures, Job, Outstanding, Traffic, WindowSlot, release_in},
     lease::{Ending, LeaseCell},
     types::Error,
 };
@@ -118,7 +118,7 @@ pub(crate) async fn try_release(guard: Guard) -> Result<Released, Error> {
     })
 }
 
-/// Retries [`send_release`] for up to two seconds. Fails on a refusal or without a reply.
+/// Retries a release for up to two seconds. Fails on a refusal or without a reply.
 pub(crate) async fn try_send(
     context: &Context,
     request: &ReleaseRequest,
@@ -131,11 +131,7 @@ pub(crate) async fn try_send(
     let mut failures = Failures::default();
     loop {
         let slot = WindowSlot::acquire(context, &request.names, Traffic::Release, || end).await?;
-        let now = context.clock.now();
-        let sending =
-            send_release(context, request, min_hold_end, now, context.patient_limit(now, end));
-        rt::pin!(sending);
-        let error = match slot.send(context, now, sending, Result::is_ok).await {
+        let error = match release_in(&slot, context, request, min_hold_end, end).await {
             Ok(reply) => return Ok(answer(reply.answer, unsure)),
             Err(error) => error,
         };

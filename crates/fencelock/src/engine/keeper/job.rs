@@ -16,7 +16,12 @@ use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult};
 
 use super::precedence::{PendingReleases, Precedence, Release};
 use crate::{
-    engine::{cleanup::send_release, context::Context, pause::jitter},
+    engine::{
+        cleanup::{release_in, send_release},
+        context::Context,
+        pause::jitter,
+        window::{Traffic, WindowSlot},
+    },
     lease::{Copies, LeaseCell},
     types::Error,
 };
@@ -30,6 +35,8 @@ pub(crate) struct Job {
     /// Whether scoped work is still running, so that nothing may be sent.
     pub(super) deferred: bool,
     is_read: bool,
+    /// Whether the caller or an earlier attempt has sent this release.
+    is_repeat: bool,
     /// Set until the first attempt has ended.
     precedence: Option<Precedence>,
     copies: Copies,
@@ -84,6 +91,7 @@ impl Job {
             give_up,
             deferred: false,
             is_read: false,
+            is_repeat: false,
             precedence: None,
             copies,
             pause: FIRST_PAUSE,
@@ -101,7 +109,7 @@ impl Job {
     /// Makes later acquires of the same names wait for the first attempt.
     pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>, is_backup: bool) -> Self {
         let release = Release { is_read: self.is_read, is_backup };
-        Self { precedence: Some(pending.add(self.names(), release)), ..self }
+        Self { precedence: Some(pending.add(self.names(), release)), is_repeat: is_backup, ..self }
     }
 
     pub(crate) const fn request(&self) -> &ReleaseRequest {
@@ -146,14 +154,27 @@ impl Job {
     }
 
     /// Makes one attempt. Returns the retry time and the job unless it is finished.
-    async fn work(self, context: &Context) -> Option<(Moment, Self)> {
+    async fn work(mut self, context: &Context) -> Option<(Moment, Self)> {
         if self.deferred {
             // The work outlasted the lease, which has now expired.
             return None;
         }
         let now = context.clock.now();
         let by = context.patient_limit(now, Moment::NEVER);
-        let result = send_release(context, &self.request, self.min_hold_end, now, by).await;
+        let (request, min_hold_end) = (&self.request, self.min_hold_end);
+        // Unlimited repeats would keep a slow store so busy that each of them timed out too.
+        let result = if self.is_repeat {
+            match WindowSlot::acquire(context, self.names(), Traffic::Repeat, || by).await {
+                Ok(slot) => release_in(&slot, context, request, min_hold_end, Moment::NEVER).await,
+                // The jobs of other servers get their turn first.
+                Err(_) => {
+                    self.precedence = None;
+                    return (by < self.give_up).then_some((by, self));
+                }
+            }
+        } else {
+            send_release(context, request, min_hold_end, now, by).await
+        };
         self.after(context, result)
     }
 
@@ -169,7 +190,7 @@ impl Job {
     }
 
     fn after(mut self, context: &Context, result: StoreResult<Released>) -> Option<(Moment, Self)> {
-        self.precedence = None;
+        (self.precedence, self.is_repeat) = (None, true);
         let mut until_refused = Duration::MAX;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,
