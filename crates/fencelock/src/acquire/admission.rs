@@ -77,9 +77,8 @@ fn class(wait: &WaitState<'_>) -> Option<Class> {
     if !mode.kind().is_held() || wait.plan.chosen_token().is_some() {
         return None;
     }
-    let is_ordered = wait.context.store.capabilities().queue && !wait.plan.is_barging();
     Some(match mode {
-        _ if is_ordered => Class::Ordered(mode.kind(), mode.limit()),
+        _ if wait.is_ordered() => Class::Ordered(mode.kind(), mode.limit()),
         Mode::Owned(_) => Class::AnyOwner,
         _ => Class::Unordered(mode.clone()),
     })
@@ -90,7 +89,7 @@ async fn enter(
     wait: &mut WaitState<'_>,
     queue: Arc<Gate<Queue>>,
 ) -> Result<SlotHandle<Queue>, Error> {
-    let is_strict = wait.options.order == Order::Strict && wait.context.store.capabilities().queue;
+    let is_strict = wait.options.order == Order::Strict && wait.is_ordered();
     let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
     let handle = match queue.try_enter(&waiter) {
         Ok(handle) => handle,

@@ -48,6 +48,8 @@ pub(crate) struct PendingAcquire {
     outstanding: Option<Outstanding>,
     /// Kept until the store has certainly read the request.
     slot: Option<WindowSlot>,
+    /// Whether no request has used that slot yet.
+    is_admitted: bool,
     /// Set if the keeper may release the token of a stalled task.
     offer: Option<TokenOffer>,
     /// Whether the token is in the store's queue.
@@ -75,6 +77,7 @@ impl PendingAcquire {
             in_flight: InFlight::default(),
             outstanding: None,
             slot: None,
+            is_admitted: false,
             offer: None,
             queued: false,
             is_whole: false,

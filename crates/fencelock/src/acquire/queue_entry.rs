@@ -262,7 +262,7 @@ impl QueueEntry {
 
     async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         self.context.keeper.start()?;
-        let (tokens_wanted, should_barge) = (wait.tokens_wanted(), self.should_barge());
+        let should_barge = self.should_barge();
         let (context, plan) = (Arc::clone(&self.context), &self.plan);
         let pending = self.pending.get_or_insert_with(|| {
             let mut pending = PendingAcquire::new(&context, plan);
@@ -271,7 +271,19 @@ impl QueueEntry {
             }
             pending
         });
+        let tried_at = context.clock.now();
         if !pending.can_resume(wait) {
+            // A wakeup or a subscription may arrive during the wait for room.
+            let is_heartbeat = self.schedule.is_heartbeat();
+            let admitted = rt::select! {
+                biased;
+                admitted = pending.admit(wait, is_heartbeat) => admitted,
+                () = self.mailbox.notified(), if is_heartbeat => return Ok(None),
+            };
+            if let Err(error) = admitted {
+                return back_off(wait, pending.failed(error)?, tried_at).await.map(|()| None);
+            }
+            let tokens_wanted = wait.tokens_wanted();
             self.schedule.on_sending();
             let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
             let keeps = plan.names().len() > 1 && context.clock.now() < self.reservations.until();
@@ -291,7 +303,6 @@ impl QueueEntry {
         }
         let &AcquireRequest { listener, place, barging: barges, reserve, .. } = pending.request();
         let subscribed = listener.is_some();
-        let tried_at = context.clock.now();
         self.tried_at = tried_at;
         wait.requests = wait.requests.saturating_add(1);
         wait.trace.count_request();

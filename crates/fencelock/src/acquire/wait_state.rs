@@ -183,6 +183,12 @@ impl<'a> WaitState<'a> {
         self.end == self.start
     }
 
+    /// Returns `true` if the store serves this call in its order of arrival.
+    pub(super) fn is_ordered(&self) -> bool {
+        let is_queued = !self.is_single_attempt() && self.options.retry.is_none();
+        is_queued && !self.plan.is_barging() && self.context.store.capabilities().queue
+    }
+
     /// Returns `true` if the wait limit is at least a round trip.
     pub(super) fn outlasts_a_reply(&self) -> bool {
         self.end.saturating_since(self.start) >= self.context.round_trip.typical()

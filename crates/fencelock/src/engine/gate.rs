@@ -64,12 +64,12 @@ pub(crate) trait Policy: Send + 'static {
     }
 }
 
-/// Which of a gate's queues a task joins.
+/// Which of a gate's queues a task joins. The first three take turns, so that none can starve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     Normal,
-    /// Alternates with `Normal`, so that neither can starve.
     Express,
+    Background,
     /// Is served first, and does not count the slots of the other lanes against its capacity.
     Priority,
 }
@@ -83,7 +83,7 @@ struct State<P: Policy> {
     policy: P,
     handles: u64,
     /// The waiters of each lane, by handle number.
-    lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 3],
+    lanes: [BTreeMap<u64, (P::Waiter, Waker)>; 4],
     next_lane: usize,
     slots: BTreeMap<u64, Slot<P::Baton>>,
     /// How many of them belong to the priority lane.
@@ -216,14 +216,17 @@ impl<P: Policy> State<P> {
     }
 
     fn admit_next(&mut self) -> Option<Waker> {
-        let order = [Lane::Priority as usize, self.next_lane, self.next_lane ^ 1];
-        let lane = order.into_iter().find(|lane| !self.lanes[*lane].is_empty())?;
+        let priority = Lane::Priority as usize;
+        let mut order = (priority..=priority).chain(self.next_lane..priority).chain(0..priority);
+        let lane = order.find(|lane| !self.lanes[*lane].is_empty())?;
         let (_, (waiter, _)) = self.lanes[lane].first_key_value()?;
         if !self.has_room(waiter) {
             return None;
         }
         let (number, (waiter, waker)) = self.lanes[lane].pop_first()?;
-        self.next_lane ^= usize::from(lane == self.next_lane);
+        if lane != priority {
+            self.next_lane = lane + 1;
+        }
         self.occupy(number, P::lane(&waiter));
         self.starting = P::ORDERED.then_some(number);
         Some(waker)

@@ -5,9 +5,8 @@
 //! the window. A window grows while replies are prompt and halves when they are late, which keeps
 //! the server's backlog well below the request timeout.
 //!
-//! Requests whose token may already hold a lease or queue entry alternate with new acquires.
-//! Serving them last would let their entries expire, and serving them first would let polling
-//! starve new callers.
+//! New acquires, urgent requests and heartbeats take turns. Serving heartbeats last would let their
+//! entries expire, and serving them in order would delay the one waiter whose turn has come.
 
 use std::{
     collections::HashMap,
@@ -38,6 +37,8 @@ pub(crate) enum Traffic {
     Acquire,
     /// An acquire from a holder, or whose token may already have a lease or queue entry.
     Urgent,
+    /// A request that only keeps an entry far back in a queue alive.
+    Heartbeat,
     Release,
     /// A release that the keeper repeats. These have a window of their own, which starts small
     /// because the store has just been slow.
@@ -178,6 +179,7 @@ impl Policy for Window {
         match traffic {
             Traffic::Acquire => Lane::Normal,
             Traffic::Urgent => Lane::Express,
+            Traffic::Heartbeat => Lane::Background,
             Traffic::Release | Traffic::Repeat => Lane::Priority,
         }
     }

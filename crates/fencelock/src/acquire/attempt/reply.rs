@@ -204,7 +204,7 @@ impl PendingAcquire {
     }
 
     /// Converts a store error, returning `Ok` if it is transient.
-    pub(super) fn failed(&self, error: StoreError) -> Result<Error, Error> {
+    pub(crate) fn failed(&self, error: StoreError) -> Result<Error, Error> {
         let transient = error.is_transient();
         let unknown = self.is_uncertain();
         let error = self.context.store_error(error).with_names(&self.request.names);

@@ -73,44 +73,48 @@ impl PendingAcquire {
     }
 
     /// Waits for room in the client's window, unless this request has a slot that it has not used.
-    pub(super) async fn admit(&mut self, wait: &WaitState<'_>) -> Result<(), StoreError> {
-        let is_follow_up = self.queued || self.is_uncertain();
-        if self.slot.is_none() || is_follow_up {
-            self.slot = None;
-            let is_urgent = is_follow_up || self.is_from_a_holder();
-            let traffic = if is_urgent { Traffic::Urgent } else { Traffic::Acquire };
-            let (names, limit) = (&self.request.names, wait.admission_limit());
-            let cancellation = Cancellation { wait, outstanding: None };
-            if !is_follow_up {
-                self.follow_own_releases(limit()).await;
-            }
-            let slot = WindowSlot::acquire(&self.context, names, traffic, limit).await;
-            cancellation.disarm();
-            self.slot = Some(slot?);
+    pub(crate) async fn admit(
+        &mut self,
+        wait: &WaitState<'_>,
+        is_heartbeat: bool,
+    ) -> Result<(), StoreError> {
+        if self.is_admitted {
+            return Ok(());
         }
+        self.slot = None;
+        let is_follow_up = self.queued || self.is_uncertain();
+        let traffic = match is_follow_up || self.is_from_a_holder() {
+            true if is_heartbeat => Traffic::Heartbeat,
+            true => Traffic::Urgent,
+            false => Traffic::Acquire,
+        };
+        let (context, names, limit) = (&self.context, &self.request.names, wait.admission_limit());
+        let cancellation = Cancellation { wait, outstanding: None };
+        if !is_follow_up {
+            self.follow_own_releases(wait, limit()).await;
+        }
+        let slot = WindowSlot::acquire(context, names, traffic, limit).await;
+        cancellation.disarm();
+        (self.slot, self.is_admitted) = (Some(slot?), true);
         Ok(())
     }
 
     /// Waits until this client has attempted its pending releases of the same names.
-    async fn follow_own_releases(&self, limit: Moment) {
+    async fn follow_own_releases(&self, wait: &WaitState<'_>, limit: Moment) {
         let (context, request) = (&self.context, &self.request);
+        let (is_read, is_ordered) = (request.mode == Mode::Shared, || wait.is_ordered());
         let releases = &context.keeper.pending_releases;
-        let ahead = releases.ahead_of(&request.names, request.mode == Mode::Shared);
-        if !ahead.is_empty() {
+        if let Some(turn) = releases.follow(&request.names, is_read, is_ordered) {
             let now = context.clock.now();
             let longest = context.patient_limit(now, limit).saturating_since(now);
-            let attempted = async {
-                for release in &ahead {
-                    release.wait().await;
-                }
-            };
-            Box::pin(context.clock.timeout(longest, attempted)).await;
+            Box::pin(context.clock.timeout(longest, turn)).await;
         }
     }
 
     /// Starts the request once there is room for it. Its timeout counts from then.
     async fn start(&mut self, wait: &mut WaitState<'_>) -> Result<(), StoreError> {
-        self.admit(wait).await?;
+        self.admit(wait, false).await?;
+        self.is_admitted = false;
         let (context, sent) = (Arc::clone(&self.context), self.context.clock.now());
         let by = wait.begin_request(sent);
         self.request.deadline = self.in_flight.add(&context, by);

@@ -26,7 +26,7 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
     let WaitState { context, plan, .. } = *wait;
     context.keeper.start()?;
     let mut pending = PendingAcquire::new(context, plan);
-    if let Err(error) = pending.admit(wait).await {
+    if let Err(error) = pending.admit(wait, false).await {
         return pending.failed(error).map(AttemptResult::Failed);
     }
     let limit = wait.begin_attempt();

@@ -106,6 +106,11 @@ impl Schedule {
         self.position().map_or(0, |position| position.place)
     }
 
+    /// Returns `true` if the next request is unlikely to be granted.
+    pub(super) fn is_heartbeat(&self) -> bool {
+        !self.was_woken && self.place() > EXPIRY_POLLERS
+    }
+
     pub(super) fn resend_now(&mut self) {
         self.due = Moment::START;
     }

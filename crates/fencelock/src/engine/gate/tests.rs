@@ -79,11 +79,11 @@ impl Fixture {
 }
 
 #[test]
-fn lanes_admit_in_order_and_normal_alternates_with_express() {
-    use Lane::{Express, Normal};
+fn lanes_admit_in_order_and_take_turns() {
+    use Lane::{Background, Express, Normal};
     let fixture = Fixture::new(1);
     let first = fixture.join(Normal);
-    let lanes = [Normal, Normal, Normal, Express, Express];
+    let lanes = [Normal, Normal, Normal, Background, Express, Express];
     let mut tasks: Vec<_> = lanes.iter().map(|lane| fixture.join(*lane)).enumerate().collect();
     drop(first);
     let mut order = Vec::new();
@@ -91,7 +91,7 @@ fn lanes_admit_in_order_and_normal_alternates_with_express() {
         assert_eq!(tasks.iter().filter(|(_, task)| fixture.run(task)).count(), 1);
         order.push(tasks.remove(at).0);
     }
-    assert_eq!(order, [0, 3, 1, 4, 2]);
+    assert_eq!(order, [0, 4, 3, 1, 5, 2]);
 }
 
 #[test]

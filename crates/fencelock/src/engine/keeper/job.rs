@@ -14,7 +14,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use fencelock_core::{Mode, Moment, Names, ReleaseRequest, Released, Token};
 use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult};
 
-use super::precedence::{PendingReleases, Precedence, Release};
+use super::precedence::{Kind, PendingReleases, Precedence};
 use crate::{
     engine::{
         cleanup::{release_in, send_release},
@@ -108,7 +108,7 @@ impl Job {
 
     /// Makes later acquires of the same names wait for the first attempt.
     pub(super) fn ahead_of_acquires(self, pending: &Arc<PendingReleases>, is_backup: bool) -> Self {
-        let release = Release { is_read: self.is_read, is_backup };
+        let release = Kind::Release { is_read: self.is_read, is_backup };
         Self { precedence: Some(pending.add(self.names(), release)), is_repeat: is_backup, ..self }
     }
 

@@ -14,20 +14,21 @@ use std::{
 use fencelock_core::{LockName, Names};
 use fencelock_store::rt;
 
-/// Set once a release has been attempted.
-pub(crate) type Attempted = Arc<rt::sync::SetOnce<()>>;
+/// Set once a request has been attempted.
+type Attempted = Arc<rt::sync::SetOnce<()>>;
 
-/// A name and a kind of release. Releases of one kind are answered in order.
-type Key = (LockName, Release);
+/// A name and a kind of request. Requests of one kind end in order.
+type Key = (LockName, Kind);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Release {
-    pub(super) is_read: bool,
-    /// Whether the caller sends it first, rather than the keeper.
-    pub(super) is_backup: bool,
+pub(super) enum Kind {
+    /// A release, which the caller rather than the keeper sends first if `is_backup`.
+    Release { is_read: bool, is_backup: bool },
+    /// An acquire that waits for a release, and that later ones must not overtake.
+    Acquire,
 }
 
-/// The last release of each name and kind that has not been attempted yet.
+/// The last request of each name and kind that has not been attempted yet.
 #[derive(Default)]
 pub(crate) struct PendingReleases {
     latest: Mutex<HashMap<Key, Attempted>>,
@@ -39,7 +40,8 @@ pub(crate) struct PendingReleases {
 pub(super) struct Precedence {
     all: Arc<PendingReleases>,
     names: Names,
-    release: Release,
+    kind: Kind,
+    process: u32,
     attempted: Attempted,
 }
 
@@ -48,31 +50,60 @@ impl PendingReleases {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(self: &Arc<Self>, names: &Names, release: Release) -> Precedence {
+    pub(super) fn add(self: &Arc<Self>, names: &Names, kind: Kind) -> Precedence {
         let (attempted, mut latest) = (Attempted::default(), self.latest());
-        latest.extend(names.iter().map(|name| ((name.clone(), release), Arc::clone(&attempted))));
+        latest.extend(names.iter().map(|name| ((name.clone(), kind), Arc::clone(&attempted))));
         self.is_any.store(true, Ordering::Release);
-        Precedence { all: Arc::clone(self), names: names.clone(), release, attempted }
+        Precedence {
+            all: Arc::clone(self),
+            names: names.clone(),
+            kind,
+            process: rt::process_id(),
+            attempted,
+        }
     }
 
-    /// Returns the releases that an acquire of `names` must follow. Readers do not exclude readers.
-    pub(crate) fn ahead_of(&self, names: &Names, is_read: bool) -> Vec<Attempted> {
+    /// Returns a future for the requests that an acquire of `names` must follow, if there are any.
+    /// Readers do not exclude readers.
+    pub(crate) fn follow<F: FnOnce() -> bool>(
+        self: &Arc<Self>,
+        names: &Names,
+        is_read: bool,
+        is_ordered: F,
+    ) -> Option<impl Future<Output = ()> + use<F>> {
         if !self.is_any.load(Ordering::Acquire) {
-            return Vec::new();
+            return None;
         }
-        let kinds = [(false, false), (false, true), (true, false), (true, true)].into_iter();
-        let kinds = kinds.map(|(is_read, is_backup)| Release { is_read, is_backup });
-        let kinds = kinds.filter(|release| !(release.is_read && is_read));
-        let keys = kinds.flat_map(|release| names.iter().map(move |name| (name.clone(), release)));
+        let own = is_ordered().then_some(Kind::Acquire);
+        let releases = [(false, false), (false, true), (true, false), (true, true)].into_iter();
+        let releases = releases.filter(|(of_read, _)| !(*of_read && is_read));
+        let kinds = releases.map(|(is_read, is_backup)| Kind::Release { is_read, is_backup });
+        let keys =
+            kinds.chain(own).flat_map(|kind| names.iter().map(move |name| (name.clone(), kind)));
         let latest = self.latest();
-        keys.filter_map(|key| latest.get(&key).cloned()).collect()
+        let ahead: Vec<_> = keys.filter_map(|key| latest.get(&key).cloned()).collect();
+        drop(latest);
+        if ahead.is_empty() {
+            return None;
+        }
+        let own = own.map(|kind| self.add(names, kind));
+        Some(async move {
+            for request in ahead {
+                request.wait().await;
+            }
+            drop(own);
+        })
     }
 }
 
 impl Drop for Precedence {
     fn drop(&mut self) {
+        // In a forked child, a thread of the parent may have held the mutex.
+        if self.process != rt::process_id() {
+            return;
+        }
         let mut latest = self.all.latest();
-        for key in self.names.iter().map(|name| (name.clone(), self.release)) {
+        for key in self.names.iter().map(|name| (name.clone(), self.kind)) {
             if latest.get(&key).is_some_and(|last| Arc::ptr_eq(last, &self.attempted)) {
                 latest.remove(&key);
             }
