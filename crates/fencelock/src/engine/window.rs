@@ -198,7 +198,8 @@ impl Window {
         }
         if !self.is_late(took, timeout) {
             self.size = (self.size + usize::from(is_reply && is_full)).min(MAX_SIZE);
-        } else if !is_reply && took >= timeout {
+        } else if !is_reply {
+            // The store may still have to execute this request and its clean-up.
             (self.size, self.halved_at) = (MIN_SIZE, ended);
         } else if sent >= self.halved_at {
             // The requests that were already in flight would be late for the same reason.
@@ -272,6 +273,8 @@ mod tests {
         let window = &mut Window::default();
         assert_eq!(record(window, 50, 0, 1, false), INITIAL_SIZE);
         assert_eq!(record(window, 1, 0, 1_000, false), MIN_SIZE);
+        // A quorum's nodes have a shorter timeout than the client.
+        assert_eq!(record(&mut Window::default(), 1, 0, 250, false), MIN_SIZE);
     }
 
     #[test]
