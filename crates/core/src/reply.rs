@@ -108,13 +108,16 @@ pub struct Busy {
     pub name: LockName,
     /// The current holder.
     pub holder: Holder,
+    /// Whether a quorum's replies show no majority for any holder. The caller has then probably
+    /// collided with other requests, and should retry after a random delay.
+    pub is_split: bool,
 }
 
 impl Busy {
     /// Creates a busy reply.
     #[must_use]
     pub const fn new(name: LockName, holder: Holder) -> Self {
-        Self { name, holder }
+        Self { name, holder, is_split: false }
     }
 }
 

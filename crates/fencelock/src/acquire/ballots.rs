@@ -20,7 +20,7 @@ use super::{
     attempt::PendingAcquire,
     result::AttemptResult,
     retake,
-    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, POLL_INTERVAL, Pace, Strategy},
+    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, POLL_INTERVAL, Pace, Strategy, ballot_window},
     wait_state::WaitState,
 };
 use crate::{
@@ -35,21 +35,18 @@ const POLL_ROUND_TRIPS: u32 = 128;
 /// A waiter is woken by the first node, and again once a majority has chosen it, which rules out a
 /// majority for any other waiter.
 const MAJORITY_WAKEUPS: u32 = 2;
-/// A window of 16 round trips fits a ballot from every waiter that is woken at the same time.
-const MOST_DOUBLINGS: u32 = 3;
 
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     let context = wait.context;
-    let ballots = Ballots::default();
     if context.contested.wanted(wait.plan.names()).is_some() {
-        let (window, now) = (ballots.window(context), context.clock.now());
+        let (window, now) = (ballot_window(context, 0), context.clock.now());
         // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
         let most = (wait.end.saturating_since(now) / 4).min(context.settings.request_timeout);
         let begin = now.saturating_add((window + jitter(window)).min(most));
         context.clock.sleep_until(begin).await;
     }
-    retry::lock(wait, ballots, &context.settings.retry).await
+    retry::lock(wait, Ballots::default(), &context.settings.retry).await
 }
 
 fn poll_interval(context: &Context) -> Duration {
@@ -129,7 +126,7 @@ impl Strategy for Ballots {
         }
         // Subscribing pays off only now that the caller has to wait.
         let is_first = !std::mem::replace(&mut self.listens, true);
-        Ok(Next::attempt_if(is_first || pace.sleep(busy.holder.remaining).await))
+        Ok(Next::attempt_if(is_first || pace.sleep(busy).await))
     }
 }
 
@@ -146,7 +143,7 @@ impl Ballots {
         let mut wakeups = entries.wait_for_wakeups(wait, poll_at).await;
         if wakeups < MAJORITY_WAKEUPS {
             // Other waiters were woken too, or have the same timer.
-            let window = self.window(wait.context).max(if wakeups > 0 {
+            let window = ballot_window(wait.context, self.lost).max(if wakeups > 0 {
                 Duration::ZERO
             } else {
                 AFTER_LEASE_END
@@ -156,13 +153,6 @@ impl Ballots {
         }
         self.lost = if wakeups < MAJORITY_WAKEUPS { self.lost.saturating_add(1) } else { 0 };
         !wait.is_over()
-    }
-
-    /// Returns the window over which woken waiters spread their ballots, so that one usually
-    /// finishes before the next starts. It doubles after each collision.
-    fn window(&self, context: &Context) -> Duration {
-        let factor = 2 << self.lost.min(MOST_DOUBLINGS);
-        context.round_trip.typical().saturating_mul(factor).max(ONE_TICK)
     }
 }
 

@@ -15,7 +15,7 @@ use fencelock_store::{Hints, rt};
 use super::{
     attempt::PendingAcquire,
     result::AttemptResult,
-    retry::{self, AFTER_LEASE_END, Next, ONE_TICK, POLL_INTERVAL, Pace, Strategy},
+    retry::{self, Next, POLL_INTERVAL, Pace, Strategy, after_lease},
     wait_state::WaitState,
 };
 use crate::{
@@ -74,9 +74,7 @@ impl Strategy for Waiter {
         }
         wait.check_can_wait()?;
         // Without a subscription, no notification will arrive, so poll.
-        Ok(Next::attempt_if(
-            self.resubscribe(wait).await || pace.sleep(busy.holder.remaining).await,
-        ))
+        Ok(Next::attempt_if(self.resubscribe(wait).await || pace.sleep(busy).await))
     }
 }
 
@@ -91,18 +89,15 @@ impl Waiter {
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     async fn sleep(&self, wait: &WaitState<'_>, busy: &Busy, pace: &mut Pace<'_>) -> bool {
-        let remaining = busy.holder.remaining;
         if self.hints == Hints::All {
-            let after = ONE_TICK + jitter(AFTER_LEASE_END);
-            let lease_end = remaining.map_or(POLL_INTERVAL, |left| left.saturating_add(after));
             let clock = &wait.context.clock;
             let interval = POLL_INTERVAL - jitter(POLL_INTERVAL / 8);
-            let until = clock.now().saturating_add(lease_end.min(interval)).min(wait.end);
+            let until = clock.now().saturating_add(after_lease(busy).min(interval)).min(wait.end);
             let until = until.min(wait.next_check(clock.now()));
             self.until_notified(clock.sleep_until(until)).await;
             return !wait.is_over();
         }
-        match self.until_notified(pace.sleep(remaining)).await {
+        match self.until_notified(pace.sleep(busy)).await {
             Some(goes_on) => goes_on,
             None => !wait.is_over(),
         }

@@ -37,6 +37,6 @@ impl Strategy for Polling<'_> {
         if self.0.start().next_delay(0).is_some() {
             wait.check_can_wait()?;
         }
-        Ok(Next::attempt_if(pace.sleep(busy.holder.remaining).await))
+        Ok(Next::attempt_if(pace.sleep(busy).await))
     }
 }

@@ -83,23 +83,40 @@ pub(super) async fn repeat(
 pub(super) struct Pace<'a> {
     context: &'a Context,
     backoff: Backoff<'a>,
+    /// The number of consecutive split votes.
+    splits: u32,
     end: Moment,
 }
 
 impl<'a> Pace<'a> {
     fn new(context: &'a Context, retry: &'a RetryStrategy, end: Moment) -> Self {
-        Self { context, backoff: retry.start(), end }
+        Self { context, backoff: retry.start(), splits: 0, end }
     }
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
-    pub(super) async fn sleep(&mut self, holder_remaining: Option<Duration>) -> bool {
+    pub(super) async fn sleep(&mut self, busy: &Busy) -> bool {
         let Some(pause) = self.backoff.next_delay(rt::chance()) else { return false };
-        // Retry just after the lease expires if that is sooner.
-        let after = jitter(AFTER_LEASE_END) + ONE_TICK;
-        let lease_end = holder_remaining.map(|left| left.saturating_add(after));
-        let pause = pause.min(lease_end.unwrap_or(Duration::MAX)).max(RetryStrategy::MIN_DELAY);
+        let spread = busy.is_split.then(|| jitter(ballot_window(self.context, self.splits)));
+        self.splits = if busy.is_split { self.splits.saturating_add(1) } else { 0 };
+        let pause = pause
+            .max(spread.unwrap_or_default())
+            .min(after_lease(busy))
+            .max(RetryStrategy::MIN_DELAY);
         sleep_within(self.context, pause, self.end).await
     }
+}
+
+/// Returns a pause that ends just after the blocking lease.
+pub(super) fn after_lease(busy: &Busy) -> Duration {
+    let after = ONE_TICK + jitter(AFTER_LEASE_END);
+    busy.holder.remaining.map_or(Duration::MAX, |left| left.saturating_add(after))
+}
+
+/// Returns the window over which the waiters of a quorum spread their ballots, so that one usually
+/// finishes before the next starts.
+pub(super) fn ballot_window(context: &Context, collisions: u32) -> Duration {
+    let factor = 2 << collisions.min(MOST_DOUBLINGS);
+    context.round_trip.typical().saturating_mul(factor).max(ONE_TICK)
 }
 
 /// Pauses after a transient error of the request sent at `tried_at`, or returns the error that ends
@@ -126,3 +143,5 @@ pub(super) const AFTER_LEASE_END: Duration = Duration::from_millis(10);
 pub(super) const ONE_TICK: Duration = Duration::from_millis(1);
 /// Bounds the delay caused by a wakeup that was lost, or that went to a paused process.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A window of 16 round trips fits a ballot from every waiter that is woken at the same time.
+const MOST_DOUBLINGS: u32 = 3;
