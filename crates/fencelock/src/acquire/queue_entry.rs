@@ -12,12 +12,13 @@
 
 mod barging;
 mod claim;
+mod request;
 mod reservations;
 mod schedule;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, Moment, Queued, StoreTime};
+use fencelock_core::{Moment, StoreTime};
 use fencelock_store::rt;
 
 pub(super) use self::barging::wants_hand_off;
@@ -29,7 +30,6 @@ use self::{
 use super::{
     attempt::PendingAcquire,
     plan::Plan,
-    result::AttemptResult,
     retake,
     retry::back_off,
     wait_state::WaitState,
@@ -105,6 +105,7 @@ impl QueueEntry {
     /// Prepares an inherited entry. If its wakeups go to another runtime, which may be idle, the
     /// request is resent immediately.
     pub(crate) fn taken_over(&mut self) {
+        self.schedule.on_inherited();
         let listening = self.pending.as_ref().zip(self.context.subscriptions.live());
         if !listening.is_some_and(|(pending, subscriber)| pending.listens_to(&subscriber)) {
             self.schedule.resend_now();
@@ -168,7 +169,7 @@ impl QueueEntry {
             // Resend now, so that the store learns of the subscription.
             Some(Some(_)) => self.schedule.resend_now(),
             Some(None) => {
-                let waiter = waiter(&self.context, &self.plan, &self.reservations, false, 0);
+                let waiter = self.waiter(wait, false);
                 self.schedule.on_unsubscribed(&waiter, self.context.clock.now());
             }
             None => {}
@@ -253,155 +254,39 @@ impl QueueEntry {
         if error.is_lost() { Ok(None) } else { Err(error) }
     }
 
+    /// Returns what the schedule needs to know about this entry.
+    fn waiter<'a>(&self, wait: &WaitState<'a>, is_subscribed: bool) -> Waiter<'a> {
+        let WaitState { context, plan, .. } = *wait;
+        let round_trip = context.round_trip.typical();
+        let keep_for = match plan.names().len() {
+            1 => Duration::ZERO,
+            _ => self.reservations.keep_for(round_trip, plan.claim),
+        };
+        // A latch or barrier hands nothing over, and a local follower inherits the entry.
+        let stays = wait.end == Moment::NEVER
+            || self.outlives_waits
+            || !plan.mode().kind().is_held()
+            || wait.tokens_wanted() > Some(0);
+        Waiter {
+            place: self.schedule.place(),
+            mode: plan.mode(),
+            ttl: plan.ttl(),
+            claim: plan.claim,
+            is_barging: plan.is_barging(),
+            is_subscribed,
+            checks_holder: context.store.capabilities().binding,
+            longest_interval: retake::interval(plan, Duration::MAX),
+            round_trip,
+            keep_for: keep_for.min(plan.ttl().as_duration() / 2),
+            start: wait.start,
+            end: if stays { Moment::NEVER } else { wait.end },
+        }
+    }
+
     fn finish(&mut self) {
         self.pending = None;
         self.schedule = Schedule::default();
         self.reservations.on_new_token();
         self.is_racing = false;
-    }
-
-    async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
-        self.context.keeper.start()?;
-        let should_barge = self.should_barge();
-        let (context, plan) = (Arc::clone(&self.context), &self.plan);
-        let pending = self.pending.get_or_insert_with(|| {
-            let mut pending = PendingAcquire::new(&context, plan);
-            if let Some(offer) = &self.offer {
-                pending.offer(offer, &self.mailbox);
-            }
-            pending
-        });
-        let tried_at = context.clock.now();
-        if !pending.can_resume(wait) {
-            // A wakeup or a subscription may arrive during the wait for room.
-            let is_heartbeat = self.schedule.is_heartbeat();
-            let admitted = rt::select! {
-                biased;
-                admitted = pending.admit(wait, is_heartbeat) => admitted,
-                () = self.mailbox.notified(), if is_heartbeat => return Ok(None),
-            };
-            if let Err(error) = admitted {
-                return back_off(wait, pending.failed(error)?, tried_at).await.map(|()| None);
-            }
-            let tokens_wanted = wait.tokens_wanted();
-            self.schedule.on_sending();
-            let subscribed = pending.listen(context.subscriptions.live(), &self.mailbox);
-            let keeps = plan.names().len() > 1 && context.clock.now() < self.reservations.until();
-            let mut entry =
-                waiter(&context, plan, &self.reservations, subscribed, self.schedule.place())
-                    .entry();
-            entry.keeps_reservations = keeps;
-            // Entries that leave as soon as they are confirmed could pass the lock around forever.
-            let stays = self.outlives_waits || tokens_wanted > Some(0) || wait.outlasts_a_reply();
-            if stays || pending.is_queued() || !plan.mode().kind().is_held() {
-                pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
-            }
-            pending.set_barging(should_barge);
-            if tokens_wanted.is_none() {
-                pending.keep_order();
-            }
-        }
-        let &AcquireRequest { listener, place, barging: barges, reserve, .. } = pending.request();
-        let subscribed = listener.is_some();
-        self.tried_at = tried_at;
-        wait.requests = wait.requests.saturating_add(1);
-        wait.trace.count_request();
-        wait.listen_at(&self.mailbox);
-        let tried = pending.ask(wait).await?;
-        let waiter = waiter(&context, plan, &self.reservations, subscribed, 0);
-        let error = match tried {
-            AttemptResult::Granted(guard) => {
-                if plan.is_barging() {
-                    let others_wait = guard.cell().local.is_contended() || reserve > 0;
-                    barging::note_grant(&context, plan, barges, others_wait);
-                }
-                let is_whole = pending.is_whole();
-                self.finish();
-                if is_whole {
-                    return Ok(Some(guard));
-                }
-                let left = guard.cell().remaining_at_grant();
-                self.claim = Some(Claim::new(guard, left));
-                return self.extend_claim(wait).await;
-            }
-            AttemptResult::Queued(queued, times) => {
-                self.last_request = times;
-                wait.queued(&queued);
-                let entry = place.unwrap_or_else(|| waiter.entry());
-                self.schedule.on_queued(&waiter, &entry, &queued, context.clock.now(), jitter);
-                if entry.keeps_reservations {
-                    let now = context.clock.now();
-                    self.reservations.on_kept(plan.names(), &queued.busy, now, waiter.keep_for);
-                } else if plan.names().len() > 1 {
-                    self.reservations.on_given_up(&queued.busy);
-                }
-                self.schedule.resend_by(self.reservations.until());
-                if let Some(guard) = retake::if_carried(wait, &queued.busy).await? {
-                    return Ok(Some(guard));
-                }
-                if self.plan.is_barging() {
-                    self.adapt_barging(&queued, barges);
-                }
-                self.should_subscribe = !subscribed;
-                return Ok(None);
-            }
-            AttemptResult::Busy(busy) => {
-                wait.busy(&busy);
-                self.schedule.on_busy(&waiter, context.clock.now());
-                // This reply may have shown that there is time to queue after all.
-                if place.is_none() && wait.outlasts_a_reply() {
-                    self.schedule.resend_now();
-                }
-                return Ok(None);
-            }
-            AttemptResult::Failed(error) => error,
-            AttemptResult::UsedUp(error) => {
-                self.finish();
-                error
-            }
-        };
-        back_off(wait, error, tried_at).await.map(|()| None)
-    }
-
-    fn should_barge(&self) -> bool {
-        self.plan.is_barging() && (self.can_overtake || !wants_hand_off(&self.context, &self.plan))
-    }
-
-    /// Resends a queued request at once if it should start or stop barging.
-    fn adapt_barging(&mut self, queued: &Queued, barged: bool) {
-        let lost_race = std::mem::take(&mut self.is_racing);
-        if lost_race || !barged {
-            barging::note_contention(&self.context, &self.plan);
-        }
-        self.can_overtake = barging::can_overtake(self.plan.mode(), &queued.busy);
-        if self.should_barge() != barged {
-            self.schedule.resend_now();
-        }
-    }
-}
-
-fn waiter<'a>(
-    context: &Context,
-    plan: &'a Plan,
-    reservations: &Reservations,
-    is_subscribed: bool,
-    place: u32,
-) -> Waiter<'a> {
-    let round_trip = context.round_trip.typical();
-    let keep_for = match plan.names().len() {
-        1 => Duration::ZERO,
-        _ => reservations.keep_for(round_trip, plan.claim).min(plan.ttl().as_duration() / 2),
-    };
-    Waiter {
-        place,
-        mode: plan.mode(),
-        ttl: plan.ttl(),
-        claim: plan.claim,
-        is_barging: plan.is_barging(),
-        is_subscribed,
-        checks_holder: context.store.capabilities().binding,
-        longest_interval: retake::interval(plan, Duration::MAX),
-        round_trip,
-        keep_for,
     }
 }

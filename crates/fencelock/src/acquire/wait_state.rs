@@ -50,7 +50,7 @@ pub(crate) struct WaitState<'a> {
     pub(super) options: &'a LockOptions,
     pub(super) plan: &'a Plan,
     pub(super) trace: &'a mut AcquireTrace,
-    start: Moment,
+    pub(super) start: Moment,
     pub(super) end: Moment,
     /// The last known holder, and when the store reported it.
     seen: Option<(BusyView, Moment)>,
@@ -187,11 +187,6 @@ impl<'a> WaitState<'a> {
     pub(super) fn is_ordered(&self) -> bool {
         let is_queued = !self.is_single_attempt() && self.options.retry.is_none();
         is_queued && !self.plan.is_barging() && self.context.store.capabilities().queue
-    }
-
-    /// Returns `true` if the wait limit is at least a round trip.
-    pub(super) fn outlasts_a_reply(&self) -> bool {
-        self.end.saturating_since(self.start) >= self.context.round_trip.typical()
     }
 
     /// Returns a function that tells how long a request may wait to be sent.

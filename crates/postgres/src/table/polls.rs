@@ -24,6 +24,10 @@ impl Polls {
         now: StoreTime,
     ) {
         let (Some(mut place), None) = (request.place, request.listener) else { return };
+        // The last poll of a wait ends the entry, so that no later hand-off is wasted.
+        if place.live.is_zero() {
+            return;
+        }
         let is_own = |entry: &QueueEntry| entry.token == request.token;
         let names = || request.names.iter();
         let ahead = match names().find_map(|name| table.wait_queue(name).position(is_own)) {

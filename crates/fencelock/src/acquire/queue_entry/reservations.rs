@@ -20,6 +20,8 @@ pub(super) struct Reservations {
     waits_at: Option<LockName>,
     /// When to give up the names, if any are kept.
     until: Option<Moment>,
+    /// The number of requests since the last reply. Any of them may have moved the set.
+    unanswered: u32,
 }
 
 impl Reservations {
@@ -36,12 +38,19 @@ impl Reservations {
         self.until.unwrap_or(Moment::NEVER)
     }
 
+    /// Counts a request, and returns whether it keeps the names.
+    pub(super) fn on_sending(&mut self, now: Moment) -> bool {
+        self.unanswered = self.unanswered.saturating_add(1);
+        now < self.until()
+    }
+
     /// Handles the reply to a request that kept the names.
     pub(super) fn on_kept(&mut self, names: &Names, busy: &Busy, now: Moment, keep_for: Duration) {
         let last = self.waits_at.replace(busy.name.clone());
+        let missed_a_reply = std::mem::take(&mut self.unanswered) > 1;
         if busy.name == *names.first() {
             self.until = None;
-        } else if last.is_some_and(|last| last != busy.name) {
+        } else if missed_a_reply || last.is_some_and(|last| last != busy.name) {
             let is_futile = self.outlasted_by == Some(hold(busy));
             let until = if is_futile { now } else { now.saturating_add(keep_for) };
             self.until = Some(until.min(self.until()));
@@ -52,12 +61,12 @@ impl Reservations {
     pub(super) fn on_given_up(&mut self, busy: &Busy) {
         let previous = self.outlasted_by.replace(hold(busy));
         self.failures += u32::from(previous != self.outlasted_by);
-        (self.waits_at, self.until) = (Some(busy.name.clone()), None);
+        (self.waits_at, self.until, self.unanswered) = (Some(busy.name.clone()), None, 0);
     }
 
     /// Starts over with a new token, but remembers the failures.
     pub(super) fn on_new_token(&mut self) {
-        (self.waits_at, self.until) = (None, None);
+        (self.waits_at, self.until, self.unanswered) = (None, None, 0);
     }
 }
 
@@ -94,6 +103,16 @@ mod tests {
     #[test]
     fn names_are_kept_longer_for_each_new_holder_but_less_than_the_claim() {
         assert_eq!(kept_millis([1, 2, 3, 4, 5, 6]), [25, 100, 400, 1_600, 2_000, 2_000]);
+    }
+
+    #[test]
+    fn names_are_given_up_even_if_the_first_reply_was_lost() {
+        let [a, b] = ["a", "b"].map(|name| LockName::new(name).expect("a name"));
+        let names = Names::new([a, b.clone()]).expect("two names");
+        let (mut set, now) = (Reservations::default(), Moment::START);
+        assert!(set.on_sending(now) && set.on_sending(now));
+        set.on_kept(&names, &Busy::new(b, Holder::new(None)), now, FIRST_KEEP);
+        assert_eq!(set.until(), now.saturating_add(FIRST_KEEP));
     }
 
     #[test]

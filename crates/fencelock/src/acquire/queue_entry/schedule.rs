@@ -39,6 +39,9 @@ pub(super) struct Waiter<'a> {
     pub(super) round_trip: Duration,
     /// For how long a set keeps a name that is reserved for it, which its claim must outlast.
     pub(super) keep_for: Duration,
+    pub(super) start: Moment,
+    /// The end of the wait, or `NEVER` if the entry outlives it.
+    pub(super) end: Moment,
 }
 
 impl Waiter<'_> {
@@ -59,8 +62,19 @@ impl Waiter<'_> {
         self.within_ttl(SHORTEST_PACE.max(self.reaction()).max(until_first)).into()
     }
 
-    /// Returns the claim and the lifetime to ask for.
-    pub(super) fn entry(&self) -> EnqueueRequest {
+    /// Returns when the entry must expire, because the waiter would miss a later hand-off. Under
+    /// overload the first waiter is always about to give up, so every hand-off would be wasted.
+    fn expiry(&self) -> Moment {
+        if self.end == Moment::NEVER {
+            return Moment::NEVER;
+        }
+        let poll = FASTEST_POLL.min(self.end.saturating_since(self.start) / 2);
+        let poll = if self.is_subscribed { Duration::ZERO } else { poll };
+        self.end.saturating_sub(self.round_trip.max(poll))
+    }
+
+    /// Returns the claim and the lifetime to ask for, unless the wait ends first.
+    fn entry(&self) -> EnqueueRequest {
         let claim = match self.mode {
             // A party that misses its round would wait for the next one, so the claim must outlast
             // the heartbeat. It blocks no other client.
@@ -91,6 +105,11 @@ pub(super) struct Schedule {
     position: Option<(Position, Moment)>,
     /// Whether a wakeup came after the last request was sent, whose reply may then be outdated.
     was_woken: bool,
+    /// The lifetime that the last request would have asked for without a wait limit.
+    live: Duration,
+    sent: Moment,
+    /// When the entry expires, if the wait limit has shortened its lifetime.
+    expiry: Option<Moment>,
 }
 
 impl Schedule {
@@ -119,8 +138,18 @@ impl Schedule {
         self.due = self.due.min(moment);
     }
 
-    pub(super) fn on_sending(&mut self) {
-        self.was_woken = false;
+    /// Returns what a request asks for at `now`. The lifetime is zero if it is too late to wait.
+    pub(super) fn on_sending(&mut self, waiter: &Waiter<'_>, now: Moment) -> EnqueueRequest {
+        let (mut entry, left) = (waiter.entry(), waiter.expiry().saturating_since(now));
+        (self.was_woken, self.live, self.sent) = (false, entry.live, now);
+        self.expiry = (left < entry.live).then(|| now.saturating_add(left));
+        entry.live = entry.live.min(left);
+        entry
+    }
+
+    /// Keeps the entry alive beyond the wait of its previous owner.
+    pub(super) fn on_inherited(&mut self) {
+        self.resend_by(self.expiry.unwrap_or(Moment::NEVER));
     }
 
     pub(super) fn on_wakeup(&mut self) {
@@ -134,17 +163,17 @@ impl Schedule {
         self.resend_by(end.saturating_add(POLL_SPACING + jitter(POLL_SPACING)));
     }
 
-    /// Handles a busy reply from a store that did not queue the request.
-    pub(super) fn on_busy(&mut self, waiter: &Waiter<'_>, now: Moment) {
-        self.due = now.saturating_add(waiter.pace() / 2);
+    /// Handles the reply to a request that was not queued.
+    pub(super) fn on_busy(&mut self, waiter: &Waiter<'_>, asked_to_queue: bool, now: Moment) {
+        // This reply may have shown that there is time to queue after all.
+        let has_time = !asked_to_queue && now < waiter.expiry();
+        self.due = if has_time { now } else { now.saturating_add(waiter.pace() / 2) };
     }
 
-    /// Sets the timer to the heartbeat or, near the front, to the end of the blocking lease. `entry`
-    /// is what the request asked for.
+    /// Sets the timer to the heartbeat or, near the front, to the end of the blocking lease.
     pub(super) fn on_queued(
         &mut self,
         waiter: &Waiter<'_>,
-        entry: &EnqueueRequest,
         queued: &Queued,
         now: Moment,
         jitter: impl Fn(Duration) -> Duration,
@@ -154,9 +183,9 @@ impl Schedule {
         self.position = Some((Position { place, waiting: holder.waiting }, since));
         let waiter = Waiter { place, ..*waiter };
         let mut interval = if waiter.is_subscribed {
-            entry.live / 3
+            self.live / 3
         } else {
-            (waiter.pace() / 2).min(entry.live / 4)
+            (waiter.pace() / 2).min(self.live / 4)
         };
         if place == 1 && waiter.checks_holder {
             interval = interval.min(LIVENESS_INTERVAL);
@@ -167,6 +196,15 @@ impl Schedule {
                 interval.min(left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)));
         }
         self.due = if self.was_woken { Moment::START } else { now.saturating_add(interval) };
+        if let Some(expiry) = self.expiry {
+            // Without wakeups, a last poll takes any hand-off. The expiry may also be too early, if
+            // the round trip was overestimated or another waiter has inherited the entry.
+            let needs_poll = !waiter.is_subscribed && self.sent < expiry;
+            let early = waiter.expiry().saturating_since(expiry);
+            if needs_poll || early > waiter.round_trip.max(FASTEST_POLL) {
+                self.resend_by(expiry);
+            }
+        }
     }
 
     /// Handles a failure to subscribe. Each hand-off then waits for a poll, so waiters near the
@@ -208,6 +246,8 @@ mod tests {
             longest_interval: Duration::MAX,
             round_trip: ms(1),
             keep_for: Duration::ZERO,
+            start: Moment::START,
+            end: Moment::NEVER,
         }
     }
 
@@ -215,10 +255,15 @@ mod tests {
         Waiter { is_subscribed: false, ..subscribed() }
     }
 
-    /// Handles a reply at `now`, in which the holder has `left` to run.
+    /// Sends a request at `now` and handles its reply, in which the holder has `left` to run.
     fn queue(schedule: &mut Schedule, waiter: Waiter<'_>, place: u32, left: u64, now: u64) {
+        schedule.on_sending(&waiter, at(now));
+        reply(schedule, waiter, place, left, now);
+    }
+
+    fn reply(schedule: &mut Schedule, waiter: Waiter<'_>, place: u32, left: u64, now: u64) {
         let busy = Busy::new(LockName::new("job").expect("a name"), Holder::new(Some(ms(left))));
-        schedule.on_queued(&waiter, &waiter.entry(), &Queued::new(busy, place), at(now), no_jitter);
+        schedule.on_queued(&waiter, &Queued::new(busy, place), at(now), no_jitter);
     }
 
     #[test]
@@ -276,12 +321,34 @@ mod tests {
     #[test]
     fn reply_to_a_request_from_before_a_wakeup_does_not_postpone_the_next() {
         let mut schedule = Schedule::default();
+        schedule.on_sending(&subscribed(), at(0));
         schedule.on_wakeup();
-        queue(&mut schedule, subscribed(), 1, 30_000, 0);
+        reply(&mut schedule, subscribed(), 1, 30_000, 0);
         assert_eq!(schedule.due(), Moment::START);
-        schedule.on_sending();
         queue(&mut schedule, subscribed(), 1, 30_000, 0);
         assert_eq!(schedule.due(), at(10_000));
+    }
+
+    #[test]
+    fn entry_expires_before_its_waiter_would_miss_a_hand_off() {
+        // The round trip is given as estimated before the request, and after its reply.
+        for (waiter, round_trips, now, live, due) in [
+            (subscribed(), [20, 20], 0, 180, 10_000),
+            (subscribed(), [150, 1], 0, 50, 50),
+            (subscribed(), [20, 20], 190, 0, 10_190),
+            (polling(), [1, 1], 0, 190, 190),
+            (polling(), [20, 20], 0, 180, 180),
+            (polling(), [20, 20], 180, 0, 430),
+        ] {
+            let [before, after] =
+                round_trips.map(|it| Waiter { round_trip: ms(it), end: at(200), ..waiter });
+            let mut schedule = Schedule::default();
+            let entry = schedule.on_sending(&before, at(now));
+            reply(&mut schedule, after, 1, 30_000, now);
+            assert_eq!((entry.live, schedule.due()), (ms(live), at(due)));
+            schedule.on_inherited();
+            assert_eq!(schedule.due(), at(now + live));
+        }
     }
 
     #[test]

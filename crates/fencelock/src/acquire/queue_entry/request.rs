@@ -1,0 +1,144 @@
+//! Builds the requests of a queue entry, and applies their replies.
+
+use std::sync::Arc;
+
+use fencelock_core::{AcquireRequest, Queued};
+use fencelock_store::rt;
+
+use super::{QueueEntry, barging, claim::Claim, schedule::Waiter};
+use crate::{
+    acquire::{
+        attempt::PendingAcquire, result::AttemptResult, retake, retry::back_off,
+        wait_state::WaitState,
+    },
+    engine::jitter,
+    guard::Guard,
+    lease::Mailbox,
+    types::Error,
+};
+
+impl QueueEntry {
+    /// Sends a request, or resumes the one in flight.
+    pub(super) async fn send(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
+        let WaitState { context, plan, .. } = *wait;
+        context.keeper.start()?;
+        let tried_at = context.clock.now();
+        let (is_heartbeat, (pending, mailbox)) = (self.schedule.is_heartbeat(), self.attempt());
+        if !pending.can_resume(wait) {
+            // A wakeup or a subscription may arrive during the wait for room.
+            let admitted = rt::select! {
+                biased;
+                admitted = pending.admit(wait, is_heartbeat) => admitted,
+                () = mailbox.notified(), if is_heartbeat => return Ok(None),
+            };
+            if let Err(error) = admitted {
+                return back_off(wait, pending.failed(error)?, tried_at).await.map(|()| None);
+            }
+            self.prepare(wait);
+        }
+        self.tried_at = tried_at;
+        let (pending, mailbox) = self.attempt();
+        wait.requests = wait.requests.saturating_add(1);
+        wait.trace.count_request();
+        wait.listen_at(mailbox);
+        let result = pending.ask(wait).await?;
+        let &AcquireRequest { listener, place, barging: barged, reserve, .. } = pending.request();
+        let error = match result {
+            AttemptResult::Granted(guard) => {
+                if plan.is_barging() {
+                    let others_wait = guard.cell().local.is_contended() || reserve > 0;
+                    barging::note_grant(context, plan, barged, others_wait);
+                }
+                let is_whole = pending.is_whole();
+                self.finish();
+                if is_whole {
+                    return Ok(Some(guard));
+                }
+                let left = guard.cell().remaining_at_grant();
+                self.claim = Some(Claim::new(guard, left));
+                return self.extend_claim(wait).await;
+            }
+            AttemptResult::Queued(queued, times) => {
+                self.last_request = times;
+                wait.queued(&queued);
+                let kept = place.is_some_and(|entry| entry.keeps_reservations);
+                self.on_queued(&self.waiter(wait, listener.is_some()), &queued, kept);
+                if plan.is_barging() {
+                    self.adapt_barging(&queued, barged);
+                }
+                return retake::if_carried(wait, &queued.busy).await;
+            }
+            AttemptResult::Busy(busy) => {
+                wait.busy(&busy);
+                let waiter = self.waiter(wait, listener.is_some());
+                self.schedule.on_busy(&waiter, place.is_some(), context.clock.now());
+                return retake::if_carried(wait, &busy).await;
+            }
+            AttemptResult::Failed(error) => error,
+            AttemptResult::UsedUp(error) => {
+                self.finish();
+                error
+            }
+        };
+        back_off(wait, error, tried_at).await.map(|()| None)
+    }
+
+    /// Returns the current attempt, or starts one with a fresh token.
+    fn attempt(&mut self) -> (&mut PendingAcquire, &Arc<Mailbox>) {
+        let pending = self.pending.get_or_insert_with(|| {
+            let mut pending = PendingAcquire::new(&self.context, &self.plan);
+            if let Some(offer) = &self.offer {
+                pending.offer(offer, &self.mailbox);
+            }
+            pending
+        });
+        (pending, &self.mailbox)
+    }
+
+    fn prepare(&mut self, wait: &WaitState<'_>) {
+        let (pending, mailbox) = self.attempt();
+        let is_subscribed = pending.listen(wait.context.subscriptions.live(), mailbox);
+        let (waiter, now) = (self.waiter(wait, is_subscribed), wait.context.clock.now());
+        let mut entry = self.schedule.on_sending(&waiter, now);
+        entry.keeps_reservations = self.plan.names().len() > 1 && self.reservations.on_sending(now);
+        let (tokens_wanted, should_barge) = (wait.tokens_wanted(), self.should_barge());
+        let (pending, _) = self.attempt();
+        if !entry.live.is_zero() || pending.request().place.is_some() {
+            pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
+        }
+        pending.set_barging(should_barge);
+        if tokens_wanted.is_none() {
+            pending.keep_order();
+        }
+    }
+
+    /// Handles the reply to a request that was queued, and that `kept` a set's reservations or not.
+    fn on_queued(&mut self, waiter: &Waiter<'_>, queued: &Queued, kept: bool) {
+        let (names, now) = (self.plan.names(), self.context.clock.now());
+        self.schedule.on_queued(waiter, queued, now, jitter);
+        if kept {
+            self.reservations.on_kept(names, &queued.busy, now, waiter.keep_for);
+        } else if names.len() > 1 {
+            self.reservations.on_given_up(&queued.busy);
+        }
+        self.schedule.resend_by(self.reservations.until());
+        self.should_subscribe = !waiter.is_subscribed;
+    }
+
+    fn should_barge(&self) -> bool {
+        self.plan.is_barging()
+            && (self.can_overtake || !barging::wants_hand_off(&self.context, &self.plan))
+    }
+
+    /// Resends a queued request at once if it should start or stop barging.
+    fn adapt_barging(&mut self, queued: &Queued, barged: bool) {
+        let lost_race = std::mem::take(&mut self.is_racing);
+        if lost_race || !barged {
+            barging::note_contention(&self.context, &self.plan);
+        }
+        self.can_overtake = barging::can_overtake(self.plan.mode(), &queued.busy);
+        if self.should_barge() != barged {
+            self.schedule.resend_now();
+        }
+    }
+}
