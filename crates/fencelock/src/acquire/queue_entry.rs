@@ -116,9 +116,13 @@ impl QueueEntry {
         self.pending.as_ref().is_some_and(PendingAcquire::is_queued)
     }
 
-    /// Returns `true` if the entry is queued, or its request awaits a reply.
+    /// Returns `true` if the entry is queued, awaits a reply or has a claim to extend.
     pub(crate) fn is_active(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| pending.is_queued() || pending.is_sending())
+        self.claim.is_some()
+            || self
+                .pending
+                .as_ref()
+                .is_some_and(|pending| pending.is_queued() || pending.is_sending())
     }
 
     /// Returns the position in the last reply.

@@ -179,8 +179,9 @@ impl Policy for Queue {
 
     fn capacity(&self, waiter: &Waiter) -> usize {
         match waiter {
-            Waiter::Follower(_) => 1,
-            Waiter::Among(limit) => limit + self.extra_slots,
+            Waiter::Among(limit) if self.key.1 != Class::Passing => limit + self.extra_slots,
+            // A second head could pass the lease to a task that came after the first.
+            _ => 1,
         }
     }
 }
