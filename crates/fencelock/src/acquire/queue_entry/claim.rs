@@ -36,7 +36,8 @@ impl Claim {
         // the claim could expire after the caller's work has started.
         let is_late =
             || self.guard.validity_left() < self.term / 3 * 2 && plan.mode().kind().is_held();
-        self.term < plan.ttl().into() && (plan.lease_options.renewal == Renew::Manual || is_late())
+        self.term < plan.ttl().as_duration()
+            && (plan.lease_options.renewal == Renew::Manual || is_late())
     }
 
     pub(super) fn into_guard(self) -> Guard {
