@@ -25,6 +25,8 @@ use crate::{
 const AT_THE_STORE: usize = 16;
 /// The same for a mutex with `strict_fifo`, whose callers want the order of arrival across clients.
 const AT_THE_STORE_STRICT: usize = 1_024;
+/// The same on a quorum, where waiters keep no position and each of their ballots must be undone.
+const AT_A_QUORUM: usize = 4;
 
 /// Waits at the store once few enough of this client's tasks do.
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
@@ -89,8 +91,12 @@ async fn enter(
     wait: &mut WaitState<'_>,
     queue: Arc<Gate<Queue>>,
 ) -> Result<SlotHandle<Queue>, Error> {
-    let is_strict = wait.options.order == Order::Strict && wait.is_ordered();
-    let waiter = Waiter::Among(if is_strict { AT_THE_STORE_STRICT } else { AT_THE_STORE });
+    let can = wait.context.store.capabilities();
+    let waiter = Waiter::Among(match wait.options.order {
+        Order::Strict if wait.is_ordered() => AT_THE_STORE_STRICT,
+        _ if can.wakeups && !can.queue && can.hints == Hints::None => AT_A_QUORUM,
+        _ => AT_THE_STORE,
+    });
     let handle = match queue.try_enter(&waiter) {
         Ok(handle) => handle,
         Err(handle) => {
