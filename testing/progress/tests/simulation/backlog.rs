@@ -6,8 +6,7 @@ use crate::{
     failure,
     run::run,
     scenario::{
-        Arrivals, BRIEF_WAIT, Disturbance, Link, Lock, Names, Patience, Scenario, Service,
-        StoreKind, ms,
+        Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
     },
 };
 
@@ -76,24 +75,4 @@ fn cancelled_call_costs_no_more_than_a_successful_one() {
     };
     let (cancelled, successful) = (requests(100), requests(2_000));
     assert!(cancelled < successful * 11 / 10, "{cancelled} requests against {successful}");
-}
-
-#[test]
-fn a_wait_limit_does_not_waste_the_grant_of_a_retry() {
-    // A polling registry, and sets that must ask again for their turn, on a distant store.
-    for seed in [3_192, 3_590] {
-        let mut scenario = Scenario::of(seed);
-        let Patience::Timeout(limit) = scenario.patience else { panic!("{scenario:?}") };
-        scenario.patience = Patience::Wait(limit);
-        assert_eq!(failure(&scenario), None);
-    }
-}
-
-#[test]
-fn waits_shorter_than_a_round_trip_do_not_block_each_other() {
-    for seed in [5_598, 12_287] {
-        let scenario = Scenario::of(seed);
-        assert_eq!(scenario.patience, Patience::Wait(BRIEF_WAIT));
-        assert_eq!(failure(&scenario), None);
-    }
 }

@@ -173,7 +173,9 @@ pub(crate) async fn acquire(
             return tokio::try_join!(latch.wait(), latch.count_down()).map(|_| Vec::new());
         }
         (Lock::Barrier, _) => {
-            let barrier = client.barrier(name, 2).wait_limit(ttl * 2);
+            // A party must learn of its round within half the TTL.
+            let ttl = (ttl + scenario.disturbed_for) * 2;
+            let barrier = client.barrier(name, 2).ttl(ttl).wait_limit(ttl);
             return tokio::try_join!(barrier.wait(), barrier.wait()).map(|_| Vec::new());
         }
         _ => Box::new(mutex(name).lock().await?),

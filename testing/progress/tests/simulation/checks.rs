@@ -83,13 +83,19 @@ impl Judge<'_> {
             && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
     }
 
-    /// Returns `true` if looping tasks cancel their calls sooner than the queue can serve them all.
+    /// Returns `true` if callers ask for more than the queue can serve, and leave it at a time that
+    /// the client cannot foresee.
     fn cancels_its_turns(&self) -> bool {
-        matches!(
-            (self.scenario.arrivals, self.scenario.patience),
-            (Arrivals::Loop { tasks, .. }, Patience::Timeout(limit))
-                if self.scenario.cost() * tasks > limit
-        )
+        let limit = match (self.scenario.patience, self.scenario.lock) {
+            (Patience::Timeout(limit), _) | (Patience::Wait(limit), Lock::Enqueued) => limit,
+            _ => return false,
+        };
+        match self.scenario.arrivals {
+            Arrivals::Loop { tasks, .. } => self.scenario.cost() * tasks > limit,
+            // With few clients, a task that gives up has a local follower.
+            Arrivals::Excess { .. } => self.scenario.clients > 4,
+            _ => false,
+        }
     }
 
     fn recovery(&self) -> Option<String> {
@@ -162,8 +168,7 @@ impl Judge<'_> {
     }
 
     fn has_queue(&self) -> bool {
-        matches!(self.scenario.store, StoreKind::HandOffs | StoreKind::PolledQueue)
-            && self.scenario.patience != Patience::OneAttempt
+        self.scenario.has_queue() && self.scenario.patience != Patience::OneAttempt
     }
 
     /// Iterates over the calls that start and end while the store is healthy.
@@ -218,7 +223,9 @@ impl Judge<'_> {
             scenario.disturbance,
             Disturbance::None | Disturbance::LongHolder | Disturbance::LatencyStep(_)
         );
-        if !self.outcomes.kept_bystander && (answers || scenario.disturbed_for < scenario.ttl / 3) {
+        let is_prompt = (answers || scenario.disturbed_for < scenario.ttl / 3)
+            && scenario.first_backlog() < scenario.ttl / 2;
+        if is_prompt && !self.outcomes.kept_bystander {
             return Some("the bystander lost its lease".to_owned());
         }
         // A hand-off starts with a short claim, which a disturbance can outlast.

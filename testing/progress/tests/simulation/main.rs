@@ -15,6 +15,7 @@ mod call;
 mod checks;
 mod history;
 mod network;
+mod overload;
 mod remote;
 mod run;
 mod scenario;

@@ -166,7 +166,7 @@ impl Run {
             Arrivals::Loop { tasks, pace } => {
                 (0..tasks).for_each(|task| _ = spawn_local(Rc::clone(&self).repeat(task, pace)));
             }
-            Arrivals::Steady { interval } => {
+            Arrivals::Steady { interval } | Arrivals::Excess { interval } => {
                 let mut next = self.start;
                 for task in (0..).take_while(|_| !self.is_stopping.get()) {
                     once(task);

@@ -75,6 +75,8 @@ pub(crate) enum Arrivals {
     Loop { tasks: u32, pace: Duration },
     /// Independent calls, on average `interval` apart, which is below the capacity.
     Steady { interval: Duration },
+    /// Like `Steady`, but with more calls than the lock can serve, so that most give up.
+    Excess { interval: Duration },
     /// Calls that all start with the disturbance.
     Burst { calls: u32 },
 }
@@ -199,6 +201,9 @@ impl Scenario {
             Lock::Reentrant => pick(random, &[lock, lock, Lock::Election]),
             _ => lock,
         };
+        if random.random_bool(0.1) {
+            scenario.overload();
+        }
         scenario
     }
 
@@ -248,6 +253,42 @@ impl Scenario {
         };
     }
 
+    /// Raises a steady load of calls that give up to ten for each cycle, which the server can carry.
+    fn overload(&mut self) {
+        // A caller's own timeout gives no warning, so only a lease that can be passed on survives it.
+        let gives_up = match self.patience {
+            Patience::Wait(_) => self.lock != Lock::Enqueued,
+            Patience::Timeout(_) => self.lock == Lock::Mutex && self.has_queue(),
+            _ => false,
+        };
+        let interval =
+            (self.cycle() / 10).max(self.service_time() * 20).max(self.timeline().end / 3_000);
+        if gives_up && matches!(self.arrivals, Arrivals::Steady { interval: old } if interval < old)
+        {
+            self.arrivals = Arrivals::Excess { interval };
+        }
+    }
+
+    pub(crate) fn has_queue(&self) -> bool {
+        matches!(self.store, StoreKind::HandOffs | StoreKind::PolledQueue)
+    }
+
+    /// Returns for how long one request keeps the server from all others.
+    fn service_time(&self) -> Duration {
+        match self.link.service {
+            Service::OneByOne(service) => service,
+            Service::Batches(_) => Duration::ZERO,
+        }
+    }
+
+    /// Returns how long the server needs for the first window of each client in a burst, and for
+    /// its clean-up. The clients send it before any reply can tell them that the server is slow.
+    pub(crate) fn first_backlog(&self) -> Duration {
+        let Arrivals::Burst { calls } = self.arrivals else { return Duration::ZERO };
+        let windows = u32::try_from(self.clients * 128).expect("a few clients");
+        self.service_time() * calls.min(windows) * 2
+    }
+
     /// Returns the time of a request, including its wait for a batch.
     pub(crate) fn request_time(&self) -> Duration {
         let (Service::OneByOne(service) | Service::Batches(service)) = self.link.service;
@@ -287,7 +328,7 @@ impl Scenario {
         let disturbed = period * 3 / 2;
         let healed = disturbed + self.disturbed_for;
         // A retry pauses for up to two seconds, and a lost hand-off blocks its lock for a claim.
-        let calm = healed + ms(5_000) + self.request_time() * 10;
+        let calm = healed + self.first_backlog() + ms(5_000) + self.request_time() * 10;
         // At half the capacity, a backlog takes as long to clear as it took to build up.
         Timeline { period, disturbed, healed, calm, end: calm + self.disturbed_for + period * 2 }
     }

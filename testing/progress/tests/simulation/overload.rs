@@ -1,0 +1,113 @@
+//! Fixed scenarios that few seeds draw: more calls than a lock or its server can serve.
+
+use std::time::Duration;
+
+use crate::{
+    failure,
+    history::Call,
+    run::run,
+    scenario::{
+        Arrivals, BRIEF_WAIT, Disturbance, Link, Lock, Names, Patience, Scenario, Service,
+        StoreKind::{self, HandOffs, Hints, PolledQueue, Quorum},
+        ms,
+    },
+};
+
+/// Starts 2,000 calls at once on a server that answers 500 requests a second.
+fn burst(store: StoreKind, clients: usize, lock: Lock, names: Names) -> Scenario {
+    let service = Service::OneByOne(ms(2));
+    Scenario {
+        seed: 0,
+        store,
+        link: Link { round_trip: ms(5), outbound: 0.5, jitter: 0.3, service },
+        clients,
+        lock,
+        names,
+        arrivals: Arrivals::Burst { calls: 2_000 },
+        patience: Patience::Unlimited,
+        ttl: ms(10_000),
+        hold: ms(1),
+        drops_guards: false,
+        disturbance: Disturbance::None,
+        disturbed_for: ms(0),
+        closes: true,
+    }
+}
+
+/// Starts five calls for one lock in each round trip, on a fast server.
+fn excess(store: StoreKind, clients: usize, lock: Lock, patience: Patience) -> Scenario {
+    let names = Names::Shared(if lock == Lock::Sets(2) { 2 } else { 1 });
+    let service = Service::OneByOne(Duration::from_micros(20));
+    let link = Link { round_trip: ms(100), outbound: 0.5, jitter: 0.0, service };
+    let arrivals = Arrivals::Excess { interval: ms(20) };
+    Scenario { link, arrivals, patience, ..burst(store, clients, lock, names) }
+}
+
+#[test]
+fn hand_offs_skip_the_waiters_that_are_about_to_give_up() {
+    for store in [HandOffs, PolledQueue] {
+        for lock in [Lock::StrictMutex, Lock::Semaphore(1), Lock::Reentrant, Lock::Sets(2)] {
+            for limit in [ms(500), ms(1_000)] {
+                assert_eq!(failure(&excess(store, 4, lock, Patience::Wait(limit))), None);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_wait_limit_does_not_waste_the_grant_of_a_retry() {
+    assert_eq!(failure(&excess(HandOffs, 4, Lock::Registry, Patience::Wait(ms(1_000)))), None);
+}
+
+#[test]
+fn waits_shorter_than_a_round_trip_do_not_block_each_other() {
+    for lock in [Lock::Mutex, Lock::StrictMutex] {
+        assert_eq!(failure(&excess(HandOffs, 20, lock, Patience::Wait(BRIEF_WAIT))), None);
+    }
+}
+
+#[test]
+fn pollers_do_not_keep_splitting_the_vote_of_a_distant_quorum() {
+    let mut scenario = excess(Quorum, 60, Lock::Registry, Patience::Unlimited);
+    scenario.link = Link { round_trip: ms(300), jitter: 0.3, ..scenario.link };
+    scenario.arrivals = Arrivals::Loop { tasks: 60, pace: ms(1) };
+    let grants = run(&scenario).history.calls.iter().filter_map(Call::granted_at).count();
+    assert!(grants > 16, "{grants} grants");
+}
+
+#[test]
+fn a_burst_of_composite_locks_mostly_waits_in_the_client() {
+    let scenario = burst(PolledQueue, 1, Lock::AllOf, Names::Shared(3));
+    let requests = run(&Scenario { hold: ms(200), ..scenario }).last_requests;
+    assert!(requests < 700, "{requests} requests");
+}
+
+#[test]
+fn polls_from_the_back_of_a_queue_do_not_delay_its_first_waiter() {
+    assert_eq!(failure(&burst(PolledQueue, 1, Lock::Sets(4), Names::Shared(7))), None);
+    assert_eq!(failure(&burst(HandOffs, 4, Lock::StrictMutex, Names::Shared(3))), None);
+}
+
+#[test]
+fn clean_up_does_not_keep_a_server_saturated() {
+    let scenario = burst(Hints, 20, Lock::Mutex, Names::Private);
+    let patience = Patience::Wait(BRIEF_WAIT);
+    assert_eq!(failure(&Scenario { patience, closes: false, ..scenario }), None);
+}
+
+#[test]
+fn clean_up_does_not_keep_a_quorum_saturated() {
+    let mut scenario = burst(Quorum, 1, Lock::Sets(4), Names::Shared(4));
+    scenario.link = Link { round_trip: ms(1), outbound: 0.1, ..scenario.link };
+    scenario.arrivals = Arrivals::Burst { calls: 300 };
+    (scenario.disturbance, scenario.disturbed_for) = (Disturbance::LostReplies, ms(450));
+    (scenario.drops_guards, scenario.closes, scenario.ttl) = (true, false, ms(30_000));
+    for seed in 0..5 {
+        assert_eq!(failure(&Scenario { seed, ..scenario.clone() }), None);
+    }
+}
+
+#[test]
+fn waiters_do_not_saturate_a_quorum_with_ballots() {
+    assert_eq!(failure(&burst(Quorum, 20, Lock::Mutex, Names::Shared(3))), None);
+}
