@@ -165,6 +165,17 @@ async fn lease_survives_slow_commits_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn explicit_renewal_outlasts_its_first_slow_commit_needs_postgres() {
+    let (server, secs) = (Postgres::start(), Duration::from_secs);
+    let client = Client::builder(server.url()).request_timeout(secs(2)).build().unwrap();
+    let guard = client.mutex("job").ttl(secs(120)).wait(LONG_TIMEOUT).lock().await.unwrap();
+    delay_commits(&server, 1, 3);
+    guard.renew(secs(600)).await.unwrap();
+    assert!(guard.validity_left() > secs(120), "{guard:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn short_lease_survives_the_hanging_renewal_of_a_long_one_needs_postgres() {
     let (server, ttl) = (Postgres::start(), Duration::from_secs(12));
     let client = builder(&server.url()).build().unwrap();

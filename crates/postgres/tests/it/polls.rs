@@ -71,6 +71,21 @@ async fn a_poll_takes_an_expired_lock_and_skips_a_dead_waiter_needs_pgbouncer() 
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
+async fn the_last_poll_of_a_wait_ends_its_entry_needs_pgbouncer() {
+    let server = Postgres::start();
+    let (pooler, clock) = (PgBouncer::start(&server), ManualClock::new());
+    let store = manual_store(&pooler.url(), &clock);
+    let ((holder, _), mut waiter) = (take(&store, "job").await, poller());
+    enqueue(&store, &waiter).await;
+    waiter.place.as_mut().unwrap().live = Duration::ZERO;
+    enqueue(&store, &waiter).await;
+    clock.advance(Duration::from_millis(1));
+    assert_eq!(release(&store, "job", holder).await, Released::Held);
+    assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Granted(_)));
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
 async fn a_timeout_mentions_a_full_pool_needs_pgbouncer() {
     let server = Postgres::start();
     let pooler = PgBouncer::start_with(&server, &["default_pool_size = 1"]);

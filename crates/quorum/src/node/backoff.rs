@@ -100,6 +100,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_healthy_node_gets_only_a_few_retries_at_once() {
+        let (backoff, clock) = (Backoff::default(), Clock::Manual(ManualClock::new()));
+        let mut turns = Vec::new();
+        for _ in 0..100 {
+            turns.extend(backoff.turn(&clock, clock.now()).await);
+        }
+        assert_eq!(turns.len(), Backoff::MOST_AT_ONCE);
+    }
+
+    #[tokio::test]
     async fn waiting_for_a_turn_ends_at_the_deadline() {
         let (backoff, manual) = (Backoff::default(), ManualClock::new());
         let clock = Clock::Manual(manual.clone());

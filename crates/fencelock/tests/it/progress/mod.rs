@@ -1,5 +1,6 @@
 //! Tests progress on real stores. The simulation in `testing/progress` covers many more cases.
 
+mod giving_up;
 mod own_requests;
 mod sets;
 mod slow_store;

@@ -53,6 +53,22 @@ async fn reader_does_not_wait_for_the_release_of_another() {
 }
 
 #[tokio::test]
+async fn task_that_waited_for_a_release_is_not_overtaken() {
+    let sim = Simulation::connected().await;
+    let mutex = sim.mutex("job").strict_fifo();
+    sim.faulty.inject(Operation::Release, Fault::HoldRequest);
+    drop(mutex.lock().await.unwrap());
+    let first = started(mutex.lock()).await;
+    until("the release has ended", || {
+        sim.faulty.resume();
+        sim.keeper_counts().1 == 0
+    })
+    .await;
+    let _later = started(mutex.lock()).await;
+    assert!(within(first).await.unwrap().is_valid());
+}
+
+#[tokio::test]
 async fn close_waits_for_an_acquire_in_flight_and_frees_its_lock() {
     for dialect in ["native", "plain", "redisson"] {
         let server = RedisServer::start();
@@ -64,10 +80,17 @@ async fn close_waits_for_an_acquire_in_flight_and_frees_its_lock() {
         let mutex = client.mutex("job");
         let task = tokio::spawn(async move { mutex.run(|_| std::future::pending::<()>()).await });
         until("the grant is held back", || proxy.held_replies() > 0).await;
+        let start = std::time::Instant::now();
         let closing = started(client.try_close()).await;
         proxy.release_replies();
         // On a very slow machine the limit of `close` can pass, and it must then say so.
-        assert!(closing.await.is_err() || is_free(&observer, "job").await, "{dialect}");
+        match closing.await {
+            Ok(()) => assert!(is_free(&observer, "job").await, "{dialect}"),
+            Err(errors) => {
+                assert!(start.elapsed() >= secs(2), "{dialect}: {errors:?}");
+                assert_eq!(errors[0].names().unwrap().first(), &name("job"));
+            }
+        }
         within(task).await.unwrap().unwrap_err();
     }
 }

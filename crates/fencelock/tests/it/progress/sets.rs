@@ -106,3 +106,22 @@ async fn set_behind_a_long_holder_hardly_delays_the_users_of_its_other_name() {
         _ = both.lock() => panic!("the set was granted a held name"),
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn longer_claim_lets_a_set_outlast_long_holds() {
+    let (client, hold) = (TestStore::memory().client(), millis(5_000));
+    let pairs = [(["a", "b"], 0), (["a", "b"], 0), (["c", "d"], 2_500), (["c", "d"], 2_500)];
+    let small = join_all(pairs.map(async |(pair, offset)| {
+        sleep(millis(offset)).await;
+        while client.mutexes(pair).run(|_| sleep(hold)).await.is_ok() {}
+    }));
+    let large = async {
+        sleep(hold).await;
+        let all = client.mutexes(["a", "b", "c", "d"]).claim(hold * 4).wait(hold * 40);
+        all.run(|_| async {}).await.unwrap();
+    };
+    tokio::select! {
+        _ = small => panic!("the pairs failed"),
+        () = large => {}
+    }
+}

@@ -1,14 +1,17 @@
 //! A slow or distant store is not a failed one.
 
+use std::sync::Arc;
+
 use fencelock::{
     Client, Released,
     sync::LeaseState,
     testing::{Fault, Operation},
 };
+use fencelock_store::{FaultyStore, MemoryStore};
 use fencelock_testkit::{Proxy, RedisServer};
 use futures_util::future::join_all;
 
-use crate::support::{Simulation, millis, secs, started, take, until, within};
+use crate::support::{LONG_TIMEOUT, Simulation, millis, secs, started, take, until, within};
 
 #[tokio::test]
 async fn late_reply_to_a_renewal_counts_while_the_lease_is_valid() {
@@ -69,6 +72,40 @@ async fn renewal_by_token_gets_the_whole_request_timeout() {
     proxy.delay_replies(millis(2_200));
     let lease = client.lease(ticket.names().clone(), ticket.token());
     assert!(lease.renew(secs(600)).await.unwrap() > secs(60));
+}
+
+#[tokio::test]
+async fn first_slow_reply_to_a_holder_counts() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(&server);
+    let hold = async |name: &str| {
+        let client = Client::builder(proxy.url()).request_timeout(secs(2)).build().unwrap();
+        let lock = client.rwlock(name).ttl(secs(120)).wait(LONG_TIMEOUT);
+        let mutex = client.mutex(format!("{name}:mutex")).ttl(secs(120)).wait(LONG_TIMEOUT);
+        (mutex.lock().await.unwrap(), lock.write().await.unwrap(), client)
+    };
+    let (a, b, c, d) = (hold("a").await, hold("b").await, hold("c").await, hold("d").await);
+    proxy.delay_replies(millis(2_100));
+    let calls = async {
+        tokio::try_join!(a.0.renew(secs(600)), b.0.refresh(secs(60)), c.0.detach(), d.1.downgrade())
+    };
+    let _results = tokio::time::timeout(secs(100), calls).await.unwrap().unwrap();
+    assert!(a.0.validity_left() > secs(120) && b.0.validity_left() < secs(60));
+    proxy.heal();
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_renewal_by_token_gets_its_longer_timeout() {
+    let store = FaultyStore::new(MemoryStore::new());
+    let client = Client::with_store(Arc::new(store.clone()));
+    let ticket = take(client.mutex("job")).await.leak().await.unwrap();
+    (0..2).for_each(|_| store.inject(Operation::Renew, Fault::HoldReply));
+    let lease = client.lease(ticket.names().clone(), ticket.token());
+    let (renewed, ()) = tokio::join!(lease.renew(secs(600)), async {
+        tokio::time::sleep(millis(2_400)).await;
+        store.resume();
+    });
+    assert!(renewed.unwrap() > secs(60));
 }
 
 #[tokio::test]
