@@ -167,8 +167,10 @@ impl Store for PostgresStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
         let (call, own) = (Call::Acquire(request.token), request.clone());
-        let mut operation =
-            Operation::new(request.names.as_slice(), move |rows| rows.acquire(&own));
+        let (clock, submitted) = (self.clock(), self.clock().now());
+        let acquire =
+            move |rows: &mut Rows| rows.acquire(&own, clock.now().saturating_since(submitted));
+        let mut operation = Operation::new(request.names.as_slice(), acquire);
         operation.exact_from = request.deadline;
         // A barrier opens only if all of its parties are in the queue.
         operation.may_wait =

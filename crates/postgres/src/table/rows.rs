@@ -7,8 +7,8 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, ListenerId, LockName, LockTable, Record, RecordState, ReleaseRequest,
-    Released, Rules, StoreNow, StoreTime, Wakeup,
+    AcquireRequest, Acquired, EnqueueRequest, ListenerId, LockName, LockTable, Record, RecordState,
+    ReleaseRequest, Released, Rules, StoreNow, StoreTime, Wakeup,
 };
 use tokio_postgres::{
     Error, Row,
@@ -127,8 +127,16 @@ impl Rows {
         self.loaded.insert(name.clone(), row);
     }
 
-    pub(crate) fn acquire(&mut self, request: &AcquireRequest) -> Acquired {
+    pub(crate) fn acquire(&mut self, request: &AcquireRequest, waited: Duration) -> Acquired {
         let mut request = Cow::Borrowed(request);
+        // An entry that ends with its caller's wait must not outlive it by the wait for the row.
+        if let (Some(mut place), Some(_)) = (request.place, request.listener)
+            && place.live < EnqueueRequest::LIVE
+        {
+            let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+            place.live = place.live.saturating_sub(Duration::from_millis(waited));
+            request.to_mut().place = Some(place);
+        }
         if self.is_crowded {
             request.to_mut().place = None;
         }
@@ -275,4 +283,26 @@ pub(crate) fn timestamp(time: StoreTime) -> SystemTime {
 pub(crate) fn store_time(timestamp: SystemTime) -> StoreTime {
     let since_1970 = timestamp.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     StoreTime::default().saturating_add(since_1970)
+}
+
+#[cfg(test)]
+mod tests {
+    use fencelock_core::Ttl;
+    use fencelock_store::rt;
+
+    use super::*;
+
+    #[test]
+    fn waiting_for_the_row_does_not_prolong_an_entry() {
+        let (name, millis) = (LockName::new("job").expect("a name"), Duration::from_millis);
+        let mut rows = Rows::new(Rules::default(), StoreTime::from_micros(1), false);
+        for _holder_then_waiter in 0..2 {
+            let mut request = AcquireRequest::new(name.clone(), rt::fresh_token(), Ttl::MAX);
+            request.listener = Some(rt::fresh_listener());
+            request.place = Some(EnqueueRequest::new(Ttl::MAX, millis(900)));
+            let _ = rows.acquire(&request, millis(300));
+        }
+        let lifetimes: Vec<_> = rows.table.wait_queue(&name).map(|entry| entry.live).collect();
+        assert_eq!(lifetimes, [millis(600)]);
+    }
 }
