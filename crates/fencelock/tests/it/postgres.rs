@@ -165,6 +165,21 @@ async fn lease_survives_slow_commits_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn lease_survives_a_slower_route_on_its_connection_needs_postgres() {
+    let (server, ttl) = (Postgres::start(), Duration::from_secs(20));
+    let proxy = fencelock_testkit::Proxy::before_stream(server.port());
+    let url = format!("postgres://postgres@{}/postgres", proxy.addr());
+    let client = Client::builder(url).build().unwrap();
+    let guard = client.mutex("job").ttl(ttl).wait(LONG_TIMEOUT).lock().await.unwrap();
+    let connections = proxy.connections();
+    proxy.delay_replies(millis(1_200));
+    tokio::time::sleep(ttl * 3 / 2).await;
+    assert!(guard.is_valid(), "{guard:?}");
+    assert_eq!(proxy.connections(), connections);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn explicit_renewal_outlasts_its_first_slow_commit_needs_postgres() {
     let (server, secs) = (Postgres::start(), Duration::from_secs);
     let client = Client::builder(server.url()).request_timeout(secs(2)).build().unwrap();

@@ -33,6 +33,11 @@ pub(super) struct Deadline {
     pub(super) renews: Option<Duration>,
 }
 
+/// Returns the time that any transaction gets. On a slow route, a new connection would take longer.
+pub(super) fn least(round_trip: Duration) -> Duration {
+    round_trip.saturating_mul(4).clamp(MIN_SILENCE, MAX_STALE_SILENCE)
+}
+
 /// Returns how long after `start` to give up on the `running` requests.
 pub(super) fn limit(
     phase: Phase,

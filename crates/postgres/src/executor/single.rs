@@ -39,8 +39,9 @@ pub(super) async fn run(
     else {
         return Ok(None);
     };
-    let Some((earliest, slack)) =
-        session.server_clock.range(rt::monotonic_now(), session.round_trip)
+    let Some((earliest, slack)) = session
+        .server_clock
+        .range(rt::monotonic_now(), session.round_trip.max(session.last_round_trip))
     else {
         return Ok(None);
     };
@@ -67,11 +68,13 @@ pub(super) async fn run(
     commit::take_warning(session);
     let mut is_unwritten = false;
     let range = [earliest, earliest.saturating_add(slack)];
+    let sent = rt::monotonic_now();
     let written = write(session, &changes, range, &mut is_unwritten).await;
     if is_unwritten {
         responder.status.unclaim();
     }
     let Some((row, received)) = written? else {
+        session.note_round_trip(rt::monotonic_now().saturating_since(sent));
         session.server_clock.forget();
         return Ok(None);
     };
@@ -80,6 +83,7 @@ pub(super) async fn run(
     session.note_boot(&row)?;
     let time = rows::store_time(row.try_get("clock")?);
     session.server_clock.note(time, received);
+    session.note_round_trip(received.saturating_since(sent));
     session.known.update(
         &rows,
         &changes,
@@ -124,7 +128,7 @@ async fn write(
         }
         Ok(row.map(|row| (row, rt::monotonic_now())))
     };
-    let begin = session.begin_prepared();
+    let begin = session.begin_prepared(None);
     let (begun, row) =
         join(session.client().batch_execute(&begin), commit::after(session, changes, write)).await;
     begun.and(row)

@@ -6,7 +6,10 @@
 //! Wakeups follow in a third round trip, if there are any. Reads and most polls need only a plain
 //! read, and an uncontended lock only a [single](super::single) statement.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use fencelock_core::{ListenerId, LockName};
 use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, rt, transactional::Call};
@@ -31,12 +34,15 @@ use crate::{
 pub(crate) struct Scope {
     pub(crate) written: BTreeSet<LockName>,
     read: BTreeSet<LockName>,
+    /// The shortest TTL, if the batch has only renewals.
+    renews: Option<Duration>,
 }
 
 impl Scope {
     /// Collects the names of `batch`, except those that are written and cannot be locked.
     pub(crate) fn of(batch: &[Job<Operation>], is_stuck: impl Fn(&LockName) -> bool) -> Self {
-        let mut scope = Self::default();
+        let renews = batch.iter().map(|job| job.work.renews).min().flatten();
+        let mut scope = Self { renews, ..Self::default() };
         for job in batch {
             let names = job.work.names.iter().cloned();
             match *job.responder.call {
@@ -149,7 +155,7 @@ async fn read(
         Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await?,
         Access::Lock => {
             // The driver sends each statement when its future is first polled.
-            let begin = session.begin_prepared();
+            let begin = session.begin_prepared(scope.renews);
             let (lock, read) =
                 (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
             let (begun, locked, results) = join3(client.batch_execute(&begin), lock, read).await;
@@ -158,7 +164,7 @@ async fn read(
     };
     let first = results.first().cloned().ok_or_else(|| hidden_rows(session))?;
     session.server_clock.note(rows::store_time(first.try_get("clock")?), rt::monotonic_now());
-    session.note_round_trip(sent);
+    session.note_round_trip(rt::monotonic_now().saturating_since(sent));
     session.check_backend(first.try_get("pid")?)?;
     let mut rows = session.rows(&first)?;
     for row in &results {

@@ -276,8 +276,9 @@ impl Worker {
         };
         let (committing, clock) = (Rc::clone(&session.committing), &self.inbox.settings.clock);
         let (start, silent_since) = (clock.now(), rt::monotonic_now());
+        let least = patience::least(session.last_round_trip);
         let expiry = async {
-            rt::sleep(MIN_SILENCE).await;
+            rt::sleep(least).await;
             loop {
                 let phase = match (committing.get(), &self.served_by) {
                     (Some(_), _) => Phase::Committing,

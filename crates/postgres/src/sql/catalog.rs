@@ -39,7 +39,7 @@ impl Session {
     pub(crate) async fn catalog(&mut self) -> Result<Catalog, Failure> {
         let sent = rt::monotonic_now();
         let row = self.without_flush(self.look_up()).await?;
-        self.note_round_trip(sent);
+        self.note_round_trip(rt::monotonic_now().saturating_since(sent));
         self.read_catalog(row).await
     }
 

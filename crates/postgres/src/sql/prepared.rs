@@ -7,7 +7,9 @@
 //! while its transactions run in the announced process. If that proves wrong, the transaction is
 //! abandoned and the store never prepares again.
 
-use std::{cell::RefCell, collections::HashMap, fmt, sync::atomic::Ordering::Relaxed};
+use std::{
+    cell::RefCell, collections::HashMap, fmt, sync::atomic::Ordering::Relaxed, time::Duration,
+};
 
 use bytes::BytesMut;
 use fencelock_store::StoreError;
@@ -39,8 +41,9 @@ pub(crate) struct Prepared {
 
 impl Session {
     /// Returns the statements that start a transaction which uses the methods below.
-    pub(crate) fn begin_prepared(&self) -> String {
-        if self.should_prepare() { format!("{}; {KEEP_PLANS}", self.begin()) } else { self.begin() }
+    pub(crate) fn begin_prepared(&self, renews: Option<Duration>) -> String {
+        let begin = self.begin(renews);
+        if self.should_prepare() { format!("{begin}; {KEEP_PLANS}") } else { begin }
     }
 
     /// Returns the rows of a statement. Like the driver, this sends it when first polled.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use fencelock_core::{Incarnation, Moment, Rules, StoreTime};
-use fencelock_store::{Clock, Outcome, Reply, StoreError, rt};
+use fencelock_store::{Clock, Outcome, Reply, StoreError};
 use futures_util::future::join3;
 use tokio_postgres::{Client, Row, error::SqlState, types::Type};
 
@@ -129,6 +129,8 @@ pub(crate) struct Session {
     pub(crate) server_clock: ServerClock,
     /// The fastest reply so far. A slow one may have waited for a lock, or for a pooler's connection.
     pub(crate) round_trip: Duration,
+    /// The latest reply, which shows that the route has become slower.
+    pub(crate) last_round_trip: Duration,
     pub(super) prepared: Prepared,
     /// Until when wakeups are dropped, because another transaction blocks notifications.
     pub(super) muted_until: Moment,
@@ -149,6 +151,7 @@ impl Session {
             known: KnownRows::default(),
             server_clock: ServerClock::default(),
             round_trip: MAX_IDLE_TIMEOUT,
+            last_round_trip: Duration::ZERO,
             prepared: Prepared::default(),
             muted_until: Moment::START,
         })
@@ -160,11 +163,13 @@ impl Session {
 
     /// Returns the statements that start a transaction. A pooler may change the server session
     /// between transactions, so every setting is local.
-    pub(crate) fn begin(&self) -> String {
-        self.begin_with(
-            LOCK_TIMEOUT,
-            (self.round_trip * 4).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT),
-        )
+    ///
+    /// If it `renews` leases of that TTL, it may be idle for a tenth of it. A single slow reply would
+    /// otherwise end the connection, and a new one could take longer than the leases have.
+    pub(crate) fn begin(&self, renews: Option<Duration>) -> String {
+        let idle = (self.round_trip * 4).max(self.last_round_trip * 2);
+        let idle = idle.max(renews.unwrap_or_default() / 10);
+        self.begin_with(LOCK_TIMEOUT, idle.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT))
     }
 
     /// Works like [`begin`](Self::begin), without a limit on waiting for locks.
@@ -191,7 +196,7 @@ impl Session {
         &self,
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Failure> {
-        let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
+        let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin(None));
         let (begin, commit) =
             (self.client().batch_execute(&begin), self.client().batch_execute("COMMIT"));
         // Each must be sent even if another fails, or the transaction would stay open.
@@ -217,8 +222,8 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) fn note_round_trip(&mut self, sent: Moment) {
-        self.round_trip = self.round_trip.min(rt::monotonic_now().saturating_since(sent));
+    pub(crate) fn note_round_trip(&mut self, took: Duration) {
+        (self.round_trip, self.last_round_trip) = (self.round_trip.min(took), took);
     }
 
     pub(crate) fn reply<A>(&self, answer: A, rows: &Rows) -> Reply<A> {

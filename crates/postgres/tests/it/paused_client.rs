@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Inspection, Released};
+use fencelock_core::{Inspection, Released, RenewRequest};
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
@@ -103,6 +103,23 @@ async fn a_slow_start_does_not_prolong_the_idle_timeout_needs_postgres() {
     let log = server.log();
     let (_, last) = log.rsplit_once("idle_in_transaction_session_timeout = ").unwrap();
     assert_eq!(last.split([';', '\n']).next(), Some("500"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_slower_route_does_not_end_the_connection_of_a_holder_needs_postgres() {
+    let server = Postgres::start();
+    let proxy = Proxy::before_stream(server.port());
+    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let mut renewals = Vec::new();
+    for lock in ["a", "b"] {
+        let (request, (token, _)) = (request(lock), take(&store, lock).await);
+        renewals.push(RenewRequest::new(request.names, token, request.ttl));
+    }
+    proxy.delay_replies(Duration::from_millis(800));
+    let _ = store.renew(&renewals, soon(&store)).await.unwrap();
+    let _ = take(&store, "c").await;
+    assert_eq!(proxy.connections(), 1);
 }
 
 #[tokio::test]
