@@ -15,7 +15,7 @@ pub(super) struct Reservations {
     /// The number of holds for which the set has given up its names.
     failures: u32,
     /// The last of those holds.
-    outlasted_by: Option<(LockName, Option<FencingToken>)>,
+    outlasted_by: Option<(LockName, FencingToken)>,
     /// The name in whose queue the set waits.
     waits_at: Option<LockName>,
     /// When to give up the names, if any are kept.
@@ -51,7 +51,7 @@ impl Reservations {
         if busy.name == *names.first() {
             self.until = None;
         } else if missed_a_reply || last.is_some_and(|last| last != busy.name) {
-            let is_futile = self.outlasted_by == Some(hold(busy));
+            let is_futile = self.was_outlasted_by(busy);
             let until = if is_futile { now } else { now.saturating_add(keep_for) };
             self.until = Some(until.min(self.until()));
         }
@@ -59,9 +59,13 @@ impl Reservations {
 
     /// Handles the reply to a request that gave up the names.
     pub(super) fn on_given_up(&mut self, busy: &Busy) {
-        let previous = self.outlasted_by.replace(hold(busy));
-        self.failures += u32::from(previous != self.outlasted_by);
+        self.failures = self.failures.saturating_add(u32::from(!self.was_outlasted_by(busy)));
+        self.outlasted_by = hold(busy).or(self.outlasted_by.take());
         (self.waits_at, self.until, self.unanswered) = (Some(busy.name.clone()), None, 0);
+    }
+
+    fn was_outlasted_by(&self, busy: &Busy) -> bool {
+        self.outlasted_by.is_some() && self.outlasted_by == hold(busy)
     }
 
     /// Starts over with a new token, but remembers the failures.
@@ -70,8 +74,11 @@ impl Reservations {
     }
 }
 
-fn hold(busy: &Busy) -> (LockName, Option<FencingToken>) {
-    (busy.name.clone(), busy.holder.fencing_token)
+/// Identifies the blocking hold. A reservation is none, although it shows the token of the last one:
+/// sets that stopped keeping their names for each other would rotate forever.
+fn hold(busy: &Busy) -> Option<(LockName, FencingToken)> {
+    let token = busy.holder.fencing_token.filter(|_| !busy.holder.fence_inherited)?;
+    Some((busy.name.clone(), token))
 }
 
 #[cfg(test)]
@@ -81,6 +88,7 @@ mod tests {
     use super::*;
 
     /// Moves a set from `a` to `b` once for each holder of `b`, and returns how long it kept `a`.
+    /// Zero stands for a reservation.
     fn kept_millis<const N: usize>(holders: [u64; N]) -> [u128; N] {
         let [a, b] = ["a", "b"].map(|name| LockName::new(name).expect("a name"));
         let names = Names::new([a.clone(), b.clone()]).expect("two names");
@@ -90,7 +98,8 @@ mod tests {
             set.on_kept(&names, &Busy::new(a.clone(), Holder::new(None)), now, keep_for);
             assert_eq!(set.until(), Moment::NEVER, "nothing comes before the first name");
             let mut busy = Busy::new(b.clone(), Holder::new(None));
-            busy.holder.fencing_token = FencingToken::new(holder).ok();
+            busy.holder.fencing_token = FencingToken::new(holder.max(1)).ok();
+            busy.holder.fence_inherited = holder == 0;
             set.on_kept(&names, &busy, now, keep_for);
             let kept = set.until().saturating_since(now);
             set.on_given_up(&busy);
@@ -113,6 +122,11 @@ mod tests {
         assert!(set.on_sending(now) && set.on_sending(now));
         set.on_kept(&names, &Busy::new(b, Holder::new(None)), now, FIRST_KEEP);
         assert_eq!(set.until(), now.saturating_add(FIRST_KEEP));
+    }
+
+    #[test]
+    fn reservations_of_other_sets_are_not_taken_for_one_long_holder() {
+        assert_eq!(kept_millis([0, 0, 0]), [25, 100, 400]);
     }
 
     #[test]
