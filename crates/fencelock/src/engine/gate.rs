@@ -88,7 +88,7 @@ struct State<P: Policy> {
     slots: BTreeMap<u64, Slot<P::Baton>>,
     /// How many of them belong to the priority lane.
     priority_slots: usize,
-    /// The admitted handle that must start before the next is admitted.
+    /// The last admitted handle, until it has started. A newcomer must not run before it.
     starting: Option<u64>,
     is_monitored: bool,
     /// Whether a task joined, or rejoined after a roll call, since the last check.
@@ -199,14 +199,14 @@ impl<P: Policy> State<P> {
     fn has_room(&self, waiter: &P::Waiter) -> bool {
         let is_priority = P::lane(waiter) == Lane::Priority;
         let used = if is_priority { self.priority_slots } else { self.slots.len() };
-        self.starting.is_none() && used < self.policy.capacity(waiter)
+        !(P::ORDERED && self.starting.is_some()) && used < self.policy.capacity(waiter)
     }
 
     fn enter_if_free(&mut self, number: u64, waiter: &P::Waiter) -> bool {
         let lane = P::lane(waiter);
         let is_first = match lane {
             Lane::Priority => self.lanes[lane as usize].is_empty(),
-            _ => self.waiting() == 0,
+            _ => self.waiting() == 0 && self.starting.is_none(),
         };
         let is_free = is_first && self.has_room(waiter);
         if is_free {
@@ -228,7 +228,7 @@ impl<P: Policy> State<P> {
             self.next_lane = lane + 1;
         }
         self.occupy(number, P::lane(&waiter));
-        self.starting = P::ORDERED.then_some(number);
+        self.starting = Some(number);
         Some(waker)
     }
 
@@ -295,6 +295,7 @@ impl<P: Policy> SlotHandle<P> {
             }
             if let Some(slot) = state.slots.get_mut(&self.number) {
                 (slot.is_running, slot.missed) = (true, 0);
+                state.starting.take_if(|starting| !P::ORDERED && *starting == self.number);
                 return Poll::Ready(true);
             }
             state.lanes[lane].insert(self.number, (waiter.clone(), cx.waker().clone()));

@@ -95,6 +95,16 @@ fn lanes_admit_in_order_and_take_turns() {
 }
 
 #[test]
+fn newcomer_does_not_run_before_a_task_that_was_just_admitted() {
+    let fixture = Fixture::new(2);
+    let [first, second, woken] = [(); 3].map(|()| fixture.join(Lane::Normal));
+    drop((first, second));
+    let enters_at_once = || Arc::clone(&fixture.gate).try_enter(&Lane::Normal).is_ok();
+    assert!(!enters_at_once());
+    assert!(fixture.run(&woken) && enters_at_once());
+}
+
+#[test]
 fn priority_lane_takes_room_from_the_others_but_not_the_reverse() {
     let fixture = Fixture::new(1);
     let [normal, priority, later] =
