@@ -143,8 +143,8 @@ impl Judge<'_> {
         let bound = ms(1_500) + scenario.request_time() * 20;
         for (name, mut changes) in changes {
             // In order of arrival, each such grant can reach its caller too late, as SAFETY.md says.
-            // The store must still keep granting. One node's grants say nothing about a quorum's.
-            if self.cancels_its_turns() && scenario.store != StoreKind::Quorum {
+            // The store must still keep granting.
+            if self.cancels_its_turns() {
                 let own = self.outcomes.releases.iter().filter(|it| name == "all" || it.0 == name);
                 changes.extend(own.flat_map(|&(_, at)| [(at, 0, 1), (at, 0, -1)]));
             }
@@ -152,6 +152,16 @@ impl Judge<'_> {
             changes.sort_by_key(|&(at, waiting, holding)| (at, -waiting, -holding));
             let (mut waiting, mut holding, mut idle_since) = (0, 0, None);
             for (at, more_waiting, more_holding) in changes {
+                // Each set in a name's queue may need a round trip to find another name reserved.
+                let queued = match (scenario.lock, scenario.names) {
+                    (Lock::Sets(_), Names::Shared(names))
+                        if self.is_burst() && self.has_queue() =>
+                    {
+                        f64::from(waiting) / names as f64
+                    }
+                    _ => 0.0,
+                };
+                let bound = bound.max(scenario.request_time().mul_f64(queued));
                 let is_long = |calm: &Range<Duration>, since: Duration| {
                     at.min(calm.end).saturating_sub(since.max(calm.start)) > bound
                 };
@@ -185,6 +195,12 @@ impl Judge<'_> {
         let mut last = BTreeMap::new();
         self.calm_calls().filter(|_| is_ordered && self.has_queue()).find_map(|call| {
             let (at, number) = call.grant()?;
+            // A hand-off skips a waiter in its last round trip, whose last request may yet succeed.
+            if let Patience::Wait(limit) = self.scenario.patience
+                && at + self.scenario.request_time() > call.started + limit
+            {
+                return None;
+            }
             let previous = last.insert((call.request.client, &call.request.names), number)?;
             (previous > number).then(|| format!("{call:?} overtook an earlier call at {at:?}"))
         })
