@@ -191,7 +191,7 @@ impl Window {
         let took = ended.saturating_since(sent);
         self.last = Some(sample);
         // A delay that the smallest window does not cure is not this client's backlog.
-        let is_smallest = self.size == MIN_SIZE && sent >= self.halved_at;
+        let is_smallest = self.size < MIN_SIZE * 2 && sent >= self.halved_at;
         let is_new_route = is_smallest && self.is_late(took, timeout);
         if is_reply && (is_new_route || self.shortest.is_none_or(|shortest| took < shortest)) {
             self.shortest = Some(took);
@@ -283,6 +283,17 @@ mod tests {
         record(window, 1, 0, 1, true);
         let sizes = [1, 2, 3, 4, 5].map(|round| record(window, 8, round * 200, 200, true));
         assert_eq!(sizes, [64, 32, 16, MIN_SIZE, 16]);
+    }
+
+    #[test]
+    fn a_longer_route_is_learnt_even_if_some_replies_are_prompt() {
+        let window = &mut Window::default();
+        record(window, 1, 0, 1, true);
+        for round in 1..=20 {
+            record(window, 4, round * 100, 45, true);
+            record(window, 4, round * 100, 60, true);
+        }
+        assert!(window.size > 64, "{}", window.size);
     }
 
     #[test]
