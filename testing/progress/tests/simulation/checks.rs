@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use crate::{
     call::Access,
     history::{Call, Outcome},
-    run::Outcomes,
+    run::{Outcomes, run},
     scenario::{
         Arrivals, BRIEF_WAIT, Disturbance, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
     },
@@ -71,6 +71,13 @@ impl Judge<'_> {
         self.calls.iter().filter_map(Call::granted_at).filter(|at| period.contains(at)).count()
     }
 
+    /// Returns the grants in the last period of the same seed without its disturbance.
+    fn undisturbed_grants(&self) -> usize {
+        let calm = run(&Scenario { disturbance: Disturbance::None, ..self.scenario.clone() });
+        let grants = calm.history.calls.iter().filter_map(Call::granted_at);
+        grants.filter(|at| self.periods[1].contains(at)).count()
+    }
+
     fn is_burst(&self) -> bool {
         matches!(self.scenario.arrivals, Arrivals::Burst { .. })
     }
@@ -113,7 +120,10 @@ impl Judge<'_> {
             _ => before,
         };
         // The margin covers the chance in a small number of arrivals.
-        let is_low = after + 2 * before.isqrt() + 1 < before * 3 / 4;
+        let is_below = |usual: usize| after + 2 * usual.isqrt() + 1 < usual * 3 / 4;
+        // Looping tasks can also settle into a slower rhythm without any disturbance.
+        let is_loop = matches!(self.scenario.arrivals, Arrivals::Loop { .. });
+        let is_low = is_below(before) && (!is_loop || is_below(self.undisturbed_grants()));
         // That would excuse a slow load which is no longer served at all.
         let has_ended = |call: &&Call| {
             self.periods[1].contains(&call.started)
