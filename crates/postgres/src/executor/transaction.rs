@@ -34,14 +34,18 @@ use crate::{
 pub(crate) struct Scope {
     pub(crate) written: BTreeSet<LockName>,
     read: BTreeSet<LockName>,
-    /// The shortest TTL, if the batch has only renewals.
+    /// The shortest TTL, if the batch only renews exclusive leases.
     renews: Option<Duration>,
 }
 
 impl Scope {
     /// Collects the names of `batch`, except those that are written and cannot be locked.
     pub(crate) fn of(batch: &[Job<Operation>], is_stuck: impl Fn(&LockName) -> bool) -> Self {
-        let renews = batch.iter().map(|job| job.work.renews).min().flatten();
+        let renews = batch
+            .iter()
+            .map(|job| job.work.renews.filter(|_| job.work.is_exclusive))
+            .min()
+            .flatten();
         let mut scope = Self { renews, ..Self::default() };
         for job in batch {
             let names = job.work.names.iter().cloned();

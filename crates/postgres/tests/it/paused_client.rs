@@ -114,7 +114,9 @@ async fn a_slower_route_does_not_end_the_connection_of_a_holder_needs_postgres()
     let mut renewals = Vec::new();
     for lock in ["a", "b"] {
         let (request, (token, _)) = (request(lock), take(&store, lock).await);
-        renewals.push(RenewRequest::new(request.names, token, request.ttl));
+        let mut renewal = RenewRequest::new(request.names, token, request.ttl);
+        renewal.mode = Some(request.mode);
+        renewals.push(renewal);
     }
     proxy.delay_replies(Duration::from_millis(800));
     let _ = store.renew(&renewals, soon(&store)).await.unwrap();
