@@ -105,7 +105,7 @@ impl QueueEntry {
     /// Prepares an inherited entry. If its wakeups go to another runtime, which may be idle, the
     /// request is resent immediately.
     pub(crate) fn taken_over(&mut self) {
-        self.schedule.on_inherited();
+        self.schedule.prolong();
         let listening = self.pending.as_ref().zip(self.context.subscriptions.live());
         if !listening.is_some_and(|(pending, subscriber)| pending.listens_to(&subscriber)) {
             self.schedule.resend_now();

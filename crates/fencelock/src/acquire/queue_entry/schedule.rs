@@ -147,9 +147,9 @@ impl Schedule {
         entry
     }
 
-    /// Keeps the entry alive beyond the wait of its previous owner.
-    pub(super) fn on_inherited(&mut self) {
-        self.resend_by(self.expiry.unwrap_or(Moment::NEVER));
+    /// Repeats the request in good time, because the entry is needed beyond its shortened lifetime.
+    pub(super) fn prolong(&mut self) {
+        self.resend_by(self.expiry.map_or(Moment::NEVER, |at| at.saturating_sub(SHORTEST_PACE)));
     }
 
     pub(super) fn on_wakeup(&mut self) {
@@ -201,7 +201,9 @@ impl Schedule {
             // the round trip was overestimated or another waiter has inherited the entry.
             let needs_poll = !waiter.is_subscribed && self.sent < expiry;
             let early = waiter.expiry().saturating_since(expiry);
-            if needs_poll || early > waiter.round_trip.max(FASTEST_POLL) {
+            if early > waiter.round_trip.max(FASTEST_POLL) {
+                self.prolong();
+            } else if needs_poll {
                 self.resend_by(expiry);
             }
         }
@@ -334,7 +336,7 @@ mod tests {
         // The round trip is given as estimated before the request, and after its reply.
         for (waiter, round_trips, now, live, due) in [
             (subscribed(), [20, 20], 0, 180, 10_000),
-            (subscribed(), [150, 1], 0, 50, 50),
+            (subscribed(), [150, 1], 0, 50, 0),
             (subscribed(), [20, 20], 190, 0, 10_190),
             (polling(), [1, 1], 0, 190, 190),
             (polling(), [20, 20], 0, 180, 180),
@@ -346,8 +348,8 @@ mod tests {
             let entry = schedule.on_sending(&before, at(now));
             reply(&mut schedule, after, 1, 30_000, now);
             assert_eq!((entry.live, schedule.due()), (ms(live), at(due)));
-            schedule.on_inherited();
-            assert_eq!(schedule.due(), at(now + live));
+            schedule.prolong();
+            assert_eq!(schedule.due(), Moment::START);
         }
     }
 
