@@ -204,10 +204,9 @@ impl<'a> Exchange<'a> {
         let context = self.context;
         let mut failures = Failures::default();
         loop {
-            let by = context.patient_limit(context.clock.now(), limit);
-            self.request.deadline = self.in_flight.add(context, by);
+            self.request.deadline = self.in_flight.add(context, limit);
             self.outstanding = Some(Outstanding::new(context, self.clean_up()));
-            let response = context.call(context.store.exchange_token(&self.request, by)).await;
+            let response = context.call(context.store.exchange_token(&self.request, limit)).await;
             let what = match response.result {
                 Ok(reply) => match reply.answer {
                     Exchanged::Granted(grant) => return Ok((grant, response.sent)),

@@ -255,8 +255,7 @@ async fn lost_leak_reply_leaves_one_holder() {
         assert!(Instant::now() < end, "no fencing tokens were reserved for the waiter");
         tokio::time::sleep(millis(1)).await;
     }
-    // The reply to each resend is lost too.
-    (0..10).for_each(|_| faulty.inject(Operation::ExchangeToken, Fault::LostReply));
+    faulty.inject(Operation::ExchangeToken, Fault::LostReply);
     within(guard.leak()).await.unwrap_err();
     // The exchanged lease was released, and the waiter has a new one.
     let next = within(waiter).await.unwrap();
