@@ -64,7 +64,8 @@ pub struct EnqueueRequest {
     /// The initial duration of a lease handed to this waiter, at most the TTL. A waiter that died
     /// unnoticed blocks the lock for this long.
     pub claim: Ttl,
-    /// How long the entry lasts without a poll, in whole milliseconds.
+    /// How long the entry lasts without a poll, in whole milliseconds. The last request of a wait
+    /// asks for zero, so that later hand-offs skip the entry.
     pub live: Duration,
     /// Whether a set that moves to another name's queue reserves the names before that one.
     ///

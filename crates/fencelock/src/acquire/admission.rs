@@ -93,7 +93,8 @@ async fn enter(
 ) -> Result<SlotHandle<Queue>, Error> {
     let can = wait.context.store.capabilities();
     let waiter = Waiter::Among(match wait.options.order {
-        Order::Strict if wait.is_ordered() => AT_THE_STORE_STRICT,
+        // Redisson's fair lock keeps its order without hand-offs.
+        Order::Strict if can.queue || can.hints == Hints::All => AT_THE_STORE_STRICT,
         _ if can.wakeups && !can.queue && can.hints == Hints::None => AT_A_QUORUM,
         _ => AT_THE_STORE,
     });

@@ -95,7 +95,7 @@ impl Guard {
     /// Extends the lease to at least `ttl` from now, and uses `ttl` for later renewals.
     ///
     /// This never shortens a lease or restores a lost one. It waits for a slow reply until half of
-    /// the remaining validity has passed, but for at most five request timeouts.
+    /// the remaining validity has passed, but for between one and five request timeouts.
     ///
     /// # Errors
     ///

@@ -89,7 +89,8 @@ impl Mutex {
     /// Polls a busy lock with the given strategy instead of queueing.
     ///
     /// By default, a waiter joins the store's wait queue, sends few requests and is served in
-    /// order. If the store or dialect has no queue, it polls with [`RetryStrategy::default`].
+    /// order. If the store or dialect has no queue, it polls with [`RetryStrategy::default`]. After
+    /// a split vote on a quorum, a pause can last up to 16 round trips whatever the strategy.
     pub fn retry(mut self, retry: RetryStrategy) -> Self {
         self.options.retry = Some(retry);
         self

@@ -272,7 +272,9 @@ impl Ballot {
         let mut shown = busy.clone().find(|busy| same(busy) == common)?.clone();
         let is_shown =
             |busy: &&Busy| same(busy) == common && busy.holder.metadata == shown.holder.metadata;
-        shown.is_split = busy.clone().filter(is_shown).count() < self.quorum.needed;
+        // A failed node may have that holder too.
+        shown.is_split =
+            busy.clone().filter(is_shown).count() + failed(results) < self.quorum.needed;
         let mut ends: Vec<_> = busy.map(|busy| busy.holder.remaining).collect();
         // Sort leases that never expire last.
         ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));

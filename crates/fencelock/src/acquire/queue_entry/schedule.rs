@@ -141,9 +141,13 @@ impl Schedule {
     /// Returns what a request asks for at `now`. The lifetime is zero if it is too late to wait.
     pub(super) fn on_sending(&mut self, waiter: &Waiter<'_>, now: Moment) -> EnqueueRequest {
         let (mut entry, left) = (waiter.entry(), waiter.expiry().saturating_since(now));
+        // A poll is also the last if the estimate of the round trip has fallen since it was planned.
+        let is_poll = !waiter.is_subscribed && self.position.is_some();
+        let left = if is_poll && left < waiter.round_trip / 2 { Duration::ZERO } else { left };
         (self.was_woken, self.live, self.sent) = (false, entry.live, now);
         self.expiry = (left < entry.live).then(|| now.saturating_add(left));
-        entry.live = entry.live.min(left);
+        let millis = u64::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        entry.live = entry.live.min(Duration::from_millis(millis));
         entry
     }
 
@@ -351,6 +355,15 @@ mod tests {
             schedule.prolong();
             assert_eq!(schedule.due(), Moment::START);
         }
+    }
+
+    #[test]
+    fn last_poll_ends_the_entry_although_the_round_trip_has_fallen() {
+        let waiter = Waiter { round_trip: ms(60), end: at(200), ..polling() };
+        let mut schedule = Schedule::default();
+        queue(&mut schedule, waiter, 1, 30_000, 0);
+        let entry = schedule.on_sending(&Waiter { round_trip: ms(55), ..waiter }, schedule.due());
+        assert_eq!(entry.live, Duration::ZERO);
     }
 
     #[test]

@@ -24,7 +24,7 @@ type Key = (LockName, Kind);
 pub(super) enum Kind {
     /// A release, which the caller rather than the keeper sends first if `is_backup`.
     Release { is_read: bool, is_backup: bool },
-    /// An acquire that waits for a release, and that later ones must not overtake.
+    /// An acquire that waits for a release, and that later ones follow unless it is cancelled.
     Acquire,
 }
 
