@@ -123,7 +123,8 @@ impl Judge<'_> {
         let is_below = |usual: usize| after + 2 * usual.isqrt() + 1 < usual * 3 / 4;
         // Looping tasks can also settle into a slower rhythm without any disturbance.
         let is_loop = matches!(self.scenario.arrivals, Arrivals::Loop { .. });
-        let is_low = is_below(before) && (!is_loop || is_below(self.undisturbed_grants()));
+        let is_low =
+            is_below(before) && (!is_loop || is_below(self.undisturbed_grants().max(before / 3)));
         // That would excuse a slow load which is no longer served at all.
         let has_ended = |call: &&Call| {
             self.periods[1].contains(&call.started)
@@ -207,6 +208,7 @@ impl Judge<'_> {
             let (at, number) = call.grant()?;
             // A hand-off skips a waiter in its last round trip, whose last request may yet succeed.
             if let Patience::Wait(limit) = self.scenario.patience
+                && self.scenario.lock == Lock::StrictMutex
                 && at + self.scenario.request_time() > call.started + limit
             {
                 return None;

@@ -44,7 +44,7 @@ pub(crate) struct Outcomes {
     pub(crate) kept_bystander: bool,
     /// When the load stopped.
     pub(crate) stopped: Duration,
-    /// The leases that the first server saw released, by their first name.
+    /// The leases that a majority of the servers saw released, by their first name.
     pub(crate) releases: Vec<(String, Duration)>,
 }
 
@@ -127,8 +127,11 @@ impl Run {
         }
         let history = std::mem::take(&mut *self.history.borrow_mut());
         let start = store_now(self.network.clock.now().saturating_sub(self.now())).lease;
-        let releases = (self.network.state().servers[0].releases.iter())
-            .map(|(name, at)| (name.to_string(), at.saturating_since(start)))
+        let servers = &self.network.state().servers;
+        let votes = |token| servers.iter().filter(|it| it.releases.contains_key(token)).count();
+        let releases = (servers.iter().flat_map(|server| &server.releases))
+            .filter(|(token, _)| votes(*token) * 2 > servers.len())
+            .map(|(_, (name, at))| (name.to_string(), at.saturating_since(start)))
             .collect();
         Outcomes { history, last_requests, kept_bystander, stopped, releases }
     }

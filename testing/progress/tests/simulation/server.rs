@@ -30,7 +30,7 @@ pub(crate) struct Server {
     /// Every name that was ever requested.
     names: BTreeSet<LockName>,
     /// When a release ended a lease, including one that never reached its caller.
-    pub(crate) releases: Vec<(LockName, StoreTime)>,
+    pub(crate) releases: BTreeMap<Token, (LockName, StoreTime)>,
 }
 
 impl Server {
@@ -44,7 +44,7 @@ impl Server {
             hinted: BTreeMap::new(),
             hints: Vec::new(),
             names: BTreeSet::new(),
-            releases: Vec::new(),
+            releases: BTreeMap::new(),
         }
     }
 
@@ -80,7 +80,7 @@ impl Server {
     pub(crate) fn release(&mut self, request: &ReleaseRequest, now: StoreNow) -> Released {
         let (answer, name) = (self.table.release(request, now), request.names.first());
         if answer == Released::Held {
-            self.releases.push((name.clone(), now.lease));
+            self.releases.entry(request.token).or_insert((name.clone(), now.lease));
         }
         let Some(waiters) = self.hinted.get_mut(name) else { return answer };
         waiters.retain(|(_, token)| *token != request.token);
