@@ -163,7 +163,7 @@ impl Lease {
         self.last_success = self.last_success.max(sent);
         self.since = self.last_success;
         self.term_is_capped = self.term.max(left) < self.ttl.as_duration() / 2;
-        self.term = left.min(self.ttl.as_duration());
+        self.term = left;
         self.state = LeaseState::Held;
         self.state
     }
@@ -342,6 +342,14 @@ mod tests {
         assert_eq!(lease.handle_renewal_failed(at(400)), LeaseState::Suspect);
         assert!(lease.is_valid(at(997)));
         assert_eq!(lease.handle_renewed(millis(1_000), at(500), at(510)), LeaseState::Held);
+    }
+
+    #[test]
+    fn renewal_for_a_longer_ttl_is_not_taken_for_a_claim() {
+        let mut lease = lease();
+        lease.handle_renewed(millis(60_000), at(0), at(10));
+        lease.set_ttl(Ttl::from_millis(60_000).expect("a ttl"));
+        assert_eq!((lease.term(), lease.is_claim()), (millis(60_000), false));
     }
 
     #[test]
