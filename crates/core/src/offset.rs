@@ -80,6 +80,13 @@ impl StoreOffset {
         None
     }
 
+    /// Returns a lower bound on the store's time at `moment`, or `None` before the first reply.
+    #[must_use]
+    pub fn earliest_at(&self, moment: Moment) -> Option<StoreTime> {
+        let micros = micros_up(moment).saturating_add(self.bounds?.least).max(0);
+        Some(StoreTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)))
+    }
+
     /// Returns an upper bound on the store's time at `moment`, for use as a request's deadline.
     ///
     /// Returns `None` before the first reply.

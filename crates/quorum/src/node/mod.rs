@@ -126,6 +126,11 @@ impl Node {
         self.known().incarnation.clone()
     }
 
+    /// Returns a lower bound on the node's time at `moment`, if its clock offset is known.
+    pub(crate) fn earliest_at(&self, moment: Moment) -> Option<StoreTime> {
+        self.known().offset.earliest_at(moment)
+    }
+
     /// Returns an upper bound on the node's time at `moment`, if its clock offset is known.
     pub(crate) fn latest_at(&self, moment: Moment) -> Option<StoreTime> {
         self.known().offset.latest_at(moment)

@@ -15,6 +15,7 @@ use fencelock_core::{
 use fencelock_store::{Clock, Outcome, StoreError, rt};
 
 use crate::{
+    node::Node,
     quorum::Quorum,
     requests::round::{Ignored, NodeResult},
     voting::tally::{answers, count, grants, most_common, no_quorum},
@@ -50,7 +51,7 @@ pub(crate) fn propose(quorum: &Quorum, request: &AcquireRequest, now: Moment) ->
     if request.proposed.is_some() {
         return Some(Proposal { token: request.proposed, is_guess: false });
     }
-    let time = time_of_nodes(quorum, now);
+    let time = time_of_nodes(quorum, now, Node::latest_at);
     // Nodes refuse a token that is ahead of their clocks, and this machine's clock may be. If their
     // replies will carry their time, propose the smallest token and raise it afterwards.
     let guess = || match nodes_report_time(quorum) {
@@ -72,7 +73,11 @@ pub(crate) fn is_placeholder(quorum: &Quorum, token: FencingToken) -> bool {
 }
 
 /// Returns the median of the nodes' clocks, if a majority is known, to outvote a wrong clock.
-fn time_of_nodes(quorum: &Quorum, now: Moment) -> Option<StoreTime> {
+fn time_of_nodes(
+    quorum: &Quorum,
+    now: Moment,
+    bound: fn(&Node, Moment) -> Option<StoreTime>,
+) -> Option<StoreTime> {
     match &quorum.clock {
         // The nodes are on this machine and share its wall clock.
         Clock::Monotonic => Some(rt::wall_now()),
@@ -80,7 +85,7 @@ fn time_of_nodes(quorum: &Quorum, now: Moment) -> Option<StoreTime> {
         Clock::Manual(clock) => Some(StoreTime::from_micros(clock.now().as_nanos() / 1_000)),
         _ => {
             let mut known: Vec<_> =
-                quorum.nodes.iter().filter_map(|node| node.latest_at(now)).collect();
+                quorum.nodes.iter().filter_map(|node| bound(node, now)).collect();
             known.sort_unstable();
             (known.len() >= quorum.needed).then(|| known[known.len() / 2])
         }
@@ -117,7 +122,9 @@ pub(crate) async fn agree(
             || time.saturating_since(StoreTime::from_micros(proposed))
                 > request.retain.as_duration()
     };
-    let time = time_of_nodes(quorum, quorum.clock.now()).filter(is_outdated);
+    // The lower bound is at least the time of the grant. After a slow connection, the upper one
+    // would put the token ahead of the nodes' clocks.
+    let time = time_of_nodes(quorum, quorum.clock.now(), Node::earliest_at).filter(is_outdated);
     let too_low =
         |agreed: FencingToken| time.is_some_and(|time| agreed.as_u64() < time.as_micros());
     match agreed {

@@ -33,6 +33,22 @@ async fn client_whose_clock_is_ahead_can_lock() {
 }
 
 #[tokio::test]
+async fn slow_first_request_does_not_put_the_token_ahead_of_the_servers() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let proxies = servers.each_ref().map(Proxy::start);
+    proxies.iter().for_each(Proxy::hold_requests);
+    let builder = quorum_builder_at(proxies.iter().map(Proxy::url));
+    let mutex = builder.restart_guard(RestartGuard::Off).build().unwrap().mutex("n");
+    let (guard, ()) = tokio::join!(mutex.lock(), async {
+        sleep(Duration::from_millis(500)).await;
+        proxies.iter().for_each(Proxy::release_requests);
+    });
+    let token = guard.unwrap().fencing_token().unwrap().as_u64();
+    let now = fencelock::store::rt::wall_now().as_micros();
+    assert!(token <= now, "the token is {} us ahead", token - now);
+}
+
+#[tokio::test]
 async fn one_server_whose_clock_is_ahead_is_outvoted() {
     let servers = quorum_servers(QuorumBuilder::MAX_TTL).await;
     servers[0].clock().advance(HOUR);
