@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fencelock_core::Moment;
 use fencelock_store::rt;
 
 const FIRST: Duration = Duration::from_millis(3);
@@ -19,6 +20,14 @@ impl Failures {
         let pause = FIRST.saturating_mul(self.0.saturating_pow(2)).min(LONGEST);
         pause / 2 + jitter(pause / 2)
     }
+
+    /// Counts a failure, and returns when to repeat the request, or `None` if `limit` is too near.
+    /// The last pauses are shorter, so that a store which recovers in time is still reached.
+    pub(crate) fn retry_at(&mut self, now: Moment, limit: Moment) -> Option<Moment> {
+        let half = limit.saturating_since(now) / 2;
+        let at = now.saturating_add(self.next_pause().min(half.max(FIRST * 8)));
+        (at < limit).then_some(at)
+    }
 }
 
 /// Returns a random part of `span`.
@@ -29,6 +38,17 @@ pub(crate) fn jitter(span: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retries_go_on_until_just_before_the_limit() {
+        for limit in [100, 2_000, 60_000].map(Duration::from_millis) {
+            let (mut failures, limit) = (Failures::default(), Moment::START.saturating_add(limit));
+            let retries =
+                std::iter::successors(Some(Moment::START), |now| failures.retry_at(*now, limit));
+            let unused = limit.saturating_since(retries.take(100).last().expect("the first try"));
+            assert!(!unused.is_zero() && unused < Duration::from_millis(25), "{unused:?}");
+        }
+    }
 
     #[test]
     fn pauses_grow_to_their_limit() {

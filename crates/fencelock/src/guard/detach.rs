@@ -219,8 +219,7 @@ impl<'a> Exchange<'a> {
                 },
                 Err(error) => {
                     let again = error.is_transient() && error.outcome() == Outcome::Unknown;
-                    let next = context.clock.now().saturating_add(failures.next_pause());
-                    if again && next < limit {
+                    if again && let Some(next) = failures.retry_at(context.clock.now(), limit) {
                         context.clock.sleep_until(next).await;
                         continue;
                     }

@@ -137,10 +137,10 @@ pub(crate) async fn try_send(
         };
         drop(slot);
         unsure |= error.outcome() == Outcome::Unknown;
-        let next = context.clock.now().saturating_add(failures.next_pause());
-        if !error.is_transient() || next >= end {
+        let next = failures.retry_at(context.clock.now(), end);
+        let Some(next) = next.filter(|_| error.is_transient()) else {
             return Err(context.last_cause(error, previous, end));
-        }
+        };
         previous = Some(error);
         context.clock.sleep_until(next).await;
     }

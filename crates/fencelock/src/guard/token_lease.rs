@@ -81,7 +81,7 @@ impl TokenLease {
         loop {
             let by = self.context.patient_limit(self.context.clock.now(), Moment::NEVER);
             let response = self.context.renew(&request, by).await;
-            let next = self.context.clock.now().saturating_add(failures.next_pause());
+            let next = failures.retry_at(self.context.clock.now(), end).unwrap_or(end);
             match response.result.map(|reply| reply.answer) {
                 Ok(Renewed::Extended { remaining, .. }) => return Ok(remaining),
                 Ok(Renewed::NotHeld(why)) => {

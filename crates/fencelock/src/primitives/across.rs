@@ -277,12 +277,12 @@ async fn raise(
             Ok(_) => return Err(named(Error::unexpected_reply())),
             // The request is idempotent.
             Err(error) if error.is_transient() => {
-                let next = context.clock.now().saturating_add(failures.next_pause());
                 // Renewals keep moving the deadline, so apply the wait limit too.
-                if next >= guard.deadline().min(end) {
-                    return Err(named(Error::from_store(error)));
-                }
-                context.clock.sleep_until(next).await;
+                let next = failures.retry_at(context.clock.now(), guard.deadline().min(end));
+                context
+                    .clock
+                    .sleep_until(next.ok_or_else(|| named(Error::from_store(error)))?)
+                    .await;
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }

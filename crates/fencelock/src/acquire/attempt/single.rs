@@ -59,11 +59,11 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
             }
             Err(error) => {
                 let (transient, limit) = (error.is_transient(), wait.request_limit());
-                let next = context.clock.now().saturating_add(failures.next_pause());
-                if !transient || !pending.is_uncertain() || next >= limit {
+                let next = failures.retry_at(context.clock.now(), limit);
+                let Some(next) = next.filter(|_| transient && pending.is_uncertain()) else {
                     let error = context.last_cause(error, previous, limit);
                     return pending.failed(error).map(AttemptResult::Failed);
-                }
+                };
                 previous = Some(error);
                 context.clock.sleep_until(next).await;
             }

@@ -156,11 +156,11 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
             }
             Ok(_) => return Err(named(Error::unexpected_reply())),
             Err(error) if error.is_transient() => {
-                let next = context.clock.now().saturating_add(failures.next_pause());
-                if next >= guard.deadline() {
-                    return Err(named(Error::from_store(error)));
-                }
-                context.clock.sleep_until(next).await;
+                let next = failures.retry_at(context.clock.now(), guard.deadline());
+                context
+                    .clock
+                    .sleep_until(next.ok_or_else(|| named(Error::from_store(error)))?)
+                    .await;
             }
             Err(error) => return Err(named(Error::from_store(error))),
         }
