@@ -83,8 +83,7 @@ impl StoreOffset {
     /// Returns a lower bound on the store's time at `moment`, or `None` before the first reply.
     #[must_use]
     pub fn earliest_at(&self, moment: Moment) -> Option<StoreTime> {
-        let micros = micros_up(moment).saturating_add(self.bounds?.least).max(0);
-        Some(StoreTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)))
+        Some(shifted(moment, self.bounds?.least))
     }
 
     /// Returns an upper bound on the store's time at `moment`, for use as a request's deadline.
@@ -92,10 +91,13 @@ impl StoreOffset {
     /// Returns `None` before the first reply.
     #[must_use]
     pub fn latest_at(&self, moment: Moment) -> Option<StoreTime> {
-        let bounds = self.bounds?;
-        let micros = micros_up(moment).saturating_add(bounds.most).max(0);
-        Some(StoreTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)))
+        Some(shifted(moment, self.bounds?.most))
     }
+}
+
+fn shifted(moment: Moment, offset: i128) -> StoreTime {
+    let micros = micros_up(moment).saturating_add(offset).max(0);
+    StoreTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
 fn micros_up(moment: Moment) -> i128 {
