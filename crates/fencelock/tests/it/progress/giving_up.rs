@@ -1,44 +1,64 @@
 //! A call that gives up wastes no grant, and does not change the order of the others.
 
+use std::{sync::Arc, time::Duration};
+
 use fencelock::{
+    Client,
     config::Renew,
-    testing::{Fault, Operation},
+    store::Clock,
+    testing::{Fault, ManualClock, MemoryStore, Operation},
 };
-use futures_util::future::join_all;
-use tokio::time::sleep;
+use fencelock_postgres::PostgresStore;
+use fencelock_sqlite::SqliteStore;
+use fencelock_testkit::{Postgres, RedisServer};
 
 use crate::support::{
-    LONG_TIMEOUT, Simulation, TestStore, millis, secs, started, take, until, until_async, waiting,
-    within,
+    LONG_TIMEOUT, Simulation, TestStore, secs, started, take, until, until_async, waiting, within,
 };
 
-async fn entry_ends_with_its_wait(store: TestStore) {
-    let (holder, client) = (store.tolerant_client(), store.tolerant_client());
+/// `advance` moves the store's clock.
+async fn entry_ends_with_its_wait(connect: impl Fn() -> Client, advance: impl Fn(Duration)) {
+    let (holder, client) = (connect(), connect());
     let held = take(holder.mutex("job").ttl(LONG_TIMEOUT)).await;
     // This subscribes, so that the next entry would otherwise last for 30 s.
     drop(client.mutex("job").enqueue().await.unwrap());
     until_async("the queue is empty", async || waiting(&holder, "job").await == 0).await;
-    let mutex = client.mutex("job").wait(secs(4));
+    let mutex = client.mutex("job").wait(secs(15));
     let mut waiter = Box::pin(mutex.lock());
     tokio::select! {
         result = &mut waiter => panic!("{result:?}"),
         () = until_async("it is queued", async || waiting(&holder, "job").await == 1) => {}
     }
     // The waiter does not run, so its withdrawal comes after the release.
-    sleep(millis(4_100)).await;
+    advance(Duration::from_millis(15_100));
     held.release().await;
     assert!(holder.mutex("job").try_lock().await.unwrap().granted().is_some(), "{client:?}");
 }
 
 #[tokio::test]
 async fn release_skips_a_waiter_whose_wait_has_ended() {
-    join_all(TestStore::all().into_iter().map(entry_ends_with_its_wait)).await;
+    let (clock, folder) = (ManualClock::new(), tempfile::tempdir().unwrap());
+    let memory = MemoryStore::manual(clock.clone());
+    let connect = || Client::with_store(Arc::new(memory.new_client()));
+    entry_ends_with_its_wait(connect, |span| clock.advance(span)).await;
+
+    let file = || SqliteStore::builder(folder.path().join("locks.db")).manual(clock.clone());
+    let connect = || Client::with_store(Arc::new(file().build().unwrap()));
+    entry_ends_with_its_wait(connect, |span| clock.advance(span)).await;
+
+    let redis = TestStore::Redis(RedisServer::builder().clock().start(), "native");
+    let advance = |span| redis.redis_servers()[0].clock().advance(span);
+    entry_ends_with_its_wait(|| redis.tolerant_client(), advance).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn release_skips_a_waiter_whose_wait_has_ended_needs_postgres() {
-    entry_ends_with_its_wait(TestStore::postgres()).await;
+    let (server, clock) = (Postgres::start(), ManualClock::new());
+    let store =
+        || PostgresStore::builder(&server.url()).unwrap().clock(Clock::Manual(clock.clone()));
+    let connect = || Client::with_store(Arc::new(store().build().unwrap()));
+    entry_ends_with_its_wait(connect, |span| clock.advance(span)).await;
 }
 
 #[tokio::test]
