@@ -260,3 +260,13 @@ async fn manual_lease_is_granted_in_one_commit_needs_postgres() {
     }
     assert_eq!(server.sql("SELECT last_value FROM commits"), "10");
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn request_timeout_of_the_url_applies_needs_postgres() {
+    let server = Postgres::start();
+    let client = Client::builder(format!("{}?request_timeout=60s", server.url())).build().unwrap();
+    client.mutex("job").wait(LONG_TIMEOUT).run(|_| async {}).await.unwrap();
+    delay_commits(&server, 1, 2);
+    assert!(client.mutex("job").try_lock().await.unwrap().granted().is_some());
+}

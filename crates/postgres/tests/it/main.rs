@@ -14,6 +14,7 @@ mod polls;
 mod prepared;
 mod role_settings;
 mod single_statement;
+mod slow_requests;
 mod support;
 mod table;
 mod tls;

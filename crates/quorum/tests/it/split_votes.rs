@@ -1,12 +1,12 @@
 //! Locks whose nodes disagree on the holder.
 
 use fencelock_store::{
-    Store as _,
+    Fault, Store as _, StoreErrorKind,
     core::{Acquired, ForceReleaseRequest, Forced, InspectRequest, Inspection, ListRequest},
     rt,
 };
 
-use crate::support::{Fixture, builder, name};
+use crate::support::{Fixture, builder, ms, name};
 
 async fn is_listed(fixture: &Fixture) -> bool {
     let mut request = ListRequest::new("");
@@ -44,5 +44,23 @@ async fn a_lock_is_reported_free_exactly_when_it_can_be_acquired() {
                 fixture.store.force_release(&ForceReleaseRequest::new(name()), fixture.by()).await;
             assert_eq!(forced.expect("a reply").answer == Forced::WasFree, is_free, "{case}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_vote_is_split_only_if_no_holder_can_have_a_majority() {
+    for has_failed in [false, true] {
+        let fixture = Fixture::new(3);
+        for node in 0..2 {
+            fixture.occupy(node, rt::fresh_token()).await;
+            // The holders differ in their fencing tokens, which follow the clock.
+            fixture.clock.advance(ms(1));
+        }
+        if has_failed {
+            fixture.break_nodes([1], &Fault::Fail(StoreErrorKind::Unavailable));
+        }
+        let answer = fixture.acquire(rt::fresh_token()).await.expect("a majority replies");
+        let Acquired::Busy(busy) = answer else { panic!("{answer:?}") };
+        assert_eq!(busy.is_split, !has_failed);
     }
 }

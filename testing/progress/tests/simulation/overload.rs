@@ -111,3 +111,12 @@ fn clean_up_does_not_keep_a_quorum_saturated() {
 fn waiters_do_not_saturate_a_quorum_with_ballots() {
     assert_eq!(failure(&burst(Quorum, 20, Lock::Mutex, Names::Shared(3))), None);
 }
+
+#[test]
+fn one_refusal_does_not_undo_the_room_that_many_readers_found() {
+    let mut scenario = excess(HandOffs, 1, Lock::ReadersAndWriters, Patience::Wait(ms(1_000)));
+    (scenario.arrivals, scenario.hold) = (Arrivals::Excess { interval: ms(2) }, ms(200));
+    let calls = run(&scenario).history.calls;
+    let grants = calls.iter().filter_map(Call::granted_at).count();
+    assert!(grants > calls.len() / 3, "{grants} grants for {} calls", calls.len());
+}

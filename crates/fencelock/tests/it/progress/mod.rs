@@ -1,6 +1,10 @@
 //! Tests progress on real stores. The simulation in `testing/progress` covers many more cases.
 
+mod clean_up;
+mod distant;
+mod entries;
 mod giving_up;
 mod own_requests;
 mod sets;
 mod slow_store;
+mod time_limits;

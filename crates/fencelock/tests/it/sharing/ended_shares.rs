@@ -102,3 +102,21 @@ async fn reader_is_taken_only_by_a_writer() {
         assert_eq!(rival.release().await, Released::Held, "{dialect}");
     }
 }
+
+#[tokio::test]
+async fn renewal_of_a_writer_reports_that_a_reader_took_the_lock() {
+    let server = [RedisServer::builder().clock().start()];
+    for dialect in ["redisson-rw", "symfony"] {
+        let builder = Client::builder(server[0].url()).request_timeout(secs(20));
+        let locks = builder.dialect(dialect).build().unwrap();
+        let lock = locks.rwlock(dialect).ttl(SHORT).renewal(Renew::Manual);
+        let renewed = lock.write().await.unwrap();
+        expire_short_leases(&server);
+        // A release during the minimum hold is a renewal too.
+        let kept = lock.clone().min_hold(SHORT).write().await.unwrap();
+        expire_short_leases(&server);
+        let _reader = lock.read().await.unwrap();
+        assert_eq!(reason(renewed.renew(SHORT).await), Some(LossReason::Taken), "{dialect}");
+        assert_eq!(kept.release().await, Released::Taken, "{dialect}");
+    }
+}
