@@ -1,11 +1,11 @@
 //! The queue between callers and the worker thread.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use fencelock_core::{Incarnation, Moment};
+use fencelock_core::{Incarnation, LockName, Moment};
 use fencelock_store::{
     Outcome, StoreError, StoreErrorKind, StoreResult,
     rt::sync::{Notify, oneshot, watch},
@@ -14,7 +14,7 @@ use fencelock_store::{
 
 use super::{
     backoff::Backoff,
-    job::{Job, Responder, Status, Work},
+    job::{Job, Operation, Responder, Status, Work},
     patience::Deadline,
 };
 use crate::{error, sql::session::Settings};
@@ -142,8 +142,23 @@ impl Inbox {
 
     /// Removes the job to run next.
     pub(crate) fn pop(&self) -> Option<Job<Work>> {
+        self.pop_if(|_| true)
+    }
+
+    /// Removes the job to run next, if it is a release of `names` only.
+    pub(super) fn pop_release(&self, names: &BTreeSet<LockName>) -> Option<Job<Operation>> {
+        let job = self.pop_if(|job| match (&job.work, &*job.responder.call) {
+            (Work::Operation(it), Call::Release(_)) => it.names.iter().all(|it| names.contains(it)),
+            _ => false,
+        });
+        let Job { work: Work::Operation(work), responder } = job? else { return None };
+        Some(Job { work, responder })
+    }
+
+    fn pop_if(&self, matches: impl FnOnce(&Job<Work>) -> bool) -> Option<Job<Work>> {
         let mut state = self.state();
         let number = state.jobs.first()?;
+        state.jobs.get_mut(number).filter(|job| matches(job))?;
         state.renewals.remove(&number);
         state.jobs.remove(number)
     }

@@ -3,7 +3,7 @@
 //! 1. Begin, lock the rows in the order of their names, and read them with the server's time.
 //! 2. Apply the rules in memory, write the rows that changed, and commit.
 //!
-//! Wakeups follow in a third round trip, if there are any. Reads and most polls need only a plain
+//! Wakeups for other clients follow in a third round trip. Reads and most polls need only a plain
 //! read, and an uncontended lock only a [single](super::single) statement.
 
 use std::{
@@ -66,10 +66,15 @@ pub(crate) struct Committed {
     pub(crate) new_rows: usize,
 }
 
+/// Runs `batch`, and adds to it the `late_releases` that arrive while its rows are being locked.
+///
+/// Otherwise the new holder of a busy lock would always find a transaction under way, and its queue
+/// would be served at half the rate that the lock has without one.
 pub(crate) async fn run(
     session: &mut Session,
-    batch: &[Job<Operation>],
+    batch: &mut Vec<Job<Operation>>,
     scope: &Scope,
+    late_releases: impl Iterator<Item = Job<Operation>>,
 ) -> Result<Committed, Failure> {
     if !session.has_table {
         let catalog = session.catalog().await?;
@@ -86,7 +91,7 @@ pub(crate) async fn run(
             session.create_table_for_lock().await?;
         }
     }
-    if let ([job], 1) = (batch, scope.written.len())
+    if let ([job], 1) = (batch.as_slice(), scope.written.len())
         && let Some(reply) = single::run(session, job).await?
     {
         return Ok(Committed { replies: vec![Some(reply)], new_rows: 0 });
@@ -105,7 +110,12 @@ pub(crate) async fn run(
     let apply = |job: &Job<Operation>| {
         job.responder.claim(now).then(|| session.reply((job.work.apply)(&mut rows), &rows))
     };
-    let replies = batch.iter().map(apply).collect();
+    let on_time = batch.len();
+    batch.extend(late_releases);
+    let mut replies: Vec<_> = batch.iter().map(apply).collect();
+    // The server's time may predate a late request, whose caller would take that for a clock step.
+    // Only releases may be late, because a lease must not count from before its request.
+    replies.iter_mut().skip(on_time).flatten().for_each(|reply| reply.at = None);
     write(session, &rows, &first).await?;
     // Notify before replying, because the caller's process may exit as soon as it has the reply.
     notify::wake(session, &rows.take_wakeups()).await;

@@ -138,17 +138,21 @@ impl Worker {
         }
     }
 
-    async fn transact(&mut self, batch: Vec<Job<Operation>>) {
+    async fn transact(&mut self, mut batch: Vec<Job<Operation>>) {
         let scope = Scope::of(&batch, |name| self.stuck.contains(name));
         let deadline =
             |job: &Job<Operation>| Deadline { by: job.responder.by, renews: job.work.renews };
         let deadlines: Vec<_> = batch.iter().map(deadline).collect();
         let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
+        // A release must not overtake a postponed request with its token.
+        let (inbox, most) =
+            (Arc::clone(&self.inbox), if self.postponed.is_empty() { BATCH_NAMES } else { 0 });
+        let late_releases = std::iter::from_fn(|| inbox.pop_release(&scope.written)).take(most);
         let run = async |session: &mut Session| {
             if is_waiter && session.is_crowded.is_none() {
                 session.is_crowded = Some(session.is_among_last().await);
             }
-            transaction::run(session, &batch, &scope).await
+            transaction::run(session, &mut batch, &scope, late_releases).await
         };
         let failure = match self.attempt(&deadlines, run).await {
             Ok(committed) => {

@@ -61,26 +61,29 @@ pub(crate) async fn unsubscribe(
     connection.client.batch_execute(&sql).await
 }
 
-/// Sends the wakeups of a transaction that has committed.
+/// Sends the wakeups of a transaction that has committed. Those for this connection need no round trip.
 ///
 /// `NOTIFY` takes a server-wide lock while it commits. Inside the transaction, it would hold that
 /// lock during the wait for the disk and the replicas.
 pub(crate) async fn wake(session: &mut Session, wakeups: &[(ListenerId, Wakeup)]) {
-    if wakeups.is_empty() {
-        return;
-    }
     let mut messages = BTreeMap::<_, Vec<_>>::new();
     for (listener, wakeup) in wakeups {
         messages.entry(*listener).or_default().extend(encode(wakeup));
     }
     let (mut channels, mut payloads) = (Vec::new(), Vec::new());
     for (listener, messages) in messages {
+        if let Some(own) = session.connection.channels().get(&channel(listener)) {
+            let _ = own.send(messages.join(" "));
+            continue;
+        }
         for chunk in messages.chunks(MESSAGES_PER_PAYLOAD) {
             channels.push(channel(listener));
             payloads.push(chunk.join(" "));
         }
     }
-    if let Err(error) = send(session, &channels, &payloads).await {
+    if !channels.is_empty()
+        && let Err(error) = send(session, &channels, &payloads).await
+    {
         tracing::debug!(%error, "failed to send wakeups");
     }
 }

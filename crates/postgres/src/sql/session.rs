@@ -164,8 +164,9 @@ impl Session {
     /// Returns the statements that start a transaction. A pooler may change the server session
     /// between transactions, so every setting is local.
     ///
-    /// If it `renews` leases of that TTL, it may be idle for a tenth of it. A single slow reply would
-    /// otherwise end the connection, and a new one could take longer than the leases have.
+    /// `renews` is the shortest TTL of a transaction that only renews leases. Such a transaction may be
+    /// idle for a tenth of that TTL, because replacing a connection after one slow reply could take
+    /// longer than the leases have left.
     pub(crate) fn begin(&self, renews: Option<Duration>) -> String {
         let idle = (self.round_trip * 4).max(self.last_round_trip * 2);
         let idle = idle.max(renews.unwrap_or_default() / 10);

@@ -1,17 +1,23 @@
 //! Tests requests that share a transaction, and transactions that wait for each other.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, mpsc},
+    time::Duration,
+};
 
 use fencelock_core::{
     Acquired, InspectRequest, Inspection, ListRequest, Names, ReleaseRequest, Released, Renewed,
 };
 use fencelock_store::{Outcome, Store, rt};
 use fencelock_testkit::{Postgres, eventually};
-use futures_util::future::{join, join_all};
+use futures_util::{
+    FutureExt as _,
+    future::{join, join_all},
+};
 
 use crate::support::{
-    OpenTransaction, PATIENCE, acquire, after, inspect, logged_problems, name, release, renewal,
-    request, soon, store, take, wait_for,
+    OpenTransaction, PATIENCE, acquire, after, inspect, locking_transactions, logged_problems,
+    name, relay, release, renewal, request, soon, store, take, wait_for, waiter,
 };
 
 const LOCK_ROW: &str = "SELECT FROM fencelock_locks WHERE name = 'stuck' FOR UPDATE";
@@ -184,4 +190,38 @@ async fn reads_of_a_locked_table_leave_no_backend_waiting_needs_postgres() {
     wait_for(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted", "0");
     drop(blocker);
     assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_a_release_joins_a_transaction_that_has_begun_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let (gate, (sent, was_sent)) = (Arc::new(Mutex::new(())), mpsc::channel());
+    let relays_gate = Arc::clone(&gate);
+    let store = store(&relay(server.port(), move |_| {
+        if relays_gate.try_lock().is_err() {
+            let _ = sent.send(());
+            drop(relays_gate.lock());
+        }
+    }));
+    let (holder, _) = take(&store, "job").await;
+    // This follows any housekeeping after the acquire.
+    let _ = inspect(&store, "job").await;
+    let (before, by) = (locking_transactions(&server), soon(&store));
+    let (first, second) = (waiter("job", None), waiter("job", None));
+    let request = ReleaseRequest::new(name("job"), holder);
+    let mut early = store.acquire(&first, by);
+    let mut late = join(store.acquire(&second, by), store.release(&request, by));
+    {
+        let _closed = gate.lock().unwrap();
+        assert!((&mut early).now_or_never().is_none());
+        was_sent.recv_timeout(PATIENCE).unwrap();
+        assert!((&mut late).now_or_never().is_none());
+    }
+    let (early, (late, released)) = join(early, late).await;
+    let released = released.unwrap();
+    assert_eq!((released.answer, released.at), (Released::Held, None));
+    assert!(early.unwrap().at < late.unwrap().at);
+    assert_eq!(locking_transactions(&server) - before, 2);
+    assert!(matches!(acquire(&store, &first).await.unwrap(), Acquired::Granted(_)));
 }

@@ -157,3 +157,19 @@ async fn notifications_leave_the_last_connection_to_a_holder_needs_postgres() {
     wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "1");
     let _ = take(&store(&url), "other").await;
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_the_waiters_of_other_clients_need_a_notification_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let (own, other) = (store(&server.url()), store(&server.url()));
+    for (lock, waiting, is_notified) in [("a", &own, false), ("b", &other, true)] {
+        let (holder, _) = take(&own, lock).await;
+        let (subscriber, subscription) = Subscriber::listen(waiting).await;
+        let next = waiter(lock, Some(subscription.listener));
+        enqueue(waiting, &next).await;
+        assert_eq!(release(&own, lock, holder).await, Released::Held);
+        subscriber.wait_for_grant(next.token).await;
+        assert_eq!(server.log().contains("pg_notify"), is_notified);
+    }
+}
