@@ -24,9 +24,10 @@ impl Client {
     ///
     /// On a store with a wait queue, a set whose turn has come on one name keeps the earlier names
     /// reserved while it waits for a later one. It gives them up after 25 ms or four round trips.
-    /// That time quadruples whenever it was too short, up to two thirds of the
-    /// [claim](Mutex::claim), so that a large set does not starve among small ones. If the other
-    /// holders take longer than that, raise the claim or use [`Client::all_of`].
+    /// That time quadruples whenever it was too short, so that a large set does not starve among
+    /// small ones. It is at most two thirds of the [claim](Mutex::claim) or a quarter of the set's
+    /// own wait, whichever is longer, and never more than half the TTL. If the queue of a later name
+    /// always takes longer than that, raise the TTL or use [`Client::all_of`].
     ///
     /// # Examples
     ///

@@ -14,6 +14,8 @@ const FIRST_KEEP: Duration = Duration::from_millis(25);
 pub(super) struct Reservations {
     /// The number of holds for which the set has given up its names.
     failures: u32,
+    /// How long the set had waited when it last gave them up.
+    waited: Duration,
     /// The last of those holds.
     outlasted_by: Option<(LockName, FencingToken)>,
     /// The name in whose queue the set waits.
@@ -25,11 +27,11 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    /// Returns for how long the next names are kept. Except on a slow store, that is less than the
-    /// claim, for which any frozen waiter can block a name.
+    /// Returns for how long the next names are kept. That is less than the claim, for which any frozen
+    /// waiter can block a name, unless the store is slow or the set has waited much longer itself.
     pub(super) fn keep_for(&self, round_trip: Duration, claim: Duration) -> Duration {
         let first = FIRST_KEEP.max(round_trip.saturating_mul(4));
-        let longest = (claim / 3 * 2).max(round_trip.saturating_mul(16));
+        let longest = (claim / 3 * 2).max(round_trip.saturating_mul(16)).max(self.waited / 4);
         first.saturating_mul(4_u32.saturating_pow(self.failures)).min(longest)
     }
 
@@ -58,7 +60,8 @@ impl Reservations {
     }
 
     /// Handles the reply to a request that gave up the names.
-    pub(super) fn on_given_up(&mut self, busy: &Busy) {
+    pub(super) fn on_given_up(&mut self, busy: &Busy, waited: Duration) {
+        self.waited = waited;
         self.failures = self.failures.saturating_add(u32::from(!self.was_outlasted_by(busy)));
         self.outlasted_by = hold(busy).or(self.outlasted_by.take());
         (self.waits_at, self.until, self.unanswered) = (Some(busy.name.clone()), None, 0);
@@ -102,7 +105,7 @@ mod tests {
             busy.holder.fence_inherited = holder == 0;
             set.on_kept(&names, &busy, now, keep_for);
             let kept = set.until().saturating_since(now);
-            set.on_given_up(&busy);
+            set.on_given_up(&busy, Duration::ZERO);
             set.on_kept(&names, &busy, now, keep_for);
             assert_eq!(set.until(), Moment::NEVER, "a set that stays reserves nothing");
             kept.as_millis()

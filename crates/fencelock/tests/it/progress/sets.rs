@@ -108,20 +108,21 @@ async fn set_behind_a_long_holder_hardly_delays_the_users_of_its_other_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn longer_claim_lets_a_set_outlast_long_holds() {
-    let (client, hold) = (TestStore::memory().client(), millis(5_000));
-    let pairs = [(["a", "b"], 0), (["a", "b"], 0), (["c", "d"], 2_500), (["c", "d"], 2_500)];
-    let small = join_all(pairs.map(async |(pair, offset)| {
-        sleep(millis(offset)).await;
-        while client.mutexes(pair).run(|_| sleep(hold)).await.is_ok() {}
-    }));
-    let large = async {
-        sleep(hold).await;
-        let all = client.mutexes(["a", "b", "c", "d"]).claim(hold * 4).wait(hold * 40);
-        all.run(|_| async {}).await.unwrap();
-    };
-    tokio::select! {
-        _ = small => panic!("the pairs failed"),
-        () = large => {}
+async fn large_set_outlasts_holds_that_are_longer_than_its_claim() {
+    for (hold, tasks) in [(5_000, 2), (5_000, 3), (14_000, 1), (7_000, 2)] {
+        let (client, hold) = (TestStore::memory().client(), millis(hold));
+        let pairs = [(["a", "b"], millis(0)), (["c", "d"], hold / 2)].repeat(tasks);
+        let small = join_all(pairs.into_iter().map(async |(pair, offset)| {
+            sleep(offset).await;
+            while client.mutexes(pair).run(|_| sleep(hold)).await.is_ok() {}
+        }));
+        let large = async {
+            sleep(hold).await;
+            client.mutexes(["a", "b", "c", "d"]).wait(hold * 40).run(|_| async {}).await
+        };
+        tokio::select! {
+            _ = small => panic!("the pairs failed"),
+            result = large => assert!(result.is_ok(), "{tasks} tasks for {hold:?}: {result:?}"),
+        }
     }
 }
