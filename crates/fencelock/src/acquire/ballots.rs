@@ -44,9 +44,23 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
         // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
         let most = (wait.end.saturating_since(now) / 4).min(context.settings.request_timeout);
         let begin = now.saturating_add((window + jitter(window)).min(most));
+        let yielding = Yielding(wait);
         context.clock.sleep_until(begin).await;
+        std::mem::forget(yielding);
     }
     retry::lock(wait, Ballots::default(), &context.settings.retry).await
+}
+
+/// A call that lets other clients go first. If it is cancelled, the next call does not pause, or
+/// callers with a short timeout would never send a request again.
+struct Yielding<'a, 'b>(&'a WaitState<'b>);
+
+impl Drop for Yielding<'_, '_> {
+    fn drop(&mut self) {
+        if !self.0.context.is_forked() {
+            self.0.context.contested.note(self.0.plan.names(), None);
+        }
+    }
 }
 
 fn poll_interval(context: &Context) -> Duration {
