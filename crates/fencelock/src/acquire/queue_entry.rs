@@ -193,16 +193,18 @@ impl QueueEntry {
             return Ok(Some(guard));
         }
         wait.was_queued |= self.is_queued();
-        self.schedule.resend_by(wait.next_check(self.tried_at));
-        if self.schedule.due() > self.context.clock.now() {
+        wait.share_last_check(self.tried_at);
+        let due = self.schedule.due().min(wait.next_check(self.tried_at));
+        if due > self.context.clock.now() {
             if wait.is_over() {
                 return Err(wait.expired());
             }
             wait.check_can_wait()?;
-            let until = self.schedule.due().min(wait.end);
+            let until = due.min(wait.end);
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
+        self.schedule.resend_by(due);
         // A single attempt may need a second request to register a new subscription.
         let has_request_left = wait.is_single_attempt() && wait.requests < 2;
         if wait.is_over() && self.last_request.is_some() && !has_request_left {

@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Returns the last known holder, and when the store confirmed it.
-    pub(super) fn holder(&self) -> Option<(BusyView, Moment)> {
+    fn holder(&self) -> Option<(BusyView, Moment)> {
         self.seen.clone().or_else(|| {
             let cell = self.cell.upgrade().filter(|cell| cell.is_valid())?;
             let (name, holder) = (self.key.0.first().clone(), HolderView::of(&cell.as_holder()));
@@ -150,6 +150,10 @@ impl Followers for Gate<Queue> {
             (queue.seen, queue.checker) = (Some((view.clone(), at)), Weak::clone(checker));
             (queue.last_error, queue.extra_slots) = (None, queue.extra_slots.saturating_sub(1));
         });
+    }
+
+    fn holder(&self) -> Option<(BusyView, Moment)> {
+        self.update(|queue, _| queue.holder())
     }
 
     fn failed(&self, error: Option<&Error>) {

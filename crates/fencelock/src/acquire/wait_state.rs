@@ -35,6 +35,9 @@ pub(super) trait Followers: Send + Sync {
     /// Reports a busy reply. `checker` makes the call ask the store again.
     fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>);
 
+    /// Returns the holder that any of the tasks saw last, and when the store confirmed it.
+    fn holder(&self) -> Option<(BusyView, Moment)>;
+
     /// Reports the current outage, if there is one.
     fn failed(&self, error: Option<&Error>);
 
@@ -275,7 +278,8 @@ impl<'a> WaitState<'a> {
     /// Returns when a sleeping waiter must ask again: for its last check, or to report its wait.
     pub(super) fn next_check(&self, previous: Moment) -> Moment {
         let report = Some(self.long_wait.due()).filter(|due| previous < *due);
-        self.last_check(previous).min(report.unwrap_or(Moment::NEVER))
+        let checked = self.seen.as_ref().map_or(previous, |(_, at)| previous.max(*at));
+        self.last_check(checked).min(report.unwrap_or(Moment::NEVER))
     }
 
     /// Returns when the wait gives up on a failing store.
@@ -299,6 +303,15 @@ impl<'a> WaitState<'a> {
         let end = if self.is_single_attempt() { Moment::NEVER } else { self.end };
         let by = context.patient_limit(context.clock.now(), end);
         context.clock.timeout_at(by, context.subscriptions.open(context)).await.flatten()
+    }
+
+    /// Takes a recent reply to another task in place of a last check that is due. In a long queue,
+    /// each waiter would otherwise be busy with its check just as its turn comes.
+    pub(super) fn share_last_check(&mut self, previous: Moment) {
+        if self.last_check(previous) <= self.context.clock.now() {
+            let shared = self.followers().find_map(Followers::holder);
+            self.seen = shared.into_iter().chain(self.seen.take()).max_by_key(|(_, at)| *at);
+        }
     }
 
     fn give_up(&self, since: Moment) -> Moment {
