@@ -15,7 +15,7 @@ use super::{
     wait_state::{Followers, WaitState},
 };
 use crate::{
-    engine::{Gate, SlotHandle, is_held_by},
+    engine::{Context, Gate, SlotHandle, is_held_by},
     guard::Guard,
     lease::Mailbox,
     types::{Error, Order},
@@ -27,6 +27,36 @@ const AT_THE_STORE: usize = 16;
 const AT_THE_STORE_STRICT: usize = 1_024;
 /// The same on a quorum, where waiters keep no position and each of their ballots must be undone.
 const AT_A_QUORUM: usize = 4;
+
+/// How a task waits at the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    Queue,
+    Hinted(Hints),
+    Ballots,
+    Polling,
+}
+
+impl Method {
+    pub(super) fn of(context: &Context) -> Self {
+        match context.store.capabilities() {
+            can if can.hints != Hints::None => Self::Hinted(can.hints),
+            can if can.queue => Self::Queue,
+            can if can.wakeups => Self::Ballots,
+            _ => Self::Polling,
+        }
+    }
+
+    /// Returns how many tasks may wait at the store.
+    const fn slots(self, order: Order) -> usize {
+        match (self, order) {
+            // Redisson's fair lock keeps its order without hand-offs.
+            (Self::Queue | Self::Hinted(Hints::All), Order::Strict) => AT_THE_STORE_STRICT,
+            (Self::Ballots, _) => AT_A_QUORUM,
+            _ => AT_THE_STORE,
+        }
+    }
+}
 
 /// Waits at the store once few enough of this client's tasks do.
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
@@ -56,19 +86,17 @@ fn wait_at_the_store<'a>(
     handle: Option<&SlotHandle<Queue>>,
 ) -> BoxFuture<'a, Result<Guard, Error>> {
     let WaitState { context, plan, .. } = *wait;
-    let can = context.store.capabilities();
-    if can.hints != Hints::None {
-        Box::pin(hinted::lock(wait, can.hints))
-    } else if can.queue {
-        let mut entry = QueueEntry::new(context, plan);
-        if let Some(handle) = handle {
-            handle.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+    match Method::of(context) {
+        Method::Hinted(hints) => Box::pin(hinted::lock(wait, hints)),
+        Method::Ballots => Box::pin(ballots::lock(wait)),
+        Method::Polling => Box::pin(polling::lock(wait, &context.settings.retry)),
+        Method::Queue => {
+            let mut entry = QueueEntry::new(context, plan);
+            if let Some(handle) = handle {
+                handle.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+            }
+            Box::pin(async move { entry.granted(wait).await })
         }
-        Box::pin(async move { entry.granted(wait).await })
-    } else if can.wakeups {
-        Box::pin(ballots::lock(wait))
-    } else {
-        Box::pin(polling::lock(wait, &context.settings.retry))
     }
 }
 
@@ -91,13 +119,7 @@ async fn enter(
     wait: &mut WaitState<'_>,
     queue: Arc<Gate<Queue>>,
 ) -> Result<SlotHandle<Queue>, Error> {
-    let can = wait.context.store.capabilities();
-    let waiter = Waiter::Among(match wait.options.order {
-        // Redisson's fair lock keeps its order without hand-offs.
-        Order::Strict if can.queue || can.hints == Hints::All => AT_THE_STORE_STRICT,
-        _ if can.wakeups && !can.queue && can.hints == Hints::None => AT_A_QUORUM,
-        _ => AT_THE_STORE,
-    });
+    let waiter = Waiter::Among(Method::of(wait.context).slots(wait.options.order));
     let handle = match queue.try_enter(&waiter) {
         Ok(handle) => handle,
         Err(handle) => {

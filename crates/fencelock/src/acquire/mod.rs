@@ -31,9 +31,7 @@ mod withdrawal;
 
 use std::sync::Arc;
 
-use fencelock_store::Hints;
-
-use self::result::AttemptResult;
+use self::{admission::Method, result::AttemptResult};
 pub(crate) use self::{
     instrument::AcquireTrace, options::LockOptions, plan::Plan, queue_entry::QueueEntry,
     queues::LocalQueues, wait_state::WaitState,
@@ -130,13 +128,13 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
         };
         return Err(wait.expired());
     }
-    let can = context.store.capabilities();
+    let method = Method::of(context);
     if let Some(retry) = &options.retry {
         return Box::pin(polling::lock(wait, retry)).await;
     }
     if plan.chosen_token().is_some() {
         // These dialects send no notification when a holder with the same token appears.
-        if can.hints != Hints::None || !(can.queue || can.wakeups) {
+        if matches!(method, Method::Hinted(_) | Method::Polling) {
             return Box::pin(polling::lock(wait, &context.settings.retry)).await;
         }
         // A queued request re-takes nothing, so try that first.
@@ -144,7 +142,7 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
             return Ok(guard);
         }
     }
-    let can_pass_locally = (can.queue && can.hints == Hints::None)
+    let can_pass_locally = method == Method::Queue
         && (options.order == Order::Turns || queue_entry::wants_hand_off(context, plan))
         && plan.names().len() == 1
         && plan.mode().is_exclusive()

@@ -161,7 +161,12 @@ impl Followers for Gate<Queue> {
     }
 
     fn add_slot(&self) {
-        self.update(|queue, _| queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS));
+        self.update(|queue, _| {
+            // A second head could pass the lease to a task that came after the first.
+            if queue.key.1 != Class::Passing {
+                queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
+            }
+        });
     }
 
     fn tokens_wanted(&self) -> Option<u32> {
@@ -183,9 +188,8 @@ impl Policy for Queue {
 
     fn capacity(&self, waiter: &Waiter) -> usize {
         match waiter {
-            Waiter::Among(limit) if self.key.1 != Class::Passing => limit + self.extra_slots,
-            // A second head could pass the lease to a task that came after the first.
-            _ => 1,
+            Waiter::Among(limit) => limit + self.extra_slots,
+            Waiter::Follower(_) => 1,
         }
     }
 }
