@@ -37,7 +37,7 @@ pub(crate) use self::{
     queues::LocalQueues, wait_state::WaitState,
 };
 use crate::{
-    engine::Context,
+    engine::{Context, ExpectedTimeout, WaitingCall},
     guard::{Guard, scope},
     types::{BusyView, Error, Order},
 };
@@ -111,8 +111,29 @@ pub(crate) async fn lock(
     let mut trace = AcquireTrace::begin(context, plan, options.class);
     let span = trace.span();
     let mut wait = WaitState::new(context, options, plan, &mut trace);
-    let result = span.within(run_strategy(&mut wait, queues)).await;
+    let mut call =
+        WaitingCall::new(context, plan.names(), wait.start.saturating_sub(options.waited));
+    wait.has_turn = Some(&mut call.has_turn);
+    let result = span.within(wait_for_turn(&mut wait, queues)).await;
+    // The grant of a part counts once its caller has all the others.
+    call.end(result.is_ok() && !options.is_part);
     trace.waited(result.and_then(|guard| plan.above_floor(guard)))
+}
+
+/// Runs the strategy, but stays out of the queue while the caller is expected to time out.
+async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
+    let WaitState { context, options, plan, start, end, .. } = *wait;
+    let mut timeout = ExpectedTimeout::of(context, plan.names(), start, end)
+        .filter(|_| plan.mode().kind().is_held() && options.retry.is_none());
+    wait.end = timeout.map_or(end, |timeout| timeout.from);
+    loop {
+        let timeout = match (run_strategy(wait, queues).await, timeout.take()) {
+            (Err(_), Some(timeout)) if wait.is_over() => timeout,
+            (result, _) => return result,
+        };
+        wait.restart(end);
+        Box::pin(timeout.outlive(context, plan.names())).await;
+    }
 }
 
 /// Every waiting task holds this future, so the rarer strategies are boxed.

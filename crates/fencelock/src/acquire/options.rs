@@ -21,8 +21,10 @@ pub(crate) struct LockOptions {
     pub(crate) ttl: Duration,
     /// `None` waits without a limit, but gives up sooner on a store that cannot be used.
     pub(crate) wait: Option<Wait>,
-    /// How long the caller has already waited elsewhere, for the error message.
+    /// How long the caller has already waited elsewhere.
     pub(crate) waited: Duration,
+    /// Whether this is one of several locks that a single call acquires.
+    pub(crate) is_part: bool,
     /// Whether a long wait is normal, as in an election.
     pub(crate) is_standby: bool,
     pub(crate) claim: Option<Duration>,
@@ -55,6 +57,7 @@ impl LockOptions {
             ttl,
             wait: None,
             waited: Duration::ZERO,
+            is_part: false,
             is_standby: false,
             claim: None,
             retry: None,

@@ -247,6 +247,7 @@ impl QueueEntry {
     async fn extend_claim(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         let Some(claim) = &self.claim else { return Ok(None) };
         let tried_at = self.context.clock.now();
+        wait.set_has_turn(true);
         let Err(mut error) = claim.extend(&self.plan).await else {
             return Ok(self.claim.take().map(Claim::into_guard));
         };

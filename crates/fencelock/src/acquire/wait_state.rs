@@ -17,9 +17,6 @@ use crate::{
 /// Rejected grants this far apart count as separate incidents.
 const INCIDENT_GAP: Duration = Duration::from_secs(30);
 
-/// A request cut off sooner than this, or than four round trips, is no evidence of an outage.
-const FAIR_TRY: Duration = Duration::from_millis(100);
-
 /// A sleeping waiter repeats its request this long before its limit, so that it does not report a
 /// store that has since failed as a busy lock.
 pub(super) const LAST_CHECK: Duration = Duration::from_millis(250);
@@ -59,6 +56,8 @@ pub(crate) struct WaitState<'a> {
     seen: Option<(BusyView, Moment)>,
     /// Whether the store has replied to this caller that the lock is busy.
     pub(super) was_refused: bool,
+    /// See [`WaitingCall::has_turn`](crate::engine::WaitingCall::has_turn).
+    pub(super) has_turn: Option<&'a mut bool>,
     /// A re-entrant call has two local queues, and others have at most one.
     followers: [Option<Arc<dyn Followers>>; 2],
     /// The mailbox that makes this waiter repeat its request.
@@ -107,7 +106,7 @@ impl<'a> WaitState<'a> {
         let limit = options.wait.unwrap_or_default().limit();
         let end = limit.map_or(Moment::NEVER, |wait| start.saturating_add(wait));
         // A wait that is too short for a reply gets a whole attempt, as a wait of zero does.
-        let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < fair_try(context));
+        let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < context.fair_try());
         let extension = is_brief.then(|| context.call_limit_from(start, Moment::NEVER));
         let long_wait = match plan.mode().kind().is_held() && !options.is_standby {
             true => LongWait::new(context, start.saturating_sub(options.waited)),
@@ -123,6 +122,7 @@ impl<'a> WaitState<'a> {
             end,
             seen: None,
             was_refused: false,
+            has_turn: None,
             followers: [None, None],
             mailbox: Weak::new(),
             attempt_end: None,
@@ -146,6 +146,17 @@ impl<'a> WaitState<'a> {
     ) -> Self {
         let wait = Self::new(context, options, plan, trace);
         Self { end: wait.start, delay: Delay::default(), ..wait }
+    }
+
+    /// Prepares to wait again until `end`, after the call has left every queue.
+    pub(super) fn restart(&mut self, end: Moment) {
+        (self.end, self.followers, self.was_refused) = (end, [None, None], false);
+    }
+
+    pub(super) fn set_has_turn(&mut self, has_turn: bool) {
+        if let Some(flag) = &mut self.has_turn {
+            **flag = has_turn;
+        }
     }
 
     /// Reports later replies and errors to `followers`.
@@ -223,7 +234,7 @@ impl<'a> WaitState<'a> {
         // After a backlog, each call gets its turn just before its limit. If that cut off its
         // request, each grant would be wasted, and no call would ever succeed again.
         let allowance = match self.delay.has_tried {
-            false => Some(fair_try(self.context)),
+            false => Some(self.context.fair_try()),
             true if now < self.end && self.last_error.is_none() => {
                 Some(self.context.expected_reply())
             }
@@ -330,6 +341,9 @@ impl<'a> WaitState<'a> {
     fn refused(&mut self, busy: &Busy, position: Option<Position>) {
         let (view, now) = (BusyView { position, ..BusyView::of(busy) }, self.context.clock.now());
         (self.was_refused, self.failures) = (true, Failures::default());
+        // The release of a set does not tell whether it ended a reservation. A set that finds one
+        // instead of a holder has seen the turn of an earlier set, which serves as well.
+        self.set_has_turn(self.plan.names().len() > 1 && busy.holder.fence_inherited);
         self.followers().for_each(|followers| followers.saw(&view, now, &self.mailbox));
         // The holder's own tasks may be waiting behind this one.
         if let Some(owner) = busy.holder.sharing.as_ref().and_then(|it| it.owner.as_ref())
@@ -370,7 +384,7 @@ impl<'a> WaitState<'a> {
                 return Err(earlier);
             }
             let was_brief =
-                took < fair_try(self.context) || tried_at >= self.last_check(self.start);
+                took < self.context.fair_try() || tried_at >= self.last_check(self.start);
             if now >= self.end && was_brief && (self.seen.is_some() || self.was_queued) {
                 return Err(self.expired());
             }
@@ -457,10 +471,6 @@ impl<'a> WaitState<'a> {
 fn situation(plan: &Plan, view: &BusyView) -> String {
     let situation = view.holder.situation();
     if plan.names().len() > 1 { format!("`{}` is {situation}", view.name) } else { situation }
-}
-
-fn fair_try(context: &Context) -> Duration {
-    FAIR_TRY.max(context.round_trip.typical().saturating_mul(4))
 }
 
 fn is_outage(error: &Error) -> bool {

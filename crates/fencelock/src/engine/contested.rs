@@ -12,6 +12,9 @@ use std::{
 
 use fencelock_core::{LockName, Names};
 
+/// Enough for callers that lock in a loop. Forgetting a name costs other clients one turn.
+pub(super) const MAX_NAMES: usize = 1_000;
+
 /// Maps each contended name to a value. A set is keyed by its first name.
 #[derive(Debug)]
 pub(crate) struct Contested<T> {
@@ -25,9 +28,6 @@ impl<T> Default for Contested<T> {
 }
 
 impl<T: Clone> Contested<T> {
-    /// Enough for callers that lock in a loop. Forgetting a name costs other clients one turn.
-    const MOST: usize = 1_000;
-
     /// Marks a name as contended, or forgets it if `value` is `None`.
     pub(crate) fn note(&self, names: &Names, value: Option<T>) {
         let mut known = self.names();
@@ -56,7 +56,7 @@ impl<T: Clone> Contested<T> {
     }
 
     fn insert(known: &mut HashMap<LockName, T>, names: &Names, value: T) {
-        if known.len() >= Self::MOST {
+        if known.len() >= MAX_NAMES {
             known.clear();
         }
         known.insert(names.first().clone(), value);
@@ -106,9 +106,9 @@ mod tests {
     #[test]
     fn number_of_names_is_bounded() {
         let contested = Contested::default();
-        for number in 0..3 * Contested::<Duration>::MOST {
+        for number in 0..3 * MAX_NAMES {
             contested.note(&names(&number.to_string()), Some(TRIP));
-            assert!(contested.names().len() <= Contested::<Duration>::MOST);
+            assert!(contested.names().len() <= MAX_NAMES);
         }
     }
 }

@@ -21,7 +21,7 @@ use fencelock_store::{
 
 use super::{
     contested::Contested, keeper::Keeper, owners::Owners, reused::ReusedValues,
-    stalls::StallMonitor, subscriptions::Subscriptions, window::Windows,
+    stalls::StallMonitor, subscriptions::Subscriptions, timeouts::CallerTimeouts, window::Windows,
 };
 use crate::{
     lease::LeaseCell,
@@ -31,6 +31,7 @@ use crate::{
 
 /// How many request timeouts a slow store may get. A dead connection goes unnoticed for as long.
 pub(super) const MAX_STRETCH: u32 = 5;
+const FAIR_TRY: Duration = Duration::from_millis(100);
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -82,6 +83,7 @@ pub(crate) struct Context {
     pub(crate) hand_offs_until: Contested<Moment>,
     /// Until when a long wait is not reported again, by name.
     pub(super) silent_until: Contested<Moment>,
+    pub(super) timeouts: CallerTimeouts,
     pub(crate) owners: Owners,
     /// The store's address for messages, without its password.
     pub(crate) display: Arc<str>,
@@ -139,6 +141,7 @@ impl Context {
             contested: Contested::default(),
             hand_offs_until: Contested::default(),
             silent_until: Contested::default(),
+            timeouts: CallerTimeouts::default(),
             owners: Owners::default(),
             display: Arc::from(display),
             identity: Arc::from(identity),
@@ -323,6 +326,11 @@ impl Context {
     /// Returns how long the store may take to reply before that is unusual.
     pub(crate) fn expected_reply(&self) -> Duration {
         self.round_trip.typical().saturating_mul(3)
+    }
+
+    /// Returns the time that an attempt deserves. One that is cut off sooner is no sign of an outage.
+    pub(crate) fn fair_try(&self) -> Duration {
+        FAIR_TRY.max(self.round_trip.typical().saturating_mul(4))
     }
 
     /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.

@@ -12,6 +12,7 @@ mod reserve;
 mod reused;
 mod stalls;
 pub(crate) mod subscriptions;
+mod timeouts;
 mod window;
 
 pub(crate) use self::{
@@ -23,5 +24,6 @@ pub(crate) use self::{
     owners::{Registration, is_held_by, wake_winner},
     pause::{Failures, jitter},
     reserve::reserve_more,
+    timeouts::{ExpectedTimeout, WaitingCall},
     window::{Traffic, WindowSlot, closed, inspect},
 };

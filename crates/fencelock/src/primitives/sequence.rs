@@ -3,6 +3,7 @@
 use super::Mutex;
 use crate::{
     acquire::Attempt,
+    engine::WaitingCall,
     guard::GuardSet,
     types::{Error, Wait},
 };
@@ -12,19 +13,27 @@ pub(super) async fn lock_all(parts: Vec<Mutex>, wait: Option<Wait>) -> Result<Gu
     let mut taken = GuardSet::default();
     let Some(clock) = parts.first().map(|part| part.client().clock()) else { return Ok(taken) };
     let end = wait.and_then(Wait::limit).map(|limit| clock.now().saturating_add(limit));
-    for mut part in parts {
-        let left = end.map_or(Wait::Forever, |end| Wait::For(end.saturating_since(clock.now())));
-        part.options.wait = wait.map(|_| left);
-        match part.lock().await {
-            Ok(guard) => taken.push(guard),
-            Err(error) if error.is_wait_expired() => {
-                taken.roll_back().await;
-                return Err(error);
-            }
-            Err(error) => return Err(error),
-        }
+    let (mut calls, mut result) = (Vec::new(), Ok(()));
+    for part in &parts {
+        let (mut own, now) = (part.clone(), clock.now());
+        let left = end.map_or(Wait::Forever, |end| Wait::For(end.saturating_since(now)));
+        (own.options.wait, own.options.is_part) = (wait.map(|_| left), true);
+        result = own.lock().await.map(|guard| taken.push(guard));
+        let (Ok(()), Ok(names)) = (&result, &part.options.names) else { break };
+        let mut call = WaitingCall::new(part.context(), names, now);
+        call.has_turn = true;
+        calls.push(call);
     }
-    Ok(taken)
+    for call in calls {
+        call.end(result.is_ok());
+    }
+    match result {
+        Err(error) if error.is_wait_expired() => {
+            taken.roll_back().await;
+            Err(error)
+        }
+        result => result.map(|()| taken),
+    }
 }
 
 /// Makes one attempt to acquire each part.

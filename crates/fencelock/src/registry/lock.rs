@@ -11,6 +11,7 @@ use super::{
 use crate::{
     acquire::Attempt,
     client::Client,
+    engine::ExpectedTimeout,
     guard::{Held, scope},
     primitives::{Mutex, recoverable::recoverable, streams},
     types::{Error, Wait},
@@ -216,7 +217,13 @@ impl RegistryLock {
         context.keeper.start()?;
         let start = clock.now();
         let end = start.saturating_add(wait);
-        let place = self.shared.queue.head(context, names, end).await?;
+        let mut place = self.shared.queue.head(context, names, end).await?;
+        let timeout = ExpectedTimeout::of(context, names, start, end);
+        if let Some(timeout) = timeout.filter(|timeout| timeout.from <= clock.now()) {
+            drop(place);
+            timeout.outlive(context, names).await;
+            place = self.shared.queue.head(context, names, end).await?;
+        }
         let left = end.saturating_since(clock.now());
         let mut mutex = mutex.clone().wait(Wait::For(left));
         mutex.options.waited = clock.now().saturating_since(start);

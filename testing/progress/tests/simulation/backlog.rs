@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     failure,
+    history::Call,
     run::run,
     scenario::{
         Arrivals, Disturbance, Link, Lock, Names, Patience, Scenario, Service, StoreKind, ms,
@@ -75,4 +76,49 @@ fn cancelled_call_costs_no_more_than_a_successful_one() {
     };
     let (cancelled, successful) = (requests(100), requests(2_000));
     assert!(cancelled < successful * 11 / 10, "{cancelled} requests against {successful}");
+}
+
+/// A queue of sets or of polling waiters is slower than the uncontended lock, so it may never drain.
+#[test]
+fn a_queue_that_does_not_drain_still_serves_callers_with_their_own_timeout() {
+    use StoreKind::{HandOffs, Hints, PolledQueue, Quorum};
+    for (store, lock, names, clients, interval) in [
+        (HandOffs, Lock::Sets(2), 2, 4, 60),
+        (HandOffs, Lock::AllOf, 2, 4, 60),
+        (HandOffs, Lock::Registry, 1, 1, 60),
+        (HandOffs, Lock::StrictMutex, 1, 4, 30),
+        (PolledQueue, Lock::Sets(2), 2, 1, 60),
+        (PolledQueue, Lock::Semaphore(3), 1, 1, 30),
+        (PolledQueue, Lock::Reentrant, 1, 4, 60),
+        (PolledQueue, Lock::Election, 1, 4, 60),
+        (Hints, Lock::AllOf, 2, 1, 80),
+        (Quorum, Lock::Registry, 1, 1, 60),
+    ] {
+        let mut scenario = stalled(lock, Names::Shared(names), Patience::Timeout(ms(1_000)));
+        (scenario.store, scenario.clients, scenario.hold) = (store, clients, ms(10));
+        scenario.link = Link { round_trip: ms(40), jitter: 0.05, ..scenario.link };
+        scenario.arrivals = Arrivals::Regular { interval: ms(interval) };
+        let (end, calls) = (scenario.timeline().end, run(&scenario).history.calls);
+        let grants = calls.iter().filter_map(Call::granted_at);
+        let grants = grants.filter(|at| (end - ms(4_000)..end).contains(at)).count() as u64;
+        assert!(grants * 2 > 4_000 / interval, "{grants} grants in {scenario:?}");
+    }
+}
+
+#[test]
+fn waiters_in_a_moving_queue_share_their_last_check() {
+    let mut scenario = stalled(Lock::StrictMutex, Names::Shared(1), Patience::Wait(ms(2_000)));
+    (scenario.link.round_trip, scenario.hold) = (ms(10), ms(100));
+    scenario.arrivals = Arrivals::Regular { interval: ms(20) };
+    // Each of the period's 100 calls joins the queue, and then leaves it or releases the lock.
+    let requests = run(&scenario).last_requests;
+    assert!(requests < 220, "{requests} requests");
+}
+
+#[test]
+fn cancelled_calls_do_not_yield_to_other_clients_of_a_quorum_forever() {
+    let mut scenario = stalled(Lock::Mutex, Names::Shared(1), Patience::Timeout(ms(1_700)));
+    (scenario.store, scenario.disturbance) = (StoreKind::Quorum, Disturbance::None);
+    scenario.arrivals = Arrivals::Excess { interval: ms(30) };
+    assert_eq!(failure(&scenario), None);
 }

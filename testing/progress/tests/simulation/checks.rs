@@ -90,19 +90,14 @@ impl Judge<'_> {
             && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
     }
 
-    /// Returns `true` if callers ask for more than the queue can serve, and leave it at a time that
-    /// the client cannot foresee.
+    /// Returns `true` if enqueued callers ask for more than the queue can serve, and then leave it.
     fn cancels_its_turns(&self) -> bool {
-        let limit = match (self.scenario.patience, self.scenario.lock) {
-            (Patience::Timeout(limit), _) | (Patience::Wait(limit), Lock::Enqueued) => limit,
-            _ => return false,
-        };
-        match self.scenario.arrivals {
-            Arrivals::Loop { tasks, .. } => self.scenario.cost() * tasks > limit,
-            // With few clients, a task that gives up has a local follower.
-            Arrivals::Excess { .. } => self.scenario.clients > 4,
-            _ => false,
-        }
+        let Scenario { lock, patience, arrivals, .. } = *self.scenario;
+        matches!(
+            (lock, patience, arrivals),
+            (Lock::Enqueued, Patience::Timeout(limit) | Patience::Wait(limit), Arrivals::Loop { tasks, .. })
+                if self.scenario.cost() * tasks > limit
+        )
     }
 
     fn recovery(&self) -> Option<String> {
@@ -151,9 +146,14 @@ impl Judge<'_> {
             changes.extend(call.granted_at().map(|at| (at, 0, 1)));
             changes.extend(call.ended.map(|(at, _)| (at, 0, -1)));
         }
-        let bound = ms(1_500) + scenario.request_time() * 20;
+        // Under overload, a client needs one timeout to infer it, and one for the earlier calls to end.
+        let inference = match (scenario.arrivals, scenario.patience) {
+            (Arrivals::Excess { .. }, Patience::Timeout(limit)) => limit * 2,
+            _ => Duration::ZERO,
+        };
+        let bound = ms(1_500) + scenario.request_time() * 20 + inference;
         for (name, mut changes) in changes {
-            // In order of arrival, each such grant can reach its caller too late, as SAFETY.md says.
+            // In order of arrival, each such grant can reach its caller too late.
             // The store must still keep granting.
             if self.cancels_its_turns() {
                 let own = self.outcomes.releases.iter().filter(|it| name == "all" || it.0 == name);
@@ -224,8 +224,6 @@ impl Judge<'_> {
         let turns = match self.scenario.lock {
             _ if !self.has_queue() || self.scenario.names == Names::Private => return None,
             Lock::BargingMutex | Lock::Registry => return None,
-            // A set keeps its names for less than its claim.
-            Lock::Sets(_) if self.scenario.hold > ms(1_000) => return None,
             // A client passes its lease on many times in one turn.
             Lock::Mutex | Lock::AllOf | Lock::Nested => 100,
             _ => 15,

@@ -120,3 +120,17 @@ fn one_refusal_does_not_undo_the_room_that_many_readers_found() {
     let grants = calls.iter().filter_map(Call::granted_at).count();
     assert!(grants > calls.len() / 3, "{grants} grants for {} calls", calls.len());
 }
+
+#[test]
+fn timeouts_of_callers_cost_a_shared_lock_little_more_than_wait_limits() {
+    for (lock, hold) in [(Lock::ReadersAndWriters, ms(0)), (Lock::Semaphore(40), ms(200))] {
+        let grants = |patience| {
+            let arrivals = Arrivals::Excess { interval: ms(4) };
+            let scenario = Scenario { hold, arrivals, ..excess(HandOffs, 1, lock, patience) };
+            let calls = run(&scenario).history.calls;
+            calls.iter().filter(|call| call.granted_at() > Some(ms(5_000))).count()
+        };
+        let [own, limited] = [Patience::Timeout(ms(1_000)), Patience::Wait(ms(1_000))].map(grants);
+        assert!(own > limited * 3 / 4, "{own} grants against {limited}");
+    }
+}

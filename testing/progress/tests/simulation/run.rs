@@ -155,8 +155,11 @@ impl Run {
         self.history.borrow_mut().violations.push((check, what));
     }
 
-    /// Returns a random duration whose mean is `mean`.
+    /// Returns a random duration whose mean is `mean`, unless the load is regular.
     fn around(&self, mean: Duration) -> Duration {
+        if matches!(self.scenario.arrivals, Arrivals::Regular { .. }) {
+            return mean;
+        }
         mean.mul_f64(self.random.borrow_mut().random_range(0.0..2.0))
     }
 
@@ -169,7 +172,9 @@ impl Run {
             Arrivals::Loop { tasks, pace } => {
                 (0..tasks).for_each(|task| _ = spawn_local(Rc::clone(&self).repeat(task, pace)));
             }
-            Arrivals::Steady { interval } | Arrivals::Excess { interval } => {
+            Arrivals::Steady { interval }
+            | Arrivals::Excess { interval }
+            | Arrivals::Regular { interval } => {
                 let mut next = self.start;
                 for task in (0..).take_while(|_| !self.is_stopping.get()) {
                     once(task);

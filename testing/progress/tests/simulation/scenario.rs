@@ -77,6 +77,8 @@ pub(crate) enum Arrivals {
     Steady { interval: Duration },
     /// Like `Steady`, but with more calls than the lock can serve, so that most give up.
     Excess { interval: Duration },
+    /// Calls exactly `interval` apart, which can use most of a lock's capacity without ever waiting.
+    Regular { interval: Duration },
     /// Calls that all start with the disturbance.
     Burst { calls: u32 },
 }
@@ -253,14 +255,12 @@ impl Scenario {
         };
     }
 
-    /// Raises a steady load of calls that give up to ten for each cycle, which the server can carry.
+    /// Turns a steady load of calls that give up into more than the lock can serve: up to ten calls
+    /// in each cycle, as far as the server can carry them.
     fn overload(&mut self) {
-        // A caller's own timeout gives no warning, so only a lease that can be passed on survives it.
-        let gives_up = match self.patience {
-            Patience::Wait(_) => self.lock != Lock::Enqueued,
-            Patience::Timeout(_) => self.lock == Lock::Mutex && self.has_queue(),
-            _ => false,
-        };
+        // An enqueued call keeps its position, so no hand-off can skip it.
+        let gives_up = matches!(self.patience, Patience::Wait(_) | Patience::Timeout(_))
+            && self.lock != Lock::Enqueued;
         let interval =
             (self.cycle() / 10).max(self.service_time() * 20).max(self.timeline().end / 3_000);
         if gives_up && matches!(self.arrivals, Arrivals::Steady { interval: old } if interval < old)

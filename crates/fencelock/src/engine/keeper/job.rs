@@ -35,6 +35,7 @@ pub(crate) struct Job {
     /// Whether scoped work is still running, so that nothing may be sent.
     pub(super) deferred: bool,
     is_read: bool,
+    had_guard: bool,
     /// Whether the caller or an earlier attempt has sent this release.
     is_repeat: bool,
     /// Set until the first attempt has ended.
@@ -78,8 +79,12 @@ impl Job {
             Some(stray) => (stray.copies, end.max(stray.until)),
         };
         let min_hold_end = cell.limits.min_hold_end();
-        Self { min_hold_end, ..Self::of_request(cell.release_request(), copies, give_up) }
-            .in_mode(&cell.info.mode)
+        Self {
+            min_hold_end,
+            had_guard: true,
+            ..Self::of_request(cell.release_request(), copies, give_up)
+        }
+        .in_mode(&cell.info.mode)
     }
 
     /// Creates a job for a request that may have been granted, or may yet be.
@@ -91,6 +96,7 @@ impl Job {
             give_up,
             deferred: false,
             is_read: false,
+            had_guard: false,
             is_repeat: false,
             precedence: None,
             copies,
@@ -191,6 +197,10 @@ impl Job {
 
     fn after(mut self, context: &Context, result: StoreResult<Released>) -> Option<(Moment, Self)> {
         (self.precedence, self.is_repeat) = (None, true);
+        let was_held = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
+        if was_held && !self.had_guard && !self.confirmed {
+            context.timeouts.wasted(self.names(), context.clock.now());
+        }
         let mut until_refused = Duration::MAX;
         match result {
             Ok(reply) if self.is_final(&reply) => return None,

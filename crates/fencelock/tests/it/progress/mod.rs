@@ -8,3 +8,4 @@ mod own_requests;
 mod sets;
 mod slow_store;
 mod time_limits;
+mod timeouts;
