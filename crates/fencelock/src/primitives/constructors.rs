@@ -26,8 +26,8 @@ impl Client {
     /// reserved while it waits for a later one. It gives them up after 25 ms or four round trips.
     /// That time quadruples whenever it was too short, so that a large set does not starve among
     /// small ones. It is at most two thirds of the [claim](Mutex::claim) or a quarter of the set's
-    /// own wait, whichever is longer, and never more than half the TTL. If the queue of a later name
-    /// always takes longer than that, raise the TTL or use [`Client::all_of`].
+    /// own wait, whichever is longer, and never more than five claims or half the TTL. If the queue
+    /// of a later name always takes longer, raise both settings or use [`Client::all_of`].
     ///
     /// # Examples
     ///

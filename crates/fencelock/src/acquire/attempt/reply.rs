@@ -90,8 +90,8 @@ impl PendingAcquire {
                 ));
             }
             Acquired::Refused(refusal) => {
-                // A retired token has no queue entry.
-                self.queued = false;
+                // A retired token has no queue entry, but a set may have one for another name.
+                self.queued &= self.request.names.len() > 1;
                 refusal.to_string()
             }
             _ => return Err(self.error(ErrorKind::Internal, "unexpected reply from the store")),

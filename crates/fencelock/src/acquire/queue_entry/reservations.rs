@@ -31,7 +31,8 @@ impl Reservations {
     /// waiter can block a name, unless the store is slow or the set has waited much longer itself.
     pub(super) fn keep_for(&self, round_trip: Duration, claim: Duration) -> Duration {
         let first = FIRST_KEEP.max(round_trip.saturating_mul(4));
-        let longest = (claim / 3 * 2).max(round_trip.saturating_mul(16)).max(self.waited / 4);
+        let longest =
+            (self.waited / 4).clamp(claim / 3 * 2, claim * 5).max(round_trip.saturating_mul(16));
         first.saturating_mul(4_u32.saturating_pow(self.failures)).min(longest)
     }
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use fencelock::Client;
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::support::{LONG_TIMEOUT, TestStore, millis, take, until_async, waiting, within};
 
@@ -125,4 +125,19 @@ async fn large_set_outlasts_holds_that_are_longer_than_its_claim() {
             result = large => assert!(result.is_ok(), "{tasks} tasks for {hold:?}: {result:?}"),
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_whose_reservation_expired_gives_up_its_other_names() {
+    let client = TestStore::memory().client();
+    let (first, second) = (take(client.mutex("a")).await, take(client.mutex("b")).await);
+    let both = client.mutexes(["a", "b"]);
+    let mut set = Box::pin(both.lock());
+    timeout(millis(5), &mut set).await.unwrap_err();
+    first.release().await;
+    timeout(millis(5), &mut set).await.unwrap_err();
+    // The set does not run until `a` has expired and `b` is reserved for it.
+    sleep(millis(4_000)).await;
+    second.release().await;
+    drop(timeout(millis(500), set).await.unwrap().unwrap());
 }
