@@ -102,7 +102,9 @@ impl<'a> Pace<'a> {
             .max(spread.unwrap_or_default())
             .min(after_lease(busy))
             .max(RetryStrategy::MIN_DELAY);
-        sleep_within(self.context, pause, self.end).await
+        let clock = &self.context.clock;
+        clock.sleep_until(clock.now().saturating_add(pause).min(self.end)).await;
+        clock.now() < self.end
     }
 }
 
@@ -127,15 +129,9 @@ pub(super) async fn back_off(
     tried_at: Moment,
 ) -> Result<(), Error> {
     let error = wait.failed(error, tried_at)?;
-    let pause = wait.failures.next_pause();
-    let goes_on = sleep_within(wait.context, pause, wait.retry_limit(&error)).await;
-    if goes_on { Ok(()) } else { Err(error) }
-}
-
-/// Sleeps for `pause`, and returns `false` if `end` came first.
-async fn sleep_within(context: &Context, pause: Duration, end: Moment) -> bool {
-    context.clock.sleep_until(context.clock.now().saturating_add(pause).min(end)).await;
-    context.clock.now() < end
+    let (clock, limit) = (&wait.context.clock, wait.retry_limit(&error));
+    clock.sleep_until(wait.failures.retry_at(clock.now(), limit).unwrap_or(limit)).await;
+    if clock.now() < limit { Ok(()) } else { Err(error) }
 }
 
 /// Spreads the retries of the waiters for an expired lease.

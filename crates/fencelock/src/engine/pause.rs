@@ -15,7 +15,7 @@ pub(crate) struct Failures(u32);
 impl Failures {
     /// Counts a failure, and returns the pause before the next request. Pauses grow with the square
     /// of the count, so the end of a short outage is noticed quickly and a long one costs little.
-    pub(crate) fn next_pause(&mut self) -> Duration {
+    fn next_pause(&mut self) -> Duration {
         self.0 = self.0.saturating_add(1);
         let pause = FIRST.saturating_mul(self.0.saturating_pow(2)).min(LONGEST);
         pause / 2 + jitter(pause / 2)

@@ -2,6 +2,7 @@
 
 use fencelock::{
     Released,
+    store::StoreErrorKind,
     sync::LeaseState,
     testing::{Fault, Operation},
 };
@@ -161,4 +162,16 @@ async fn paused_caller_does_not_inflate_the_limit_of_a_release() {
     let (guard, _other) = tokio::join!(first, second);
     store.inject_all(Some(Fault::LostRequest));
     assert_eq!(timeout(secs(16), guard.release()).await, Ok(Released::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_reaches_a_store_that_returns_just_before_its_limit() {
+    for _ in 0..10 {
+        let (store, client, _) = connected().await;
+        store.inject_all(Some(Fault::Fail(StoreErrorKind::Unavailable)));
+        let call = tokio::spawn(async move { client.mutex("job").wait(secs(30)).lock().await });
+        sleep(millis(29_900)).await;
+        store.inject_all(None);
+        drop(call.await.unwrap().unwrap());
+    }
 }
