@@ -92,12 +92,13 @@ impl Judge<'_> {
 
     /// Returns `true` if enqueued callers ask for more than the queue can serve, and then leave it.
     fn cancels_its_turns(&self) -> bool {
-        let Scenario { lock, patience, arrivals, .. } = *self.scenario;
-        matches!(
-            (lock, patience, arrivals),
-            (Lock::Enqueued, Patience::Timeout(limit) | Patience::Wait(limit), Arrivals::Loop { tasks, .. })
-                if self.scenario.cost() * tasks > limit
-        )
+        let limit = match self.scenario.patience {
+            Patience::Timeout(limit) | Patience::Wait(limit) => limit,
+            Patience::OneAttempt => Duration::ZERO,
+            Patience::Unlimited => return false,
+        };
+        let Arrivals::Loop { tasks, .. } = self.scenario.arrivals else { return false };
+        self.scenario.lock == Lock::Enqueued && self.scenario.cost() * tasks > limit
     }
 
     fn recovery(&self) -> Option<String> {

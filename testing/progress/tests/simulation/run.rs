@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Ends a run whose clients send without end.
-const MAX_REQUESTS: u64 = 400_000;
+const MAX_REQUESTS: u64 = 600_000;
 /// The name of a lease that the first client holds throughout.
 const BYSTANDER: &str = "bystander";
 
