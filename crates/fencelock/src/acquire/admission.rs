@@ -12,7 +12,7 @@ use super::{
     ballots, hinted, polling,
     queue_entry::QueueEntry,
     queues::{Baton, Class, LocalQueues, Queue, Waiter},
-    wait_state::{Followers, WaitState},
+    wait_state::WaitState,
 };
 use crate::{
     engine::{Context, Gate, SlotHandle, is_held_by},
@@ -170,7 +170,7 @@ pub(super) async fn wait_locally(
     }
     wait.queue_locally();
     if wait.options.on_busy.is_some()
-        && let Some((view, at)) = queue.holder()
+        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
     {
         wait.see(view, at);
     }
@@ -184,7 +184,7 @@ pub(super) async fn wait_locally(
         context.check_open()?;
     }
     if (!is_admitted || wait.is_over())
-        && let Some((view, at)) = queue.holder()
+        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
     {
         wait.see(view, at);
     }

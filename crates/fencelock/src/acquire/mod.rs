@@ -39,7 +39,7 @@ pub(crate) use self::{
 use crate::{
     engine::{Context, ExpectedTimeout, WaitingCall},
     guard::{Guard, scope},
-    types::{BusyView, Error, Order},
+    types::{BusyView, Error, Order, RetryAdvice},
 };
 
 /// The result of a single attempt to acquire a lock.
@@ -123,16 +123,21 @@ pub(crate) async fn lock(
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.
 async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, options, plan, start, end, .. } = *wait;
-    let mut timeout = ExpectedTimeout::of(context, plan.names(), start, end)
-        .filter(|_| plan.mode().kind().is_held() && options.retry.is_none());
+    // Starting again would repeat the caller's retries, or release a lease that was just re-taken.
+    let can_restart =
+        plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();
+    let mut timeout =
+        ExpectedTimeout::of(context, plan.names(), start, end).filter(|_| can_restart);
+    let is_temporary =
+        |error: &Error| error.is_wait_expired() || error.retry() == RetryAdvice::Later;
     wait.end = timeout.map_or(end, |timeout| timeout.from);
     loop {
         let timeout = match (run_strategy(wait, queues).await, timeout.take()) {
-            (Err(_), Some(timeout)) if wait.is_over() => timeout,
+            (Err(error), Some(timeout)) if wait.is_over() && is_temporary(&error) => timeout,
             (result, _) => return result,
         };
         wait.restart(end);
-        Box::pin(timeout.outlive(context, plan.names())).await;
+        Box::pin(timeout.outlive(context, plan.names())).await?;
     }
 }
 

@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Returns the last known holder, and when the store confirmed it.
-    fn holder(&self) -> Option<(BusyView, Moment)> {
+    pub(super) fn holder(&self) -> Option<(BusyView, Moment)> {
         self.seen.clone().or_else(|| {
             let cell = self.cell.upgrade().filter(|cell| cell.is_valid())?;
             let (name, holder) = (self.key.0.first().clone(), HolderView::of(&cell.as_holder()));
@@ -152,8 +152,8 @@ impl Followers for Gate<Queue> {
         });
     }
 
-    fn holder(&self) -> Option<(BusyView, Moment)> {
-        self.update(|queue, _| queue.holder())
+    fn last_reply(&self) -> Option<(BusyView, Moment)> {
+        self.update(|queue, _| queue.seen.clone().filter(|_| queue.last_error.is_none()))
     }
 
     fn failed(&self, error: Option<&Error>) {

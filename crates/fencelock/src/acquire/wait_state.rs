@@ -32,8 +32,8 @@ pub(super) trait Followers: Send + Sync {
     /// Reports a busy reply. `checker` makes the call ask the store again.
     fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>);
 
-    /// Returns the holder that any of the tasks saw last, and when the store confirmed it.
-    fn holder(&self) -> Option<(BusyView, Moment)>;
+    /// Returns the last busy reply to any of the tasks and its time, unless a request has failed since.
+    fn last_reply(&self) -> Option<(BusyView, Moment)>;
 
     /// Reports the current outage, if there is one.
     fn failed(&self, error: Option<&Error>);
@@ -320,7 +320,7 @@ impl<'a> WaitState<'a> {
     /// each waiter would otherwise be busy with its check just as its turn comes.
     pub(super) fn share_last_check(&mut self, previous: Moment) {
         if self.last_check(previous) <= self.context.clock.now() {
-            let shared = self.followers().find_map(Followers::holder);
+            let shared = self.followers().find_map(Followers::last_reply);
             self.seen = shared.into_iter().chain(self.seen.take()).max_by_key(|(_, at)| *at);
         }
     }

@@ -3,7 +3,10 @@
 //! In a queue that is longer than its callers' timeout, the first waiter is always about to give up,
 //! and every grant can arrive too late. A wait limit avoids that, because the store skips a waiter
 //! that is near its limit. Once most turns have been wasted for a whole timeout, new calls therefore
-//! leave the queue shortly before that timeout. One that outlives it ends this, and queues again.
+//! leave the queue shortly before that timeout.
+//!
+//! A wrong inference makes calls fail, so any doubt ends it: a call that outlives the timeout, a
+//! prompt grant, or many timeouts without any grant.
 
 use std::{
     collections::HashMap,
@@ -14,6 +17,7 @@ use std::{
 use fencelock_core::{LockName, Moment, Names};
 
 use super::{contested::MAX_NAMES, context::Context};
+use crate::types::Error;
 
 /// The names whose waiters have recently been cancelled.
 #[derive(Default)]
@@ -22,14 +26,15 @@ pub(super) struct CallerTimeouts(Mutex<HashMap<LockName, Backlog>>);
 impl CallerTimeouts {
     fn cancelled(&self, names: &Names, waited: Duration, now: Moment) {
         let mut all = self.all();
-        if all.len() >= MAX_NAMES {
-            all.retain(|_, it| it.is_current(now) && it.turns != Turns::Used);
-        }
-        for name in names.iter().take(MAX_NAMES.saturating_sub(all.len())) {
-            match all.get_mut(name).filter(|it| it.is_current(now)) {
-                Some(backlog) => backlog.cancelled(waited, now),
-                None => _ = all.insert(name.clone(), Backlog::new(waited, now)),
+        for name in names {
+            if let Some(backlog) = all.get_mut(name).filter(|it| it.is_current(now)) {
+                backlog.cancelled(waited, now);
+                continue;
             }
+            if all.len() >= MAX_NAMES {
+                all.clear();
+            }
+            all.insert(name.clone(), Backlog::new(waited, now));
         }
     }
 
@@ -69,7 +74,8 @@ impl<'a> WaitingCall<'a> {
         std::mem::forget(self);
         if is_granted {
             let now = context.clock.now();
-            context.timeouts.each(names, now, |it| it.granted(now.saturating_since(start), now));
+            let queued = now.saturating_since(start).saturating_sub(context.round_trip.typical());
+            context.timeouts.each(names, now, |backlog| backlog.granted(queued, now));
         }
     }
 }
@@ -99,25 +105,32 @@ impl ExpectedTimeout {
     pub(crate) fn of(context: &Context, names: &Names, start: Moment, end: Moment) -> Option<Self> {
         let mut timeout = None;
         context.timeouts.each(names, start, |backlog| timeout = timeout.max(backlog.inferred()));
-        let (at, margin) = (start.saturating_add(timeout?), context.fair_try().saturating_mul(2));
+        let timeout = timeout?;
+        // The last attempt must end in time, and the callers' timeouts vary a little.
+        let (at, tolerance) = (start.saturating_add(timeout), context.fair_try().saturating_mul(2));
+        let margin = tolerance.min(timeout / 8).max(context.round_trip.typical().saturating_mul(8));
         let (from, until) =
-            (at.saturating_sub(margin.min(timeout? / 2)), at.saturating_add(margin));
+            (at.saturating_sub(margin.min(timeout / 2)), at.saturating_add(tolerance));
         (until < end).then_some(Self { from, until })
     }
 
+    pub(crate) fn contains(self, now: Moment) -> bool {
+        (self.from..self.until).contains(&now)
+    }
+
     /// Waits for the cancellation. If this returns, the inference was wrong and is dropped.
-    pub(crate) async fn outlive(self, context: &Context, names: &Names) {
+    pub(crate) async fn outlive(self, context: &Context, names: &Names) -> Result<(), Error> {
         context.clock.sleep_until(self.until).await;
-        if !context.is_forked() {
-            context.timeouts.each(names, self.until, |backlog| backlog.turns = Turns::Used);
-        }
+        context.check_open().map_err(|error| error.with_names(names))?;
+        context.timeouts.each(names, self.until, |backlog| backlog.turns = Turns::Used);
+        Ok(())
     }
 }
 
 struct Backlog {
     /// How long the last few cancelled calls had waited.
     waits: [Duration; 4],
-    /// When a call last ended after a long wait.
+    /// The last cancellation or, once the timeout is inferred, the last grant.
     seen: Moment,
     turns: Turns,
 }
@@ -131,7 +144,7 @@ enum Turns {
         excess: u32,
     },
     /// That has lasted for a whole timeout.
-    Skipped,
+    Inferred,
 }
 
 impl Backlog {
@@ -146,16 +159,20 @@ impl Backlog {
 
     /// A client that makes only a small share of the calls sees the backlog only now and then.
     fn is_current(&self, now: Moment) -> bool {
-        now.saturating_since(self.seen) < self.timeout().saturating_mul(4)
+        let timeouts = if self.turns == Turns::Inferred { 16 } else { 4 };
+        now.saturating_since(self.seen) < self.timeout().saturating_mul(timeouts)
     }
 
     fn inferred(&self) -> Option<Duration> {
-        (self.turns == Turns::Skipped).then_some(self.timeout())
+        (self.turns == Turns::Inferred).then_some(self.timeout())
     }
 
     fn cancelled(&mut self, waited: Duration, now: Moment) {
         self.waits.rotate_right(1);
-        (self.waits[0], self.seen) = (waited, now);
+        self.waits[0] = waited;
+        if self.turns != Turns::Inferred {
+            self.seen = now;
+        }
     }
 
     fn wasted(&mut self, now: Moment) {
@@ -166,17 +183,16 @@ impl Backlog {
             {
                 Turns::Wasted { since, excess: excess.saturating_add(1) }
             }
-            _ => Turns::Skipped,
+            _ => Turns::Inferred,
         };
     }
 
-    fn granted(&mut self, waited: Duration, now: Moment) {
-        let is_long = waited >= self.timeout() / 2;
+    fn granted(&mut self, queued: Duration, now: Moment) {
+        let is_long = queued >= self.timeout() / 8;
         match &mut self.turns {
-            Turns::Wasted { excess: 1, .. } => self.turns = Turns::Used,
-            Turns::Wasted { excess, .. } => *excess -= 1,
-            Turns::Skipped if is_long => self.seen = now,
-            _ => {}
+            Turns::Wasted { excess, .. } if *excess > 1 => *excess -= 1,
+            Turns::Inferred if is_long => self.seen = now,
+            _ => self.turns = Turns::Used,
         }
     }
 }
@@ -225,11 +241,11 @@ mod tests {
     }
 
     #[test]
-    fn inference_ends_with_the_backlog() {
-        for (event, expected) in
-            [("slow", Some(TIMEOUT)), ("timeout", Some(TIMEOUT)), ("fast", None)]
+    fn inference_lasts_only_while_calls_are_served_after_a_wait() {
+        for (event, count, expected) in
+            [("slow", 99, Some(TIMEOUT)), ("timeout", 64, None), ("fast", 1, None)]
         {
-            let events = [&["wasted"; 5][..], &[event; 16]].concat().join(" ");
+            let events = [vec!["wasted"; 5], vec![event; count]].concat().join(" ");
             assert_eq!(inferred_after(&events), expected, "{event}");
         }
     }

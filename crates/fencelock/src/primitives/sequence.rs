@@ -21,7 +21,8 @@ pub(super) async fn lock_all(parts: Vec<Mutex>, wait: Option<Wait>) -> Result<Gu
         result = own.lock().await.map(|guard| taken.push(guard));
         let (Ok(()), Ok(names)) = (&result, &part.options.names) else { break };
         let mut call = WaitingCall::new(part.context(), names, now);
-        call.has_turn = true;
+        // A part that was free at once has no queue whose turn could be wasted.
+        call.has_turn = clock.now().saturating_since(now) > part.context().expected_reply();
         calls.push(call);
     }
     for call in calls {

@@ -219,9 +219,9 @@ impl RegistryLock {
         let end = start.saturating_add(wait);
         let mut place = self.shared.queue.head(context, names, end).await?;
         let timeout = ExpectedTimeout::of(context, names, start, end);
-        if let Some(timeout) = timeout.filter(|timeout| timeout.from <= clock.now()) {
+        if let Some(timeout) = timeout.filter(|timeout| timeout.contains(clock.now())) {
             drop(place);
-            timeout.outlive(context, names).await;
+            timeout.outlive(context, names).await?;
             place = self.shared.queue.head(context, names, end).await?;
         }
         let left = end.saturating_since(clock.now());

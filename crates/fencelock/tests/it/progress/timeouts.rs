@@ -66,3 +66,15 @@ async fn timeouts_behind_a_long_holder_cost_no_other_call_its_position() {
         assert_eq!(waiting(&client, "job").await, 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_get_their_whole_timeout_again_once_the_queue_has_drained() {
+    let mutex = after_wasted_turns().await.mutex("job");
+    let first = mutex.run(|_| sleep(TIMEOUT - millis(20)));
+    let second = async {
+        sleep(millis(5)).await;
+        timeout(TIMEOUT, mutex.lock()).await
+    };
+    let (first, second) = tokio::join!(first, second);
+    assert!(first.is_ok() && matches!(second, Ok(Ok(_))), "{second:?}");
+}
