@@ -38,8 +38,6 @@ pub(crate) struct Operation {
     pub(crate) may_wait: bool,
     /// The shortest TTL, if this is a renewal.
     pub(crate) renews: Option<Duration>,
-    /// Whether all renewed leases are exclusive, so that no other holder needs their rows.
-    pub(crate) is_exclusive: bool,
     /// The store time from which the operation must read the server's clock instead of estimating it.
     pub(crate) exact_from: Option<StoreTime>,
     pub(crate) apply: Box<dyn Fn(&mut Rows) -> Answer + Send>,
@@ -54,7 +52,6 @@ impl Operation {
             names: names.to_vec(),
             may_wait: false,
             renews: None,
-            is_exclusive: false,
             exact_from: None,
             apply: Box::new(move |rows| Box::new(apply(rows))),
         }

@@ -41,7 +41,7 @@ pub(super) async fn run(
     };
     let Some((earliest, slack)) = session
         .server_clock
-        .range(rt::monotonic_now(), session.round_trip.max(session.last_round_trip))
+        .range(rt::monotonic_now(), session.round_trip.max(session.last_round_trip.get()))
     else {
         return Ok(None);
     };
@@ -128,7 +128,7 @@ async fn write(
         }
         Ok(row.map(|row| (row, rt::monotonic_now())))
     };
-    let begin = session.begin_prepared(None);
+    let begin = session.begin_prepared();
     let (begun, row) =
         join(session.client().batch_execute(&begin), commit::after(session, changes, write)).await;
     begun.and(row)

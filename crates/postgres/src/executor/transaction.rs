@@ -6,10 +6,7 @@
 //! Wakeups for other clients follow in a third round trip. Reads and most polls need only a plain
 //! read, and an uncontended lock only a [single](super::single) statement.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    time::Duration,
-};
+use std::collections::{BTreeSet, HashMap};
 
 use fencelock_core::{ListenerId, LockName};
 use fencelock_store::{Outcome, Reply, StoreError, StoreErrorKind, rt, transactional::Call};
@@ -34,19 +31,12 @@ use crate::{
 pub(crate) struct Scope {
     pub(crate) written: BTreeSet<LockName>,
     read: BTreeSet<LockName>,
-    /// The shortest TTL, if the batch only renews exclusive leases.
-    renews: Option<Duration>,
 }
 
 impl Scope {
     /// Collects the names of `batch`, except those that are written and cannot be locked.
     pub(crate) fn of(batch: &[Job<Operation>], is_stuck: impl Fn(&LockName) -> bool) -> Self {
-        let renews = batch
-            .iter()
-            .map(|job| job.work.renews.filter(|_| job.work.is_exclusive))
-            .min()
-            .flatten();
-        let mut scope = Self { renews, ..Self::default() };
+        let mut scope = Self::default();
         for job in batch {
             let names = job.work.names.iter().cloned();
             match *job.responder.call {
@@ -169,10 +159,11 @@ async fn read(
         Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await?,
         Access::Lock => {
             // The driver sends each statement when its future is first polled.
-            let begin = session.begin_prepared(scope.renews);
+            let begin = session.begin_prepared();
             let (lock, read) =
                 (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
-            let (begun, locked, results) = join3(client.batch_execute(&begin), lock, read).await;
+            let replies = join3(client.batch_execute(&begin), lock, read);
+            let (begun, locked, results) = session.keeping_alive(replies).await;
             begun.and(locked).and(results)?
         }
     };

@@ -252,7 +252,7 @@ impl Worker {
     /// Runs housekeeping on the current connection, and returns whether it succeeded.
     async fn maintain(&mut self, work: impl AsyncFnOnce(&Session) -> Result<(), Failure>) -> bool {
         let Some(session) = &self.session else { return false };
-        match rt::timeout(MIN_SILENCE, work(session)).await {
+        match rt::timeout(patience::least(session.last_round_trip.get()), work(session)).await {
             Some(Ok(())) => return true,
             // The transaction has been rolled back, so the connection is still usable.
             Some(Err(Failure::Driver(error))) if error.as_db_error().is_some() => {
@@ -280,9 +280,9 @@ impl Worker {
         };
         let (committing, clock) = (Rc::clone(&session.committing), &self.inbox.settings.clock);
         let (start, silent_since) = (clock.now(), rt::monotonic_now());
-        let least = patience::least(session.last_round_trip);
+        let round_trip = Rc::clone(&session.last_round_trip);
         let expiry = async {
-            rt::sleep(least).await;
+            rt::sleep(MIN_SILENCE).await;
             loop {
                 let phase = match (committing.get(), &self.served_by) {
                     (Some(_), _) => Phase::Committing,
@@ -291,7 +291,8 @@ impl Worker {
                 };
                 let mut waiting = self.inbox.renewals();
                 waiting.extend(self.postponed.iter().map(Job::deadline));
-                let limit = patience::limit(phase, (start, clock.now()), running, &waiting);
+                let limit = patience::limit(phase, (start, clock.now()), running, &waiting)
+                    .max(patience::least(round_trip.get()));
                 if rt::monotonic_now().saturating_since(silent_since) >= limit {
                     break;
                 }

@@ -7,9 +7,7 @@
 //! while its transactions run in the announced process. If that proves wrong, the transaction is
 //! abandoned and the store never prepares again.
 
-use std::{
-    cell::RefCell, collections::HashMap, fmt, sync::atomic::Ordering::Relaxed, time::Duration,
-};
+use std::{cell::RefCell, collections::HashMap, fmt, sync::atomic::Ordering::Relaxed};
 
 use bytes::BytesMut;
 use fencelock_store::StoreError;
@@ -41,8 +39,8 @@ pub(crate) struct Prepared {
 
 impl Session {
     /// Returns the statements that start a transaction which uses the methods below.
-    pub(crate) fn begin_prepared(&self, renews: Option<Duration>) -> String {
-        let begin = self.begin(renews);
+    pub(crate) fn begin_prepared(&self) -> String {
+        let begin = self.begin();
         if self.should_prepare() { format!("{begin}; {KEEP_PLANS}") } else { begin }
     }
 

@@ -11,8 +11,8 @@ use std::{
 };
 
 use fencelock_core::{Incarnation, Moment, Rules, StoreTime};
-use fencelock_store::{Clock, Outcome, Reply, StoreError};
-use futures_util::future::join3;
+use fencelock_store::{Clock, Outcome, Reply, StoreError, rt};
+use futures_util::{FutureExt as _, future::join3};
 use tokio_postgres::{Client, Row, error::SqlState, types::Type};
 
 use super::{clock::ServerClock, prepared::Prepared};
@@ -129,8 +129,8 @@ pub(crate) struct Session {
     pub(crate) server_clock: ServerClock,
     /// The fastest reply so far. A slow one may have waited for a lock, or for a pooler's connection.
     pub(crate) round_trip: Duration,
-    /// The latest reply, which shows that the route has become slower.
-    pub(crate) last_round_trip: Duration,
+    /// The latest reply, which shows that the route has become slower. The worker observes it too.
+    pub(crate) last_round_trip: Rc<Cell<Duration>>,
     pub(super) prepared: Prepared,
     /// Until when wakeups are dropped, because another transaction blocks notifications.
     pub(super) muted_until: Moment,
@@ -151,7 +151,7 @@ impl Session {
             known: KnownRows::default(),
             server_clock: ServerClock::default(),
             round_trip: MAX_IDLE_TIMEOUT,
-            last_round_trip: Duration::ZERO,
+            last_round_trip: Rc::default(),
             prepared: Prepared::default(),
             muted_until: Moment::START,
         })
@@ -163,14 +163,26 @@ impl Session {
 
     /// Returns the statements that start a transaction. A pooler may change the server session
     /// between transactions, so every setting is local.
-    ///
-    /// `renews` is the shortest TTL of a transaction that only renews leases. Such a transaction may be
-    /// idle for a tenth of that TTL, because replacing a connection after one slow reply could take
-    /// longer than the leases have left.
-    pub(crate) fn begin(&self, renews: Option<Duration>) -> String {
-        let idle = (self.round_trip * 4).max(self.last_round_trip * 2);
-        let idle = idle.max(renews.unwrap_or_default() / 10);
+    pub(crate) fn begin(&self) -> String {
+        let idle = (self.round_trip * 4).max(self.last_round_trip.get() * 2);
         self.begin_with(LOCK_TIMEOUT, idle.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT))
+    }
+
+    /// Awaits the reply to a statement that leaves its transaction open, and meanwhile sends empty ones.
+    ///
+    /// The server would otherwise take a slow reply for a paused client and close the connection.
+    /// On a slow route, a new one can take longer than the client's leases have left.
+    pub(crate) async fn keeping_alive<T>(&self, reply: impl Future<Output = T>) -> T {
+        rt::pin!(reply);
+        let end = rt::monotonic_now().saturating_add(MAX_IDLE_TIMEOUT);
+        while rt::monotonic_now() < end {
+            if let Some(reply) = rt::timeout(MIN_IDLE_TIMEOUT / 2, reply.as_mut()).await {
+                return reply;
+            }
+            // The driver sends a statement when it is first polled, and discards an unwanted reply.
+            let _sent = self.client().batch_execute("").now_or_never();
+        }
+        reply.await
     }
 
     /// Works like [`begin`](Self::begin), without a limit on waiting for locks.
@@ -197,7 +209,7 @@ impl Session {
         &self,
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Failure> {
-        let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin(None));
+        let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
         let (begin, commit) =
             (self.client().batch_execute(&begin), self.client().batch_execute("COMMIT"));
         // Each must be sent even if another fails, or the transaction would stay open.
@@ -224,7 +236,8 @@ impl Session {
     }
 
     pub(crate) fn note_round_trip(&mut self, took: Duration) {
-        (self.round_trip, self.last_round_trip) = (self.round_trip.min(took), took);
+        self.round_trip = self.round_trip.min(took);
+        self.last_round_trip.set(took);
     }
 
     pub(crate) fn reply<A>(&self, answer: A, rows: &Rows) -> Reply<A> {

@@ -197,7 +197,6 @@ impl Store for PostgresStore {
                 move |rows: &mut Rows| own.iter().flat_map(|it| renew(rows, it)).collect();
             let mut operation = Operation::new::<Vec<Renewed>>(&names, renew_all);
             operation.renews = batch.iter().map(|request| request.ttl.as_duration()).min();
-            operation.is_exclusive = batch.iter().all(|it| it.mode == Some(Mode::Exclusive));
             // No later renewal makes up for an early estimate, so a minimum hold would end too soon.
             operation.exact_from = batch.iter().any(|it| it.unattended).then(StoreTime::default);
             self.submit(call, by, Work::Operation(operation)).await

@@ -5,12 +5,12 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Inspection, Mode, Released, RenewRequest};
+use fencelock_core::{Inspection, Released, RenewRequest};
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy};
 
 use crate::support::{
-    PATIENCE, acquire, find, inspect, relay, release, request, soon, store, take, warm_up,
+    PATIENCE, after, find, inspect, relay, release, request, soon, store, take, warm_up,
 };
 
 /// Returns a URL whose first write of rows is held until the sender is dropped, and a receiver that
@@ -114,9 +114,7 @@ async fn a_slower_route_does_not_end_the_connection_of_a_holder_needs_postgres()
     let mut renewals = Vec::new();
     for lock in ["a", "b"] {
         let (request, (token, _)) = (request(lock), take(&store, lock).await);
-        let mut renewal = RenewRequest::new(request.names, token, request.ttl);
-        renewal.mode = Some(request.mode);
-        renewals.push(renewal);
+        renewals.push(RenewRequest::new(request.names, token, request.ttl));
     }
     proxy.delay_replies(Duration::from_millis(800));
     let _ = store.renew(&renewals, soon(&store)).await.unwrap();
@@ -131,24 +129,22 @@ async fn its_rows_are_freed_and_its_write_is_lost_needs_pgbouncer() {
     assert_overtaken(&server, PgBouncer::start(&server).port()).await;
 }
 
+async fn assert_connection_outlasts_a_timeout(port: u16) {
+    let proxy = Proxy::before_stream(port);
+    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let (holder, _) = take(&store, "held").await;
+    // This follows any housekeeping after the acquire.
+    let _ = inspect(&store, "held").await;
+    proxy.delay_replies(Duration::from_millis(1_100));
+    store.acquire(&request("new"), after(Duration::from_secs(1))).await.unwrap_err();
+    assert_eq!(release(&store, "held", holder).await, Released::Held);
+    assert_eq!(proxy.connections(), 1);
+}
+
 #[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn only_an_exclusive_renewal_may_be_idle_for_long_needs_postgres() {
-    let server = Postgres::builder().setting("log_statement", "all").start();
-    let store = store(&server.url());
-    for (mode, locks) in [(Mode::Exclusive, ["a", "b"]), (Mode::Shared, ["c", "d"])] {
-        // A batch of two needs a transaction.
-        let mut renewals = Vec::new();
-        for mut request in locks.map(request) {
-            request.mode = mode.clone();
-            let _ = acquire(&store, &request).await.unwrap();
-            let mut renewal = RenewRequest::new(request.names, request.token, request.ttl);
-            renewal.mode = Some(request.mode);
-            renewals.push(renewal);
-        }
-        let before = server.log().len();
-        let _ = store.renew(&renewals, soon(&store)).await.unwrap();
-        let is_long = server.log()[before..].contains("idle_in_transaction_session_timeout = 5000");
-        assert_eq!(is_long, mode == Mode::Exclusive, "{mode:?}");
-    }
+#[ignore = "needs PgBouncer"]
+async fn an_acquire_that_meets_a_slower_route_keeps_its_connection_needs_pgbouncer() {
+    let server = Postgres::start();
+    assert_connection_outlasts_a_timeout(server.port()).await;
+    assert_connection_outlasts_a_timeout(PgBouncer::start(&server).port()).await;
 }
