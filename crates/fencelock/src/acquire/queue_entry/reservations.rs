@@ -1,7 +1,7 @@
 //! Decides for how long a waiting set keeps the names that are reserved for it.
 //!
 //! A set that kept nothing could go from queue to queue forever, and one that kept everything would
-//! block the users of its free names. A set therefore keeps its names briefly at first, and four
+//! block the users of its free names. A set therefore keeps its names briefly at first, and 16
 //! times as long after each hold that outlasted them. It never waits twice for the same hold.
 
 use std::time::Duration;
@@ -32,8 +32,8 @@ impl Reservations {
     pub(super) fn keep_for(&self, round_trip: Duration, claim: Duration) -> Duration {
         let first = FIRST_KEEP.max(round_trip.saturating_mul(4));
         let longest =
-            (self.waited / 4).clamp(claim / 3 * 2, claim * 5).max(round_trip.saturating_mul(16));
-        first.saturating_mul(4_u32.saturating_pow(self.failures)).min(longest)
+            (self.waited / 2).clamp(claim / 3 * 2, claim * 5).max(round_trip.saturating_mul(16));
+        first.saturating_mul(16_u32.saturating_pow(self.failures)).min(longest)
     }
 
     /// Returns when a request must give up the names.
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn names_are_kept_longer_for_each_new_holder_but_less_than_the_claim() {
-        assert_eq!(kept_millis([1, 2, 3, 4, 5, 6]), [25, 100, 400, 1_600, 2_000, 2_000]);
+        assert_eq!(kept_millis([1, 2, 3, 4]), [25, 400, 2_000, 2_000]);
     }
 
     #[test]
@@ -130,11 +130,11 @@ mod tests {
 
     #[test]
     fn reservations_of_other_sets_are_not_taken_for_one_long_holder() {
-        assert_eq!(kept_millis([0, 0, 0]), [25, 100, 400]);
+        assert_eq!(kept_millis([0, 0, 0]), [25, 400, 2_000]);
     }
 
     #[test]
     fn names_are_kept_only_once_for_a_long_holder() {
-        assert_eq!(kept_millis([1, 1, 1, 1, 2]), [25, 0, 0, 0, 100]);
+        assert_eq!(kept_millis([1, 1, 1, 1, 2]), [25, 0, 0, 0, 400]);
     }
 }
