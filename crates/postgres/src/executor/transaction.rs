@@ -156,7 +156,7 @@ async fn read(
     let (written, all) = ([(&written as _, Type::BYTEA_ARRAY)], [(&all as _, Type::BYTEA_ARRAY)]);
     let sent = rt::monotonic_now();
     let results = match access {
-        Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await?,
+        Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await,
         Access::Lock => {
             // The driver sends each statement when its future is first polled.
             let begin = session.begin_prepared();
@@ -164,12 +164,13 @@ async fn read(
                 (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
             let replies = join3(client.batch_execute(&begin), lock, read);
             let (begun, locked, results) = session.keeping_alive(replies).await;
-            begun.and(locked).and(results)?
+            begun.and(locked).and(results).map_err(Failure::from)
         }
     };
+    session.note_round_trip(rt::monotonic_now().saturating_since(sent));
+    let results = results?;
     let first = results.first().cloned().ok_or_else(|| hidden_rows(session))?;
     session.server_clock.note(rows::store_time(first.try_get("clock")?), rt::monotonic_now());
-    session.note_round_trip(rt::monotonic_now().saturating_since(sent));
     session.check_backend(first.try_get("pid")?)?;
     let mut rows = session.rows(&first)?;
     for row in &results {

@@ -45,6 +45,8 @@ pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(400);
 /// The server ends a transaction that is idle for four round trips, within these bounds.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a transaction survives a sudden slowdown. The claims of other clients outlast this.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// The settings of a store, shared by its connections.
 #[derive(Debug)]
@@ -164,8 +166,12 @@ impl Session {
     /// Returns the statements that start a transaction. A pooler may change the server session
     /// between transactions, so every setting is local.
     pub(crate) fn begin(&self) -> String {
+        self.begin_with(LOCK_TIMEOUT, self.idle_timeout())
+    }
+
+    fn idle_timeout(&self) -> Duration {
         let idle = (self.round_trip * 4).max(self.last_round_trip.get() * 2);
-        self.begin_with(LOCK_TIMEOUT, idle.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT))
+        idle.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT)
     }
 
     /// Awaits the reply to a statement that leaves its transaction open, and meanwhile sends empty ones.
@@ -174,7 +180,8 @@ impl Session {
     /// On a slow route, a new one can take longer than the client's leases have left.
     pub(crate) async fn keeping_alive<T>(&self, reply: impl Future<Output = T>) -> T {
         rt::pin!(reply);
-        let end = rt::monotonic_now().saturating_add(MAX_IDLE_TIMEOUT);
+        let end =
+            rt::monotonic_now().saturating_add(KEEP_ALIVE.saturating_sub(self.idle_timeout()));
         while rt::monotonic_now() < end {
             if let Some(reply) = rt::timeout(MIN_IDLE_TIMEOUT / 2, reply.as_mut()).await {
                 return reply;

@@ -7,10 +7,11 @@ use std::{
 
 use fencelock_core::{Inspection, Released, RenewRequest};
 use fencelock_store::{Store, rt};
-use fencelock_testkit::{PgBouncer, Postgres, Proxy};
+use fencelock_testkit::{PgBouncer, Postgres, Proxy, eventually};
 
 use crate::support::{
-    PATIENCE, after, find, inspect, relay, release, request, soon, store, take, warm_up,
+    OpenTransaction, PATIENCE, after, find, inspect, relay, release, request, soon, store, take,
+    warm_up,
 };
 
 /// Returns a URL whose first write of rows is held until the sender is dropped, and a receiver that
@@ -147,4 +148,36 @@ async fn an_acquire_that_meets_a_slower_route_keeps_its_connection_needs_pgbounc
     let server = Postgres::start();
     assert_connection_outlasts_a_timeout(server.port()).await;
     assert_connection_outlasts_a_timeout(PgBouncer::start(&server).port()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_client_without_replies_soon_stops_keeping_its_rows_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let proxy = Proxy::before_stream(server.port());
+    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    warm_up(&store).await;
+    let _ = inspect(&store, "job").await;
+    let (before, request) = (server.log().len(), request("job"));
+    proxy.delay_replies(PATIENCE);
+    let mut call = store.acquire(&request, soon(&store));
+    assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
+    let log = || server.log().split_off(before);
+    eventually(PATIENCE, "the server ends it", || log().contains("idle-in-transaction timeout"));
+    assert!(log().matches("statement: \n").count() <= 6, "{}", log());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_locked_row_on_a_slower_route_does_not_end_the_connection_needs_postgres() {
+    let server = Postgres::start();
+    let _ = take(&store(&server.url()), "stuck").await;
+    let proxy = Proxy::before_stream(server.port());
+    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let _ = inspect(&store, "job").await;
+    let _locker = OpenTransaction::after(&server, "SELECT FROM fencelock_locks FOR UPDATE");
+    proxy.delay_replies(Duration::from_millis(1_050));
+    store.acquire(&request("stuck"), after(Duration::from_secs(1))).await.unwrap_err();
+    let _ = inspect(&store, "job").await;
+    assert_eq!(proxy.connections(), 1);
 }
