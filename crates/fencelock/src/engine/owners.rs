@@ -49,9 +49,9 @@ impl Owners {
         self.wake(names.first(), owner);
     }
 
-    /// Returns `true` if `owner` probably holds the lock through this client.
-    pub(crate) fn was_last_granted(&self, names: &Names, owner: &Owner) -> bool {
-        self.granted.wanted(names).as_ref() == Some(owner)
+    /// Returns `true` if `mode` has an owner that probably holds the lock through this client.
+    pub(crate) fn is_reentry(&self, names: &Names, mode: &Mode) -> bool {
+        matches!(mode, Mode::Owned(owner) if self.granted.wanted(names).as_ref() == Some(owner))
     }
 
     /// Makes every waiter of `owner` retry.

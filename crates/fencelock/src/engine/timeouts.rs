@@ -32,7 +32,8 @@ impl CallerTimeouts {
                 continue;
             }
             if all.len() >= MAX_NAMES {
-                all.clear();
+                let is_needed = |it: &Backlog| it.is_current(now) && it.turns != Turns::Used;
+                *all = all.drain().filter(|(_, it)| is_needed(it)).take(MAX_NAMES / 2).collect();
             }
             all.insert(name.clone(), Backlog::new(waited, now));
         }

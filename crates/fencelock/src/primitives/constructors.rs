@@ -24,10 +24,11 @@ impl Client {
     ///
     /// On a store with a wait queue, a set whose turn has come on one name keeps the earlier names
     /// reserved while it waits for a later one. It gives them up after 25 ms or four round trips.
-    /// That time grows whenever it was too short, so that a large set does not starve among
-    /// small ones. It is at most two thirds of the [claim](Mutex::claim) or half of the set's
-    /// own wait, whichever is longer, and never more than five claims or half the TTL. If the later
-    /// names together always take longer, raise both settings or use [`Client::all_of`].
+    /// That time grows whenever it was too short, so that a large set does not starve among small
+    /// ones. Its limit starts at two thirds of the [claim](Mutex::claim), and rises with the set's
+    /// wait to five claims. A slow store gets 16 round trips instead, and the limit never exceeds
+    /// half the TTL. If the later names together always take longer, raise the claim and the TTL, or
+    /// use [`Client::all_of`].
     ///
     /// # Examples
     ///

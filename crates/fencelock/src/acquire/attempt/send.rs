@@ -157,9 +157,7 @@ impl PendingAcquire {
 
     /// Returns `true` for a re-entry or a latch step, which other tasks may be waiting for.
     fn is_from_a_holder(&self) -> bool {
-        match &self.request.mode {
-            Mode::Owned(owner) => self.context.owners.was_last_granted(&self.request.names, owner),
-            mode => matches!(mode, Mode::CountDown { .. }),
-        }
+        let (names, mode) = (&self.request.names, &self.request.mode);
+        self.context.owners.is_reentry(names, mode) || matches!(mode, Mode::CountDown { .. })
     }
 }

@@ -4,12 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use fencelock::{
     Client,
+    config::Renew,
     testing::{Fault, Operation},
 };
 use fencelock_store::{FaultyStore, MemoryStore};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{TestStore, millis, secs, take, waiting};
+use super::distant::connected;
+use crate::support::{TestStore, millis, secs, started, take, waiting};
 
 const TIMEOUT: Duration = Duration::from_millis(800);
 
@@ -77,4 +79,39 @@ async fn calls_get_their_whole_timeout_again_once_the_queue_has_drained() {
     };
     let (first, second) = tokio::join!(first, second);
     assert!(first.is_ok() && matches!(second, Ok(Ok(_))), "{second:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_that_is_not_extended_in_time_counts_as_a_wasted_turn() {
+    let (store, client, other) = connected().await;
+    let mutex = client.mutex("job").renewal(Renew::Manual);
+    for _ in 0..4 {
+        let held = other.mutex("job").lock().await.unwrap();
+        store.inject(Operation::Renew, Fault::HoldReply);
+        let release = async {
+            sleep(TIMEOUT / 2).await;
+            held.release().await
+        };
+        tokio::join!(timeout(TIMEOUT, mutex.lock()), release).0.unwrap_err();
+    }
+    let _held = other.mutex("job").lock().await.unwrap();
+    tokio::spawn(async move { mutex.lock().await });
+    sleep(TIMEOUT).await;
+    assert_eq!(waiting(&other, "job").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn inference_outlasts_a_reentry_and_the_cancellations_of_other_names() {
+    let client = after_wasted_turns().await;
+    let own = client.reentrant("job", "owner");
+    let _holds = (own.try_lock().await.unwrap(), own.lock().await.unwrap());
+    for index in 0..1_100 {
+        let other = client.mutex(format!("other:{index}"));
+        let _held = take(other.clone()).await;
+        drop(started(other.lock()).await);
+    }
+    let mutex = client.mutex("job");
+    tokio::spawn(async move { mutex.lock().await });
+    sleep(TIMEOUT).await;
+    assert_eq!(waiting(&client, "job").await, 0);
 }
