@@ -9,7 +9,7 @@ use std::{
 use fencelock_core::{LeaseState, LossReason, Moment};
 use fencelock_store::rt;
 
-use super::{Keeper, paused};
+use super::{Keeper, job::Unconfirmed, paused};
 use crate::{engine::context::Context, types::Error};
 
 impl Keeper {
@@ -34,10 +34,10 @@ impl Keeper {
     }
 
     /// Queues the clean-up of outstanding requests. Returns `true` if nothing is left to wait for.
-    fn clean_up_requests(&self, is_last_chance: bool) -> bool {
+    fn clean_up_requests(&self) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
-        let is_done = state.requests.hand_over(&mut state.jobs, is_last_chance);
+        let is_done = state.requests.hand_over(&mut state.jobs, false);
         let (is_done, due) = (is_done && state.jobs.is_empty(), state.jobs.next());
         self.wake_by(guard, due);
         is_done
@@ -50,14 +50,13 @@ impl Keeper {
                 let notified = self.drained_async.notified();
                 rt::pin!(notified);
                 notified.as_mut().enable();
-                if self.clean_up_requests(false) {
+                if self.clean_up_requests() {
                     return;
                 }
                 notified.await;
             }
         };
         let _in_time = context.clock.timeout(limit, drained).await;
-        self.clean_up_requests(true);
     }
 
     /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
@@ -67,8 +66,8 @@ impl Keeper {
     pub(crate) async fn close(&self, context: &Context, limit: Duration) -> Vec<Error> {
         self.end_leases(context);
         self.drain(context, limit).await;
-        let mut unconfirmed = self.state().jobs.unconfirmed();
-        if !self.takes_over_closing() {
+        let (mut unconfirmed, is_store_needed) = self.stop_waiting();
+        if !is_store_needed {
             context.store.close().await;
         }
         let mut tokens = HashSet::new();
@@ -89,13 +88,19 @@ impl Keeper {
         state.awaited_by_close = state.jobs.last_id();
     }
 
-    /// Returns `true` if the store is still needed, in which case the thread closes it later.
-    fn takes_over_closing(&self) -> bool {
-        let mut state = self.state();
-        let is_needed = state.jobs.any_untried();
+    /// Queues the clean-up of unanswered requests. Returns the unconfirmed releases, and `true` if
+    /// the store is still needed, in which case the thread closes it later.
+    ///
+    /// This is one critical section. Otherwise, the thread could confirm a release first, and an
+    /// acquire that is still on its way to the store would not be reported.
+    fn stop_waiting(&self) -> (Vec<Unconfirmed>, bool) {
+        let mut guard = self.state();
+        let state = &mut *guard;
+        state.requests.hand_over(&mut state.jobs, true);
+        let (unconfirmed, is_needed) = (state.jobs.unconfirmed(), state.jobs.any_untried());
         state.closes_store = is_needed;
         state.awaited_by_close = if is_needed { 0 } else { u64::MAX };
-        self.wake_by(state, Moment::START);
-        is_needed
+        self.wake_by(guard, Moment::START);
+        (unconfirmed, is_needed)
     }
 }

@@ -5,6 +5,7 @@ use fencelock::{
     testing::{Fault, Operation},
 };
 use fencelock_testkit::{Proxy, RedisServer};
+use tokio::task::JoinSet;
 
 use crate::support::{
     Simulation, TestStore, is_free, millis, name, secs, started, take, until, within,
@@ -95,16 +96,23 @@ async fn close_waits_for_an_acquire_in_flight_and_frees_its_lock() {
     }
 }
 
+/// The keeper thread races with the report, so many clients try it.
 #[tokio::test]
 async fn close_reports_and_undoes_an_acquire_that_is_never_answered() {
-    let sim = Simulation::connected().await;
-    sim.faulty.inject(Operation::Acquire, Fault::HoldReply);
-    let mutex = sim.mutex("job");
-    let _unpolled = started(mutex.lock()).await;
-    let errors = sim.client.clone().try_close().await.unwrap_err();
-    let names: Vec<_> = errors.iter().map(|error| error.names().unwrap().first().clone()).collect();
-    assert_eq!(names, [name("job")]);
-    until("the lock is free", || !sim.is_held("job")).await;
+    let mut clients = JoinSet::new();
+    for fault in (0..32).flat_map(|_| [Fault::HoldReply, Fault::HoldRequest]) {
+        clients.spawn(async move {
+            let sim = Simulation::connected().await;
+            sim.faulty.inject(Operation::Acquire, fault);
+            let mutex = sim.mutex("job");
+            let _unpolled = started(mutex.lock()).await;
+            let errors = sim.client.clone().try_close().await.unwrap_err();
+            let names: Vec<_> = errors.iter().map(|error| error.names().unwrap().first()).collect();
+            assert_eq!(names, [&name("job")]);
+            until("the lock is free", || !sim.is_held("job")).await;
+        });
+    }
+    clients.join_all().await;
 }
 
 #[tokio::test]
