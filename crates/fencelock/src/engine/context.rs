@@ -451,8 +451,6 @@ impl Context {
         }
         // An expiry may have a more specific reason.
         let reason = cell.loss();
-        self.keeper.remove(cell);
-        self.report_loss(cell, reason);
         // A single name that the store reports as gone needs no release. Part of a set may still be
         // held.
         let gone = matches!(
@@ -468,6 +466,8 @@ impl Context {
         if !stays && (!gone || cell.info.names.len() > 1) {
             self.keeper.release_lost(cell);
         }
+        self.keeper.remove(cell);
+        self.report_loss(cell, reason);
         // Advance the local queue, although the guard may live on. This runs user wakers, which may
         // panic.
         let turn = AssertUnwindSafe(cell.end_turn());

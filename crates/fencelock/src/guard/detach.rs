@@ -17,7 +17,7 @@ use crate::{
         Context, Failures, InFlight, Job, Outstanding, checked_ttl, loss_reason,
         release_unconfirmed,
     },
-    lease::{Granted, LeaseCell, LeaseInfo, Policy, Renewal},
+    lease::{Ending, Granted, LeaseCell, LeaseInfo, Policy, Renewal},
     types::{Error, ErrorKind, Renew, Ticket, metadata},
 };
 
@@ -33,8 +33,9 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
     // The store may execute the request whatever happens here, so stop local hand-offs.
     cell.local.set_private();
     // A renewal after the exchange would report a false loss.
-    context.keeper.remove(cell);
-    let ticket = if cell.info.binding != Binding::Unbound {
+    cell.stop_renewing();
+    let is_bound = cell.info.binding != Binding::Unbound;
+    let ticket = if is_bound {
         // A token that is bound to this process can't outlive it.
         let mut request = exchange_request(context, &cell.info.names, cell.info.token, ttl)?;
         request.metadata = cell.info.metadata.clone();
@@ -54,6 +55,9 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         if let Err(error) = context.renew(&last, context.call_limit(Moment::NEVER)).await.result {
             tracing::debug!(lock = %last.names, store = %context.display, %error, "failed to mark a lease as unattended");
         }
+        if !exchange.outstanding.take().is_some_and(Outstanding::keep) {
+            return Err(lost(LossReason::Closed));
+        }
         exchange.disarm();
         Ticket::new(cell.info.names.clone(), to, ttl, grant.fence.token())
     } else {
@@ -61,7 +65,11 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         cell.ticket(ttl)
     };
     // This sends nothing, and stops the guard's `Drop` from releasing.
-    let _ending = cell.releasing();
+    match cell.releasing() {
+        // The thread that ended the lease releases its token, which only an exchange replaces.
+        Ending::WasLost(reason) if !is_bound => return Err(lost(reason)),
+        _ => context.keeper.remove(cell),
+    }
     Ok(ticket)
 }
 
@@ -206,6 +214,11 @@ impl<'a> Exchange<'a> {
         loop {
             self.request.deadline = self.in_flight.add(context, limit);
             self.outstanding = Some(Outstanding::new(context, self.clean_up()));
+            // Check this last, so that a concurrent `close` is either seen or waits for the reply.
+            if let Err(closed) = context.check_open() {
+                self.in_flight.count -= 1;
+                return Err(Failure::Other(closed.with_names(&self.request.names)));
+            }
             let response = context.call(context.store.exchange_token(&self.request, limit)).await;
             let what = match response.result {
                 Ok(reply) => match reply.answer {

@@ -188,11 +188,11 @@ pub(crate) fn release_in_background(guard: &Guard) {
     }
     let (context, cell) = (guard.context(), guard.cell());
     let ending = cell.releasing();
-    context.keeper.remove(cell);
-    if let Ending::Expired(reason) = ending {
-        context.report_loss(cell, reason);
-    }
     if matches!(ending, Ending::WasHeld | Ending::Expired(_)) {
         context.keeper.push(Job::of_lease(cell));
+        context.keeper.remove(cell);
+    }
+    if let Ending::Expired(reason) = ending {
+        context.report_loss(cell, reason);
     }
 }

@@ -71,6 +71,8 @@ pub(super) struct Tracked {
     pub(super) tries: u32,
     /// Why the last renewal failed, if none has succeeded since.
     pub(super) renewal_error: Option<Error>,
+    /// Whether automatic renewal has stopped, because the lease is becoming a ticket.
+    pub(super) is_detaching: bool,
     /// The latest possible expiry in the store, including unanswered renewals.
     pub(super) store_end: Moment,
     /// The total of clock steps since the grant, and when the request that revealed the last one
@@ -115,6 +117,7 @@ impl LeaseCell {
                 last_try: None,
                 tries: 0,
                 renewal_error: None,
+                is_detaching: false,
                 store_end,
                 stepped: None,
                 shortenings: Shortenings::default(),

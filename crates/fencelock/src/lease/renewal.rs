@@ -65,11 +65,17 @@ impl LeaseCell {
         self.timing_of(&self.tracked(), schedule)
     }
 
+    /// Stops automatic renewal, before the lease is detached.
+    pub(crate) fn stop_renewing(&self) {
+        self.tracked().is_detaching = true;
+    }
+
     fn timing_of(&self, tracked: &Tracked, schedule: RenewalSchedule) -> Timing {
         let Tracked { lease, last_try, .. } = tracked;
         let end = lease.deadline();
         let failover = self.unconfirmed_since(lease);
         let due = match self.info.renewal {
+            Renew::Auto if tracked.is_detaching => end,
             // Confirm the lease immediately. Retries follow the usual schedule.
             Renew::Auto if *last_try < failover => failover.unwrap_or(end).min(end),
             // No renewal would move the end.

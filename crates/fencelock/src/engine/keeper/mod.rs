@@ -81,6 +81,8 @@ struct State {
     jobs: Jobs,
     requests: Requests,
     clients_gone: bool,
+    /// Whether `close` has begun to wait for the last lease.
+    is_draining: bool,
     /// The last job that `close` has waited for. The exit of the process does not wait again.
     awaited_by_close: u64,
     /// Whether the thread must close the store once every release has been attempted.
@@ -202,14 +204,20 @@ impl Keeper {
     }
 
     /// Stops tracking a lease. A renewal that was already sent may still take effect.
+    ///
+    /// Queue its release first, or a concurrent `close` could see neither.
     pub(crate) fn remove(&self, cell: &LeaseCell) {
         let mut state = self.state();
         let kept = state.leases.remove(cell);
         let last = state.clients_gone && state.leases.is_empty();
+        let is_awaited = state.is_draining && state.leases.is_empty();
         drop(state);
         drop(kept);
         if last {
             self.wake.notify_one();
+        }
+        if is_awaited {
+            self.drained_async.notify_waiters();
         }
     }
 

@@ -67,6 +67,11 @@ impl Outstanding {
             && self.context.keeper.state().requests.entries[self.key].clean_up.is_none()
     }
 
+    /// Cancels the clean-up. Returns `false` if `close` has already queued it.
+    pub(crate) fn keep(self) -> bool {
+        self.context.keeper.state().requests.entries[self.key].clean_up.take().is_some()
+    }
+
     fn notify_close(&self) {
         if self.context.is_closed() {
             self.context.keeper.drained_async.notify_waiters();

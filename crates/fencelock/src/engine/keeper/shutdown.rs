@@ -9,7 +9,7 @@ use std::{
 use fencelock_core::{LeaseState, LossReason, Moment};
 use fencelock_store::rt;
 
-use super::{Keeper, job::Unconfirmed, paused};
+use super::{Job, Keeper, job::Unconfirmed, paused};
 use crate::{engine::context::Context, types::Error};
 
 impl Keeper {
@@ -37,14 +37,17 @@ impl Keeper {
     fn clean_up_requests(&self) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
-        let is_done = state.requests.hand_over(&mut state.jobs, false);
-        let (is_done, due) = (is_done && state.jobs.is_empty(), state.jobs.next());
+        state.is_draining = true;
+        let is_done = state.requests.hand_over(&mut state.jobs, false)
+            && state.leases.is_empty()
+            && state.jobs.is_empty();
+        let due = state.jobs.next();
         self.wake_by(guard, due);
         is_done
     }
 
-    /// Waits up to `limit` for the requests in flight and for pending releases.
-    pub(crate) async fn drain(&self, context: &Context, limit: Duration) {
+    /// Waits up to `limit` until no request, lease or release is left. Returns `false` if any is.
+    pub(crate) async fn drain(&self, context: &Context, limit: Duration) -> bool {
         let drained = async {
             loop {
                 let notified = self.drained_async.notified();
@@ -56,7 +59,7 @@ impl Keeper {
                 notified.await;
             }
         };
-        let _in_time = context.clock.timeout(limit, drained).await;
+        context.clock.timeout(limit, drained).await.is_some()
     }
 
     /// Ends all leases, waits up to `limit` for their releases and closes the store. Returns an
@@ -65,10 +68,14 @@ impl Keeper {
     /// If a release has not been attempted by then, the thread closes the store after that attempt.
     pub(crate) async fn close(&self, context: &Context, limit: Duration) -> Vec<Error> {
         self.end_leases(context);
-        self.drain(context, limit).await;
+        let is_drained = self.drain(context, limit).await;
         let (mut unconfirmed, is_store_needed) = self.stop_waiting();
         if !is_store_needed {
             context.store.close().await;
+        }
+        if is_drained {
+            // Every lock is free, although a guard may since have begun to release its lock again.
+            return Vec::new();
         }
         let mut tokens = HashSet::new();
         unconfirmed.retain(|job| tokens.insert(job.token));
@@ -97,7 +104,8 @@ impl Keeper {
         let mut guard = self.state();
         let state = &mut *guard;
         state.requests.hand_over(&mut state.jobs, true);
-        let (unconfirmed, is_needed) = (state.jobs.unconfirmed(), state.jobs.any_untried());
+        let (mut unconfirmed, is_needed) = (state.jobs.unconfirmed(), state.jobs.any_untried());
+        unconfirmed.extend(state.leases.cells().filter_map(|it| Job::of_lease(it).unconfirmed()));
         state.closes_store = is_needed;
         state.awaited_by_close = if is_needed { 0 } else { u64::MAX };
         self.wake_by(guard, Moment::START);

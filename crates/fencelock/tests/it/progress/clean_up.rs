@@ -130,6 +130,23 @@ async fn close_reports_and_undoes_an_unanswered_detach() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn detach_fails_if_its_reply_follows_the_release_by_close() {
+    for (binding, operation) in
+        [(false, Operation::Renew), (true, Operation::ExchangeToken), (true, Operation::Renew)]
+    {
+        let (store, client, other) = connected().await;
+        route(&store).capabilities.binding = binding;
+        store.inject(operation, Fault::HoldReply);
+        let detach = started(take(client.mutex("job")).await.detach()).await;
+        store.resume();
+        assert_eq!(client.try_close().await.is_err(), binding, "only an exchange is in doubt");
+        sleep(millis(1)).await;
+        assert!(is_free(&other, "job").await, "{binding}, {operation:?}");
+        detach.await.unwrap_err();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn close_reports_and_repeats_an_unanswered_release() {
     let (store, client, other) = connected().await;
     store.inject(Operation::Release, Fault::LostRequest);

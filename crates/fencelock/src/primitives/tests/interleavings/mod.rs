@@ -3,6 +3,7 @@
 //! The clock moves only when a scenario moves it, so no timer hides a lost wakeup or a leaked lease:
 //! both show as a deadlock. Shuttle does not explore weak memory orderings.
 
+mod close;
 mod lease;
 mod queue;
 
