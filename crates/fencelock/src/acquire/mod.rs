@@ -127,8 +127,10 @@ async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result
     // Starting again would repeat the caller's retries, or release a lease that was just re-taken.
     let can_restart =
         plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();
-    let mut timeout =
-        ExpectedTimeout::of(context, plan.names(), start, end).filter(|_| can_restart);
+    // A wrong inference would cost the call its position.
+    let is_strict = options.order == Order::Strict && wait.is_ordered();
+    let mut timeout = ExpectedTimeout::of(context, plan.names(), start, end)
+        .filter(|_| can_restart && !is_strict);
     let is_temporary =
         |error: &Error| error.is_wait_expired() || error.retry() == RetryAdvice::Later;
     wait.end = timeout.map_or(end, |timeout| timeout.from);

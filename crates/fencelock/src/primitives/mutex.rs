@@ -101,6 +101,9 @@ impl Mutex {
     /// Each waiter gets its own entry in the store's queue, up to 1,024 for each client, and the
     /// lock is never handed over within a process. By default, arrival order holds within each
     /// process, and processes take turns.
+    ///
+    /// Limit the wait with [`wait`](Self::wait) rather than a timeout around the call. In a queue
+    /// that is longer than such a timeout, every turn can go to a caller that has just given up.
     pub fn strict_fifo(mut self) -> Self {
         self.options.order = Order::Strict;
         self

@@ -86,11 +86,10 @@ fn a_queue_that_does_not_drain_still_serves_callers_with_their_own_timeout() {
         (HandOffs, Lock::Sets(2), 2, 4, 60),
         (HandOffs, Lock::AllOf, 2, 4, 60),
         (HandOffs, Lock::Registry, 1, 1, 60),
-        (HandOffs, Lock::StrictMutex, 1, 4, 30),
+        (HandOffs, Lock::Semaphore(1), 1, 4, 30),
         (PolledQueue, Lock::Sets(2), 2, 1, 60),
         (PolledQueue, Lock::Semaphore(3), 1, 1, 30),
         (PolledQueue, Lock::Reentrant, 1, 4, 60),
-        (PolledQueue, Lock::Election, 1, 4, 60),
         (Hints, Lock::AllOf, 2, 1, 80),
         (Quorum, Lock::Registry, 1, 1, 60),
     ] {
@@ -102,6 +101,16 @@ fn a_queue_that_does_not_drain_still_serves_callers_with_their_own_timeout() {
         let grants = calls.iter().filter_map(Call::granted_at);
         let grants = grants.filter(|at| (end - ms(4_000)..end).contains(at)).count() as u64;
         assert!(grants * 2 > 4_000 / interval, "{grants} grants in {scenario:?}");
+    }
+}
+
+#[test]
+fn a_strict_queue_with_hand_offs_drains_although_its_callers_time_out() {
+    for lock in [Lock::StrictMutex, Lock::Election] {
+        let mut scenario = stalled(lock, Names::Shared(1), Patience::Timeout(ms(1_000)));
+        (scenario.link.round_trip, scenario.clients, scenario.hold) = (ms(40), 4, ms(10));
+        scenario.arrivals = Arrivals::Regular { interval: ms(60) };
+        assert_eq!(failure(&scenario), None);
     }
 }
 

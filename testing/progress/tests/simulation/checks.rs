@@ -90,15 +90,24 @@ impl Judge<'_> {
             && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
     }
 
-    /// Returns `true` if enqueued callers ask for more than the queue can serve, and then leave it.
+    /// Returns `true` if callers that may not be skipped ask for more than the queue can serve, and
+    /// then leave it.
     fn cancels_its_turns(&self) -> bool {
+        let is_skippable = match (self.scenario.lock, self.scenario.patience) {
+            (Lock::Enqueued, _) => false,
+            (Lock::StrictMutex | Lock::Election, Patience::Timeout(_)) => !self.has_queue(),
+            _ => true,
+        };
         let limit = match self.scenario.patience {
             Patience::Timeout(limit) | Patience::Wait(limit) => limit,
             Patience::OneAttempt => Duration::ZERO,
             Patience::Unlimited => return false,
         };
-        let Arrivals::Loop { tasks, .. } = self.scenario.arrivals else { return false };
-        self.scenario.lock == Lock::Enqueued && self.scenario.cost() * tasks > limit
+        let is_overloaded = match self.scenario.arrivals {
+            Arrivals::Loop { tasks, .. } => self.scenario.cost() * tasks > limit,
+            arrivals => matches!(arrivals, Arrivals::Excess { .. }),
+        };
+        is_overloaded && !is_skippable
     }
 
     fn recovery(&self) -> Option<String> {
@@ -152,7 +161,16 @@ impl Judge<'_> {
             (Arrivals::Excess { .. }, Patience::Timeout(limit)) => limit * 2,
             _ => Duration::ZERO,
         };
-        let bound = ms(1_500) + scenario.request_time() * 20 + inference;
+        // Every strict waiter polls for itself, so the first can be behind a poll of each other one.
+        let polls = match (scenario.store, scenario.lock, scenario.arrivals) {
+            (
+                StoreKind::PolledQueue,
+                Lock::StrictMutex | Lock::Election,
+                Arrivals::Burst { calls },
+            ) if scenario.clients > 1 => scenario.service_time() * calls,
+            _ => Duration::ZERO,
+        };
+        let bound = ms(1_500) + scenario.request_time() * 20 + inference + polls;
         for (name, mut changes) in changes {
             // In order of arrival, each such grant can reach its caller too late.
             // The store must still keep granting.

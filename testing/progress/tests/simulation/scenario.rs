@@ -274,7 +274,7 @@ impl Scenario {
     }
 
     /// Returns for how long one request keeps the server from all others.
-    fn service_time(&self) -> Duration {
+    pub(crate) fn service_time(&self) -> Duration {
         match self.link.service {
             Service::OneByOne(service) => service,
             Service::Batches(_) => Duration::ZERO,

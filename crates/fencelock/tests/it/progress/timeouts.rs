@@ -32,8 +32,8 @@ async fn call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_infere
     let held = take(client.mutex("job")).await;
     let mut calls = Vec::new();
     for at_the_timeout in [0, 2] {
-        let mutex = client.mutex("job").strict_fifo();
-        calls.push(tokio::spawn(async move { mutex.run(|_| async {}).await }));
+        let lock = client.rwlock("job");
+        calls.push(tokio::spawn(async move { lock.read().await.map(drop) }));
         sleep(TIMEOUT).await;
         assert_eq!(waiting(&client, "job").await, at_the_timeout);
         sleep(TIMEOUT / 2).await;
@@ -41,6 +41,18 @@ async fn call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_infere
     held.release().await;
     for call in calls {
         call.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn strict_call_keeps_its_position_through_an_inferred_timeout() {
+    let client = after_wasted_turns().await;
+    let _held = take(client.mutex("job")).await;
+    let mutex = client.mutex("job").strict_fifo();
+    tokio::spawn(async move { mutex.lock().await });
+    for _ in 0..40 {
+        sleep(TIMEOUT / 20).await;
+        assert_eq!(waiting(&client, "job").await, 1);
     }
 }
 
@@ -58,11 +70,11 @@ async fn inferred_timeout_does_not_change_a_wait_limit() {
 async fn timeouts_behind_a_long_holder_cost_no_other_call_its_position() {
     let client = TestStore::memory().client();
     let _held = take(client.mutex("job")).await;
-    let mutex = client.mutex("job").strict_fifo();
+    let lock = client.rwlock("job");
     for _ in 0..10 {
-        timeout(TIMEOUT, mutex.lock()).await.unwrap_err();
+        timeout(TIMEOUT, lock.read()).await.unwrap_err();
     }
-    tokio::spawn(async move { mutex.lock().await });
+    tokio::spawn(async move { lock.read().await });
     for _ in 0..20 {
         sleep(TIMEOUT / 8).await;
         assert_eq!(waiting(&client, "job").await, 1);
