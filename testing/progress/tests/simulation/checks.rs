@@ -314,7 +314,8 @@ impl Judge<'_> {
         for call in self.calls {
             let until = call.ended.map(|it| it.0).or(call.result.as_ref().map(|it| it.0));
             let until = until.unwrap_or(period.end).min(period.end);
-            if until + scenario.ttl >= period.start && call.started < period.end {
+            // A call's last clean-up comes one TTL after its request timeout, which is up to 5 s.
+            if until + ms(5_000) + scenario.ttl >= period.start && call.started < period.end {
                 let waited = until.saturating_sub(call.started.max(period.start));
                 let is_recent = until >= period.start;
                 let requests = if call.request.access == Access::Meet { 20.0 } else { 10.0 };

@@ -289,6 +289,16 @@ impl Scenario {
         self.service_time() * calls.min(windows) * 2
     }
 
+    /// Returns how long the server needs for a request and a clean-up of each call during a stall.
+    fn stalled_backlog(&self) -> Duration {
+        match (self.disturbance, self.arrivals) {
+            (Disturbance::Stall, Arrivals::Steady { interval }) => {
+                self.service_time().mul_f64(self.disturbed_for.div_duration_f64(interval)) * 2
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Returns the time of a request, including its wait for a batch.
     pub(crate) fn request_time(&self) -> Duration {
         let (Service::OneByOne(service) | Service::Batches(service)) = self.link.service;
@@ -328,7 +338,8 @@ impl Scenario {
         let disturbed = period * 3 / 2;
         let healed = disturbed + self.disturbed_for;
         // A retry pauses for up to two seconds, and a lost hand-off blocks its lock for a claim.
-        let calm = healed + self.first_backlog() + ms(5_000) + self.request_time() * 10;
+        let backlog = self.first_backlog() + self.stalled_backlog();
+        let calm = healed + backlog + ms(5_000) + self.request_time() * 10;
         // At half the capacity, a backlog takes as long to clear as it took to build up.
         Timeline { period, disturbed, healed, calm, end: calm + self.disturbed_for + period * 2 }
     }
