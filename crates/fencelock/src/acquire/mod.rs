@@ -115,7 +115,7 @@ pub(crate) async fn lock(
         WaitingCall::new(context, plan.names(), wait.start.saturating_sub(options.waited));
     wait.has_turn = Some(&mut call.has_turn);
     // The grant of a part counts once its caller has all the others, and a re-entry is no turn.
-    let is_turn = !options.is_part && !context.owners.is_reentry(plan.names(), plan.mode());
+    let is_turn = !options.is_part && !context.owners.is_nested(plan.names(), plan.mode());
     let result = span.within(wait_for_turn(&mut wait, queues)).await;
     call.end(result.is_ok() && is_turn);
     trace.waited(result.and_then(|guard| plan.above_floor(guard)))

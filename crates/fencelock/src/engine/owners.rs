@@ -5,13 +5,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use fencelock_core::{Inspection, LockName, Mode, Moment, Names, Owner};
 
 use super::{contested::Contested, context::Context, window::inspect};
-use crate::lease::Mailbox;
+use crate::lease::{LeaseCell, Mailbox};
 
 type Waiters = HashMap<LockName, HashMap<Owner, Vec<Arc<Mailbox>>>>;
 
@@ -19,8 +19,8 @@ type Waiters = HashMap<LockName, HashMap<Owner, Vec<Arc<Mailbox>>>>;
 #[derive(Debug, Default)]
 pub(crate) struct Owners {
     waiters: Arc<Mutex<Waiters>>,
-    /// The owner that this client last acquired each name for.
-    granted: Contested<Owner>,
+    /// The owner that this client last acquired each name for, and its outermost hold.
+    granted: Contested<(Owner, Weak<LeaseCell>)>,
 }
 
 impl Owners {
@@ -43,15 +43,29 @@ impl Owners {
         Some(Registration { waiters: Arc::clone(&self.waiters), name, owner, mailbox })
     }
 
-    /// Records a grant to `owner`, and wakes its waiters.
-    pub(crate) fn granted(&self, names: &Names, owner: &Owner) {
-        self.granted.note(names, Some(owner.clone()));
+    /// Records a grant if it has an owner, and wakes that owner's waiters.
+    pub(crate) fn granted(&self, cell: &Arc<LeaseCell>) {
+        let (names, mode) = (&cell.info.names, &cell.info.mode);
+        let Mode::Owned(owner) = mode else { return };
+        if !self.is_nested(names, mode) {
+            self.granted.note(names, Some((owner.clone(), Arc::downgrade(cell))));
+        }
         self.wake(names.first(), owner);
     }
 
     /// Returns `true` if `mode` has an owner that probably holds the lock through this client.
     pub(crate) fn is_reentry(&self, names: &Names, mode: &Mode) -> bool {
-        matches!(mode, Mode::Owned(owner) if self.granted.wanted(names).as_ref() == Some(owner))
+        self.outermost(names, mode).is_some()
+    }
+
+    /// Returns `true` if `mode` has an owner whose outermost hold has not ended.
+    pub(crate) fn is_nested(&self, names: &Names, mode: &Mode) -> bool {
+        self.outermost(names, mode).and_then(|it| it.upgrade()).is_some_and(|it| !it.is_over())
+    }
+
+    fn outermost(&self, names: &Names, mode: &Mode) -> Option<Weak<LeaseCell>> {
+        let Mode::Owned(owner) = mode else { return None };
+        self.granted.wanted(names).filter(|(last, _)| last == owner).map(|(_, cell)| cell)
     }
 
     /// Makes every waiter of `owner` retry.

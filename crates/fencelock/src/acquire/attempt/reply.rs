@@ -196,9 +196,7 @@ impl PendingAcquire {
             let _first = cell.route.set(subscriber.route_lease(&cell));
         }
         let guard = Guard::new(Arc::clone(context), cell)?;
-        if let Mode::Owned(owner) = &request.mode {
-            context.owners.granted(&request.names, owner);
-        }
+        context.owners.granted(guard.cell());
         (self.in_flight.count, self.outstanding) = (0, None);
         Ok(guard)
     }

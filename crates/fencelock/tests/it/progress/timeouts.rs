@@ -127,3 +127,15 @@ async fn inference_outlasts_a_reentry_and_the_cancellations_of_other_names() {
     sleep(TIMEOUT).await;
     assert_eq!(waiting(&client, "job").await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn prompt_grant_to_an_earlier_owner_ends_the_inference() {
+    let client = after_wasted_turns().await;
+    let own = client.reentrant("job", "owner");
+    drop(own.try_lock().await.unwrap());
+    let _held = own.lock().await.unwrap();
+    let mutex = client.mutex("job");
+    tokio::spawn(async move { mutex.lock().await });
+    sleep(TIMEOUT).await;
+    assert_eq!(waiting(&client, "job").await, 1);
+}
