@@ -427,6 +427,9 @@ impl Client {
     /// running and acquires with an unknown outcome. Returns a single `Closed` error if the client
     /// was already closed.
     ///
+    /// A cancelled acquire is not reported once the store has confirmed its release, although a
+    /// request that the network delays beyond that release can still be granted.
+    ///
     /// # Cancel safety
     ///
     /// Same as [`Client::close`].

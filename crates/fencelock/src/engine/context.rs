@@ -443,7 +443,7 @@ impl Context {
         Error::from_store(error).with_store(&self.display)
     }
 
-    /// Ends validity, reports the loss, and releases any remaining lease, in that order. The
+    /// Ends validity, queues the release of any remaining lease, and reports the loss. The
     /// release waits until scoped work has ended.
     pub(crate) fn lose(&self, cell: &Arc<LeaseCell>, reason: LossReason) {
         if !cell.lose(reason) {

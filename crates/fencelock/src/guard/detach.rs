@@ -44,7 +44,7 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         let (grant, _) = exchange.run(limit).await.map_err(|why| match why {
             Failure::NotHeld(reason) => {
                 context.lose(cell, reason);
-                lost(reason)
+                lost(cell.loss())
             }
             Failure::Other(error) => error,
         })?;

@@ -479,9 +479,9 @@ impl Guard {
 
     /// Ends the guard without a release, for a grant that holds nothing or must stay.
     pub(crate) fn abandon(self) {
-        self.context.keeper.remove(&self.cell);
         // This sends nothing, and stops the guard's `Drop` from releasing.
         let _ending = self.cell.releasing();
+        self.context.keeper.remove(&self.cell);
     }
 
     /// Returns the fencing token if it authorises writes, which a shared grant's number does not.

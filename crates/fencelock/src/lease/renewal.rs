@@ -70,6 +70,10 @@ impl LeaseCell {
         self.tracked().is_detaching = true;
     }
 
+    pub(crate) fn is_detaching(&self) -> bool {
+        self.tracked().is_detaching
+    }
+
     fn timing_of(&self, tracked: &Tracked, schedule: RenewalSchedule) -> Timing {
         let Tracked { lease, last_try, .. } = tracked;
         let end = lease.deadline();

@@ -1,6 +1,6 @@
 //! Renews a batch of leases in one request and applies each result.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use fencelock_core::{LossReason, Moment, RenewRequest, Renewed};
 use fencelock_store::{StoreError, rt};
@@ -47,7 +47,7 @@ impl Batch {
                     return true;
                 }
                 Step::Wait(timing) => completion.timings.push((kept.timer, timing)),
-                Step::Expired => context.lose(&kept.cell, LossReason::Expired),
+                Step::Expired => lose(context, &kept.cell, LossReason::Expired),
                 // The thread that ended the lease removes it.
                 Step::Over => {}
             }
@@ -115,10 +115,10 @@ impl Batch {
     }
 }
 
-/// Ends a lease unless it was unregistered during the renewal. A token exchange invalidates the old
-/// token, which is not a loss.
+/// Ends a lease unless it is being detached. A token exchange invalidates the old token, which is
+/// not a loss.
 fn lose(context: &Arc<Context>, cell: &Arc<LeaseCell>, reason: LossReason) {
-    if cell.slot.load(Ordering::Acquire) != 0 {
+    if !cell.is_detaching() {
         context.lose(cell, reason);
     }
 }

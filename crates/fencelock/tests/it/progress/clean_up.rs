@@ -7,7 +7,7 @@ use fencelock::{
 use tokio::time::sleep;
 
 use super::distant::{connected, measure, quorum, route};
-use crate::support::{is_free, millis, secs, started, take};
+use crate::support::{is_free, loss_log, millis, secs, started, take};
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_request_is_released_at_once_and_again_after_its_deadline() {
@@ -144,6 +144,24 @@ async fn detach_fails_if_its_reply_follows_the_release_by_close() {
         assert!(is_free(&other, "job").await, "{binding}, {operation:?}");
         detach.await.unwrap_err();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewal_that_a_detach_overtakes_is_no_loss() {
+    let (store, client, _) = connected().await;
+    route(&store).capabilities.binding = true;
+    loss_log::install();
+    let guard = take(client.mutex("overtaken-renewal")).await;
+    store.inject(Operation::Renew, Fault::HoldRequest);
+    while store.calls(Operation::Renew) == 0 {
+        sleep(millis(100)).await;
+    }
+    store.inject(Operation::ExchangeToken, Fault::HoldReply);
+    let detach = started(guard.detach()).await;
+    store.resume();
+    sleep(millis(10)).await;
+    detach.await.unwrap();
+    assert_eq!(loss_log::losses("overtaken-renewal"), 0);
 }
 
 #[tokio::test(start_paused = true)]
