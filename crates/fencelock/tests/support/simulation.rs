@@ -189,7 +189,7 @@ impl Simulation {
             }
             self.clock.advance(step);
         }
-        assert!(done(), "waited {span:?} of simulated time until {what}");
+        crate::support::until(&format!("{what}, after {span:?} of simulated time"), done).await;
     }
 }
 

@@ -8,7 +8,7 @@ use fencelock_testkit::{Proxy, RedisServer};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Simulation, TestStore, is_free, millis, name, secs, started, take, until, within,
+    Simulation, TestStore, is_free, millis, name, secs, started, take, until, waiting, within,
 };
 
 async fn try_after_each_drop(store: TestStore) {
@@ -109,19 +109,20 @@ async fn close_reports_and_undoes_an_acquire_that_is_never_answered() {
             let errors = sim.client.clone().try_close().await.unwrap_err();
             let names: Vec<_> = errors.iter().map(|error| error.names().unwrap().first()).collect();
             assert_eq!(names, [&name("job")]);
-            until("the lock is free", || !sim.is_held("job")).await;
+            let is_undone = || sim.faulty.calls(Operation::Release) > 0 && !sim.is_held("job");
+            until("the lock is released", is_undone).await;
         });
     }
     clients.join_all().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn close_removes_the_entry_of_a_waiter_that_does_not_run() {
-    let sim = Simulation::connected().await;
-    sim.hold_as_other("job");
-    let _queued = sim.mutex("job").enqueue().await.unwrap();
-    sim.client.clone().try_close().await.unwrap();
-    assert_eq!(sim.waiting("job"), 0);
+    let (_, client, other) = super::distant::connected().await;
+    let _held = take(other.mutex("job")).await;
+    let _queued = client.mutex("job").enqueue().await.unwrap();
+    client.try_close().await.unwrap();
+    assert_eq!(waiting(&other, "job").await, 0);
 }
 
 #[tokio::test]

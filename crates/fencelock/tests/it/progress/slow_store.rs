@@ -50,8 +50,8 @@ async fn waiting_call_adapts_to_replies_beyond_the_request_timeout() {
 
 #[tokio::test]
 async fn wait_of_a_few_milliseconds_gets_a_whole_attempt() {
-    join_all(["native", "plain", "redisson"].map(async |dialect| {
-        let server = RedisServer::start();
+    let servers = ["native", "plain", "redisson"].map(|dialect| (dialect, RedisServer::start()));
+    join_all(servers.map(async |(dialect, server)| {
         let proxy = Proxy::start(&server);
         proxy.delay_replies(millis(30));
         let builder = Client::builder(proxy.url()).dialect(dialect).request_timeout(secs(10));
