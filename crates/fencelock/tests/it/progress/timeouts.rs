@@ -1,29 +1,33 @@
 //! Callers with their own timeout do not harm those without one.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fencelock::{
     Client,
     config::Renew,
+    registry::{Registry, RegistrySettings},
+    store::StoreErrorKind,
     testing::{Fault, Operation},
 };
-use fencelock_store::{FaultyStore, MemoryStore};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::distant::connected;
+use super::distant::{Node, connected, route};
 use crate::support::{TestStore, millis, secs, started, take, waiting};
 
 const TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Returns a client whose last grants of `job` all came after their callers' timeout.
 async fn after_wasted_turns() -> Client {
-    let store = FaultyStore::new(MemoryStore::new());
-    let client = Client::with_store(Arc::new(store.clone()));
+    let (store, client, _) = connected().await;
+    waste_turns(&store, &client).await;
+    client
+}
+
+async fn waste_turns(store: &Node, client: &Client) {
     for _ in 0..4 {
         store.inject(Operation::Acquire, Fault::HoldReply);
         timeout(TIMEOUT, client.mutex("job").lock()).await.unwrap_err();
     }
-    client
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,15 +49,53 @@ async fn call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_infere
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_call_keeps_its_position_through_an_inferred_timeout() {
+async fn strict_call_or_chosen_token_keeps_its_position_through_an_inferred_timeout() {
     let client = after_wasted_turns().await;
-    let _held = take(client.mutex("job")).await;
-    let mutex = client.mutex("job").strict_fifo();
-    tokio::spawn(async move { mutex.lock().await });
-    for _ in 0..40 {
-        sleep(TIMEOUT / 20).await;
-        assert_eq!(waiting(&client, "job").await, 1);
+    let mutex = client.mutex("job");
+    let _held = take(mutex.clone()).await;
+    for mutex in [mutex.clone().strict_fifo(), mutex.chosen_token("mine".parse().unwrap())] {
+        let call = tokio::spawn(async move { mutex.lock().await });
+        for _ in 0..40 {
+            sleep(TIMEOUT / 20).await;
+            assert_eq!(waiting(&client, "job").await, 1);
+        }
+        call.abort();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registry_call_that_has_outlived_an_inferred_timeout_keeps_its_turn() {
+    let client = after_wasted_turns().await;
+    let held = take(client.mutex("job")).await;
+    let registry = Registry::new(client, "", RegistrySettings::default());
+    let call = || {
+        let lock = registry.obtain("job");
+        tokio::spawn(async move { lock.lock_within(secs(5)).await })
+    };
+    // A prompt grant would end the inference.
+    let holder = call();
+    sleep(TIMEOUT / 4).await;
+    drop(held);
+    let (held, first) = (holder.await.unwrap().unwrap(), call());
+    sleep(TIMEOUT * 2).await;
+    let _second = call();
+    sleep(millis(1)).await;
+    drop(held);
+    assert!(first.await.unwrap().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn inferred_timeout_does_not_hide_a_permanent_error() {
+    let (store, client, other) = connected().await;
+    waste_turns(&store, &client).await;
+    sleep(millis(1)).await;
+    let _permit = other.semaphore("job", 2).acquire().await.unwrap();
+    route(&store).delay = millis(1);
+    let semaphore = client.semaphore("job", 3);
+    let call = started(semaphore.acquire()).await;
+    sleep(TIMEOUT - millis(10)).await;
+    let result = timeout(millis(10), call).await;
+    assert_eq!(result.unwrap().unwrap_err().stored_limit(), Some(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,4 +180,22 @@ async fn prompt_grant_to_an_earlier_owner_ends_the_inference() {
     tokio::spawn(async move { mutex.lock().await });
     sleep(TIMEOUT).await;
     assert_eq!(waiting(&client, "job").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_check_does_not_use_a_reply_from_before_an_outage() {
+    let (store, client, other) = connected().await;
+    let _held = take(other.mutex("job")).await;
+    let call = || {
+        let mutex = client.mutex("job").strict_fifo().wait(secs(2));
+        tokio::spawn(async move { mutex.lock().await })
+    };
+    let first = call();
+    sleep(millis(1_700)).await;
+    let _answered = call();
+    sleep(millis(10)).await;
+    let outage = Fault::Fail(StoreErrorKind::Unavailable);
+    (0..100).for_each(|_| store.inject(Operation::Acquire, outage.clone()));
+    let _failing = call();
+    assert!(first.await.unwrap().unwrap_err().is_unavailable());
 }
