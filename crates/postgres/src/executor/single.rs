@@ -73,8 +73,10 @@ pub(super) async fn run(
     if is_unwritten {
         responder.status.unclaim();
     }
-    let Some((row, received)) = written? else {
+    if !matches!(written, Ok(Some(_))) {
         session.note_round_trip(rt::monotonic_now().saturating_since(sent));
+    }
+    let Some((row, received)) = written? else {
         session.server_clock.forget();
         return Ok(None);
     };

@@ -10,6 +10,7 @@ use fencelock_store::{
     Failovers, Outcome, rt,
     transactional::{Call, Number},
 };
+use futures_util::future::join;
 use tokio_postgres::error::SqlState;
 
 use super::{
@@ -189,8 +190,9 @@ impl Worker {
         }
         let mut stuck = mem::take(&mut self.stuck);
         self.maintain(async |session| {
-            session.client().batch_execute("ROLLBACK").await?;
-            stuck.check(session, &scope.written).await
+            let rollback = session.client().batch_execute("ROLLBACK");
+            let (ended, checked) = join(rollback, stuck.check(session, &scope.written)).await;
+            ended.map_err(Failure::from).and(checked)
         })
         .await;
         self.stuck = stuck;

@@ -47,6 +47,8 @@ impl StuckRows {
         session: &Session,
         suspects: &BTreeSet<LockName>,
     ) -> Result<(), Failure> {
+        // On a slow route the result is already old when it arrives, so the next check is then due.
+        self.checked_at = rt::monotonic_now();
         let before = std::mem::take(&mut self.blockers);
         let mut lockers = lockers(session, before.keys().chain(suspects)).await?;
         let (now, mut untested) = (rt::monotonic_now(), Vec::new());
@@ -72,7 +74,6 @@ impl StuckRows {
         let tests = try_join_all(untested.iter().map(|it| is_being_inserted(session, it))).await?;
         let blocked = untested.into_iter().zip(tests).filter(|(_, is_blocked)| *is_blocked);
         self.blockers.extend(blocked.map(|(name, _)| (name, Blocker::Inserter { tested_at: now })));
-        self.checked_at = rt::monotonic_now();
         Ok(())
     }
 }

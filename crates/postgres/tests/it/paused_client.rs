@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Inspection, Released, RenewRequest};
+use fencelock_core::{Inspection, Released, RenewRequest, Renewed};
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy, eventually};
 
@@ -179,5 +179,28 @@ async fn a_locked_row_on_a_slower_route_does_not_end_the_connection_needs_postgr
     proxy.delay_replies(Duration::from_millis(1_050));
     store.acquire(&request("stuck"), after(Duration::from_secs(1))).await.unwrap_err();
     let _ = inspect(&store, "job").await;
+    assert_eq!(proxy.connections(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_renewal_on_a_slower_route_succeeds_once_its_row_is_unlocked_needs_postgres() {
+    let server = Postgres::builder().setting("log_statement", "all").start();
+    let proxy = Proxy::before_stream(server.port());
+    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    warm_up(&store).await;
+    let (request, (token, _)) = (request("job"), take(&store, "job").await);
+    let renewals = [RenewRequest::new(request.names, token, request.ttl)];
+    let _ = inspect(&store, "job").await;
+    let locker = OpenTransaction::after(&server, "SELECT FROM fencelock_locks FOR UPDATE");
+    proxy.delay_replies(Duration::from_millis(2_100));
+    let mut call = store.renew(&renewals, soon(&store));
+    assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
+    eventually(PATIENCE, "the client finds the row locked", || {
+        server.log().split_once("AS locker").is_some_and(|(_, later)| later.contains("COMMIT"))
+    });
+    drop(locker);
+    let answer = call.await.unwrap().answer;
+    assert!(matches!(answer[..], [Renewed::Extended { .. }]), "{answer:?}");
     assert_eq!(proxy.connections(), 1);
 }
