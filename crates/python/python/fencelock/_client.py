@@ -46,7 +46,8 @@ def connect(
         key_prefix: The prefix of Redis keys, if it is not the dialect's.
         password: The store's password, to keep it out of the URL.
         label: A name for this process, which others see as the holder.
-        request_timeout: The limit for each request. The default is one second.
+        request_timeout: The limit for each request. The default is one second, and a slow store
+            gets up to five times as long.
         connect_timeout: How long to retry a store that has never replied. The default is two
             seconds.
         max_ttl: The longest TTL on a quorum, as given to `fencelock init`. The default is a minute.
@@ -247,7 +248,7 @@ class Client(_native.Client):
 
         Every guard becomes lost, and waits and later calls raise `Closed`. The lock of an open
         `with` block is released when the block ends, and other locks are released at once. The call
-        waits about two seconds at most, and logs each lock that may still be held.
+        waits up to two seconds for the releases, and logs each lock that may still be held.
         """
         if closing := self._start_close():
             closing.run()
