@@ -10,7 +10,6 @@ use fencelock_store::{
     Failovers, Outcome, rt,
     transactional::{Call, Number},
 };
-use futures_util::future::join;
 use tokio_postgres::error::SqlState;
 
 use super::{
@@ -190,9 +189,8 @@ impl Worker {
         }
         let mut stuck = mem::take(&mut self.stuck);
         self.maintain(async |session| {
-            let rollback = session.client().batch_execute("ROLLBACK");
-            let (ended, checked) = join(rollback, stuck.check(session, &scope.written)).await;
-            ended.map_err(Failure::from).and(checked)
+            session.client().batch_execute("ROLLBACK").await?;
+            stuck.check(session, &scope.written).await
         })
         .await;
         self.stuck = stuck;

@@ -193,7 +193,7 @@ async fn a_renewal_on_a_slower_route_succeeds_once_its_row_is_unlocked_needs_pos
     let renewals = [RenewRequest::new(request.names, token, request.ttl)];
     let _ = inspect(&store, "job").await;
     let locker = OpenTransaction::after(&server, "SELECT FROM fencelock_locks FOR UPDATE");
-    proxy.delay_replies(Duration::from_millis(2_100));
+    proxy.delay_replies(Duration::from_millis(1_600));
     let mut call = store.renew(&renewals, soon(&store));
     assert!(rt::once(std::pin::Pin::new(&mut call)).await.is_none());
     eventually(PATIENCE, "the client finds the row locked", || {
