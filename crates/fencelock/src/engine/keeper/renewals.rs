@@ -47,7 +47,7 @@ impl Batch {
                     return true;
                 }
                 Step::Wait(timing) => completion.timings.push((kept.timer, timing)),
-                Step::Expired => lose(context, &kept.cell, LossReason::Expired),
+                Step::Expired => context.lose(&kept.cell, LossReason::Expired),
                 // The thread that ended the lease removes it.
                 Step::Over => {}
             }

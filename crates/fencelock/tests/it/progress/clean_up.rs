@@ -165,6 +165,16 @@ async fn renewal_that_a_detach_overtakes_is_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lease_of_a_stalled_detach_still_expires() {
+    let (store, client, _) = connected().await;
+    loss_log::install();
+    store.inject(Operation::Renew, Fault::LostRequest);
+    let _unpolled = started(take(client.mutex("stalled-detach")).await.detach()).await;
+    sleep(secs(31)).await;
+    assert_eq!((loss_log::losses("stalled-detach"), store.calls(Operation::Renew)), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn close_reports_and_repeats_an_unanswered_release() {
     let (store, client, other) = connected().await;
     store.inject(Operation::Release, Fault::LostRequest);
