@@ -162,15 +162,16 @@ impl Judge<'_> {
             _ => Duration::ZERO,
         };
         // Every strict waiter polls for itself, so the first can be behind a poll of each other one.
-        let polls = match (scenario.store, scenario.lock, scenario.arrivals) {
-            (
-                StoreKind::PolledQueue,
-                Lock::StrictMutex | Lock::Election,
-                Arrivals::Burst { calls },
-            ) if scenario.clients > 1 => scenario.service_time() * calls,
+        let is_polling = scenario.store == StoreKind::PolledQueue
+            && matches!(scenario.lock, Lock::StrictMutex | Lock::Election)
+            && scenario.clients > 1;
+        let poll = match scenario.names {
+            Names::Shared(names) if is_polling && self.is_burst() => {
+                scenario.service_time().mul_f64(names as f64)
+            }
             _ => Duration::ZERO,
         };
-        let bound = ms(1_500) + scenario.request_time() * 20 + inference + polls;
+        let bound = ms(1_500) + scenario.request_time() * 20 + inference;
         for (name, mut changes) in changes {
             // In order of arrival, each such grant can reach its caller too late.
             // The store must still keep granting.
@@ -191,7 +192,8 @@ impl Judge<'_> {
                     }
                     _ => 0.0,
                 };
-                let bound = bound.max(scenario.request_time().mul_f64(queued));
+                let bound = bound.max(scenario.request_time().mul_f64(queued))
+                    + poll.mul_f64(f64::from(waiting));
                 let is_long = |calm: &Range<Duration>, since: Duration| {
                     at.min(calm.end).saturating_sub(since.max(calm.start)) > bound
                 };
@@ -315,7 +317,10 @@ impl Judge<'_> {
             let until = call.ended.map(|it| it.0).or(call.result.as_ref().map(|it| it.0));
             let until = until.unwrap_or(period.end).min(period.end);
             // A call's last clean-up comes one TTL after its request timeout, which is up to 5 s.
-            if until + ms(5_000) + scenario.ttl >= period.start && call.started < period.end {
+            let is_unknown =
+                matches!(call.result, Some((_, Outcome::Cancelled | Outcome::Failed(_))));
+            let timeout = if is_unknown { ms(5_000) } else { Duration::ZERO };
+            if until + timeout + scenario.ttl >= period.start && call.started < period.end {
                 let waited = until.saturating_sub(call.started.max(period.start));
                 let is_recent = until >= period.start;
                 let requests = if call.request.access == Access::Meet { 20.0 } else { 10.0 };

@@ -292,7 +292,7 @@ impl Scenario {
     /// Returns how long the server needs for a request and a clean-up of each call during a stall.
     fn stalled_backlog(&self) -> Duration {
         match (self.disturbance, self.arrivals) {
-            (Disturbance::Stall, Arrivals::Steady { interval }) => {
+            (Disturbance::Stall, Arrivals::Steady { interval }) if self.names == Names::Private => {
                 self.service_time().mul_f64(self.disturbed_for.div_duration_f64(interval)) * 2
             }
             _ => Duration::ZERO,
