@@ -42,6 +42,7 @@ use crate::{
 /// assumptions as for a [`Guard`](crate::Guard). To avoid relying on clocks, have the resource
 /// check the [term](Leadership::term), which increases with each leader. Candidates are elected in
 /// arrival order if the store has a wait queue, and in no particular order on a quorum.
+/// The advice on timeouts in [`Mutex::strict_fifo`] applies to them too.
 ///
 /// # Examples
 ///
