@@ -273,10 +273,12 @@ impl Notifications {
             key: key.to_vec(),
             route: executor.route_of_key(key),
         };
+        // A task that fails at once removes its subscription, so it must find that recorded.
+        let mut registry = lock(&self.registry);
         let blocked = list::listen(servers, list, &self.registry, session, executor.clock.clone());
         blocked.is_some_and(|blocked| {
             let listening = Listening::List { _ends_with_this: blocked };
-            lock(&self.registry).add_subscription(session, key, source, listening).is_none()
+            registry.add_subscription(session, key, source, listening).is_none()
         })
     }
 
