@@ -36,6 +36,8 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Gives the woken waiter time to retry before the list is checked again.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Each task has a new connection, whose own back-off knows nothing of earlier failures.
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// Stops the task that blocks on a list when dropped.
 #[derive(Debug, Default)]
@@ -134,13 +136,15 @@ impl Listening {
         Ok(response.value)
     }
 
-    /// Wakes the list's waiters after a failure, so that they retry and resubscribe if allowed.
+    /// Wakes the list's waiters after a failure, so that they poll until they may resubscribe.
     fn fails(&self, why: StoreErrorKind) {
         let Some(registry) = self.registry.upgrade() else { return };
         let mut state = lock(&registry);
-        if matches!(why, StoreErrorKind::Denied | StoreErrorKind::Unsupported) {
-            state.suspend(self.session, self.clock.now().saturating_add(SUSPEND_FOR));
-        }
+        let pause = match why {
+            StoreErrorKind::Denied | StoreErrorKind::Unsupported => SUSPEND_FOR,
+            _ => RECONNECT_AFTER,
+        };
+        state.suspend(self.session, self.clock.now().saturating_add(pause));
         let source = state.remove_list(self.session, &self.list.list);
         drop(state);
         for (sink, token) in source {

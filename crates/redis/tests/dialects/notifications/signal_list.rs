@@ -2,7 +2,10 @@
 //!
 //! Raw commands stand in for the library. `testing/interop` tests the real one.
 
-use std::thread::JoinHandle;
+use std::{
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
 
 use fencelock_core::{AcquireRequest, Acquired, Released, Wakeup};
 use fencelock_redis::{Dialect, RedisStore};
@@ -11,11 +14,11 @@ use fencelock_testkit::{RedisCluster, RedisServer, eventually};
 use redis::Value;
 
 use crate::support::{
-    Subscriber, granted, queued_request, register_waiter, release, soon, store_at,
+    Subscriber, granted, queued_request, register_waiter, release, send_acquire, soon, store_at,
 };
 
 /// Generous even on an overloaded machine.
-const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(30);
 
 fn store(server: &RedisServer) -> RedisStore {
     store_at(&server.url(), Dialect::PythonRedisLock)
@@ -50,6 +53,15 @@ fn blocking(server: &RedisServer, command: &str) -> Vec<String> {
 
 fn until_blocking(server: &RedisServer, command: &str, count: usize) {
     eventually(LIMIT, command, || blocking(server, command).len() == count);
+}
+
+/// Polls as a client does while notifications are suspended.
+async fn until_queued(store: &RedisStore, waiter: &AcquireRequest) {
+    let start = Instant::now();
+    while !matches!(send_acquire(store, waiter).await, Acquired::Queued(_)) {
+        assert!(start.elapsed() < LIMIT, "notifications did not resume");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 /// Waits without a timeout, as python-redis-lock does.
@@ -151,8 +163,7 @@ async fn notifications_resume_after_a_broken_connection() {
             || waiters.iter().all(|waiter| subscriber.received().contains(&turn(waiter)))
     });
     for waiter in &waiters {
-        let answer = store.acquire(waiter, soon(&store)).await.expect("a reply").answer;
-        assert!(matches!(answer, Acquired::Queued(_)), "{answer:?}");
+        until_queued(&store, waiter).await;
     }
     until_blocking(&server, "blmove", 1);
     let before = subscriber.received().len();
@@ -178,6 +189,33 @@ async fn denied_blmove_falls_back_to_busy() {
     }
     let Value::Array(log) = server.cli(&["ACL", "LOG"]) else { panic!("a list") };
     assert_eq!(log.len(), 1, "{log:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_server_is_not_dialled_for_every_retry() {
+    let server = RedisServer::start();
+    let store = store(&server);
+    let (subscriber, subscription) = Subscriber::listen(&store).await;
+    peer_acquire(&server, "a");
+    let _ = send_acquire(&store, &queued_request("a", None)).await;
+    let mut admin = server.connect();
+    let mut allow_clients = |limit: u32| {
+        redis::cmd("CONFIG").arg("SET").arg("maxclients").arg(limit).exec(&mut admin).expect("OK");
+    };
+    allow_clients(1);
+    let start = Instant::now();
+    let waiter = register_waiter(&store, "a", subscription.listener).await;
+    for _ in 0..3 {
+        subscriber.until("the connection fails", |sink| !sink.take().is_empty()).await;
+        until_queued(&store, &waiter).await;
+    }
+    assert!(start.elapsed() >= Duration::from_secs(3), "{:?}", start.elapsed());
+    subscriber.until("the connection fails", |sink| !sink.take().is_empty()).await;
+    allow_clients(100);
+    until_queued(&store, &waiter).await;
+    until_blocking(&server, "blmove", 1);
+    peer_release(&server, "a");
+    subscriber.until("a turn", |sink| sink.received().contains(&turn(&waiter))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
