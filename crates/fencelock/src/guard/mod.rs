@@ -447,7 +447,9 @@ impl Guard {
 
     /// Waits until a client [requests a release](crate::Client::revoke).
     ///
-    /// The request arrives immediately if the store supports notifications, and with each renewal.
+    /// The request arrives with each renewal. If the store supports notifications, it also arrives
+    /// immediately, unless it was made before the acquire returned.
+    ///
     /// The future never completes if the lock is lost or released first.
     ///
     /// # Cancel safety
