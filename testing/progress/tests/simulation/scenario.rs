@@ -156,6 +156,9 @@ impl Scenario {
         };
         let (outbound, jitter) = (pick(random, &[0.5, 0.5, 0.1, 0.9]), pick(random, &[0.0, 0.3]));
         let lock = Self::draw_lock(random, store);
+        // Such a grant takes two round trips, which must fit in the longest default request timeout.
+        let has_two_rounds = store == Quorum && lock == Lock::Reentrant && jitter > 0.0;
+        let round_trip = if has_two_rounds { round_trip.min(ms(1_800)) } else { round_trip };
         let names = match lock {
             Lock::Sets(most) => Names::Shared(most + pick(random, &[0, 1, 1, 3])),
             Lock::AllOf | Lock::Nested => Names::Shared(3),
