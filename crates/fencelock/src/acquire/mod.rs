@@ -89,7 +89,7 @@ pub(crate) async fn try_lock(
     let mut wait = WaitState::single_attempt(context, options, &plan, &mut trace);
     let trying = span.within(attempt::once(&mut wait));
     let result = trying.await.and_then(|tried| match tried {
-        AttemptResult::Granted(guard) => plan.above_floor(guard).map(AttemptResult::Granted),
+        AttemptResult::Granted(guard) => plan.accept(guard).map(AttemptResult::Granted),
         other => Ok(other),
     });
     match trace.tried(result)? {
@@ -118,7 +118,7 @@ pub(crate) async fn lock(
     let is_turn = !options.is_part && !context.owners.is_nested(plan.names(), plan.mode());
     let result = span.within(wait_for_turn(&mut wait, queues)).await;
     call.end(result.is_ok() && is_turn);
-    trace.waited(result.and_then(|guard| plan.above_floor(guard)))
+    trace.waited(result.and_then(|guard| plan.accept(guard)))
 }
 
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.

@@ -153,9 +153,11 @@ impl Plan {
             && request.floor <= cell.fencing_token()
     }
 
-    /// Rejects a grant that is not above the requested floor. Stores issue new tokens above it, but
-    /// a re-entrant hold reuses the first hold's token, which may be stale.
-    pub(crate) fn above_floor(&self, guard: Guard) -> Result<Guard, Error> {
+    /// Rejects a grant if the client has been closed, or if it is not above the requested floor.
+    /// Stores issue new tokens above that, but a re-entrant hold reuses the first hold's token,
+    /// which may be stale.
+    pub(crate) fn accept(&self, guard: Guard) -> Result<Guard, Error> {
+        guard.context().check_open()?;
         let (Some(floor), Some(token)) = (self.request.floor, guard.fencing_token()) else {
             return Ok(guard);
         };

@@ -61,7 +61,7 @@ impl<G> Queued<G> {
             // The request is queued.
             None => None,
             Some(result) => {
-                let result = result.and_then(|guard| plan.above_floor(guard));
+                let result = result.and_then(|guard| plan.accept(guard));
                 Some(trace.waited(result)?)
             }
         };
@@ -75,7 +75,7 @@ impl<G> Queued<G> {
     ///
     /// # Errors
     ///
-    /// Same as [`Mutex::lock`].
+    /// Same as [`Mutex::lock`], or `Lost` if `enqueue` acquired the lock and it has ended since.
     ///
     /// # Cancel safety
     ///
@@ -83,13 +83,15 @@ impl<G> Queued<G> {
     /// available for the claim period.
     pub async fn granted(&mut self) -> Result<G, Error> {
         if let Some(guard) = self.granted.take() {
+            guard.context().check_open()?;
+            guard.check_live()?;
             return Ok((self.wrap)(guard));
         }
         let (span, mutex) = (self.trace.span(), &self.mutex);
         let mut wait = WaitState::new(mutex.context(), &mutex.options, &self.plan, &mut self.trace);
         let guard = span.within(self.entry.granted(&mut wait)).await?;
         // An expired wait keeps its entry, so only a grant ends the trace.
-        let granted = self.plan.above_floor(guard);
+        let granted = self.plan.accept(guard);
         self.trace.waited(granted).map(&self.wrap)
     }
 

@@ -1,6 +1,7 @@
 //! Background releases are few, go before later acquires, and are not forgotten by `close`.
 
 use fencelock::{
+    Client, Error, ErrorKind, Renew,
     store::StoreErrorKind,
     testing::{Fault, Operation},
 };
@@ -144,6 +145,48 @@ async fn detach_fails_if_its_reply_follows_the_release_by_close() {
         assert!(is_free(&other, "job").await, "{binding}, {operation:?}");
         detach.await.unwrap_err();
     }
+}
+
+async fn assert_close_overtakes<T>(acquire: impl AsyncFnOnce(Client, Client) -> Result<T, Error>) {
+    let (store, client, other) = connected().await;
+    route(&store).delay = millis(100);
+    let close = async {
+        sleep(millis(50)).await;
+        assert!(!is_free(&other, "job").await);
+        client.clone().try_close().await.unwrap();
+    };
+    let (result, ()) = tokio::join!(acquire(client.clone(), other.clone()), close);
+    assert_eq!(result.err().map(|error| error.kind()), Some(ErrorKind::Closed));
+    assert!(is_free(&other, "job").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn grant_that_follows_close_returns_no_guard() {
+    assert_close_overtakes(async |it, _| it.mutex("job").lock().await).await;
+    assert_close_overtakes(async |it, _| it.mutex("job").try_lock().await).await;
+    assert_close_overtakes(async |it, _| it.mutex("job").enqueue().await).await;
+    assert_close_overtakes(async |it, _| it.mutexes(["job", "log"]).lock().await).await;
+    assert_close_overtakes(async |it, _| it.rwlock("job").read().await).await;
+    assert_close_overtakes(async |it, _| it.semaphore("job", 2).acquire().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn adoption_that_follows_close_returns_no_guard() {
+    assert_close_overtakes(async |client, other| {
+        client.adopt(take(other.mutex("job")).await.detach().await.unwrap()).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn enqueued_grant_that_has_ended_returns_no_guard() {
+    let (_, client, _) = connected().await;
+    let mut expired = client.mutex("a").renewal(Renew::Manual).enqueue().await.unwrap();
+    let mut closed = client.mutex("b").enqueue().await.unwrap();
+    sleep(secs(60)).await;
+    assert!(expired.granted().await.unwrap_err().is_lost());
+    client.close().await;
+    assert_eq!(closed.granted().await.unwrap_err().kind(), ErrorKind::Closed);
 }
 
 #[tokio::test(start_paused = true)]
