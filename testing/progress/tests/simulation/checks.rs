@@ -126,16 +126,23 @@ impl Judge<'_> {
         };
         // The margin covers the chance in a small number of arrivals.
         let is_below = |usual: usize| after + 2 * usual.isqrt() + 1 < usual * 3 / 4;
-        // Looping tasks can also settle into a slower rhythm without any disturbance.
-        let is_loop = matches!(self.scenario.arrivals, Arrivals::Loop { .. });
+        // Looping tasks or an overloaded lock can settle into a slower rhythm without a disturbance.
+        let settles =
+            matches!(self.scenario.arrivals, Arrivals::Loop { .. } | Arrivals::Excess { .. });
         let is_low =
-            is_below(before) && (!is_loop || is_below(self.undisturbed_grants().max(before / 3)));
+            is_below(before) && (!settles || is_below(self.undisturbed_grants().max(before / 3)));
         // That would excuse a slow load which is no longer served at all.
         let has_ended = |call: &&Call| {
             self.periods[1].contains(&call.started)
                 && call.result.as_ref().is_some_and(|(at, _)| self.periods[1].contains(at))
         };
-        let ended = self.calls.iter().filter(has_ended).count();
+        // A client's first call cannot know that the store needs more than the default timeout.
+        let has_a_chance = |call: &&Call| {
+            let is_earlier =
+                |it: &Call| it.request.client == call.request.client && it.started < call.started;
+            !self.defeats_single_attempts() || self.calls.iter().any(is_earlier)
+        };
+        let ended = self.calls.iter().filter(has_ended).filter(has_a_chance).count();
         let is_low = is_low || after == 0 && before.min(ended) >= 3;
         is_low.then(|| format!("{before} grants in a period before, and {after} after"))
     }
