@@ -6,7 +6,9 @@ mod claim;
 
 use std::{sync::Arc, time::Duration};
 
-use fencelock_core::{AcquireRequest, ChosenToken, Metadata, Mode, Names, Token, Ttl};
+use fencelock_core::{
+    AcquireRequest, ChosenToken, LeaseState, LossReason, Metadata, Mode, Names, Token, Ttl,
+};
 use fencelock_store::{Capabilities, rt};
 
 use super::options::LockOptions;
@@ -153,11 +155,23 @@ impl Plan {
             && request.floor <= cell.fencing_token()
     }
 
-    /// Rejects a grant if the client has been closed, or if it is not above the requested floor.
-    /// Stores issue new tokens above that, but a re-entrant hold reuses the first hold's token,
-    /// which may be stale.
+    /// Decides whether the caller gets a grant that the store has confirmed.
     pub(crate) fn accept(&self, guard: Guard) -> Result<Guard, Error> {
-        guard.context().check_open()?;
+        // A latch step or a barrier's round stays done, whatever becomes of its lease.
+        if self.mode().kind().is_held() {
+            guard.context().check_open()?;
+            if guard.cell().state() == LeaseState::Lost(LossReason::ClockStep) {
+                let what = "the store's clock stepped past the end of the new lease";
+                return Err(Error::new(ErrorKind::TooLate, what)
+                    .with_lock(self.names(), &guard.context().display));
+            }
+        }
+        self.above_floor(guard)
+    }
+
+    /// Rejects a grant that is not above the requested floor. Stores issue new tokens above it, but
+    /// a re-entrant hold reuses the first hold's token, which may be stale.
+    fn above_floor(&self, guard: Guard) -> Result<Guard, Error> {
         let (Some(floor), Some(token)) = (self.request.floor, guard.fencing_token()) else {
             return Ok(guard);
         };

@@ -399,8 +399,8 @@ impl Client {
 
     /// Closes the client and all its clones.
     ///
-    /// Every lease is lost with reason `Closed` and is no longer renewed. Unfinished acquires and
-    /// later operations fail with `Closed`.
+    /// Every lease is lost with reason `Closed` and is no longer renewed. Unfinished acquires fail,
+    /// and later operations fail with `Closed`.
     ///
     /// - The lock of scoped work, such as [`run`](crate::Mutex::run), a stream or
     ///   [`lead`](crate::Election::lead), is released once that work has returned or been

@@ -161,7 +161,7 @@ pub(crate) async fn adopt(
     let cell = Arc::new(LeaseCell::new(info, granted, drift, context.clock.clone()));
     let guard = Guard::new(Arc::clone(context), cell)?;
     exchange.disarm();
-    context.check_open()?;
+    guard.check_live()?;
     Ok(guard)
 }
 

@@ -81,7 +81,8 @@ impl Guard {
         let tenure = cell.local.tenure();
         let guard = Self { context, cell, tenure };
         if guard.context.is_closed() {
-            // `close` ran before the registration, so it missed this lease.
+            // `close` ran before the registration, so it missed this lease. No work has begun.
+            guard.cell.limits.set_min_hold_enabled(false);
             guard.context.lose(&guard.cell, LossReason::Closed);
         }
         Ok(guard)
@@ -448,7 +449,7 @@ impl Guard {
     /// Waits until a client [requests a release](crate::Client::revoke).
     ///
     /// The request arrives with each renewal. If the store supports notifications, it also arrives
-    /// immediately, unless it was made before the acquire returned.
+    /// immediately, although one made before the acquire returned may wait for the next renewal.
     ///
     /// The future never completes if the lock is lost or released first.
     ///

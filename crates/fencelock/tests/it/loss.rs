@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use fencelock::{
-    Client, LossReason, Released,
+    Client, ErrorKind, LossReason, Released,
     config::Renew,
     store::{Store, StoreErrorKind},
     sync::{LeaseState, Moment},
     testing::{Fault, FaultyStore, Operation},
 };
 
-use crate::support::{Simulation, SkewedStore, loss_log, millis, poll_once, secs, take, until};
+use crate::support::{
+    Simulation, SkewedStore, loss_log, millis, poll_once, secs, started, take, until,
+};
 
 #[tokio::test]
 async fn expiry_is_reported_while_the_store_is_silent() {
@@ -48,7 +50,7 @@ async fn validity_starts_at_the_request_and_a_late_grant_is_rejected() {
     sim.clock.advance(millis(900));
     sim.faulty.resume();
     let error = attempt.await.unwrap().unwrap_err();
-    assert_eq!(error.kind(), fencelock::ErrorKind::TooLate, "{error}");
+    assert_eq!(error.kind(), ErrorKind::TooLate, "{error}");
     until("the lock is released", || !sim.is_held("job")).await;
 
     // A reply that arrives 100 ms earlier is accepted, with the validity that remains.
@@ -92,6 +94,23 @@ async fn forward_clock_step_shortens_or_ends_leases() {
     assert!(long.is_valid());
     assert!(before.saturating_since(long.deadline()) > secs(30), "the step shortens the lease");
     assert!(long.validity_left() > left - secs(33));
+}
+
+#[tokio::test]
+async fn grant_that_a_clock_step_has_ended_returns_no_guard() {
+    let sim = Simulation::new();
+    let skewed = SkewedStore::new(sim.memory.clone());
+    let faulty = FaultyStore::new(skewed.clone());
+    let client = Client::with_store(Arc::new(faulty.clone()));
+    client.connect_now().await.unwrap();
+    faulty.inject(Operation::Acquire, Fault::HoldReply);
+    let mutex = client.mutex("job").ttl(secs(10));
+    let attempt = started(mutex.try_lock()).await;
+    sim.clock.advance(millis(10));
+    skewed.step_forward(secs(31));
+    client.inspect("other").await.unwrap();
+    faulty.resume();
+    assert_eq!(attempt.await.unwrap_err().kind(), ErrorKind::TooLate);
 }
 
 #[tokio::test]

@@ -147,7 +147,8 @@ async fn detach_fails_if_its_reply_follows_the_release_by_close() {
     }
 }
 
-async fn assert_close_overtakes<T>(acquire: impl AsyncFnOnce(Client, Client) -> Result<T, Error>) {
+/// Closes the client while the store's reply to `call` is on its way.
+async fn close_during<T>(call: impl AsyncFnOnce(Client, Client) -> T) -> (T, Client) {
     let (store, client, other) = connected().await;
     route(&store).delay = millis(100);
     let close = async {
@@ -155,27 +156,45 @@ async fn assert_close_overtakes<T>(acquire: impl AsyncFnOnce(Client, Client) -> 
         assert!(!is_free(&other, "job").await);
         client.clone().try_close().await.unwrap();
     };
-    let (result, ()) = tokio::join!(acquire(client.clone(), other.clone()), close);
+    (tokio::join!(call(client.clone(), other.clone()), close).0, other)
+}
+
+async fn assert_close_overtakes<T>(acquire: impl AsyncFnOnce(Client) -> Result<T, Error>) {
+    let (result, other) = close_during(async |client, _| acquire(client).await).await;
     assert_eq!(result.err().map(|error| error.kind()), Some(ErrorKind::Closed));
     assert!(is_free(&other, "job").await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_that_follows_close_returns_no_guard() {
-    assert_close_overtakes(async |it, _| it.mutex("job").lock().await).await;
-    assert_close_overtakes(async |it, _| it.mutex("job").try_lock().await).await;
-    assert_close_overtakes(async |it, _| it.mutex("job").enqueue().await).await;
-    assert_close_overtakes(async |it, _| it.mutexes(["job", "log"]).lock().await).await;
-    assert_close_overtakes(async |it, _| it.rwlock("job").read().await).await;
-    assert_close_overtakes(async |it, _| it.semaphore("job", 2).acquire().await).await;
+    assert_close_overtakes(async |it| it.mutex("job").lock().await).await;
+    assert_close_overtakes(async |it| it.mutex("job").try_lock().await).await;
+    assert_close_overtakes(async |it| it.mutex("job").enqueue().await).await;
+    assert_close_overtakes(async |it| it.mutexes(["job", "log"]).lock().await).await;
+    assert_close_overtakes(async |it| it.rwlock("job").read().await).await;
+    assert_close_overtakes(async |it| it.semaphore("job", 2).acquire().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn grant_that_follows_close_has_no_minimum_hold() {
+    assert_close_overtakes(async |it| it.mutex("job").min_hold(secs(20)).lock().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn latch_step_whose_reply_follows_close_succeeds() {
+    let (result, other) = close_during(async |it, _| it.latch("job", 2).count_down().await).await;
+    result.unwrap();
+    assert_eq!(other.latch("job", 2).remaining().await.unwrap(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn adoption_that_follows_close_returns_no_guard() {
-    assert_close_overtakes(async |client, other| {
+    let (result, other) = close_during(async |client, other| {
         client.adopt(take(other.mutex("job")).await.detach().await.unwrap()).await
     })
     .await;
+    assert!(result.unwrap_err().is_lost(), "the ticket has been used");
+    assert!(is_free(&other, "job").await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -97,6 +97,7 @@ fn close_frees_an_adopted_lock_or_leaves_it_to_its_ticket() {
     check(|it| {
         let ticket = block_on(it.hold(it.lock()).detach()).expect("a ticket");
         let (adopted, is_free) = close_during(it, || block_on(it.client.adopt(ticket)).map(drop));
-        assert_eq!(is_free, adopted.is_ok(), "{adopted:?}");
+        let is_ticket_used = adopted.as_ref().err().is_none_or(Error::is_lost);
+        assert_eq!(is_free, is_ticket_used, "{adopted:?}");
     });
 }
