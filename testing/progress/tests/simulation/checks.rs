@@ -127,10 +127,12 @@ impl Judge<'_> {
         // The margin covers the chance in a small number of arrivals.
         let is_below = |usual: usize| after + 2 * usual.isqrt() + 1 < usual * 3 / 4;
         // Looping tasks or an overloaded lock can settle into a slower rhythm without a disturbance.
-        let settles =
-            matches!(self.scenario.arrivals, Arrivals::Loop { .. } | Arrivals::Excess { .. });
-        let is_low =
-            is_below(before) && (!settles || is_below(self.undisturbed_grants().max(before / 3)));
+        let least = match self.scenario.arrivals {
+            Arrivals::Loop { .. } => before / 3,
+            Arrivals::Excess { .. } => before / 2,
+            _ => before,
+        };
+        let is_low = is_below(before) && is_below(self.undisturbed_grants().max(least));
         // That would excuse a slow load which is no longer served at all.
         let has_ended = |call: &&Call| {
             self.periods[1].contains(&call.started)
