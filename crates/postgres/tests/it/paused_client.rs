@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Inspection, Released, RenewRequest, Renewed};
+use fencelock_core::{Inspection, Released, Renewed};
 use fencelock_store::{Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres, Proxy, eventually};
 
 use crate::support::{
-    OpenTransaction, PATIENCE, after, find, inspect, relay, release, request, soon, store, take,
-    warm_up,
+    OpenTransaction, PATIENCE, after, find, inspect, relay, release, renewal, request, soon, store,
+    store_behind, take, warm_up,
 };
 
 /// Returns a URL whose first write of rows is held until the sender is dropped, and a receiver that
@@ -111,11 +111,11 @@ async fn a_slow_start_does_not_prolong_the_idle_timeout_needs_postgres() {
 async fn a_slower_route_does_not_end_the_connection_of_a_holder_needs_postgres() {
     let server = Postgres::start();
     let proxy = Proxy::before_stream(server.port());
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     let mut renewals = Vec::new();
     for lock in ["a", "b"] {
-        let (request, (token, _)) = (request(lock), take(&store, lock).await);
-        renewals.push(RenewRequest::new(request.names, token, request.ttl));
+        let (token, _) = take(&store, lock).await;
+        renewals.push(renewal(lock, token));
     }
     proxy.delay_replies(Duration::from_millis(800));
     let _ = store.renew(&renewals, soon(&store)).await.unwrap();
@@ -132,7 +132,7 @@ async fn its_rows_are_freed_and_its_write_is_lost_needs_pgbouncer() {
 
 async fn assert_connection_outlasts_a_timeout(port: u16) {
     let proxy = Proxy::before_stream(port);
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     let (holder, _) = take(&store, "held").await;
     // This follows any housekeeping after the acquire.
     let _ = inspect(&store, "held").await;
@@ -155,7 +155,7 @@ async fn an_acquire_that_meets_a_slower_route_keeps_its_connection_needs_pgbounc
 async fn a_client_without_replies_soon_stops_keeping_its_rows_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let proxy = Proxy::before_stream(server.port());
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     warm_up(&store).await;
     let _ = inspect(&store, "job").await;
     let (before, request) = (server.log().len(), request("job"));
@@ -173,7 +173,7 @@ async fn a_locked_row_on_a_slower_route_does_not_end_the_connection_needs_postgr
     let server = Postgres::start();
     let _ = take(&store(&server.url()), "stuck").await;
     let proxy = Proxy::before_stream(server.port());
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     let _ = inspect(&store, "job").await;
     let _locker = OpenTransaction::after(&server, "SELECT FROM fencelock_locks FOR UPDATE");
     proxy.delay_replies(Duration::from_millis(1_050));
@@ -187,10 +187,10 @@ async fn a_locked_row_on_a_slower_route_does_not_end_the_connection_needs_postgr
 async fn a_renewal_on_a_slower_route_succeeds_once_its_row_is_unlocked_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let proxy = Proxy::before_stream(server.port());
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     warm_up(&store).await;
-    let (request, (token, _)) = (request("job"), take(&store, "job").await);
-    let renewals = [RenewRequest::new(request.names, token, request.ttl)];
+    let (token, _) = take(&store, "job").await;
+    let renewals = [renewal("job", token)];
     let _ = inspect(&store, "job").await;
     let locker = OpenTransaction::after(&server, "SELECT FROM fencelock_locks FOR UPDATE");
     proxy.delay_replies(Duration::from_millis(1_600));

@@ -7,7 +7,7 @@ use fencelock_store::{ManualClock, Store, conformance::Subscriber};
 use fencelock_testkit::{Postgres, Proxy};
 
 use crate::support::{
-    inspect, locking_transactions, manual_store, release, renewal, soon, store, take, waiter,
+    inspect, locking_transactions, manual_store, release, renewal, soon, store_behind, take, waiter,
 };
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn an_entry_lasts_from_the_submission_of_its_request_needs_postgres() {
 async fn renewals_return_to_one_statement_on_a_slower_route_needs_postgres() {
     let server = Postgres::builder().setting("log_statement", "all").start();
     let proxy = Proxy::before_stream(server.port());
-    let store = store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()));
+    let store = store_behind(&proxy);
     let mut batch = [renewal("job", take(&store, "job").await.0)];
     batch[0].mode = Some(fencelock_core::Mode::Exclusive);
     proxy.delay_replies(Duration::from_millis(150));

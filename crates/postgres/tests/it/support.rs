@@ -14,13 +14,17 @@ use fencelock_core::{
 };
 use fencelock_postgres::PostgresStore;
 use fencelock_store::{Clock, ManualClock, Store, StoreError, rt};
-use fencelock_testkit::{Postgres, eventually, process::spawn_tied};
+use fencelock_testkit::{Postgres, Proxy, eventually, process::spawn_tied};
 
 /// The time limit for anything that should happen at once, on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn store(url: &str) -> PostgresStore {
     PostgresStore::builder(url).unwrap().build().unwrap()
+}
+
+pub(crate) fn store_behind(proxy: &Proxy) -> PostgresStore {
+    store(&format!("postgres://postgres@{}/postgres?sslmode=disable", proxy.addr()))
 }
 
 /// Returns a store whose time, also in the table, is that of `clock`.
