@@ -58,8 +58,12 @@ fn until_blocking(server: &RedisServer, command: &str, count: usize) {
 /// Polls as a client does while notifications are suspended.
 async fn until_queued(store: &RedisStore, waiter: &AcquireRequest) {
     let start = Instant::now();
-    while !matches!(send_acquire(store, waiter).await, Acquired::Queued(_)) {
-        assert!(start.elapsed() < LIMIT, "notifications did not resume");
+    loop {
+        match send_acquire(store, waiter).await {
+            Acquired::Queued(_) => return,
+            Acquired::Busy(_) => assert!(start.elapsed() < LIMIT, "notifications did not resume"),
+            other => panic!("{other:?}"),
+        }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
