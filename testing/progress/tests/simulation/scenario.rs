@@ -156,7 +156,8 @@ impl Scenario {
         };
         let (outbound, jitter) = (pick(random, &[0.5, 0.5, 0.1, 0.9]), pick(random, &[0.0, 0.3]));
         let lock = Self::draw_lock(random, store);
-        // Such a grant takes two round trips, which must fit in the longest default request timeout.
+        // With jitter, the nodes disagree on a re-entrant hold's token and need a second round.
+        // Both rounds must fit in the longest default request timeout.
         let has_two_rounds = store == Quorum && lock == Lock::Reentrant && jitter > 0.0;
         let round_trip = if has_two_rounds { round_trip.min(ms(1_800)) } else { round_trip };
         let names = match lock {

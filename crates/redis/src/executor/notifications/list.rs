@@ -36,7 +36,8 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Gives the woken waiter time to retry before the list is checked again.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Each task has a new connection, whose own back-off knows nothing of earlier failures.
+/// How long waiters poll after a transient failure. The connection's back-off cannot provide this
+/// pause, because each task opens a new connection.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// Stops the task that blocks on a list when dropped.

@@ -273,7 +273,7 @@ impl Notifications {
             key: key.to_vec(),
             route: executor.route_of_key(key),
         };
-        // A task that fails at once removes its subscription, so it must find that recorded.
+        // Hold the lock until the subscription is recorded, because the task removes it on failure.
         let mut registry = lock(&self.registry);
         let blocked = list::listen(servers, list, &self.registry, session, executor.clock.clone());
         blocked.is_some_and(|blocked| {
