@@ -142,6 +142,7 @@
 //! | `redis` | Yes | Redis and Valkey, including Sentinel, Cluster and TLS |
 //! | `sqlite` | Yes | The embedded store. It compiles a bundled SQLite. |
 //! | `postgres` | No | The PostgreSQL store |
+//! | `redis-no-provider`, `postgres-no-provider` | No | The same stores, without rustls's `ring` provider |
 //! | `quorum` | No | `connect_quorum`, which holds each lock on a majority of independent stores |
 //! | `blocking` | No | The `blocking` module: the same API for synchronous code |
 //! | `serde` | No | `Serialize` and `Deserialize` for fencing tokens and tickets, and `Deserialize` for registry settings |
@@ -149,13 +150,32 @@
 //! | `tracing` | No | A span for each acquire. Warnings are logged without this feature. |
 //! | `tower` | No | The `tower` module: a layer that runs each request under a lock |
 //!
-//! A program that uses only Redis can leave SQLite out:
+//! Enable only the store that you use, because Cargo allows one `libsqlite3-sys` in a program, and
+//! sqlx, diesel or rusqlite may need another version:
 //!
 //! ```toml
 //! [dependencies]
-//! fencelock = { path = "../fencelock/crates/fencelock", default-features = false, features = ["redis"] }
+//! fencelock = { path = "../fencelock/crates/fencelock", default-features = false, features = ["redis-no-provider"] }
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread", "signal", "time"] }
 //! ```
+//!
+//! ## TLS providers
+//!
+//! TLS uses the process-wide provider of rustls, which a program installs at start-up with
+//! `rustls::crypto::aws_lc_rs::default_provider().install_default()`. Fencelock never installs one.
+//! If there is none, the features `redis` and `postgres` use `ring`. With `-no-provider`, plain
+//! connections work, and TLS fails with a `Config` error. That includes a PostgreSQL server that
+//! offers TLS, unless the URL has `sslmode=disable`.
+//!
+//! Cargo shares features between crates, so `redis` and `postgres` enable `ring` and TLS 1.2 for
+//! your own use of rustls too. If `aws-lc-rs` is also enabled, as it is by default, rustls's
+//! `ClientConfig::builder` panics unless a provider has been installed.
+//!
+//! # Effects on the process
+//!
+//! The library starts threads, and registers `pthread_atfork` handlers and an `atexit` hook. It
+//! installs no signal handler, panic hook, allocator or `tracing` subscriber. The `sqlite` feature
+//! makes your own rusqlite use the bundled SQLite.
 #![deny(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -202,7 +222,7 @@ pub mod admin {
     pub use fencelock_core::{ForeignKind, Kind};
     pub use fencelock_store::Conditional;
 
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     pub use crate::client::{IfUsed, Initialised};
     pub use crate::{
         client::{Danger, Revoked, Scan},
@@ -218,9 +238,9 @@ pub mod admin {
 /// Start with [`Client::builder`]. Each lock's options are methods, such as [`Mutex::ttl`].
 pub mod config {
     pub use fencelock_core::{Binding, Drift, Jitter, ProcessId, RetryStrategy, Ttl};
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     pub use fencelock_redis::url_from_connection_info;
-    #[cfg(any(feature = "postgres", feature = "redis"))]
+    #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
     pub use fencelock_store::{Credentials, CredentialsProvider};
 
     #[cfg(feature = "quorum")]
@@ -363,7 +383,7 @@ pub use self::{
     testing::{ManualClock, MemoryStore},
     token::{ChosenToken, Owner, SharedToken, Ticket, Token, TokenLease},
 };
-#[cfg(feature = "redis")]
+#[cfg(feature = "redis-no-provider")]
 #[doc(hidden)]
 pub use self::{
     admin::{IfUsed, Initialised},

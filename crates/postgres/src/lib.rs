@@ -8,6 +8,9 @@
 //! Most programs enable the `postgres` feature of `fencelock` and pass a `postgres://` URL to
 //! `fencelock::connect` instead of using this crate.
 //!
+//! TLS uses the rustls provider that the program has installed, or else that of the default feature
+//! `ring`.
+//!
 //! # Durability
 //!
 //! A transaction that grants, extends or confirms a lease commits with `synchronous_commit = on`,

@@ -8,6 +8,9 @@
 //! compare the two. This crate keeps no lock state and never modifies a value
 //! that it cannot parse.
 //!
+//! TLS uses the rustls provider that the program has installed, or else that of the default feature
+//! `ring`.
+//!
 //! # Limits
 //!
 //! - On a cluster, clock steps are not detected, and an acquire carries no deadline for the server

@@ -1,6 +1,6 @@
 //! Builder settings for rotating credentials and in-memory certificates.
 
-#[cfg(feature = "redis")]
+#[cfg(feature = "redis-no-provider")]
 use fencelock_redis::RedisStoreBuilder;
 use fencelock_store::CredentialsProvider;
 
@@ -14,7 +14,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     pub(super) fn apply_to_redis(&self, mut builder: RedisStoreBuilder) -> RedisStoreBuilder {
         if let Some(provider) = &self.provider {
             builder = builder.credentials(provider.clone());
@@ -28,7 +28,7 @@ impl Access {
         builder
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-no-provider")]
     pub(super) fn apply_to_postgres(
         &self,
         mut builder: fencelock_postgres::Builder,
@@ -93,7 +93,7 @@ impl ClientBuilder {
     }
 }
 
-#[cfg(all(feature = "quorum", feature = "redis"))]
+#[cfg(all(feature = "quorum", feature = "redis-no-provider"))]
 impl super::QuorumBuilder {
     /// Chooses each server's credentials provider by the index of its URL.
     ///

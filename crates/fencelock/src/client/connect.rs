@@ -8,7 +8,7 @@ use std::{
 };
 
 use fencelock_core::{Drift, Retain, Ttl};
-#[cfg(feature = "redis")]
+#[cfg(feature = "redis-no-provider")]
 use fencelock_redis::RedisStore;
 use fencelock_store::{MemoryStore, Store};
 
@@ -63,7 +63,7 @@ pub struct ClientBuilder {
     dialect: Option<String>,
     pub(super) key_prefix: Option<String>,
     guard: RestartGuard,
-    #[cfg(any(feature = "postgres", feature = "redis"))]
+    #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
     pub(super) access: super::access::Access,
     /// Whether the request timeout was set here, which overrides the URL.
     pub(super) has_request_timeout: bool,
@@ -100,7 +100,7 @@ impl ClientBuilder {
             dialect: None,
             key_prefix: None,
             guard: RestartGuard::Off,
-            #[cfg(any(feature = "postgres", feature = "redis"))]
+            #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
             access: Default::default(),
             has_request_timeout: false,
             settings: Settings::default(),
@@ -207,14 +207,14 @@ impl ClientBuilder {
     pub(super) fn apply_url(&mut self) {
         let (request_timeout, discovery) = url_limits(&self.url);
         self.settings.discovery = discovery;
-        #[cfg(feature = "redis")]
+        #[cfg(feature = "redis-no-provider")]
         if let Ok(url) = self.url.parse::<fencelock_redis::RedisUrl>() {
             self.settings.needs_warm_up = url.has_host_name();
         }
         if let Some(limit) = request_timeout.filter(|_| !self.has_request_timeout) {
             self.settings.request_timeout = limit;
         }
-        #[cfg(feature = "postgres")]
+        #[cfg(feature = "postgres-no-provider")]
         if let Ok(builder) = fencelock_postgres::PostgresStore::builder(&self.url) {
             self.settings.discovery = builder.discovery_time();
             if let Some(limit) = builder.request_timeout().filter(|_| !self.has_request_timeout) {
@@ -276,7 +276,7 @@ impl ClientBuilder {
         if self.password.is_some() {
             return Err(Error::config(format!("a {scheme}: store has no password")));
         }
-        #[cfg(any(feature = "postgres", feature = "redis"))]
+        #[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
         if self.access != Default::default() {
             return Err(Error::config(format!("a {scheme}: store has no credentials or TLS")));
         }
@@ -298,28 +298,28 @@ impl ClientBuilder {
         }
     }
 
-    #[cfg(not(feature = "postgres"))]
+    #[cfg(not(feature = "postgres-no-provider"))]
     fn postgres(&self, _: &str) -> Result<Arc<dyn Store>, Error> {
         Err(Error::config("PostgreSQL support is not compiled in; enable the `postgres` feature"))
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-no-provider")]
     fn postgres(&self, url: &str) -> Result<Arc<dyn Store>, Error> {
         Ok(Arc::new(self.postgres_store(url)?))
     }
 
-    #[cfg(not(feature = "redis"))]
+    #[cfg(not(feature = "redis-no-provider"))]
     fn redis(&self, _: &str, _: Password) -> Result<Arc<dyn Store>, Error> {
         Err(Error::config("Redis support is not compiled in; enable the `redis` feature"))
     }
 
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     fn redis(&self, url: &str, own: Password) -> Result<Arc<dyn Store>, Error> {
         self.redis_store(url, own).map(|store| Arc::new(store) as Arc<dyn Store>)
     }
 
     /// Opens the store, which must be Redis.
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     pub(crate) fn only_redis(&self) -> Result<RedisStore, Error> {
         self.check()?;
         match Address::parse(&self.url)? {
@@ -331,7 +331,7 @@ impl ClientBuilder {
         }
     }
 
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     fn redis_store(&self, url: &str, own: Password) -> Result<RedisStore, Error> {
         use fencelock_redis::Dialect;
 
@@ -369,9 +369,9 @@ impl ClientBuilder {
 }
 
 /// Returns the request timeout that a URL sets, and the time that it needs to discover its primary.
-#[cfg_attr(not(feature = "redis"), allow(unused_variables))]
+#[cfg_attr(not(feature = "redis-no-provider"), allow(unused_variables))]
 pub(super) fn url_limits(url: &str) -> (Option<Duration>, Duration) {
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     if let Ok(url) = url.parse::<fencelock_redis::RedisUrl>() {
         return (url.request_timeout(), url.discovery_time());
     }
@@ -383,9 +383,9 @@ pub(super) fn url_limits(url: &str) -> (Option<Duration>, Duration) {
 /// The list is empty without the `redis` feature.
 #[must_use]
 pub fn dialects() -> Vec<&'static str> {
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     let names = fencelock_redis::Dialect::ALL.iter().map(|dialect| dialect.name()).collect();
-    #[cfg(not(feature = "redis"))]
+    #[cfg(not(feature = "redis-no-provider"))]
     let names = Vec::new();
     names
 }

@@ -21,7 +21,7 @@ pub fn store_url(input: &[u8]) {
             assert!(error.is_config() && !format!("{error} {error:?}").contains(secret), "{error}");
         }
     }
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-no-provider")]
     for url in [
         format!("postgres://user:{secret}{text}@host/db"),
         format!("postgres://user:{text}{secret}@host/db"),

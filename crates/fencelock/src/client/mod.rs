@@ -1,6 +1,6 @@
 //! The client, which owns a store and the keeper thread that renews its leases.
 
-#[cfg(any(feature = "postgres", feature = "redis"))]
+#[cfg(any(feature = "postgres-no-provider", feature = "redis-no-provider"))]
 mod access;
 mod conditional;
 mod connect;
@@ -8,10 +8,10 @@ mod danger;
 mod details;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-#[cfg(feature = "redis")]
+#[cfg(feature = "redis-no-provider")]
 mod initialise;
 mod one_shot;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-no-provider")]
 mod postgres;
 #[cfg(feature = "quorum")]
 mod quorum;
@@ -25,7 +25,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use fencelock_core::{InspectRequest, LockName, Names, Token};
 use fencelock_store::{Action, Capabilities, Clock, Conditional, Store};
 
-#[cfg(feature = "redis")]
+#[cfg(feature = "redis-no-provider")]
 pub use self::initialise::{IfUsed, Initialised};
 #[cfg(feature = "quorum")]
 pub use self::quorum::{ConnectQuorum, QuorumBuilder, connect_quorum};

@@ -79,7 +79,7 @@ impl Client {
 pub struct QuorumBuilder {
     pub(super) urls: Vec<String>,
     /// The credentials provider of each URL.
-    #[cfg(feature = "redis")]
+    #[cfg(feature = "redis-no-provider")]
     pub(super) providers: Vec<Option<fencelock_redis::CredentialsProvider>>,
     /// The settings shared with single-store clients.
     pub(super) each: ClientBuilder,
@@ -104,7 +104,7 @@ impl QuorumBuilder {
             each,
             quorum: None,
             node_timeout: None,
-            #[cfg(feature = "redis")]
+            #[cfg(feature = "redis-no-provider")]
             providers: Vec::new(),
             max_ttl: Self::MAX_TTL,
             verify_max_ttl: false,
@@ -245,7 +245,7 @@ impl QuorumBuilder {
         let mut stores: Vec<Arc<dyn Store>> = Vec::with_capacity(self.urls.len());
         let mut same = true;
         for url in &self.urls {
-            #[cfg(feature = "redis")]
+            #[cfg(feature = "redis-no-provider")]
             {
                 self.each.access.provider = self.providers.get(stores.len()).cloned().flatten();
             }

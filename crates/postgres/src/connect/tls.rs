@@ -7,18 +7,17 @@ use std::{
 };
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
-    SignatureScheme,
+    ALL_VERSIONS, CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys,
+    ProtocolVersion, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms, ring},
+    crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
-    version::{TLS12, TLS13},
 };
 use x509_cert::{
     Certificate,
@@ -33,11 +32,14 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Loads the files, or says which one is missing or invalid.
 pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
-    // Newer rustls versions prefer another provider; DESIGN.md explains the choice of ring.
-    #[allow(deprecated)]
-    let ours = || Arc::new(ring::default_provider());
-    let provider = CryptoProvider::get_default().map_or_else(ours, Arc::clone);
-    let versions = tls.versions.map(|it| if it == Version::Tls12 { &TLS12 } else { &TLS13 });
+    let provider = provider()?;
+    let allowed = tls.versions.map(|version| match version {
+        Version::Tls12 => ProtocolVersion::TLSv1_2,
+        Version::Tls13 => ProtocolVersion::TLSv1_3,
+    });
+    // rustls has TLS 1.2 only if some crate enables that feature.
+    let versions: Vec<_> =
+        ALL_VERSIONS.iter().copied().filter(|it| allowed.contains(&it.version)).collect();
     let verifier = Arc::new(Verifier::new(tls, &provider)?);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)
@@ -65,6 +67,24 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
     settings.enable_sni = tls.sends_name;
     settings.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok(settings)
+}
+
+/// Returns the process-wide provider if there is one. Otherwise uses ring, without installing it.
+///
+/// rustls can also choose a provider from its Cargo features, but panics if they name none or two.
+fn provider() -> Result<Arc<CryptoProvider>, &'static str> {
+    match CryptoProvider::get_default() {
+        Some(installed) => Ok(Arc::clone(installed)),
+        // Newer rustls versions prefer another provider; DESIGN.md explains the choice of ring.
+        #[cfg(feature = "ring")]
+        #[allow(deprecated)]
+        None => Ok(Arc::new(crypto::ring::default_provider())),
+        #[cfg(not(feature = "ring"))]
+        None => Err("the program has installed no rustls provider; call \
+                     `rustls::crypto::aws_lc_rs::default_provider().install_default()` at \
+                     start-up, enable fencelock's `postgres` feature, which includes one, or \
+                     set sslmode=disable"),
+    }
 }
 
 /// Returns the items in `pem`, or `None` if it is a default file that does not exist.

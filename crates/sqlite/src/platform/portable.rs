@@ -16,11 +16,12 @@ pub(super) struct Portable;
 
 impl Platform for Portable {
     fn boot_id(&self) -> io::Result<String> {
-        cfg_select! {
-            target_os = "linux" => { super::linux::Linux.boot_id() }
-            target_os = "macos" => { super::sys::boot_session_uuid() }
-            _ => { Err(io::ErrorKind::Unsupported.into()) }
-        }
+        #[cfg(target_os = "linux")]
+        return super::linux::Linux.boot_id();
+        #[cfg(target_os = "macos")]
+        return super::sys::boot_session_uuid();
+        #[cfg(not(any(target_os = "linux", target_os = "macos")))]
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn namespace(&self, _: &str) -> Option<u64> {

@@ -18,7 +18,7 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind};
 use rustls::{
     ClientConfig, RootCertStore,
     client::WebPkiServerVerifier,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::CertifiedKey,
 };
@@ -98,6 +98,7 @@ impl Tls {
     }
 
     fn read(&self) -> Result<ClientConfig, String> {
+        let provider = provider()?;
         let authorities = match &self.ca {
             Some(pem) => pem.read(certificates_in)?,
             None => system()?,
@@ -106,7 +107,7 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         // An unusable certificate does not invalidate the others.
         roots.add_parsable_certificates(authorities);
-        let (roots, provider) = (Arc::new(roots), provider());
+        let roots = Arc::new(roots);
         let settings = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| format!("no supported protocol version is available: {error}"))?
@@ -114,7 +115,7 @@ impl Tls {
         let mut settings = match &self.identity {
             None => settings.with_no_client_auth(),
             Some(identity) => {
-                let (chain, key) = identity.read()?;
+                let (chain, key) = identity.read(&provider)?;
                 settings.with_client_auth_cert(chain, key).map_err(|error| {
                     let path = &identity.certificate;
                     format!("cannot use the certificate in {path}: {error}")
@@ -167,13 +168,13 @@ fn redis_py_accepts_any<'u>(
 type Chain = Vec<CertificateDer<'static>>;
 
 impl Identity {
-    fn read(&self) -> Result<(Chain, PrivateKeyDer<'static>), String> {
+    fn read(&self, provider: &CryptoProvider) -> Result<(Chain, PrivateKeyDer<'static>), String> {
         let chain = self.certificate.read(certificates_in)?;
         let key = self.key.read(|pem| {
             let key = PrivateKeyDer::from_pem_slice(pem);
             key.map_err(|_| "no private key (passphrase-protected keys are not supported)")
         })?;
-        if CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()).is_ok() {
+        if CertifiedKey::from_der(chain.clone(), key.clone_key(), provider).is_ok() {
             return Ok((chain, key));
         }
         let (key, certificate) = (&self.key, &self.certificate);
@@ -202,11 +203,20 @@ fn certificates_in(pem: &[u8]) -> Result<Chain, &'static str> {
 }
 
 /// Returns the process-wide provider if there is one. Otherwise uses ring, without installing it.
-fn provider() -> Arc<CryptoProvider> {
-    // Newer rustls versions prefer another provider; DESIGN.md explains the choice of ring.
-    #[allow(deprecated)]
-    let ours = || Arc::new(ring::default_provider());
-    CryptoProvider::get_default().map_or_else(ours, Arc::clone)
+///
+/// rustls can also choose a provider from its Cargo features, but panics if they name none or two.
+fn provider() -> Result<Arc<CryptoProvider>, &'static str> {
+    match CryptoProvider::get_default() {
+        Some(installed) => Ok(Arc::clone(installed)),
+        // Newer rustls versions prefer another provider; DESIGN.md explains the choice of ring.
+        #[cfg(feature = "ring")]
+        #[allow(deprecated)]
+        None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
+        #[cfg(not(feature = "ring"))]
+        None => Err("the program has installed no rustls provider; call \
+                     `rustls::crypto::aws_lc_rs::default_provider().install_default()` at \
+                     start-up, or enable fencelock's `redis` feature, which includes one"),
+    }
 }
 
 fn unusable(message: impl Into<Cow<'static, str>>) -> Failure {
