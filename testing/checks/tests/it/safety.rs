@@ -38,7 +38,10 @@ fn parse(heading: &str, line: &str) -> Row {
     };
     let stores = set_ups.split(", ").flat_map(|set_up| stores(heading, set_up)).copied().collect();
     let tests = tests.split(", ").map(|test| test.replace('`', "")).collect();
-    Row { stores, excludes: exclusion.starts_with("Yes"), fences: fencing == "Yes", tests }
+    let (excludes, fences) = (exclusion.starts_with("Kept"), fencing == "Kept");
+    assert!(excludes || exclusion.starts_with("**Broken**"), "unknown exclusion: {line}");
+    assert!(fences || fencing == "By clock", "unknown fencing: {line}");
+    Row { stores, excludes, fences, tests }
 }
 
 /// Returns the campaign's stores for one set-up in the table under `heading`.
