@@ -254,7 +254,7 @@ impl DowngradeRequest {
 /// A request to change a semaphore's limit.
 ///
 /// Held permits stay valid. If they exceed the new limit, no more are granted until enough are
-/// released.
+/// released. A queue entry that can fit within the new limit may keep its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[must_use]

@@ -36,8 +36,8 @@ pub(crate) struct Doctor {
 
 /// Change the limit of a semaphore
 ///
-/// Permits that are held stay valid, even above a lower limit. From now on, clients must pass the
-/// new --limit: any other value is an error, also for those that are already waiting.
+/// Permits that are held stay valid, even above a lower limit. Commands that are already waiting
+/// adopt the new limit, unless they ask for more permits. Later ones must pass it as --limit.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock resize encode 6

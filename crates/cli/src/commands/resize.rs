@@ -16,20 +16,12 @@ pub(super) fn execute(arguments: &Resize) -> Result<u8, Failure> {
         let failure = |error| context.failure(&error);
         let seen = client.inspect(name).await.map_err(failure)?;
         let change = client.semaphore(name, limit).set_limit(limit).await.map_err(failure)?;
-        if let Inspection::Held(holder) = seen
-            && holder.waiting > 0
-            && change.before != Some(limit)
-        {
-            context.console.warning(&format!(
-                "waiters that use the old limit fail; restart them with --limit {limit} ({} \
-                 queued)",
-                holder.waiting
-            ));
-        }
+        // Like `used`, this is the number before any waiter is served under the new limit.
+        let queue = if let Inspection::Held(holder) = seen { holder.waiting.into() } else { 0 };
         view::print(&if context.settings.json {
             let mode = Some(LockMode::Permits { permits: 1, limit });
             let record = Record::taken(name, mode, client.capabilities().dialect);
-            Record { used: Some(change.used), ..record }.to_line()
+            Record { used: Some(change.used), queue, ..record }.to_line()
         } else {
             let before = change.before.map_or("none".to_owned(), |before| before.to_string());
             let (used, store) = (change.used, client.store_display());

@@ -140,10 +140,16 @@ impl Context {
             Some(_) => self.with_init_command(error, error.summary()),
             None => Failure::of_library(error),
         };
-        if let (Some(kept), Some(Sourced { value: LockMode::Permits { limit, .. }, origin })) =
+        if let (Some(kept), Some(Sourced { value: LockMode::Permits { permits, limit }, origin })) =
             (error.stored_limit(), &self.settings.mode)
         {
-            let message = self.limit_differs(error, *limit, origin, kept);
+            let message = match *permits > kept {
+                true => format!(
+                    "{} has a limit of {kept}, so {permits} permits cannot be granted",
+                    subject(error)
+                ),
+                false => self.limit_differs(error, *limit, origin, kept),
+            };
             return failure.with_message(message).with_code(origin.exit());
         }
         if error.kind() == ErrorKind::Denied && self.settings.password_withheld {

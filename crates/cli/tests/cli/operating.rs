@@ -130,11 +130,17 @@ fn release_refuses_a_holder_number_beside_a_token() {
 
 fn busy_semaphore_can_be_resized(fixture: &Fixture) {
     let mut holder = fixture.hold(&["pool", "--limit", "1"]);
-    let mut outdated = queue(fixture, &["pool", "--limit", "1"]);
-    let resized = fixture.run(["resize", "pool", "2"]);
-    assert!(resized.stdout.contains("a limit of 2 (was 1), 1 in use"), "{resized:?}");
-    resized.assert_one_line(&["restart them with --limit 2"]);
-    assert_eq!(finish(&mut outdated).code, 64);
+    let mut waiters = [(); 3].map(|()| queue(fixture, &["pool", "--limit", "1"]));
+    let resized = fixture.run(["resize", "pool", "2", "--json"]);
+    assert_eq!((&resized.objects()[0]["queue"], &*resized.stderr), (&json!(3), ""));
+    assert_eq!(waiters.each_mut().map(|waiter| finish(waiter).code), [0; 3]);
+
+    let mut large = queue(fixture, &["pool", "--limit", "2", "--permits", "2"]);
+    let resized = fixture.run(["resize", "pool", "1"]);
+    assert!(resized.stdout.contains("a limit of 1 (was 2), 1 in use"), "{resized:?}");
+    let large = finish(&mut large);
+    assert!(large.code == 64 && large.stderr.contains("2 permits cannot be granted"), "{large:?}");
+    assert_eq!(fixture.run(["resize", "pool", "2"]).code, 0);
     assert_eq!(fixture.run(["run", "pool", "--limit", "2", "-n", "--", "true"]).code, 0);
     fixture.release_holders();
     assert_eq!(finish(&mut holder).code, 0);

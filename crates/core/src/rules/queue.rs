@@ -50,8 +50,11 @@ impl Rules {
             }
             let is_over =
                 matches!(place.mode, Mode::Opening { .. }) && fits(slot, &place.mode, now);
-            if is_over || other_limit(slot, &place.mode).is_some() {
-                // The waiter must poll, because the latch is open or its limit no longer matches.
+            // A semaphore's waiters outlast a change of its limit, if they can still fit.
+            let is_refused =
+                |kept| place.mode.kind() != Kind::Semaphore || place.mode.weight() > kept;
+            if is_over || other_limit(slot, &place.mode).is_some_and(is_refused) {
+                // The waiter must poll, because the latch is open or its request is now refused.
                 let _ = lines.offer(index, &place, Wakeup::Turn(place.token));
                 lines.remove(index, place.token);
                 continue;

@@ -189,6 +189,7 @@ pub(super) async fn wait_locally(
         wait.see(view, at);
     }
     wait.last_error = queue.update(|queue, _| queue.last_error.clone());
+    wait.has_waited |= queue.update(|queue, _| queue.seen.is_some());
     wait.note_delay(wait.end);
     if is_admitted { Ok(()) } else { Err(wait.expired()) }
 }

@@ -62,7 +62,7 @@ pub(crate) struct Queue {
     /// The number of fencing tokens to reserve with the next lease. It grows when they run out.
     pub(super) range: u32,
     /// The holder that a task last saw, and when.
-    seen: Option<(BusyView, Moment)>,
+    pub(super) seen: Option<(BusyView, Moment)>,
     /// The mailbox that makes that task ask the store again.
     checker: Weak<Mailbox>,
     /// The last error, if the store has not recovered since.
@@ -167,6 +167,14 @@ impl Followers for Gate<Queue> {
                 queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
             }
         });
+    }
+
+    fn resized(&self) {
+        let (queues, key) = self.update(|queue, _| (queue.queues.clone(), queue.key.clone()));
+        let mut map = queues.map();
+        if map.get(&key).is_some_and(|gate| std::ptr::eq(gate.as_ptr(), self)) {
+            map.remove(&key);
+        }
     }
 
     fn tokens_wanted(&self) -> Option<u32> {

@@ -41,6 +41,9 @@ pub(super) trait Followers: Send + Sync {
     /// Lets one more task wait at the store, because the lock did not refuse this call.
     fn add_slot(&self);
 
+    /// Reports a resized semaphore. Later calls get a new queue, so that they do not adopt the limit.
+    fn resized(&self);
+
     /// Returns how many more fencing tokens to reserve, or `None` if the lease cannot be passed on.
     fn tokens_wanted(&self) -> Option<u32>;
 }
@@ -56,6 +59,8 @@ pub(crate) struct WaitState<'a> {
     seen: Option<(BusyView, Moment)>,
     /// Whether the store has replied to this caller that the lock is busy.
     pub(super) was_refused: bool,
+    /// Whether it has said so to this caller or one ahead of it, and so accepted their limit.
+    pub(super) has_waited: bool,
     /// See [`WaitingCall::has_turn`](crate::engine::WaitingCall::has_turn).
     pub(super) has_turn: Option<&'a mut bool>,
     /// A re-entrant call has two local queues, and others have at most one.
@@ -122,6 +127,7 @@ impl<'a> WaitState<'a> {
             end,
             seen: None,
             was_refused: false,
+            has_waited: false,
             has_turn: None,
             followers: [None, None],
             mailbox: Weak::new(),
@@ -340,7 +346,7 @@ impl<'a> WaitState<'a> {
 
     fn refused(&mut self, busy: &Busy, position: Option<Position>) {
         let (view, now) = (BusyView { position, ..BusyView::of(busy) }, self.context.clock.now());
-        (self.was_refused, self.failures) = (true, Failures::default());
+        (self.was_refused, self.has_waited, self.failures) = (true, true, Failures::default());
         // The release of a set does not tell whether it ended a reservation. A set that finds one
         // instead of a holder has seen the turn of an earlier set, which serves as well.
         self.set_has_turn(self.plan.names().len() > 1 && busy.holder.fence_inherited);

@@ -279,7 +279,8 @@ impl Semaphore {
     /// Sets the stored limit for all clients, regardless of this handle's limit.
     ///
     /// Held permits stay valid. If they exceed the new limit, no more are granted until enough are
-    /// released. Waiters that use the old limit fail with an error that reports the new one.
+    /// released. Calls that are already waiting keep their positions and adopt the new limit. One
+    /// that asks for more permits than that fails with a `Config` error.
     ///
     /// Later calls must use the new limit, so create a new handle. This also works on an unused
     /// name.

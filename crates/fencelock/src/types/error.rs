@@ -192,7 +192,10 @@ impl Error {
             _ => ("steps", "use the same count in all clients, or choose another name"),
         };
         let own = requested.limit().unwrap_or_default();
-        let what = format!("configured with {own} {of}, but the stored limit is {kept}");
+        let mut what = format!("configured with {own} {of}, but the stored limit is {kept}");
+        if requested.weight() > kept {
+            what += &format!(", so {} cannot be granted", requested.weight());
+        }
         let mut error = Self::config(what).with_hint(hint);
         error.0.stored_limit = Some(kept);
         error

@@ -150,13 +150,16 @@ fn limit_mismatch_reports_the_stored_limit() {
 fn limit_change_applies_to_later_requests() {
     let mut table = table();
     let _ = grant(&mut table, permits(2, 2), 1, ms(0));
-    let _ = queue(&mut table, permits(1, 2), 2, ms(1));
+    let _ = queue(&mut table, permits(1, 2), 3, ms(1));
     let set = |limit| SetLimitRequest::new(name("k"), limit);
     assert_eq!(table.set_limit(&set(3), ms(2)), LimitSet::Set { before: Some(2), used: 2 });
-    // The waiter enqueued with limit 2, so it must retry with the new limit.
-    assert_eq!(table.take_wakeups(), [(listener(2), Wakeup::Turn(token(2)))]);
-    let _ = grant(&mut table, permits(1, 3), 3, ms(3));
+    // The first waiter fits, although it named the old limit.
+    assert_eq!(hand_offs(&mut table), [3]);
+    let _ = table.acquire(&mode_request(permits(1, 2), 3), ms(3));
+    let _ = queue(&mut table, permits(2, 3), 2, ms(3));
     assert_eq!(table.set_limit(&set(1), ms(4)), LimitSet::Set { before: Some(3), used: 3 });
+    // The second can never fit, and is told to ask.
+    assert!(table.take_wakeups().contains(&(listener(2), Wakeup::Turn(token(2)))));
     assert!(is_busy(&mut table, permits(1, 1), 4, ms(5)));
     let _ = release(&mut table, 1, ms(6));
     assert!(is_busy(&mut table, permits(1, 1), 4, ms(7)));

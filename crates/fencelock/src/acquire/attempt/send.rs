@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fencelock_core::{Acquired, Mode, Moment};
+use fencelock_core::{Acquired, Mode, Moment, Refusal};
 use fencelock_store::{BoxFuture, Outcome, StoreError, rt};
 
 use super::PendingAcquire;
@@ -131,7 +131,26 @@ impl PendingAcquire {
         Ok(())
     }
 
+    /// Sends the request. If a semaphore was resized while the caller waited, repeats it with the
+    /// stored limit.
     pub(super) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
+        loop {
+            let response = self.send_once(wait).await;
+            let answer = response.result.as_ref().map(|reply| &reply.answer);
+            match (answer, &mut self.request.mode) {
+                (
+                    Ok(&Acquired::Refused(Refusal::LimitDiffers { limit: stored })),
+                    Mode::Permits { permits, limit },
+                ) if (wait.has_waited || self.queued) && *permits <= stored && *limit != stored => {
+                    *limit = stored;
+                    wait.followers().for_each(Followers::resized);
+                }
+                _ => return response,
+            }
+        }
+    }
+
+    async fn send_once(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
         if !self.is_sending()
             && let Err(error) = self.start(wait).await
         {

@@ -9,3 +9,4 @@ mod options;
 mod real_stores;
 mod reentrant;
 mod reentrant_ttl;
+mod resize;

@@ -120,6 +120,10 @@ struct Hold<T> {
     grant: T,
 }
 
+fn weight(mode: LockMode) -> u32 {
+    if let LockMode::Permits(permits) = mode { permits } else { 0 }
+}
+
 struct History {
     sim: Simulation,
     limit: u32,
@@ -142,8 +146,6 @@ impl History {
             (LockMode::Permits(_), LockMode::Permits(_)) => true,
             _ => false,
         };
-        let weight =
-            |mode: LockMode| if let LockMode::Permits(permits) = mode { permits } else { 0 };
         let used: u32 = self.holds.iter().map(|hold| weight(hold.mode)).sum();
         self.holds.iter().all(is_compatible) && used + weight(mode) <= self.limit
     }
@@ -302,7 +304,10 @@ impl History {
                 self.holds[at].grant.renew().await.expect("the lock is held");
                 self.holds[at].end = self.sim.clock.now().saturating_add(TTL);
             }
-            Op::SetLimit(limit) => self.set_limit(limit).await,
+            // A waiter that can no longer fit may fail at any of its requests.
+            Op::SetLimit(limit) if self.queue.iter().all(|(mode, _)| weight(*mode) <= limit) => {
+                self.set_limit(limit).await;
+            }
             Op::Pass if self.queue.is_empty() => {
                 self.sim.clock.advance(STEP);
                 let now = self.sim.clock.now();
@@ -320,7 +325,7 @@ impl History {
         self.settle().await;
     }
 
-    /// Changes the limit, which fails every waiter that uses the old one.
+    /// Changes the limit, which keeps the waiters in their order.
     async fn set_limit(&mut self, limit: u32) {
         let change = self.sim.client.semaphore("k", limit).set_limit(limit).await;
         let is_other = |mode: LockMode| !matches!(mode, LockMode::Permits(_));
@@ -340,15 +345,7 @@ impl History {
             .map(|hold| if let LockMode::Permits(permits) = hold.mode { permits } else { 0 })
             .sum();
         assert_eq!(change.expect("the call succeeds").used, used);
-        if limit != self.limit {
-            self.limit = limit;
-            for (mode, waiting) in std::mem::take(&mut self.queue) {
-                until(&format!("{mode:?} fails on the new limit"), || waiting.is_finished()).await;
-                assert!(
-                    waiting.await.expect("the task ends").is_err_and(|error| error.is_config())
-                );
-            }
-        }
+        self.limit = limit;
     }
 
     fn modes(&self) -> Vec<LockMode> {

@@ -14,7 +14,7 @@ use crate::support::{TIMEOUT, TestStore};
 
 const TTL: Duration = Duration::from_secs(60);
 
-async fn soon<F: Future>(what: &str, future: F) -> F::Output {
+pub(super) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future)
         .await
         .unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
@@ -191,10 +191,7 @@ async fn limit_mismatch_is_reported_and_the_limit_can_be_changed() {
         until_waiting(one, "gpu", 1, &what).await;
         let change = theirs.set_limit(3).await.unwrap();
         assert_eq!((change.before, change.used), (Some(2), 1), "{what}");
-        // The waiter requested permits under the old limit, so it fails.
-        let error = soon("the call returns", waiting).await.unwrap().unwrap_err();
-        assert!(error.to_string().contains("limit is 3"), "{what}: {error}");
-        let two = soon("two more permits", theirs.acquire_many(2)).await.unwrap();
+        let two = soon("two more permits", waiting).await.unwrap().unwrap();
         let change = own.set_limit(1).await.unwrap();
         assert_eq!((change.before, change.used), (Some(3), 3), "{what}");
         assert!(two.is_valid() && permit.is_valid(), "existing permits stay valid: {what}");

@@ -4,7 +4,7 @@
 -- KEYS  1 the key of the name
 -- ARGV  1 limit (10 digits), 2 retain_ms (decimal)
 --
--- The limit is at least 1, and at most 1,000,000. Permits that are held stay. Who waits and named another limit is told to ask again.
+-- The limit is at least 1, and at most 1,000,000. Permits that are held stay. Who waits for more than the limit is told to ask again.
 --
 -- Reply, one string: server time in us (16), then
 --   k before(10) used(10)   it is kept; the one before, all 0 for none, and how many are taken
