@@ -29,6 +29,7 @@ fn stalled(lock: Lock, names: Names, patience: Patience) -> Scenario {
         disturbance: Disturbance::Stall,
         disturbed_for: ms(3_000),
         closes: true,
+        neighbours: None,
     }
 }
 

@@ -10,11 +10,20 @@ use fencelock::{
 };
 use rand::{RngExt as _, rngs::StdRng};
 
-use crate::scenario::{Lock, Names, Patience, Scenario};
+use crate::scenario::{Lock, Names, Scenario};
+
+/// One caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Task {
+    pub(crate) group: usize,
+    pub(crate) number: u32,
+}
 
 /// What a call asks for.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
+    /// The index in [`Scenario::groups`].
+    pub(crate) group: usize,
     pub(crate) client: usize,
     /// In ascending order.
     pub(crate) names: Vec<String>,
@@ -27,14 +36,15 @@ pub(crate) enum Access {
     Read,
     /// One of this many permits.
     Permit(u32),
-    Owner(u32),
+    Owner(Task),
     /// A latch or barrier, which holds nothing afterwards.
     Meet,
 }
 
 impl Request {
     /// Draws a request. `private` selects the name if it must not be shared.
-    pub(crate) fn draw(scenario: &Scenario, random: &mut StdRng, task: u32, private: u32) -> Self {
+    pub(crate) fn draw(groups: &[Scenario], random: &mut StdRng, task: Task, private: u32) -> Self {
+        let (Task { group, number }, scenario) = (task, &groups[task.group]);
         let count = match scenario.lock {
             Lock::Sets(most) => random.random_range(2..=most),
             Lock::AllOf | Lock::Nested => 2,
@@ -58,7 +68,9 @@ impl Request {
             Lock::Latch | Lock::Barrier => Access::Meet,
             _ => Access::Exclusive,
         };
-        Self { client: task as usize % scenario.clients, names, access }
+        let is_apart = group > 0 && scenario.neighbours.is_some_and(|it| it.has_own_client);
+        let client = if is_apart { scenario.clients } else { number as usize % scenario.clients };
+        Self { group, client, names, access }
     }
 }
 
@@ -124,11 +136,8 @@ pub(crate) async fn acquire(
     request: &Request,
 ) -> Result<Holds, Error> {
     let (client, ttl, name) = (&process.client, scenario.ttl, request.names[0].as_str());
-    let wait = match scenario.patience {
-        Patience::Unlimited | Patience::Timeout(_) => Wait::Forever,
-        Patience::Wait(limit) => Wait::For(limit),
-        Patience::OneAttempt => Wait::Never,
-    };
+    let limit = scenario.patience.wait_limit();
+    let wait = limit.map_or(Wait::Forever, Wait::For);
     let mutex = |name: &str| client.mutex(name).ttl(ttl).wait(wait);
     let rwlock = || client.rwlock(name).ttl(ttl).wait(wait);
     let hold: Box<dyn Hold> = match (scenario.lock, request.access) {
@@ -137,7 +146,7 @@ pub(crate) async fn acquire(
             Box::new(client.semaphore(name, limit).ttl(ttl).wait(wait).acquire().await?)
         }
         (_, Access::Owner(owner)) => {
-            let lock = client.reentrant(name, owner.to_string()).ttl(ttl).wait(wait);
+            let lock = client.reentrant(name, format!("{owner:?}")).ttl(ttl).wait(wait);
             Box::new(lock.lock().await?)
         }
         (Lock::Readers | Lock::ReadersAndWriters, _) => Box::new(rwlock().write().await?),
@@ -161,11 +170,7 @@ pub(crate) async fn acquire(
             return Ok(vec![outer, Box::new(mutex(&request.names[1]).lock().await?)]);
         }
         (Lock::Registry, _) => {
-            let limit = match wait {
-                Wait::For(limit) => limit,
-                Wait::Never => std::time::Duration::ZERO,
-                _ => std::time::Duration::MAX,
-            };
+            let limit = limit.unwrap_or(std::time::Duration::MAX);
             Box::new(process.registry.obtain(name).lock_within(limit).await?)
         }
         (Lock::Latch, _) => {

@@ -1,5 +1,7 @@
 //! Judges the history of a run. Except for leases, the checks skip the time of the disturbance.
 
+mod rules;
+
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use crate::{
@@ -15,12 +17,18 @@ use crate::{
 pub(crate) enum Check {
     /// Valid holders never conflict, and fencing tokens rise.
     Exclusion,
+    /// Some call is granted after the disturbance, if any had a chance.
+    Standstill,
     /// The last period has about as many grants as the one before the disturbance.
     Recovery,
     /// While calls wait and nothing is held, a grant comes within a bounded time.
     Livelock,
     /// Where an order is promised, no call is overtaken more than it allows.
     Starvation,
+    /// No call waits for a name that nobody holds, or behind later calls of the other group.
+    Lockout,
+    /// A wait ends within 100 ms or four round trips of its limit.
+    WaitLimit,
     /// No lease is lost while the store answers well within the TTL.
     Leases,
     /// A healthy store causes no error, and a name that nobody else uses is not busy.
@@ -35,6 +43,7 @@ pub(crate) type Violation = (Check, String);
 
 struct Judge<'a> {
     scenario: &'a Scenario,
+    groups: Vec<Scenario>,
     outcomes: &'a Outcomes,
     calls: &'a [Call],
     /// The times before and after the disturbance.
@@ -48,16 +57,20 @@ pub(crate) fn judge(scenario: &Scenario, outcomes: &Outcomes) -> Vec<Violation> 
     let (disturbed, end) = (timeline.disturbed, outcomes.stopped);
     let judge = Judge {
         scenario,
+        groups: scenario.groups(),
         outcomes,
         calls: &outcomes.history.calls,
-        // The latency itself starts with a step from zero.
+        // The latency of a slow store starts with a step from zero.
         calm: [timeline.period / 2..disturbed, timeline.calm..end],
         periods: [disturbed, end].map(|end| end.saturating_sub(timeline.period)..end),
     };
     let found = [
+        (Check::Standstill, judge.standstill()),
         (Check::Recovery, judge.recovery()),
         (Check::Livelock, judge.livelock()),
         (Check::Starvation, judge.order().or_else(|| judge.overtaking())),
+        (Check::Lockout, judge.idle_name().or_else(|| judge.lost_place())),
+        (Check::WaitLimit, judge.wait_limit()),
         (Check::Leases, judge.leases()),
         (Check::Answers, judge.answers()),
         (Check::Cost, judge.cost()),
@@ -84,10 +97,8 @@ impl Judge<'_> {
 
     /// Returns `true` if the store is too slow for the default timeout of a single attempt.
     fn defeats_single_attempts(&self) -> bool {
-        let Scenario { patience, store, .. } = *self.scenario;
-        let is_single = matches!(patience, Patience::OneAttempt | Patience::Wait(BRIEF_WAIT));
-        is_single
-            && self.scenario.request_time() > ms(if store == StoreKind::Quorum { 180 } else { 750 })
+        matches!(self.scenario.patience, Patience::OneAttempt | Patience::Wait(BRIEF_WAIT))
+            && self.scenario.is_beyond_first_timeout()
     }
 
     /// Returns `true` if callers that may not be skipped ask for more than the queue can serve, and
@@ -108,6 +119,18 @@ impl Judge<'_> {
             arrivals => matches!(arrivals, Arrivals::Excess { .. }),
         };
         is_overloaded && !is_skippable
+    }
+
+    fn standstill(&self) -> Option<String> {
+        let calm = &self.calm[1];
+        let is_waiting = |call: &&Call| call.result.as_ref().is_none_or(|it| it.0 > calm.start);
+        let waiting =
+            self.calls.iter().filter(|it| it.started < self.periods[1].start).filter(is_waiting);
+        // The store has also granted a lock that reached its caller too late.
+        let is_granted = self.grants_in(calm) > 0
+            || self.outcomes.releases.iter().any(|it| calm.contains(&it.1));
+        (waiting.count() >= 3 && !is_granted && !self.defeats_single_attempts())
+            .then(|| format!("no grant in {calm:?}"))
     }
 
     fn recovery(&self) -> Option<String> {
@@ -154,10 +177,11 @@ impl Judge<'_> {
         if self.defeats_single_attempts() {
             return None;
         }
+        let is_own = scenario.names != Names::Private
+            && self.calls.iter().all(|call| call.request.names.len() == 1);
         // The change in the numbers of waiting and holding calls, for each contended resource.
         let mut changes = BTreeMap::<&str, Vec<(Duration, i32, i32)>>::new();
         for call in self.calls {
-            let is_own = call.request.names.len() == 1 && scenario.names != Names::Private;
             let changes =
                 changes.entry(if is_own { &call.request.names[0] } else { "all" }).or_default();
             changes.push((call.started, 1, 0));
@@ -233,8 +257,9 @@ impl Judge<'_> {
     /// Checks that a mutex serves the tasks of each client in order.
     fn order(&self) -> Option<String> {
         let is_ordered = matches!(self.scenario.lock, Lock::Mutex | Lock::StrictMutex);
+        let is_judged = |call: &&Call| is_ordered && self.has_queue() && call.request.group == 0;
         let mut last = BTreeMap::new();
-        self.calm_calls().filter(|_| is_ordered && self.has_queue()).find_map(|call| {
+        self.calm_calls().filter(is_judged).find_map(|call| {
             let (at, number) = call.grant()?;
             // A hand-off skips a waiter in its last round trip, whose last request may yet succeed.
             if let Patience::Wait(limit) = self.scenario.patience
@@ -253,14 +278,15 @@ impl Judge<'_> {
         let Arrivals::Loop { tasks, .. } = self.scenario.arrivals else { return None };
         let turns = match self.scenario.lock {
             _ if !self.has_queue() || self.scenario.names == Names::Private => return None,
-            Lock::BargingMutex | Lock::Registry => return None,
+            Lock::BargingMutex | Lock::Registry | Lock::Sets(_) => return None,
             // A client passes its lease on many times in one turn.
             Lock::Mutex | Lock::AllOf | Lock::Nested => 100,
             _ => 15,
         };
-        let mut grants: Vec<_> = self.calls.iter().filter(|it| it.grant().is_some()).collect();
+        let calls = || self.calls.iter().filter(|call| call.request.group == 0);
+        let mut grants: Vec<_> = calls().filter(|call| call.grant().is_some()).collect();
         grants.sort_by_key(|call| call.grant());
-        self.calls.iter().find_map(|call| {
+        calls().find_map(|call| {
             let from = call.started.max(self.calm[1].start);
             let to = call.result.as_ref().map_or(self.outcomes.stopped, |(at, _)| *at);
             let first = grants.partition_point(|other| other.granted_at() <= Some(from));

@@ -9,10 +9,10 @@ use std::{
 use fencelock_core::{Moment, StoreNow, StoreTime};
 use fencelock_store::{Clock, rt};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::yield_now, time::advance};
 
 use crate::{
-    scenario::{Link, Scenario, Service, StoreKind},
+    scenario::{Link, Scenario, Service, StoreKind, ms},
     server::Server,
 };
 
@@ -60,15 +60,13 @@ pub(crate) fn store_now(now: Moment) -> StoreNow {
 }
 
 impl Network {
-    /// Starts a network without latency on the current runtime.
+    /// Starts a network on the current runtime. It has no latency yet if clients could not connect.
     pub(crate) fn start(scenario: &Scenario) -> Arc<Self> {
         let servers = if scenario.store == StoreKind::Quorum { 3 } else { 1 };
+        let (round_trip, service) = (Duration::ZERO, Service::OneByOne(Duration::ZERO));
+        let instant = Link { round_trip, service, ..scenario.link };
         let state = State {
-            link: Link {
-                round_trip: Duration::ZERO,
-                service: Service::OneByOne(Duration::ZERO),
-                ..scenario.link
-            },
+            link: if scenario.is_beyond_first_timeout() { instant } else { scenario.link },
             servers: (0..servers).map(|_| Server::new(scenario.store)).collect(),
             is_refusing: false,
             loses_replies: false,
@@ -102,11 +100,20 @@ impl Network {
             let (next, action) = self.state().run_one(self.clock.now());
             match (next, action) {
                 (_, Some(action)) => action(),
-                (Some(next), None) => {
-                    _ = self.clock.timeout_at(next, self.changed.notified()).await;
-                }
+                (Some(next), None) => self.sleep_until(next).await,
                 (None, None) => {}
             }
+        }
+    }
+
+    /// Sleeps until `next`, or until an event is added.
+    async fn sleep_until(&self, next: Moment) {
+        let changed = self.changed.notified();
+        if next.saturating_since(self.clock.now()) >= ms(1) {
+            self.clock.timeout_at(next, changed).await;
+        } else if rt::first(changed, yield_now()).await.is_none() {
+            // Tokio's timers would round this up to a millisecond.
+            advance(next.saturating_since(self.clock.now())).await;
         }
     }
 }

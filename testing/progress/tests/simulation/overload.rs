@@ -31,6 +31,7 @@ fn burst(store: StoreKind, clients: usize, lock: Lock, names: Names) -> Scenario
         disturbance: Disturbance::None,
         disturbed_for: ms(0),
         closes: true,
+        neighbours: None,
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use crate::{
-    call::{self, Access, Process, Request},
+    call::{self, Access, Process, Request, Task},
     checks::Check,
     history::{History, Outcome},
     network::{Connection, Network, store_now},
@@ -46,10 +46,13 @@ pub(crate) struct Outcomes {
     pub(crate) stopped: Duration,
     /// The leases that a majority of the servers saw released, by their first name.
     pub(crate) releases: Vec<(String, Duration)>,
+    /// The longest time that a request waited at a server for others, apart from a stall.
+    pub(crate) longest_backlog: Duration,
 }
 
 struct Run {
     scenario: Scenario,
+    groups: Vec<Scenario>,
     network: Arc<Network>,
     processes: Vec<Process>,
     start: Instant,
@@ -74,7 +77,8 @@ impl Run {
     async fn connect(scenario: &Scenario) -> Self {
         let network = Network::start(scenario);
         let mut processes = Vec::new();
-        for client in 0..scenario.clients {
+        let has_own_client = scenario.neighbours.is_some_and(|it| it.has_own_client);
+        for client in 0..scenario.clients + usize::from(has_own_client) {
             let remote = |server| {
                 let remote = Remote::new(&network, Connection { client, server }, scenario.store);
                 Arc::new(remote) as Arc<dyn Store>
@@ -86,13 +90,14 @@ impl Run {
                 _ => remote(0),
             });
             // A client gives up on a store that it has never reached.
-            client.connect_now().await.expect("a network without latency");
+            client.connect_now().await.expect("a healthy store");
             let settings = RegistrySettings::default().expire_after(scenario.ttl);
             processes
                 .push(Process { registry: Registry::new(client.clone(), "", settings), client });
         }
         Self {
             scenario: scenario.clone(),
+            groups: scenario.groups(),
             network,
             processes,
             start: Instant::now(),
@@ -106,9 +111,9 @@ impl Run {
     async fn conduct(self: &Rc<Self>) -> Outcomes {
         let (scenario, timeline) = (&self.scenario, self.scenario.timeline());
         let bystander = self.processes[0].client.mutex(BYSTANDER).ttl(scenario.ttl);
-        let bystander = bystander.lock().await.expect("a network without latency");
+        let bystander = bystander.lock().await.expect("a healthy store");
         self.network.state().link = scenario.link;
-        spawn_local(Rc::clone(self).arrive());
+        (0..self.groups.len()).for_each(|group| _ = spawn_local(Rc::clone(self).arrive(group)));
         self.until(timeline.disturbed).await;
         self.disturb().await;
         self.until(timeline.end - timeline.period).await;
@@ -133,7 +138,8 @@ impl Run {
             .filter(|(token, _)| votes(*token) * 2 > servers.len())
             .map(|(_, (name, at))| (name.to_string(), at.saturating_since(start)))
             .collect();
-        Outcomes { history, last_requests, kept_bystander, stopped, releases }
+        let longest_backlog = servers.iter().map(|it| it.longest_backlog).max().expect("a server");
+        Outcomes { history, last_requests, kept_bystander, stopped, releases, longest_backlog }
     }
 
     fn now(&self) -> Duration {
@@ -163,19 +169,21 @@ impl Run {
         mean.mul_f64(self.random.borrow_mut().random_range(0.0..2.0))
     }
 
-    async fn arrive(self: Rc<Self>) {
-        let once = |task| {
+    async fn arrive(self: Rc<Self>, group: usize) {
+        let once = |number| {
             let run = Rc::clone(&self);
-            spawn_local(async move { run.call(task, task).await });
+            spawn_local(async move { run.call(Task { group, number }, number).await });
         };
-        match self.scenario.arrivals {
+        match self.groups[group].arrivals {
             Arrivals::Loop { tasks, pace } => {
-                (0..tasks).for_each(|task| _ = spawn_local(Rc::clone(&self).repeat(task, pace)));
+                for number in 0..tasks {
+                    spawn_local(Rc::clone(&self).repeat(Task { group, number }, pace));
+                }
             }
             Arrivals::Steady { interval }
             | Arrivals::Excess { interval }
             | Arrivals::Regular { interval } => {
-                let mut next = self.start;
+                let mut next = Instant::now();
                 for task in (0..).take_while(|_| !self.is_stopping.get()) {
                     once(task);
                     next += self.around(interval);
@@ -189,23 +197,23 @@ impl Run {
         }
     }
 
-    async fn repeat(self: Rc<Self>, task: u32, pace: Duration) {
+    async fn repeat(self: Rc<Self>, task: Task, pace: Duration) {
         let is_used_up = matches!(self.scenario.lock, Lock::Latch | Lock::Barrier);
         for round in (0..).take_while(|_| !self.is_stopping.get()) {
             let next = Instant::now() + self.around(pace).max(ms(1));
-            self.call(task, if is_used_up { round * 100 + task } else { task }).await;
+            self.call(task, task.number + if is_used_up { round * 100 } else { 0 }).await;
             if Instant::now() < next {
                 sleep_until(next).await;
             }
         }
     }
 
-    async fn call(&self, task: u32, private: u32) {
-        let request = Request::draw(&self.scenario, &mut self.random.borrow_mut(), task, private);
+    async fn call(&self, task: Task, private: u32) {
+        let request = Request::draw(&self.groups, &mut self.random.borrow_mut(), task, private);
         let is_blockable = self.scenario.disturbance == Disturbance::BlockedRuntime;
         let is_blockable = is_blockable && request.client == 0;
-        let hold = self.around(self.scenario.hold);
-        let mut call = pin!(self.lock_and_hold(&self.scenario, request, hold));
+        let hold = self.around(self.groups[task.group].hold);
+        let mut call = pin!(self.lock_and_hold(&self.groups[task.group], request, hold));
         let timeline = self.scenario.timeline();
         let mut unblocked = pin!(sleep_until(self.start + timeline.healed));
         self.active_calls.update(|count| count + 1);
@@ -251,8 +259,7 @@ impl Run {
         let Scenario { link, disturbance, disturbed_for, .. } = self.scenario;
         self.network.change(|state, now| match disturbance {
             Disturbance::Stall => {
-                let end = now.saturating_add(disturbed_for);
-                state.servers.iter_mut().for_each(|it| it.busy_until = it.busy_until.max(end));
+                state.servers.iter_mut().for_each(|it| it.stall(now.saturating_add(disturbed_for)));
             }
             Disturbance::Outage => {
                 state.is_refusing = true;

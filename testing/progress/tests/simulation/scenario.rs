@@ -107,6 +107,16 @@ pub(crate) enum Disturbance {
     BlockedRuntime,
 }
 
+/// A second group of callers, which makes a few calls on the same names in another way.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Neighbours {
+    pub(crate) lock: Lock,
+    pub(crate) patience: Patience,
+    pub(crate) arrivals: Arrivals,
+    pub(crate) hold: Duration,
+    pub(crate) has_own_client: bool,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
@@ -124,6 +134,18 @@ pub(crate) struct Scenario {
     pub(crate) disturbed_for: Duration,
     /// Whether the clients are closed under load, rather than left to finish.
     pub(crate) closes: bool,
+    pub(crate) neighbours: Option<Neighbours>,
+}
+
+impl Patience {
+    /// Returns the limit that the caller tells the client.
+    pub(crate) const fn wait_limit(self) -> Option<Duration> {
+        match self {
+            Self::Wait(limit) => Some(limit),
+            Self::OneAttempt => Some(Duration::ZERO),
+            Self::Unlimited | Self::Timeout(_) => None,
+        }
+    }
 }
 
 /// The phases of a run, as times since its start.
@@ -148,7 +170,10 @@ impl Scenario {
         let random = &mut StdRng::seed_from_u64(seed);
         let store =
             pick(random, &[HandOffs, HandOffs, HandOffs, PolledQueue, Hints, Polled, Quorum]);
-        let round_trip = ms(pick(random, &[1, 1, 5, 20, 60, 160, 160, 300, 300, 1_200, 2_000]));
+        let round_trip = match random.random_bool(0.6) {
+            true => Duration::from_micros(pick(random, &[200, 500, 1_000, 2_000, 5_000, 5_000])),
+            false => ms(pick(random, &[20, 20, 60, 60, 160, 300, 1_200, 2_000])),
+        };
         let service = match random.random_range(0..4) {
             0 if round_trip <= ms(300) => Service::Batches(round_trip),
             1 => Service::OneByOne(ms(2)),
@@ -194,11 +219,12 @@ impl Scenario {
             arrivals: Arrivals::Burst { calls: 0 },
             patience: Patience::Unlimited,
             ttl,
-            hold: pick(random, &[ms(0), ms(0), ms(1), ms(20), round_trip, ms(3_500)]),
+            hold: pick(random, &[ms(0), ms(0), ms(1), ms(20), ms(200), round_trip, ms(3_500)]),
             drops_guards: random.random_bool(0.3),
             disturbance,
             disturbed_for: ms(0),
             closes: random.random_bool(0.5),
+            neighbours: None,
         };
         scenario.draw_load(random);
         // These variants are drawn last, because they carry the same load.
@@ -207,10 +233,63 @@ impl Scenario {
             Lock::Reentrant => pick(random, &[lock, lock, Lock::Election]),
             _ => lock,
         };
-        if random.random_bool(0.1) {
+        if !matches!(lock, Lock::Latch | Lock::Barrier) && random.random_bool(0.5) {
+            scenario.draw_neighbours(random);
+        } else if random.random_bool(0.1) {
             scenario.overload();
         }
         scenario
+    }
+
+    /// Returns a scenario for each group of callers. Only the first one's timeline applies.
+    pub(crate) fn groups(&self) -> Vec<Self> {
+        let second =
+            self.neighbours.map(|Neighbours { lock, patience, arrivals, hold, .. }| Self {
+                lock,
+                patience,
+                arrivals,
+                hold,
+                ..self.clone()
+            });
+        std::iter::once(self.clone()).chain(second).collect()
+    }
+
+    /// Adds a second group. Callers affect each other only in a queue, so the load is often heavy.
+    fn draw_neighbours(&mut self, random: &mut StdRng) {
+        let limit = (self.cycle() * 5).max(ms(pick(random, &[300, 1_000])));
+        if self.names == Names::Private {
+            self.names = Names::Shared(1);
+        }
+        if let Arrivals::Steady { interval } = self.arrivals {
+            self.arrivals = Arrivals::Steady { interval: interval.max(self.cost() * 2) };
+        }
+        if self.lock != Lock::Enqueued && random.random_bool(0.5) {
+            self.patience = pick(random, &[Patience::Wait(limit), Patience::Timeout(limit)]);
+            self.arrivals =
+                Arrivals::Steady { interval: self.excess_interval().max(self.cost() * 2) };
+            self.overload();
+        }
+        let lock = match (self.lock, self.names) {
+            (Lock::Sets(_) | Lock::AllOf, _) => {
+                pick(random, &[self.lock, Lock::Mutex, Lock::Mutex])
+            }
+            (Lock::Mutex | Lock::StrictMutex, Names::Shared(2..))
+                if self.store != StoreKind::Hints =>
+            {
+                pick(random, &[self.lock, Lock::Sets(2), Lock::Sets(2), Lock::AllOf])
+            }
+            _ => self.lock,
+        };
+        let waits = [limit / 6, limit * 3 / 2, limit * 3, limit * 3].map(Patience::Wait);
+        let others = [Patience::Unlimited, Patience::Timeout(limit * 3)];
+        let interval = (self.timeline().end / 100).max(self.cycle() * 2);
+        self.neighbours = Some(Neighbours {
+            lock,
+            patience: pick(random, &[&waits[..], &others].concat()),
+            arrivals: Arrivals::Loop { tasks: 4, pace: interval * 4 },
+            hold: pick(random, &[ms(0), self.hold]),
+            has_own_client: random.random_bool(0.3),
+        });
     }
 
     fn draw_lock(random: &mut StdRng, store: StoreKind) -> Lock {
@@ -265,12 +344,20 @@ impl Scenario {
         // An enqueued call keeps its position, so no hand-off can skip it.
         let gives_up = matches!(self.patience, Patience::Wait(_) | Patience::Timeout(_))
             && self.lock != Lock::Enqueued;
-        let interval =
-            (self.cycle() / 10).max(self.service_time() * 20).max(self.timeline().end / 3_000);
+        let interval = self.excess_interval();
         if gives_up && matches!(self.arrivals, Arrivals::Steady { interval: old } if interval < old)
         {
             self.arrivals = Arrivals::Excess { interval };
         }
+    }
+
+    fn excess_interval(&self) -> Duration {
+        (self.cycle() / 10).max(self.service_time() * 20).max(self.timeline().end / 3_000)
+    }
+
+    /// Returns `true` if the store is too slow for the default timeout of a client's first request.
+    pub(crate) fn is_beyond_first_timeout(&self) -> bool {
+        self.request_time() > ms(if self.store == StoreKind::Quorum { 180 } else { 750 })
     }
 
     pub(crate) fn has_queue(&self) -> bool {

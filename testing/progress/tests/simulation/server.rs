@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use fencelock_core::{
@@ -21,7 +22,9 @@ pub(crate) struct Server {
     pub(crate) table: LockTable,
     pub(crate) subscribers: BTreeMap<ListenerId, Subscriber>,
     /// When the last accepted request ends, or the stall does.
-    pub(crate) busy_until: Moment,
+    busy_until: Moment,
+    stalled_until: Moment,
+    pub(crate) longest_backlog: Duration,
     /// When the last batch starts, after which no request can join it.
     batch_start: Moment,
     /// The waiters that a release notifies, on a store with hints.
@@ -40,6 +43,8 @@ impl Server {
             table: LockTable::default(),
             subscribers: BTreeMap::new(),
             busy_until: Moment::START,
+            stalled_until: Moment::START,
+            longest_backlog: Duration::ZERO,
             batch_start: Moment::START,
             hinted: BTreeMap::new(),
             hints: Vec::new(),
@@ -57,7 +62,13 @@ impl Server {
                 self.busy_until = self.batch_start.saturating_add(span);
             }
         }
+        let backlog = self.batch_start.saturating_since(now.max(self.stalled_until));
+        self.longest_backlog = self.longest_backlog.max(backlog);
         self.busy_until
+    }
+
+    pub(crate) fn stall(&mut self, until: Moment) {
+        (self.busy_until, self.stalled_until) = (self.busy_until.max(until), until);
     }
 
     pub(crate) fn acquire(&mut self, mut request: AcquireRequest, now: StoreNow) -> Acquired {
