@@ -59,6 +59,8 @@ pub struct Holder {
     /// Whether `fencing_token` is left from an earlier grant, because the store has not accepted
     /// one from this holder. Always `false` for a shared lock.
     pub fence_inherited: bool,
+    /// Whether the name is only reserved, for a waiter that has yet to be granted its lock.
+    pub reserved: bool,
     /// The end of the holder's reserved range of fencing tokens, if any.
     pub last_fence: Option<FencingToken>,
     /// The lease's remaining time. `None` if another tool wrote it without an expiry.
@@ -89,6 +91,7 @@ impl Holder {
             metadata: Metadata::default(),
             fencing_token: None,
             fence_inherited: false,
+            reserved: false,
             last_fence: None,
             remaining,
             waiting: 0,

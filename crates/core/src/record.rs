@@ -180,6 +180,7 @@ impl Record {
         holder.fencing_token = self.own_fence();
         holder.last_fence = self.fencing_token;
         holder.fence_inherited = !self.fence_by_token && self.fencing_token.is_some();
+        holder.reserved = !self.fence_by_token;
         holder.revoked = self.revoked;
         holder.unattended = self.unattended;
         holder

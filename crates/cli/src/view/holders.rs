@@ -89,7 +89,8 @@ pub(super) fn describe_one(holder: &HolderView) -> String {
     let enclosing =
         nesting::is_holder(holder).then(|| "(the enclosing `fencelock run`)".to_owned());
     let known = identity(holder.pid, holder.host.as_deref(), holder.label.as_deref());
-    let known: Vec<String> = known.chain(enclosing).collect();
+    let reserved = holder.reserved.then(|| "(reserved while it waits for other names)".to_owned());
+    let known: Vec<String> = known.chain(enclosing).chain(reserved).collect();
     if known.is_empty() { "an unknown holder".to_owned() } else { known.join(" ") }
 }
 

@@ -51,6 +51,9 @@ pub struct HolderView {
     pub revoked: bool,
     /// Whether the lease is left to expire without automatic renewal.
     pub unattended: bool,
+    /// Whether the name is only reserved, briefly, for a caller that waits for several names.
+    /// The fencing token is then that of the last grant, and `since` is `None`.
+    pub reserved: bool,
     /// Details of a shared lock. `None` if the lock is exclusive.
     ///
     /// If set, the other fields describe the most recent holder, except for these: `remaining`
@@ -103,7 +106,7 @@ impl HolderView {
             pid: fields.pid,
             permits: (holder.kind == Kind::Semaphore).then(|| fields.permits.unwrap_or(1)),
             label: fields.label,
-            since: holder.fencing_token.and_then(since),
+            since: holder.fencing_token.filter(|_| !holder.reserved).and_then(since),
             metadata: fields.user,
             token_hash: holder.proof.as_ref().map(|proof| hash(proof.reveal())),
             fencing_token: holder.fencing_token.filter(|_| has_fence),
@@ -112,6 +115,7 @@ impl HolderView {
             waiting: holder.waiting,
             revoked: holder.revoked,
             unattended: holder.unattended,
+            reserved: holder.reserved,
             sharing: holder.sharing.as_ref().map(|sharing| Box::new(SharingView::of(sharing))),
         }
     }
@@ -127,6 +131,7 @@ impl HolderView {
             }
             Kind::Latch => format!("{used} of {limit} steps completed"),
             Kind::Barrier => format!("fewer than {limit} parties arrived"),
+            _ if self.reserved => format!("reserved for a waiter with several names: {self}"),
             _ => format!("held by {self}"),
         }
     }

@@ -280,7 +280,7 @@ impl Ballot {
         ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
         let missing = self.quorum.needed.saturating_sub(count(results, is_granted)).max(1);
         shown.holder.remaining = ends.get(missing - 1).or(ends.last()).copied().flatten();
-        shown.holder.waiting = 0;
+        (shown.holder.waiting, shown.holder.reserved) = (0, false);
         Some(shown)
     }
 

@@ -141,6 +141,8 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
     // A healed node must get the highest token that any node has.
     holder.last_fence =
         views.iter().filter_map(|view| view.last_fence.max(view.fencing_token)).max();
+    // A node that has yet to accept the holder's fencing token cannot tell it from a waiter.
+    holder.reserved = false;
     holder.waiting = 0;
     holder.revoked = views.iter().any(|view| view.revoked);
     holder.unattended = views.iter().all(|view| view.unattended);

@@ -228,7 +228,8 @@ impl<'a> Fields<'a> {
         }
         holder.fencing_token = first_fence.filter(|_| is_own).or(last_fence);
         holder.last_fence = last_fence;
-        holder.fence_inherited = !is_own && last_fence.is_some() && marks & 4 == 0;
+        holder.reserved = !is_own && marks & 4 == 0;
+        holder.fence_inherited = holder.reserved && last_fence.is_some();
         holder.revoked = marks & 1 != 0;
         holder.unattended = marks & 2 != 0;
         if marks & 4 != 0 {
