@@ -5,7 +5,9 @@ use std::{
     time::Duration,
 };
 
-/// The durations of the last two answered requests.
+use fencelock_core::Moment;
+
+/// The durations of the last answered requests.
 ///
 /// Concurrent updates may lose a sample, which the next reply replaces anyway.
 #[derive(Debug, Default)]
@@ -14,6 +16,11 @@ pub struct RoundTrip {
     answered: [AtomicU64; 2],
     /// The longest request that timed out since the last reply, in nanoseconds.
     unanswered: AtomicU64,
+    /// The shortest duration in each of the last rounds, encoded like `answered`. A round starts with
+    /// the first request that is sent after a reply of the previous one.
+    rounds: [AtomicU64; 4],
+    /// When the newest round got its first reply, in nanoseconds.
+    round_answered: AtomicU64,
 }
 
 impl RoundTrip {
@@ -23,6 +30,32 @@ impl RoundTrip {
         self.answered[0].store(sample, Relaxed);
         self.answered[1].store(if previous == 0 { sample } else { previous }, Relaxed);
         self.unanswered.store(0, Relaxed);
+    }
+
+    /// Records a reply to a request that was sent at `sent`, also for [`shortest`](Self::shortest).
+    pub fn measured(&self, sent: Moment, took: Duration) {
+        self.answered(took);
+        let sample = nanos(took).saturating_add(1);
+        if sent.as_nanos() < self.round_answered.load(Relaxed) {
+            self.rounds[0].fetch_min(sample, Relaxed);
+            return;
+        }
+        self.rounds.iter().fold(sample, |newer, round| {
+            let older = round.load(Relaxed);
+            round.store(newer, Relaxed);
+            older
+        });
+        self.round_answered.store(sent.saturating_add(took).as_nanos(), Relaxed);
+    }
+
+    /// Returns the shortest recent round trip, or `None` if none was [measured](Self::measured).
+    ///
+    /// It rises only after four slow requests in sequence. A stall does not raise it, however many
+    /// requests were waiting for the store.
+    #[must_use]
+    pub fn shortest(&self) -> Option<Duration> {
+        let samples = self.rounds.iter().filter_map(|round| round.load(Relaxed).checked_sub(1));
+        samples.min().map(Duration::from_nanos)
     }
 
     /// Records a request that got no reply in time.
@@ -73,6 +106,26 @@ mod tests {
             estimate.typical().as_millis()
         });
         assert_eq!(typical, [20, 20, 900, 5]);
+    }
+
+    #[test]
+    fn shortest_round_trip_follows_distance_but_not_stalls() {
+        let stall: Vec<_> = (0..100).map(|index| (10 + index, 2_500 - index)).collect();
+        for (requests, expected) in [
+            (&[][..], None),
+            (&[(0, 300)], Some(300)),
+            (&[(0, 300), (10, 1)], Some(1)),
+            (&[&[(0, 1)], &stall[..]].concat(), Some(1)),
+            (&[(0, 1), (3_600_000, 900), (3_601_000, 900), (3_602_000, 900)], Some(1)),
+            (&[(0, 1), (10, 300), (310, 200), (510, 300), (810, 300)], Some(200)),
+        ] {
+            let estimate = RoundTrip::default();
+            for &(sent, took) in requests {
+                estimate
+                    .measured(Moment::from_nanos(sent * 1_000_000), Duration::from_millis(took));
+            }
+            assert_eq!(estimate.shortest(), expected.map(Duration::from_millis), "{requests:?}");
+        }
     }
 
     #[test]
