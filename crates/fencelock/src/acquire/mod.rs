@@ -111,8 +111,8 @@ pub(crate) async fn lock(
     let mut trace = AcquireTrace::begin(context, plan, options.class);
     let span = trace.span();
     let mut wait = WaitState::new(context, options, plan, &mut trace);
-    let mut call =
-        WaitingCall::new(context, plan.names(), wait.start.saturating_sub(options.waited));
+    let called = wait.start.saturating_sub(options.waited);
+    let mut call = WaitingCall::new(context, plan.names(), called, options.wait_limit());
     wait.has_turn = Some(&mut call.has_turn);
     // The grant of a part counts once its caller has all the others, and a re-entry is no turn.
     let is_turn = !options.is_part && !context.owners.is_nested(plan.names(), plan.mode());
@@ -129,7 +129,8 @@ async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result
         plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();
     // A wrong inference would cost the call its position.
     let is_strict = options.order == Order::Strict && wait.is_ordered();
-    let mut timeout = ExpectedTimeout::of(context, plan.names(), start, end)
+    let called = start.saturating_sub(options.waited);
+    let mut timeout = ExpectedTimeout::of(context, plan.names(), called, options.wait_limit())
         .filter(|_| can_restart && !is_strict);
     let is_temporary =
         |error: &Error| error.is_wait_expired() || error.retry() == RetryAdvice::Later;

@@ -21,7 +21,7 @@ pub(crate) struct LockOptions {
     pub(crate) ttl: Duration,
     /// `None` waits without a limit, but gives up sooner on a store that cannot be used.
     pub(crate) wait: Option<Wait>,
-    /// How long the caller has already waited elsewhere.
+    /// How much of `wait` the caller has already spent elsewhere.
     pub(crate) waited: Duration,
     /// Whether this is one of several locks that a single call acquires.
     pub(crate) is_part: bool,
@@ -75,5 +75,9 @@ impl LockOptions {
             on_store_error: None,
             class: Class::default(),
         }
+    }
+
+    pub(crate) fn wait_limit(&self) -> Option<Duration> {
+        self.wait.and_then(Wait::limit)
     }
 }

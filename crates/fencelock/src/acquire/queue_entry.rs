@@ -248,7 +248,7 @@ impl QueueEntry {
         let Some(claim) = &self.claim else { return Ok(None) };
         let tried_at = self.context.clock.now();
         wait.set_has_turn(true);
-        let Err(mut error) = claim.extend(&self.plan).await else {
+        let Err(mut error) = claim.extend(wait).await else {
             return Ok(self.claim.take().map(Claim::into_guard));
         };
         if error.retry() == RetryAdvice::Later {
@@ -267,7 +267,7 @@ impl QueueEntry {
         let round_trip = context.round_trip.typical();
         let keep_for = match plan.names().len() {
             1 => Duration::ZERO,
-            _ => self.reservations.keep_for(round_trip, plan.claim),
+            _ => reservations::keep_for(context.round_trip.shortest().unwrap_or_default()),
         };
         // A latch or barrier hands nothing over, and a local follower inherits the entry.
         let stays = wait.end == Moment::NEVER
@@ -293,7 +293,7 @@ impl QueueEntry {
     fn finish(&mut self) {
         self.pending = None;
         self.schedule = Schedule::default();
-        self.reservations.on_new_token();
+        self.reservations = Reservations::default();
         self.is_racing = false;
     }
 }

@@ -55,6 +55,8 @@ pub(crate) struct WaitState<'a> {
     pub(super) trace: &'a mut AcquireTrace,
     pub(super) start: Moment,
     pub(super) end: Moment,
+    /// Whether the caller asked for one attempt, rather than for a wait.
+    is_try: bool,
     /// The last known holder, and when the store reported it.
     seen: Option<(BusyView, Moment)>,
     /// Whether the store has replied to this caller that the lock is busy.
@@ -108,11 +110,15 @@ impl<'a> WaitState<'a> {
         trace: &'a mut AcquireTrace,
     ) -> Self {
         let start = context.clock.now();
-        let limit = options.wait.unwrap_or_default().limit();
-        let end = limit.map_or(Moment::NEVER, |wait| start.saturating_add(wait));
-        // A wait that is too short for a reply gets a whole attempt, as a wait of zero does.
-        let is_brief = limit.is_some_and(|wait| !wait.is_zero() && wait < context.fair_try());
-        let extension = is_brief.then(|| context.call_limit_from(start, Moment::NEVER));
+        let limit = options.wait_limit();
+        let left = limit.map(|limit| limit.saturating_sub(options.waited));
+        let end = left.map_or(Moment::NEVER, |left| start.saturating_add(left));
+        // A wait that is too short for a reply gets a real attempt, which may have to connect.
+        let is_brief = left.is_some_and(|left| !left.is_zero() && left < context.fair_try());
+        let extension = is_brief.then(|| match context.round_trip.shortest() {
+            Some(_) => start.saturating_add(context.fair_try()),
+            None => context.call_limit_from(start, Moment::NEVER),
+        });
         let long_wait = match plan.mode().kind().is_held() && !options.is_standby {
             true => LongWait::new(context, start.saturating_sub(options.waited)),
             false => LongWait::EXEMPT,
@@ -125,6 +131,7 @@ impl<'a> WaitState<'a> {
             trace,
             start,
             end,
+            is_try: limit == Some(Duration::ZERO),
             seen: None,
             was_refused: false,
             has_waited: false,
@@ -151,7 +158,7 @@ impl<'a> WaitState<'a> {
         trace: &'a mut AcquireTrace,
     ) -> Self {
         let wait = Self::new(context, options, plan, trace);
-        Self { end: wait.start, delay: Delay::default(), ..wait }
+        Self { end: wait.start, is_try: true, delay: Delay::default(), ..wait }
     }
 
     /// Prepares to wait again until `end`, after the call has left every queue.
@@ -226,7 +233,7 @@ impl<'a> WaitState<'a> {
     /// Returns the latest deadline for a request. A single attempt gets the whole request timeout.
     pub(super) fn request_limit(&self) -> Moment {
         if self.is_single_attempt() {
-            self.attempt_end.unwrap_or(Moment::NEVER)
+            self.attempt_end.unwrap_or(Moment::NEVER).min(self.cutoff())
         } else {
             self.limit()
         }
@@ -311,7 +318,16 @@ impl<'a> WaitState<'a> {
             let discovery = context.was_answered().then_some(context.settings.discovery);
             self.give_up(since.saturating_add(discovery.unwrap_or_default()))
         };
-        self.delay.extension.map_or(limit, |extension| limit.max(extension))
+        self.delay.extension.map_or(limit, |extension| limit.max(extension.min(self.cutoff())))
+    }
+
+    /// Returns when the call must return, whatever it is doing.
+    pub(super) fn cutoff(&self) -> Moment {
+        let is_connected = self.context.round_trip.shortest().is_some();
+        match is_connected && !self.is_try && self.delay.resumed <= self.end {
+            true => self.end.saturating_add(self.context.fair_try()),
+            false => Moment::NEVER,
+        }
     }
 
     /// Subscribes on this runtime. Returns `None` if that fails or the wait ends first.
@@ -349,7 +365,7 @@ impl<'a> WaitState<'a> {
         (self.was_refused, self.has_waited, self.failures) = (true, true, Failures::default());
         // The release of a set does not tell whether it ended a reservation. A set that finds one
         // instead of a holder has seen the turn of an earlier set, which serves as well.
-        self.set_has_turn(self.plan.names().len() > 1 && busy.holder.fence_inherited);
+        self.set_has_turn(self.plan.names().len() > 1 && busy.holder.reserved);
         self.followers().for_each(|followers| followers.saw(&view, now, &self.mailbox));
         // The holder's own tasks may be waiting behind this one.
         if let Some(owner) = busy.holder.sharing.as_ref().and_then(|it| it.owner.as_ref())

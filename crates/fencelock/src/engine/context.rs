@@ -185,7 +185,7 @@ impl Context {
         match &result {
             Ok(reply) => {
                 self.note_reached();
-                self.round_trip.answered(took);
+                self.round_trip.measured(sent, took);
                 // Clocks of several servers differ without any of them having stepped.
                 if let Some(at) = reply.at.filter(|_| self.one_clock) {
                     self.learn_offset(at, sent, received);
@@ -330,7 +330,7 @@ impl Context {
 
     /// Returns the time that an attempt deserves. One that is cut off sooner is no sign of an outage.
     pub(crate) fn fair_try(&self) -> Duration {
-        FAIR_TRY.max(self.round_trip.typical().saturating_mul(4))
+        FAIR_TRY.max(self.round_trip.shortest().unwrap_or_default().saturating_mul(4))
     }
 
     /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.

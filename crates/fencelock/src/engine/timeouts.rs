@@ -3,7 +3,7 @@
 //! In a queue that is longer than its callers' timeout, the first waiter is always about to give up,
 //! and every grant can arrive too late. A wait limit avoids that, because the store skips a waiter
 //! that is near its limit. Once most turns have been wasted for a whole timeout, new calls therefore
-//! leave the queue shortly before that timeout.
+//! leave the queue shortly before that timeout, if they have the wait limit of the cancelled ones.
 //!
 //! A wrong inference makes calls fail, so any doubt ends it: a call that outlives the timeout, a
 //! prompt grant, or many timeouts without any grant.
@@ -24,18 +24,18 @@ use crate::types::Error;
 pub(super) struct CallerTimeouts(Mutex<HashMap<LockName, Backlog>>);
 
 impl CallerTimeouts {
-    fn cancelled(&self, names: &Names, waited: Duration, now: Moment) {
+    fn cancelled(&self, names: &Names, call: Cancelled, now: Moment) {
         let mut all = self.all();
         for name in names {
             if let Some(backlog) = all.get_mut(name).filter(|it| it.is_current(now)) {
-                backlog.cancelled(waited, now);
+                backlog.cancelled(call, now);
                 continue;
             }
             if all.len() >= MAX_NAMES {
                 let is_needed = |it: &Backlog| it.is_current(now) && it.turns != Turns::Used;
                 *all = all.drain().filter(|(_, it)| is_needed(it)).take(MAX_NAMES / 2).collect();
             }
-            all.insert(name.clone(), Backlog::new(waited, now));
+            all.insert(name.clone(), Backlog::new(call, now));
         }
     }
 
@@ -61,13 +61,19 @@ pub(crate) struct WaitingCall<'a> {
     context: &'a Context,
     names: &'a Names,
     start: Moment,
+    limit: Option<Duration>,
     /// Whether a cancellation would waste a turn that its clean-up does not reveal.
     pub(crate) has_turn: bool,
 }
 
 impl<'a> WaitingCall<'a> {
-    pub(crate) const fn new(context: &'a Context, names: &'a Names, start: Moment) -> Self {
-        Self { context, names, start, has_turn: false }
+    pub(crate) const fn new(
+        context: &'a Context,
+        names: &'a Names,
+        start: Moment,
+        limit: Option<Duration>,
+    ) -> Self {
+        Self { context, names, start, limit, has_turn: false }
     }
 
     pub(crate) fn end(self, is_granted: bool) {
@@ -86,7 +92,8 @@ impl Drop for WaitingCall<'_> {
         // In a forked child, a thread of the parent may have held the mutex.
         if !self.context.is_forked() {
             let (timeouts, now) = (&self.context.timeouts, self.context.clock.now());
-            timeouts.cancelled(self.names, now.saturating_since(self.start), now);
+            let call = Cancelled { limit: self.limit, waited: now.saturating_since(self.start) };
+            timeouts.cancelled(self.names, call, now);
             if self.has_turn {
                 timeouts.wasted(self.names, now);
             }
@@ -102,17 +109,26 @@ pub(crate) struct ExpectedTimeout {
 }
 
 impl ExpectedTimeout {
-    /// Returns the period for a call that may wait from `start` to `end`, if there is one.
-    pub(crate) fn of(context: &Context, names: &Names, start: Moment, end: Moment) -> Option<Self> {
+    /// Returns the period for a call with this start and wait limit, if there is one.
+    pub(crate) fn of(
+        context: &Context,
+        names: &Names,
+        start: Moment,
+        limit: Option<Duration>,
+    ) -> Option<Self> {
         let mut timeout = None;
-        context.timeouts.each(names, start, |backlog| timeout = timeout.max(backlog.inferred()));
+        context
+            .timeouts
+            .each(names, start, |backlog| timeout = timeout.max(backlog.inferred(limit)));
         let timeout = timeout?;
         // The last attempt must end in time, and the callers' timeouts vary a little.
         let (at, tolerance) = (start.saturating_add(timeout), context.fair_try().saturating_mul(2));
         let margin = tolerance.min(timeout / 8).max(context.round_trip.typical().saturating_mul(8));
         let (from, until) =
             (at.saturating_sub(margin.min(timeout / 2)), at.saturating_add(tolerance));
-        (until < end).then_some(Self { from, until })
+        limit
+            .is_none_or(|limit| until < start.saturating_add(limit))
+            .then_some(Self { from, until })
     }
 
     pub(crate) fn contains(self, now: Moment) -> bool {
@@ -128,9 +144,15 @@ impl ExpectedTimeout {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Cancelled {
+    limit: Option<Duration>,
+    waited: Duration,
+}
+
 struct Backlog {
-    /// How long the last few cancelled calls had waited.
-    waits: [Duration; 4],
+    /// The last few cancelled calls.
+    calls: [Cancelled; 4],
     /// The last cancellation or, once the timeout is inferred, the last grant.
     seen: Moment,
     turns: Turns,
@@ -149,13 +171,13 @@ enum Turns {
 }
 
 impl Backlog {
-    const fn new(waited: Duration, now: Moment) -> Self {
-        Self { waits: [waited; 4], seen: now, turns: Turns::Used }
+    const fn new(call: Cancelled, now: Moment) -> Self {
+        Self { calls: [call; 4], seen: now, turns: Turns::Used }
     }
 
     /// Returns the longest wait, because calls are also cancelled early for other reasons.
     fn timeout(&self) -> Duration {
-        self.waits.into_iter().max().unwrap_or_default()
+        self.calls.iter().map(|call| call.waited).max().unwrap_or_default()
     }
 
     /// A client that makes only a small share of the calls sees the backlog only now and then.
@@ -164,13 +186,14 @@ impl Backlog {
         now.saturating_since(self.seen) < self.timeout().saturating_mul(timeouts)
     }
 
-    fn inferred(&self) -> Option<Duration> {
-        (self.turns == Turns::Inferred).then_some(self.timeout())
+    fn inferred(&self, limit: Option<Duration>) -> Option<Duration> {
+        let alike = self.calls.iter().filter(|call| call.limit == limit);
+        alike.map(|call| call.waited).max().filter(|_| self.turns == Turns::Inferred)
     }
 
-    fn cancelled(&mut self, waited: Duration, now: Moment) {
-        self.waits.rotate_right(1);
-        self.waits[0] = waited;
+    fn cancelled(&mut self, call: Cancelled, now: Moment) {
+        self.calls.rotate_right(1);
+        self.calls[0] = call;
         if self.turns != Turns::Inferred {
             self.seen = now;
         }
@@ -206,23 +229,25 @@ mod tests {
 
     /// Applies one event every quarter of the timeout, and returns what is inferred afterwards.
     fn inferred_after(events: &str) -> Option<Duration> {
-        let (mut backlog, mut now) = (Backlog::new(TIMEOUT, Moment::START), Moment::START);
+        let after = |waited| Cancelled { limit: None, waited };
+        let (mut backlog, mut now) = (Backlog::new(after(TIMEOUT), Moment::START), Moment::START);
         for event in events.split(' ') {
             now = now.saturating_add(TIMEOUT / 4);
             match event {
                 "wasted" => {
-                    backlog.cancelled(TIMEOUT, now);
+                    backlog.cancelled(after(TIMEOUT), now);
                     backlog.wasted(now);
                 }
-                "timeout" => backlog.cancelled(TIMEOUT, now),
-                "abort" => backlog.cancelled(TIMEOUT / 4, now),
-                "late" => backlog.cancelled(TIMEOUT * 50, now),
+                "timeout" => backlog.cancelled(after(TIMEOUT), now),
+                "abort" => backlog.cancelled(after(TIMEOUT / 4), now),
+                "late" => backlog.cancelled(after(TIMEOUT * 50), now),
                 "slow" => backlog.granted(TIMEOUT / 4 * 3, now),
                 "fast" => backlog.granted(Duration::ZERO, now),
                 _ => unreachable!("{event}"),
             }
         }
-        backlog.inferred().filter(|_| backlog.is_current(now))
+        assert_eq!(backlog.inferred(Some(TIMEOUT * 2)), None, "another wait limit");
+        backlog.inferred(None).filter(|_| backlog.is_current(now))
     }
 
     #[test]

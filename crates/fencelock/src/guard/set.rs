@@ -13,6 +13,8 @@ use std::{
     time::Duration,
 };
 
+use fencelock_core::Moment;
+
 use super::{Guard, Released};
 use crate::types::Error;
 
@@ -21,8 +23,7 @@ use crate::types::Error;
 pub(crate) struct GuardSet(Vec<Guard>);
 
 impl GuardSet {
-    /// The time allowed for a rollback. A healthy store needs less, and more would overrun the
-    /// caller's wait limit.
+    /// The time allowed for a rollback. A healthy store needs less.
     const ROLL_BACK_LIMIT: Duration = Duration::from_millis(250);
 
     pub(crate) fn push(&mut self, guard: Guard) {
@@ -58,10 +59,11 @@ impl GuardSet {
         }
     }
 
-    /// Releases an incomplete set, leaving slow releases to the keeper.
-    pub(crate) async fn roll_back(self) {
+    /// Releases an incomplete set, leaving slow releases to the keeper, at `by` at the latest.
+    pub(crate) async fn roll_back(self, by: Moment) {
         let Some(context) = self.0.last().map(|guard| Arc::clone(guard.context())) else { return };
-        context.clock.timeout(Self::ROLL_BACK_LIMIT, Box::pin(self.release())).await;
+        let limit = by.saturating_since(context.clock.now()).min(Self::ROLL_BACK_LIMIT);
+        context.clock.timeout(limit, Box::pin(self.release())).await;
     }
 }
 

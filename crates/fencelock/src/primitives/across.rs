@@ -16,7 +16,7 @@ use fencelock_core::{FencingToken, LossReason, Moment, Names, RaiseFenceRequest,
 use super::{
     Mutex,
     run_span::RunSpan,
-    sequence::{lock_all, try_lock_all},
+    sequence::{end_of, lock_all, try_lock_all},
 };
 use crate::{
     acquire::Attempt,
@@ -82,9 +82,8 @@ impl AcrossSlots {
     /// # Ok(()) }
     /// ```
     pub async fn lock(&self) -> Result<AcrossGuard, Error> {
-        let (wait, now) = (self.mutex.options.wait, self.context().clock.now());
-        let limit = wait.unwrap_or_default().limit().filter(|limit| !limit.is_zero());
-        let end = limit.map_or(Moment::NEVER, |limit| now.saturating_add(limit));
+        let wait = self.mutex.options.wait;
+        let end = end_of(self.context().clock.now(), wait);
         self.joined(self.with_parts(|parts| lock_all(parts, wait)).await?, end).await
     }
 
@@ -257,7 +256,9 @@ async fn raise(
     let mut failures = Failures::default();
     loop {
         guard.check_live()?;
-        let by = context.patient_limit(context.clock.now(), guard.deadline());
+        let now = context.clock.now();
+        let cutoff = end.max(now).saturating_add(context.fair_try());
+        let by = context.patient_limit(now, guard.deadline().min(cutoff));
         let response = context.call(context.store.raise_fence(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             Ok(Raised::Raised) => return Ok(None),

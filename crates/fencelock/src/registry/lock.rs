@@ -218,14 +218,13 @@ impl RegistryLock {
         let start = clock.now();
         let end = start.saturating_add(wait);
         let mut place = self.shared.queue.head(context, names, end).await?;
-        let timeout = ExpectedTimeout::of(context, names, start, end);
+        let timeout = ExpectedTimeout::of(context, names, start, Some(wait));
         if let Some(timeout) = timeout.filter(|timeout| timeout.contains(clock.now())) {
             drop(place);
             timeout.outlive(context, names).await?;
             place = self.shared.queue.head(context, names, end).await?;
         }
-        let left = end.saturating_since(clock.now());
-        let mut mutex = mutex.clone().wait(Wait::For(left));
+        let mut mutex = mutex.clone().wait(wait);
         mutex.options.waited = clock.now().saturating_since(start);
         Ok((mutex, place))
     }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use fencelock_store::StoreError;
+
 use crate::{
-    acquire::plan::Plan,
+    acquire::{plan::Plan, wait_state::WaitState},
     guard::Guard,
     types::{Error, Renew},
 };
@@ -20,13 +22,19 @@ impl Claim {
     }
 
     /// Renews the lease for the full TTL if that cannot be left to the keeper.
-    pub(super) async fn extend(&self, plan: &Plan) -> Result<(), Error> {
+    pub(super) async fn extend(&self, wait: &mut WaitState<'_>) -> Result<(), Error> {
+        let WaitState { context, plan, .. } = *wait;
         if !self.needs_extension(plan) {
             return Ok(());
         }
         // `min_hold` does not apply until the caller has the lock.
         self.guard.cell().limits.set_min_hold_enabled(false);
-        let renewed = self.guard.renew(plan.ttl().into()).await;
+        wait.note_delay(wait.end);
+        let renewal = context.clock.timeout_at(wait.cutoff(), self.guard.renew(plan.ttl().into()));
+        let renewed = Box::pin(renewal).await.unwrap_or_else(|| {
+            let error = StoreError::unknown("the wait ended before the store confirmed the grant");
+            Err(context.store_error(error).with_names(plan.names()))
+        });
         // The keeper may have succeeded meanwhile.
         if self.needs_extension(plan) { renewed } else { Ok(()) }
     }

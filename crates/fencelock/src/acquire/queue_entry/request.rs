@@ -119,7 +119,7 @@ impl QueueEntry {
         if kept {
             self.reservations.on_kept(names, &queued.busy, now, waiter.keep_for);
         } else if names.len() > 1 {
-            self.reservations.on_given_up(&queued.busy, now.saturating_since(waiter.start));
+            self.reservations.on_given_up(&queued.busy);
         }
         self.schedule.resend_by(self.reservations.until());
         self.should_subscribe = !waiter.is_subscribed;
