@@ -32,6 +32,10 @@ const ALONE: i32 = 2;
 /// wall clock. `sweep_at_us` is when a sweep next checks the row. Operations on an existing lock do
 /// not write it, which avoids an index update. `waiting` is the queue length; while it is zero, no
 /// operation reads the `place` table.
+///
+/// `held` is 0 for free, 1 for granted and 2 for reserved by a multi-name request. `first_fence` and
+/// `fencing_token` bound the fencing range. `wall_end_us` is the same expiry as `end_us`.
+/// `processes` holds big-endian pairs of a 4-byte PID and an 8-byte start time.
 const LOCKS: &str = "\
 CREATE TABLE lock (
   name           BLOB    NOT NULL PRIMARY KEY,
