@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+import redis
 
 import fencelock
 from servers import STORES, Redis, free_port, redis_server
@@ -122,6 +123,24 @@ def test_redis_py_sees_the_same_lock(server: Redis, name: str) -> None:
             assert locks.lock(name).try_acquire() is None
         with pytest.raises(fencelock.Unsupported, match="metadata"):
             locks.lock(name, metadata={"a": "b"}).acquire()
+
+
+def test_url_of_redis_py_selects_the_same_lock(name: str) -> None:
+    query = "db=3&socket_keepalive=True&protocol=2&decode_responses=True&max_connections=5"
+    query += "&health_check_interval=0&retry_on_timeout=yes&client_name=web&encoding=utf-8"
+    with redis_server() as server:
+        server.client.execute_command("ACL SETUSER app on ~* &* +@all >p&ss")
+        path = f"{server.client.config_get('dir')['dir']}/socket"
+        for url in (
+            f"redis://app:p%26ss@127.0.0.1:{server.port}?{query}",
+            f"unix://app:p%26ss@{path}?{query.replace('socket_keepalive=True&', '')}",
+        ):
+            with redis.Redis.from_url(url) as theirs, theirs.lock(f"é{name}", timeout=LIMIT):
+                with fencelock.connect(url, dialect="redis-py", request_timeout=LIMIT) as locks:
+                    assert locks.lock(f"é{name}").try_acquire() is None
+                command = [COMMAND_LINE, "run", f"é{name}", "--store", url, "--dialect=redis-py"]
+                with started([*command, "--no-wait", "--", "true"]) as refused:
+                    assert refused.wait(LIMIT) == 75
 
 
 def test_contention_with_redis_py(server: Redis, name: str, tmp_path: Path) -> None:

@@ -9,6 +9,23 @@ pub(super) fn with_standard_scheme(text: &str) -> String {
     format!("{scheme}:{rest}")
 }
 
+/// Moves the credentials of redis-py's `unix://user:password@/path` into the query, because a URL
+/// without a host cannot have any.
+pub(super) fn with_socket_credentials_in_query(text: &str) -> String {
+    let moved = || {
+        let rest = text.trim_start_matches("redis+").strip_prefix("unix://")?;
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#'])?);
+        let credentials = authority.strip_suffix('@')?.replace('&', "%26");
+        let (user, password) = credentials.split_once(':').unwrap_or((&credentials, ""));
+        let mut url = format!("unix://{path}{}", if path.contains('?') { "" } else { "?" });
+        for (key, value) in [("user", user), ("pass", password)] {
+            url.extend((!value.is_empty()).then(|| format!("&{key}={value}")));
+        }
+        Some(url)
+    };
+    moved().unwrap_or_else(|| text.to_owned())
+}
+
 /// Returns this crate's name for a parameter.
 pub(super) fn standard_key(key: &str) -> &str {
     match key {
@@ -30,13 +47,11 @@ pub(super) fn advice(key: &str) -> Option<&'static str> {
     Some(match key {
         "ssl_ca_data" | "ssl_ca_path" => "put the certificates in one PEM file and set ca=/path",
         "ssl_password" => "decrypt the private key and set key=/path",
-        "ssl_min_version" | "ssl_ciphers" => "remove it to use TLS 1.2 or 1.3 with AEAD ciphers",
+        "ssl_ciphers" => "remove it to use TLS 1.2 or 1.3 with AEAD ciphers",
         "skip_verify" | "insecure" => "set ca=/path, or danger_accept_invalid_certificates=true",
-        "timeout" | "read_timeout" | "write_timeout" => "use request_timeout, as in 2s",
+        "read_timeout" | "write_timeout" => "use request_timeout, as in 2s",
         "connect_timeout" => "use dial_timeout, as in 5s",
         "sentinel_timeout" => "it applies only to redis+sentinel:// URLs",
-        "protocol" => "remove it, because RESP3 is always used",
-        "socket_keepalive" | "retry_on_timeout" => "remove it, because this is always enabled",
         _ if key.starts_with("ssl_") => "remove it; TLS is configured with ca, cert and key",
         _ => return None,
     })
@@ -45,8 +60,8 @@ pub(super) fn advice(key: &str) -> Option<&'static str> {
 /// Parses a Boolean in any of the usual spellings.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "1" => Some(true),
-        "false" | "no" | "0" => Some(false),
+        "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
         _ => None,
     }
 }
@@ -63,6 +78,10 @@ mod tests {
             ("valkeys+sentinel://a,b/m?password=p", "rediss+sentinel://:p@a,b/m"),
             ("valkey+cluster://a,b?ssl=True&username=u&password=p", "rediss+cluster://u:p@a,b"),
             ("redis+socket:///s?virtual_host=2&password=p", "unix:///s?db=2&pass=p"),
+            ("unix://u:p&%40:@/s?db=2", "unix:///s?db=2&user=u&pass=p%26%40%3A"),
+            ("redis+socket://u@/s?password=p", "unix:///s?user=u&pass=p"),
+            ("unix://:p@/s", "unix:///s?pass=p"),
+            ("redis://h/2/", "redis://h/2"),
             ("redis://u@h?password=p%26&ssl=false&family=0", "redis://u:p%26@h"),
             ("redis://h?ssl_ca_certs=/a&tls=1", "rediss://h?ca=/a"),
             ("rediss://h?ssl_certfile=/c&ssl_keyfile=/k", "rediss://h?cert=/c&key=/k"),
@@ -76,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn no_parameter_is_ignored() {
+    fn unusable_parameter_is_refused_with_advice() {
         for (url, advice) in [
             ("rediss://h?ssl=false", "redis://"),
             ("redis://h?ssl=maybe", "true or false"),
@@ -92,6 +111,8 @@ mod tests {
             ("redis://h?dial_timeout=NaN", "1ms to 3600s"),
             ("redis://h?sentinel_timeout=1s", "applies only"),
             ("unix:///s?ssl=true", "unknown"),
+            ("unix://:a/sekret@/s", "socket URL"),
+            ("unix://:sekret@/s?password=b", "twice"),
         ] {
             let error = url.parse::<RedisUrl>().expect_err(url).to_string();
             assert!(error.contains(advice) && !error.contains("sekret"), "{url}: {error}");

@@ -8,6 +8,7 @@ mod aliases;
 mod cluster;
 mod connection_info;
 mod hosts;
+mod ignored;
 mod network;
 mod secrets;
 mod sentinel;
@@ -44,6 +45,11 @@ use super::{credentials::CredentialsProvider, tls::Tls};
 /// `dns_timeout`, `dial_timeout`, `sentinel_timeout`, `request_timeout` and `health_check_interval`
 /// take durations such as `800ms`. Common forms of other clients work too, including `valkey://`,
 /// `?password=`, `?ssl=true` and `?family=4`. Unknown parameters are errors.
+///
+/// redis-py's parameters for its own pool, sockets, retries, replies and cluster routing are ignored,
+/// such as `max_connections`, `timeout`, `socket_keepalive`, `retry_on_timeout`, `protocol`,
+/// `decode_responses` and `client_name`. An `encoding` other than UTF-8 would select other keys, so it
+/// is an error, as is a TLS requirement that this client cannot enforce.
 ///
 /// Percent-encode any `/ ? # @ % :` within a component. `Display` and `Debug` omit the password and
 /// the TLS file paths.
@@ -190,17 +196,18 @@ impl FromStr for RedisUrl {
             }
             return read(text);
         }
-        let url = Url::parse(text).map_err(|error| {
-            if text.trim_start_matches("redis+").starts_with("unix:") {
-                return config(
-                    "invalid socket URL; use redis+unix:///PATH?user=USER&password=PASSWORD",
-                );
-            }
-            config(format!(
-                "invalid Redis URL: {error}; the characters / ? # @ % : in a password must be \
+        let url =
+            Url::parse(&aliases::with_socket_credentials_in_query(text)).map_err(|error| {
+                if text.trim_start_matches("redis+").starts_with("unix:") {
+                    return config(
+                        "invalid socket URL; use redis+unix:///PATH?user=USER&password=PASSWORD",
+                    );
+                }
+                config(format!(
+                    "invalid Redis URL: {error}; the characters / ? # @ % : in a password must be \
                  percent-encoded"
-            ))
-        })?;
+                ))
+            })?;
         if url.fragment().is_some() {
             return Err(config("a Redis URL must not contain #; in a password, write it as %23"));
         }
@@ -239,7 +246,7 @@ fn tcp(url: &Url, query: &Query) -> Result<RedisUrl, StoreError> {
         Some(Host::Ipv6(address)) => address.to_string(),
         _ => return Err(config("the Redis URL has no host; use a URL such as redis://127.0.0.1/")),
     };
-    let from_path = match url.path().trim_start_matches('/') {
+    let from_path = match url.path().trim_matches('/') {
         "" => None,
         number => Some(database(number)?),
     };
@@ -288,8 +295,8 @@ impl Query {
                 Err(config("ssl=false contradicts the TLS scheme; remove it, or use redis://"))
             }
             (true, _) | (_, Some(Some(true))) => Tls::named(|key| self.get(key)).map(Some),
-            (false, _) => match Tls::SETTINGS.iter().find(|key| self.get(key).is_some()) {
-                Some(key) => Err(requires_tls(key)),
+            (false, _) => match self.0.iter().find(|(key, _)| is_for_tls(key)) {
+                Some((key, _)) => Err(requires_tls(key)),
                 None => Ok(None),
             },
         }
@@ -303,7 +310,8 @@ impl Query {
         for pair in url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let key = aliases::standard_key(key);
-            if !valid.contains(&key) {
+            let is_in_scheme = !is_for_tls(key) || valid.contains(&"ssl");
+            if !(valid.contains(&key) || is_in_scheme && ignored::accepts(key, value)?) {
                 let is_setting = secrets::is_option(pair, url.query().unwrap_or_default());
                 return Err(unknown_key(Some(key).filter(|_| is_setting), valid));
             }
@@ -325,6 +333,10 @@ impl Query {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
+}
+
+fn is_for_tls(key: &str) -> bool {
+    Tls::SETTINGS.contains(&key) || key.starts_with("ssl_")
 }
 
 fn requires_tls(key: &str) -> StoreError {

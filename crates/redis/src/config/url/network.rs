@@ -44,12 +44,17 @@ impl Family {
 
 pub(super) fn read(query: &Query) -> Result<Network, StoreError> {
     let limit = |key| query.get(key).map(|text| duration(key, text)).transpose();
+    // Zero is redis-py's default, which sends no `PING` before a command. Nor does this client.
+    let health_check_interval = match query.get("health_check_interval") {
+        Some("0") => None,
+        _ => limit("health_check_interval")?,
+    };
     Ok(Network {
         dial_timeout: limit("dial_timeout")?,
         request_timeout: limit("request_timeout")?,
         sentinel_timeout: limit("sentinel_timeout")?.unwrap_or(SENTINEL_TIMEOUT),
         dns_timeout: limit("dns_timeout")?.unwrap_or(DNS_TIMEOUT),
-        health_check_interval: limit("health_check_interval")?.unwrap_or(HEALTH_CHECK_INTERVAL),
+        health_check_interval: health_check_interval.unwrap_or(HEALTH_CHECK_INTERVAL),
         family: match query.get("family") {
             None | Some("0") => Family::Any,
             Some("4") => Family::V4,
