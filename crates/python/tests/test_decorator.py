@@ -63,6 +63,49 @@ def test_argument_is_not_a_format_string(locks: Client, wrap: Callable) -> None:
     assert wrap(locks.locked("{order}"), lambda: locks.inspect("{step}"))("{step}")
 
 
+def test_annotations_are_not_evaluated(locks: Client) -> None:
+    source = """
+class Account:
+    @locks.locked("account:{to}")
+    def transfer(self, to: Account, amount: decimal.Decimal | "text" = 0) -> Missing[int]:
+        return locks.inspect("account:7")
+assert Account().transfer(7)
+"""
+    # Older versions evaluate annotations in the `def` unless they are told not to.
+    future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
+    exec(future + source, {"locks": locks})
+
+
+def test_inner_decorator_can_supply_an_argument(locks: Client) -> None:
+    def stack(name: str, function: Callable, *first: object, **named: object) -> Callable:
+        def call(*args: object, **kwargs: object) -> list[str]:
+            function(*first, *args, **named, **kwargs)
+            return [it for it in ("{fixed}", "7", "7:pay") if locks.inspect(it)]
+
+        return locks.locked(name)(functools.wraps(function)(call))
+
+    def ship(session: str, order: int, step: str = "pay") -> None: ...
+
+    assert stack("{{fixed}}", ship, "session")(7) == ["{fixed}"]
+    assert stack("{order}", ship, "session")(order=7) == ["7"]
+    assert stack("{order}:{step}", ship, "session")(order=7) == ["7:pay"]
+    assert stack("{order}", lambda order, *, session: None, session=1)(7) == ["7"]
+    # Django's `method_decorator` supplies `self`, and its `dispatch` takes any keyword.
+    assert stack("{pk}", lambda self, request, pk: None, "self")("request", pk=7) == ["7"]
+    dispatch = stack("{pk}", lambda self, request, *args, **kwargs: None, "self")
+    assert dispatch("request", pk=7) == ["7"]
+    with pytest.raises(TypeError, match=r"no argument for \{pk\}"):
+        dispatch(request="request")
+    # Where the shift leaves a parameter without an argument, it can be seen.
+    with pytest.raises(TypeError, match="by keyword"):
+        stack("{order}", lambda session, order, count: None, "session")(7, 3)
+
+
+def test_keyword_does_not_replace_a_positional_only_field(locks: Client) -> None:
+    call = locks.locked("{order}")(lambda order, /, **extra: locks.inspect("7"))
+    assert call(7, order=8)
+
+
 def test_busy_lock_waits_raises_or_skips(store: TestStore, locks: Client, wrap: Callable) -> None:
     def call(if_busy: str) -> object:
         return wrap(locks.locked("{order}", if_busy=if_busy), lambda: "ran")("a")

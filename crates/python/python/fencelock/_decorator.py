@@ -7,8 +7,10 @@ import functools
 import inspect
 import re
 import string
+import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, MappingView
+from inspect import Parameter
 from types import MethodWrapperType, SimpleNamespace
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
@@ -20,6 +22,8 @@ R = TypeVar("R")
 
 Name = str | bytes | Callable[..., str | bytes]
 """A format string, a fixed name in bytes, or a function of the call's arguments."""
+
+_BY_KEYWORD = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 
 
 class Decorator(Protocol):
@@ -39,7 +43,7 @@ def decorate(
     lock: Callable[[str | bytes], Lock], name: Name, skips: bool, function: Callable[..., Any]
 ) -> Callable[..., Any]:
     if not callable(function) or isinstance(function, (staticmethod, type)):
-        raise TypeError("`locked` takes a function; put it below other decorators")
+        raise TypeError("`locked` takes a function; put it below `staticmethod` or `classmethod`")
     original = inspect.unwrap(function)
     if inspect.isgeneratorfunction(original) or inspect.isasyncgenfunction(original):
         raise TypeError("a generator would run after the release; use `with` inside it instead")
@@ -85,17 +89,52 @@ def _naming(name: Name, function: Callable[..., Any]) -> Callable[..., str | byt
         return name
     if isinstance(name, bytes):
         return lambda *_args, **_kwargs: name
-    signature = inspect.signature(function)
-    for _, field, _, _ in _FORMATTER.parse(name):
-        if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
+    fields = {re.split(r"[.\[]", it)[0] for _, it, _, _ in _FORMATTER.parse(name) if it is not None}
+    if not fields:
+        fixed = name.format()
+        return lambda *_args, **_kwargs: fixed
+    signature = _signature(function)
+    kinds = {it.name: it.kind for it in signature.parameters.values()}
+    for field in fields - kinds.keys():
+        if Parameter.VAR_KEYWORD not in kinds.values() or not field.isidentifier():
             raise ValueError(f"{{{field}}} in the name is not a parameter of the function")
+    keywords = {it for it in fields if it not in kinds or kinds[it] in _BY_KEYWORD}
 
     def format_name(*args: object, **kwargs: object) -> str:
-        bound = signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        return _FORMATTER.vformat(name, (), bound.arguments)
+        values = {field: kwargs[field] for field in keywords if field in kwargs}
+        if len(values) < len(fields):
+            values = _bind(signature, args, kwargs) | values
+        if missing := fields - values.keys():
+            raise TypeError(f"the call has no argument for {{{min(missing)}}} in the lock's name")
+        return _FORMATTER.vformat(name, (), values)
 
     return format_name
+
+
+def _signature(function: Callable[..., Any]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        # The default evaluates the annotations, whose names may not exist yet.
+        return inspect.signature(function, annotation_format=Format.STRING)
+    else:
+        return inspect.signature(function)
+
+
+def _bind(
+    signature: inspect.Signature, args: tuple[object, ...], kwargs: dict[str, object]
+) -> dict[str, object]:
+    """Matches a call with the parameters, some of which an inner decorator may supply."""
+    bound = signature.bind_partial(*args, **kwargs)
+    bound.apply_defaults()
+    for name, parameter in signature.parameters.items():
+        # If that parameter is supplied first, each positional argument belongs to the next one.
+        if args and name not in bound.arguments and parameter.kind != Parameter.KEYWORD_ONLY:
+            raise TypeError(
+                f"missing a required argument: {name!r}; if another decorator supplies one, pass"
+                " the fields of the lock's name by keyword, or name the lock with a function"
+            )
+    return dict(bound.arguments)
 
 
 class _Formatter(string.Formatter):
