@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock::{Error, LockName, store::rt, testing::TestStore};
+use fencelock::{Error, LockName, store::rt, testing::TestStore, token::Ticket};
 use pyo3::{
     IntoPyObjectExt as _,
     exceptions::{PyTypeError, PyValueError},
@@ -18,12 +18,16 @@ use pyo3::{
 };
 
 use crate::{
-    error, inspection,
-    lease::Lease,
+    error,
+    guard::Grant,
+    inspection,
+    lease::{self, Lease, Unclaimed},
     log,
-    nesting::StoreId,
+    nesting::{Key, Mode, StoreId},
     operation::Operation,
+    password::Source,
     process::{Local, Process, locked},
+    site,
 };
 
 /// The fields of `fencelock._arguments.Settings`, which has checked their types.
@@ -38,6 +42,12 @@ struct Settings {
     connect_timeout: Option<f64>,
     max_ttl: Option<f64>,
     warn_after: Option<f64>,
+    #[pyo3(from_py_with = optional_source)]
+    password_source: Option<Source>,
+}
+
+fn optional_source(object: &Bound<'_, PyAny>) -> PyResult<Option<Source>> {
+    (!object.is_none()).then(|| Source::register(object)).transpose()
 }
 
 /// Applies the settings that both builders have.
@@ -57,11 +67,19 @@ macro_rules! configure {
 }
 
 impl Settings {
-    fn build(&self) -> Result<fencelock::Client, Error> {
+    fn build(&self, process: &'static Process) -> Result<fencelock::Client, Error> {
+        let provider = self.password_source.map(|source| source.provider(process));
         if let [url] = self.urls.as_slice() {
-            return configure!(fencelock::Client::builder(url), self).build();
+            let mut builder = configure!(fencelock::Client::builder(url), self);
+            if let Some(provider) = provider {
+                builder = builder.credentials(provider);
+            }
+            return builder.build();
         }
-        let builder = configure!(fencelock::Client::quorum_builder(&self.urls), self);
+        let mut builder = configure!(fencelock::Client::quorum_builder(&self.urls), self);
+        if let Some(provider) = &provider {
+            builder = builder.default_credentials(provider);
+        }
         match self.max_ttl {
             Some(max_ttl) => builder.max_ttl(Duration::from_secs_f64(max_ttl)).verify_max_ttl(),
             None => builder,
@@ -81,29 +99,46 @@ impl Settings {
 /// A client in the process that built it.
 pub(crate) struct Session {
     pub(crate) client: fencelock::Client,
+    password_source: Option<Source>,
+    /// The leases that `close` must end.
     leases: Mutex<Vec<Weak<Lease>>>,
 }
 
 impl Session {
     fn open(py: Python<'_>, settings: &Settings) -> PyResult<Local<Arc<Self>>> {
         // The process's log must exist first, because building a client can warn.
-        Process::current(py);
-        Ok(Self::of(py, settings.build().map_err(|failure| error::convert(py, &failure))?))
+        let client = settings.build(Process::current(py));
+        let client = client.map_err(|failure| error::convert(py, &failure))?;
+        Ok(Self::of(py, client, settings.password_source))
     }
 
-    fn of(py: Python<'_>, client: fencelock::Client) -> Local<Arc<Self>> {
-        Local::new(Process::current(py), Arc::new(Self { client, leases: Mutex::default() }))
+    fn of(
+        py: Python<'_>,
+        client: fencelock::Client,
+        password_source: Option<Source>,
+    ) -> Local<Arc<Self>> {
+        let session = Self { client, password_source, leases: Mutex::default() };
+        Local::new(Process::current(py), Arc::new(session))
     }
 
-    /// Records a lease for `close`.
-    pub(crate) fn register(&self, lease: &Arc<Lease>) {
-        let mut leases = locked(&self.leases);
-        if leases.len() == leases.capacity() {
-            leases.retain(|lease| lease.strong_count() > 0);
-            let live = leases.len();
-            leases.reserve(live);
+    /// Returns a guard of `class` for a grant that the line `origin` asked for.
+    pub(crate) fn guard(
+        &self,
+        class: &Bound<'_, PyAny>,
+        key: Key,
+        grant: Unclaimed,
+        origin: String,
+        min_hold_on_error: bool,
+    ) -> PyResult<Py<PyAny>> {
+        let py = class.py();
+        let lease = Arc::new(Lease::new(Process::current(py), key, grant));
+        lease::remember(&mut locked(&self.leases), &lease);
+        let guard = class.call1((Grant { lease, origin, min_hold_on_error },))?;
+        // A guard can outlive its client, and its renewals may need a new connection.
+        if let Some(source) = self.password_source {
+            guard.setattr("_password_source", source.object(py))?;
         }
-        leases.push(Arc::downgrade(lease));
+        Ok(guard.unbind())
     }
 }
 
@@ -126,7 +161,7 @@ impl Client {
                 Some(Some(session)) => return Ok(session),
                 // A test's child process must not reach the real store.
                 Some(None) if !locked(&self.replaced).is_empty() => {
-                    *locked(&self.session) = Some(Session::of(py, TestStore::new().client()));
+                    *locked(&self.session) = Some(Session::of(py, TestStore::new().client(), None));
                 }
                 Some(None) => {
                     let session = Session::open(py, &self.settings)?;
@@ -142,7 +177,7 @@ impl Client {
 
     /// Sends all later calls to `client`, until `restore`.
     pub(crate) fn redirect(&self, py: Python<'_>, client: fencelock::Client) {
-        let replaced = locked(&self.session).replace(Session::of(py, client));
+        let replaced = locked(&self.session).replace(Session::of(py, client, None));
         locked(&self.replaced).push(replaced);
     }
 }
@@ -160,6 +195,19 @@ impl Client {
 
     fn __repr__(&self) -> String {
         format!("<fencelock.Client of {}>", self.store.display)
+    }
+
+    /// Returns an operation whose result is a guard of the class `kind`.
+    #[pyo3(name = "_start_adopt")]
+    fn start_adopt(&self, py: Python<'_>, ticket: &str, kind: Py<PyAny>) -> PyResult<Operation> {
+        let ticket: Ticket = ticket.parse().map_err(|invalid| error::convert(py, &invalid))?;
+        let (session, origin) = (self.session(py)?, site::line(py, 1)?);
+        let (store, names) = (Arc::clone(&self.store), ticket.names().clone());
+        let key = Key { store, names, mode: Mode::Exclusive };
+        Operation::new(py, lease::adopt(session.client.clone(), ticket), move |py, adopted| {
+            let grant = adopted.map_err(|failure| error::convert(py, &failure))?;
+            session.guard(kind.bind(py), key, grant, origin, true)
+        })
     }
 
     /// Returns an operation whose result is the holder's fields, or `None` if the lock is free.

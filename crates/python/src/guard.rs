@@ -170,6 +170,30 @@ impl Guard {
         Operation::new(py, run, convert).map(Some)
     }
 
+    /// Ends validity, and returns an operation whose result is the ticket.
+    #[pyo3(name = "_start_detach")]
+    fn start_detach(&self, py: Python<'_>) -> PyResult<Operation> {
+        let key = &self.lease.key;
+        if matches!(key.mode, Mode::Read | Mode::Permits { .. }) {
+            let message = format!("{key}: only a mutex or a write lock can be detached");
+            return Err(error::new(py, "Unsupported", &message));
+        }
+        let (run, view) = match (self.lease.release(), self.lease.view().cloned()) {
+            (Holding::Held(run), Some(view)) => (run, view),
+            (Holding::Closed, _) => return Err(self.lost(py, LossReason::Closed)),
+            _ => return Err(self.lost(py, self.lease.loss().unwrap_or(LossReason::Released))),
+        };
+        let detach = async move {
+            let detached = view.detach_suspended().await;
+            // This releases the lock unless it was detached.
+            drop(run);
+            detached
+        };
+        Operation::new(py, detach, |py, detached| {
+            detached.map_err(|failure| error::convert(py, &failure))?.to_text().into_py_any(py)
+        })
+    }
+
     /// Releases the lock in the background.
     #[pyo3(name = "_abandon")]
     pub(crate) fn abandon(&self) {

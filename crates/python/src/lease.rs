@@ -11,14 +11,16 @@ use std::{
     mem,
     pin::Pin,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
     time::Duration,
 };
 
-use fencelock::{Error, Held, LossReason, RwLock, Semaphore, store::rt, sync::LeaseState};
+use fencelock::{
+    Error, Held, LossReason, RwLock, Semaphore, store::rt, sync::LeaseState, token::Ticket,
+};
 use tokio::sync::SetOnce;
 
 use crate::{
@@ -32,18 +34,8 @@ pub(crate) type Run = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 pub(crate) async fn acquire(mutex: fencelock::Mutex, mode: Mode) -> Result<Unclaimed, Error> {
     let granted = Arc::new(OnceLock::new());
     let slot = Arc::clone(&granted);
-    // The work ends at its second poll.
-    let work = move |view: Held| {
-        let mut view = Some(view);
-        poll_fn(move |_| match view.take() {
-            Some(view) => {
-                slot.get_or_init(|| view);
-                Poll::Pending
-            }
-            None => Poll::Ready(()),
-        })
-    };
-    let mut run: Run = match mode {
+    let work = move |view| suspend(slot, view);
+    let run: Run = match mode {
         Mode::Exclusive => Box::pin(async move { mutex.run(work).await }),
         Mode::Write => Box::pin(async move { RwLock::from_mutex(mutex).run_write(work).await }),
         Mode::Read => Box::pin(async move {
@@ -54,6 +46,30 @@ pub(crate) async fn acquire(mutex: fencelock::Mutex, mode: Mode) -> Result<Uncla
             semaphore.run_many(permits, |held| work(held.into_held())).await
         }),
     };
+    start(run, &granted).await
+}
+
+pub(crate) async fn adopt(client: fencelock::Client, ticket: Ticket) -> Result<Unclaimed, Error> {
+    let guard = client.adopt_renewing(ticket).await?;
+    let granted = Arc::new(OnceLock::new());
+    let slot = Arc::clone(&granted);
+    start(Box::pin(guard.run_adopted(move |view| suspend(slot, view))), &granted).await
+}
+
+/// Returns work that stores its view at the first poll, and ends at the second.
+fn suspend(slot: Arc<OnceLock<Held>>, view: Held) -> impl Future<Output = ()> {
+    let mut view = Some(view);
+    poll_fn(move |_| match view.take() {
+        Some(view) => {
+            slot.get_or_init(|| view);
+            Poll::Pending
+        }
+        None => Poll::Ready(()),
+    })
+}
+
+/// Polls `run` until its work has started.
+async fn start(mut run: Run, granted: &OnceLock<Held>) -> Result<Unclaimed, Error> {
     let view = poll_fn(|cx| match run.as_mut().poll(cx) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
         _ => granted.get().map_or(Poll::Pending, |view| Poll::Ready(Ok(view.clone()))),
@@ -85,6 +101,15 @@ pub(crate) struct Lease {
     /// Set if that block has probably ended, although the lease must be kept.
     has_block_ended: AtomicBool,
     state: Local<State>,
+}
+
+/// Adds a lease to a list, and removes the dropped ones in amortised constant time.
+pub(crate) fn remember(leases: &mut Vec<Weak<Lease>>, lease: &Arc<Lease>) {
+    if leases.len() == leases.capacity() {
+        leases.retain(|lease| lease.strong_count() > 0);
+        leases.reserve(leases.len());
+    }
+    leases.push(Arc::downgrade(lease));
 }
 
 struct State {

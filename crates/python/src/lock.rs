@@ -10,11 +10,10 @@ use crate::{
     blocks::{Blocks, Ending},
     client::{Client, parse_name},
     error,
-    guard::{Grant, Guard},
-    lease::{self, Lease},
+    guard::Guard,
+    lease,
     nesting::{self, Key, Mode, Owner},
     operation::{self, Operation},
-    process::Process,
     site::{self, Site},
 };
 
@@ -152,6 +151,9 @@ impl Lock {
         // One attempt at a further share can succeed, and cannot deadlock.
         let is_waiting = !once && options.wait != Some(0.0);
         nesting::check(py, key, is_waiting, task)?;
+        if !once && options.wait.is_none() && task.is_none() {
+            nesting::check_tasks(py, key)?;
+        }
         let mutex = options.apply(session.client.mutexes(&key.names), once);
         // Each copy of the package has its own class.
         let class = this.getattr(intern!(py, "_guard_class"))?.unbind();
@@ -159,11 +161,7 @@ impl Lock {
         let origin = site::line(py, usize::from(task.is_some()))?;
         let (key, min_hold_on_error) = (key.clone(), options.min_hold_on_error);
         Operation::new(py, lease::acquire(mutex, key.mode), move |py, granted| match granted {
-            Ok(grant) => {
-                let lease = Arc::new(Lease::new(Process::current(py), key, grant));
-                session.register(&lease);
-                class.call1(py, (Grant { lease, origin, min_hold_on_error },))
-            }
+            Ok(grant) => session.guard(class.bind(py), key, grant, origin, min_hold_on_error),
             Err(busy) if once && busy.is_wait_expired() => Ok(py.None()),
             Err(failure) => Err(error::convert(py, &failure)),
         })

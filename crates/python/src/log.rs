@@ -44,6 +44,11 @@ impl Log {
         }
         warnings.push_back(warning);
         drop(warnings);
+        self.wake();
+    }
+
+    /// Wakes the package's thread.
+    pub(crate) fn wake(&self) {
         if let Some((_, writer)) = self.wakeup.get() {
             // A full socket is already readable.
             let _written = (&*writer).write(&[0]);

@@ -2,8 +2,10 @@
 //!
 //! The blocks are listed in a context variable. A framework that runs each step of a generator in
 //! a copied context, on a thread pool, therefore leaves nothing behind on those threads.
+//! The blocks of asyncio tasks are also listed by thread, because a synchronous wait stops them all.
 
 use std::{
+    cell::RefCell,
     fmt,
     sync::{Arc, Weak},
     thread::{self, ThreadId},
@@ -14,7 +16,7 @@ use pyo3::{intern, prelude::*};
 
 use crate::{
     error, exit, gevent,
-    lease::Lease,
+    lease::{self, Lease},
     package::{Package, call_if_imported},
 };
 
@@ -107,11 +109,19 @@ fn enclosing(py: Python<'_>) -> PyResult<Vec<Arc<Lease>>> {
     Ok(blocks.get().0.iter().filter_map(Weak::upgrade).filter(|it| it.is_active()).collect())
 }
 
+thread_local! {
+    /// The blocks that this thread's asyncio tasks have entered, including some that have ended.
+    static OF_TASKS: RefCell<Vec<Weak<Lease>>> = const { RefCell::new(Vec::new()) };
+}
+
 /// Records that `owner` runs a block under `lease`.
 pub(crate) fn enter(py: Python<'_>, lease: &Arc<Lease>, owner: Owner) -> PyResult<()> {
     if lease.owner.set(owner).is_err() {
         let message = format!("{}: its guard was already used in a `with` block", lease.key);
         return Err(error::new(py, "AlreadyHeld", &message));
+    }
+    if owner.task.is_some() {
+        OF_TASKS.with_borrow_mut(|leases| lease::remember(leases, lease));
     }
     let blocks = Enclosing(enclosing(py)?.iter().chain([lease]).map(Arc::downgrade).collect());
     Package::get()?.enclosing.call_method1(py, intern!(py, "set"), (blocks,))?;
@@ -131,6 +141,32 @@ pub(crate) fn check(
             let message = format!(
                 "{key}: already held by an enclosing `with` block; reuse its guard instead of \
                  locking again"
+            );
+            return Err(error::new(py, "AlreadyHeld", &message));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a synchronous wait without a limit would stop the tasks that must release `key` first.
+pub(crate) fn check_tasks(py: Python<'_>, key: &Key) -> PyResult<()> {
+    // A finaliser can acquire a lock after its thread's variables have gone.
+    let leases = OF_TASKS.try_with(|leases| leases.borrow().clone()).unwrap_or_default();
+    let mut stopped_permits = 0_u32;
+    for lease in leases.iter().filter_map(Weak::upgrade) {
+        let is_in_the_way = lease.key.blocks(key, true) && lease.loss().is_none();
+        let Some(owner) = lease.block_owner().filter(|_| is_in_the_way) else { continue };
+        let is_needed = match (lease.key.mode, key.mode) {
+            (Mode::Permits { permits: held, .. }, Mode::Permits { limit, permits }) => {
+                stopped_permits = stopped_permits.saturating_add(held);
+                stopped_permits.saturating_add(permits) > limit
+            }
+            _ => lease.key.blocks(key, false),
+        };
+        if is_needed && owner.is_blocked_by(Owner::current(py, None)?) {
+            let message = format!(
+                "{key}: already held by a task of this thread's event loop, which a synchronous \
+                 wait would stop for ever; use `async with`, or wait on another thread"
             );
             return Err(error::new(py, "AlreadyHeld", &message));
         }

@@ -15,7 +15,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
-        Arc, Condvar, Mutex, PoisonError,
+        Arc, Condvar, Mutex, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -28,6 +28,7 @@ use tokio::runtime::Handle;
 use crate::{
     error, exit, gevent, log,
     package::Package,
+    password,
     process::{Local, Process, locked},
 };
 
@@ -153,6 +154,7 @@ impl Operation {
         while !is_complete {
             raise_pending(py)?;
             log::flush(py)?;
+            password::serve(py)?;
             // A signal handler may have forked.
             let task = self.task(py)?;
             is_complete = py.detach(|| task.wait());
@@ -225,9 +227,30 @@ impl Completions {
         let is_first = keys.len() == 1;
         drop(keys);
         if is_first {
-            // A full socket is already readable.
-            let _written = (&self.writer).write(&[0]);
+            self.wake();
         }
+    }
+
+    fn wake(&self) {
+        // A full socket is already readable.
+        let _written = (&self.writer).write(&[0]);
+    }
+}
+
+/// The notifiers of a process.
+#[derive(Default)]
+pub(crate) struct Notifiers(Mutex<Vec<Weak<Completions>>>);
+
+impl Notifiers {
+    fn add(&self, completions: &Arc<Completions>) {
+        let mut all = locked(&self.0);
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(completions));
+    }
+
+    /// Makes every event loop look for password requests.
+    pub(crate) fn wake(&self) {
+        locked(&self.0).iter().filter_map(Weak::upgrade).for_each(|it| it.wake());
     }
 }
 
@@ -246,9 +269,10 @@ impl Notifier {
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
         let descriptor = reader.as_raw_fd();
-        let completions = Completions { keys: Mutex::default(), reader, writer };
-        let completions = Local::new(Process::current(py), Arc::new(completions));
-        Ok(Self { completions, descriptor })
+        let completions = Arc::new(Completions { keys: Mutex::default(), reader, writer });
+        let process = Process::current(py);
+        process.notifiers.add(&completions);
+        Ok(Self { completions: Local::new(process, completions), descriptor })
     }
 
     fn fileno(&self) -> RawFd {
@@ -261,9 +285,11 @@ impl Notifier {
     }
 
     /// Returns the keys reported since the last call. A child leaves its parent's socket alone.
-    fn take(&self) -> Vec<usize> {
-        let Some(completions) = self.completions.get() else { return Vec::new() };
+    fn take(&self, py: Python<'_>) -> PyResult<Vec<usize>> {
+        let Some(completions) = self.completions.get() else { return Ok(Vec::new()) };
         let _read = (&completions.reader).read(&mut [0; 64]);
-        mem::take(&mut *locked(&completions.keys))
+        // After an interruption, the keys must be announced again.
+        password::serve(py).inspect_err(|_| completions.wake())?;
+        Ok(mem::take(&mut *locked(&completions.keys)))
     }
 }

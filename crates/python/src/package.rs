@@ -21,6 +21,8 @@ pub(crate) struct Package {
     pub(crate) enclosing: Py<PyAny>,
     /// Calls `flush_warnings` whenever the given descriptor is readable.
     pub(crate) forward_warnings: Py<PyAny>,
+    /// Answers the requests of `take_password_requests`.
+    pub(crate) serve_passwords: Py<PyAny>,
     /// Waits for an operation on a gevent hub.
     pub(crate) wait_on_hub: Py<PyAny>,
     /// An empty Python function. The interpreter raises pending exceptions only in bytecode.

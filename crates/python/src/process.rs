@@ -11,7 +11,7 @@ use fencelock::store::rt;
 use pyo3::Python;
 use tokio::runtime::{Builder, Handle};
 
-use crate::{exit::Exit, log::Log};
+use crate::{exit::Exit, log::Log, operation::Notifiers, password};
 
 static FIRST: OnceLock<Process> = OnceLock::new();
 
@@ -22,6 +22,8 @@ pub(crate) struct Process {
     runtime: OnceLock<Handle>,
     pub(crate) log: Log,
     pub(crate) exit: Exit,
+    pub(crate) notifiers: Notifiers,
+    pub(crate) password_requests: password::Requests,
     child: OnceLock<Box<Self>>,
 }
 

@@ -143,3 +143,9 @@ def test_exceptions_survive_pickling(locks: fencelock.Client) -> None:
     busy_copy, lost_copy = pickle.loads(pickle.dumps((busy.value, lost.value)))
     assert busy_copy.holder.fencing_token == held.fencing_token
     assert (str(lost_copy), lost_copy.reason) == (str(lost.value), "released")
+
+
+def test_client_class_points_to_connect() -> None:
+    for arguments, options in [(["memory:"], {}), (["memory:"], {"label": "a"}), ([], {"url": ""})]:
+        with pytest.raises(TypeError, match=r"fencelock\.connect"):
+            fencelock.Client(*arguments, **options)

@@ -269,6 +269,41 @@ def test_nesting_is_detected_per_task(locks: Client, name: str) -> None:
         asyncio.run(lock.acquire_async())
 
 
+def test_synchronous_wait_does_not_stop_the_holders_loop(locks: Client, name: str) -> None:
+    rwlock, permits = locks.rwlock(name), locks.semaphore(f"{name}:permits", 2)
+
+    async def check(held: list[fencelock.Lock], wanted: fencelock.Lock, is_stuck: bool) -> None:
+        entered, may_leave = [], asyncio.Event()
+
+        async def hold(lock: fencelock.Lock) -> None:
+            async with lock:
+                entered.append(lock)
+                await may_leave.wait()
+
+        holders = asyncio.gather(*map(hold, held))
+        await eventually_async(lambda: len(entered) == len(held))
+        if is_stuck:
+            with pytest.raises(fencelock.AlreadyHeld, match="event loop"):
+                wanted.acquire()
+            assert wanted.try_acquire() is None
+            # A wait with a limit ends by itself.
+            with pytest.raises(fencelock.Busy):
+                locks.lock(name, wait=0.01).acquire()
+        else:
+            wanted.acquire().release()
+        elsewhere = asyncio.create_task(asyncio.to_thread(lambda: wanted.acquire().release()))
+        await asyncio.sleep(0.02)
+        may_leave.set()
+        await asyncio.gather(holders, elsewhere)
+        wanted.acquire().release()
+
+    asyncio.run(check([locks.lock(name)], locks.lock_all([name, f"{name}:2"]), True))
+    asyncio.run(check([rwlock.read()], rwlock.write(), True))
+    asyncio.run(check([rwlock.read()], rwlock.read(), False))
+    asyncio.run(check([permits, permits, locks.lock(name)], permits, True))
+    asyncio.run(check([permits], permits, False))
+
+
 def test_task_started_in_a_synchronous_block_waits(locks: Client, name: str) -> None:
     lock = locks.lock(name, wait=LIMIT)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sys
 from unittest import mock
 
 import pytest
@@ -99,3 +100,7 @@ def test_both_copies_work_after_a_second_import() -> None:
 def test_second_interpreter_gets_an_import_error() -> None:
     output = run(program("imports", "import_in_subinterpreter"))
     assert "second interpreter" in output
+
+
+def test_importing_the_package_is_enough() -> None:
+    run([sys.executable, "-c", "import fencelock; fencelock.testing.TestStore()"])

@@ -106,6 +106,15 @@ impl super::QuorumBuilder {
         self
     }
 
+    /// Uses `provider` for every Redis URL that has no password, for a binding with one setting.
+    #[doc(hidden)]
+    pub fn default_credentials(mut self, provider: &CredentialsProvider) -> Self {
+        let needs =
+            |url: &str| url.parse().is_ok_and(|url: fencelock_redis::RedisUrl| !url.has_password());
+        self.providers = self.urls.iter().map(|url| needs(url).then(|| provider.clone())).collect();
+        self
+    }
+
     /// Sets the trusted certificates. See [`ClientBuilder::certificate_authority_pem`].
     pub fn certificate_authority_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
         self.each = self.each.certificate_authority_pem(pem);

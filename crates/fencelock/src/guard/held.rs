@@ -7,7 +7,7 @@ use fencelock_core::{FencingToken, LeaseState, LossReason, Moment, Names};
 use crate::{
     engine::{Context, subscriptions},
     lease::{LeaseCell, Tenure},
-    types::Error,
+    types::{Error, Ticket},
 };
 
 /// The view of the lock that [`run`](crate::Mutex::run) passes to its work.
@@ -96,6 +96,16 @@ impl Held {
     #[doc(hidden)]
     pub fn waive_min_hold(&self) {
         self.cell.limits.set_min_hold_enabled(false);
+    }
+
+    /// Works like [`Guard::detach`](crate::Guard::detach), for a binding whose work is suspended.
+    /// Whatever the result, the binding must then drop its `run` without polling it.
+    #[doc(hidden)]
+    pub async fn detach_suspended(&self) -> Result<Ticket, Error> {
+        if self.is_passed_on() {
+            return Err(Error::lost(LossReason::Released, None));
+        }
+        super::detach::detach(&self.context, &self.cell).await
     }
 
     /// Returns `true` if a client has [requested a release](crate::Client::revoke). The lock stays

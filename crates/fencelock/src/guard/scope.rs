@@ -106,6 +106,17 @@ where
     }
 }
 
+impl Guard {
+    /// Continues like [`Mutex::run`](crate::Mutex::run), for a binding that has adopted a lease.
+    #[doc(hidden)]
+    pub async fn run_adopted<Fut: Future>(
+        self,
+        work: impl FnOnce(Held) -> Fut,
+    ) -> Result<Fut::Output, Error> {
+        run(self, work).await
+    }
+}
+
 /// Releases the lock after scoped work, failing if it was lost.
 pub(crate) async fn finish<T>(guard: Guard, output: T) -> Result<T, Error> {
     // The lease may have expired during the last poll of the work.

@@ -13,7 +13,8 @@ import contextvars
 import opcode
 import sys
 
-from . import _log, _loops, _native
+from . import _log, _loops, _native, _password
+from . import testing as testing
 from ._client import Client, connect
 from ._errors import AlreadyHeld, Busy, Closed, Denied, Error, Lost, Unavailable, Unsupported
 from ._holder import Details, Holder, Waiter
@@ -47,6 +48,7 @@ for _name in set(__all__) - {"__version__"}:
 _native.install(
     enclosing=contextvars.ContextVar("fencelock.enclosing"),
     forward_warnings=_log.forward_warnings,
+    serve_passwords=_password.serve,
     wait_on_hub=_loops.wait_on_hub,
     checkpoint=lambda: None,
     get_frame=sys._getframe,

@@ -1,10 +1,13 @@
 """Checks the types of arguments. The Rust client checks their limits."""
 
+import inspect
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from numbers import Real
 from typing import NamedTuple
+
+from ._password import Source
 
 Duration = float | timedelta
 """A number of seconds, or a `timedelta`."""
@@ -26,6 +29,7 @@ class Settings(NamedTuple):
     connect_timeout: float | None
     max_ttl: float | None
     warn_after: float | None = None
+    password_source: Source | None = None
 
     def __repr__(self) -> str:
         # Error reporters print local variables, and the URLs may contain passwords too.
@@ -77,6 +81,21 @@ def optional_seconds(argument: str, value: Duration | None) -> float | None:
 
 def optional_text(argument: str, value: str | None) -> str | None:
     return None if value is None else _text(argument, value)
+
+
+def password(value: str | Callable[[], str] | None) -> tuple[str | None, Source | None]:
+    """Returns the fixed password or the source of a rotating one."""
+    if inspect.iscoroutinefunction(value):
+        raise TypeError("the password function must not be `async def`; it has a thread of its own")
+    if callable(value):
+        return None, Source(value)
+    if not isinstance(value, str | None):
+        raise _wrong_type("password", "str or a function", value)
+    return optional_text("password", value), None
+
+
+def ticket(value: str) -> str:
+    return _text("ticket", value)
 
 
 def count(argument: str, value: int) -> int:

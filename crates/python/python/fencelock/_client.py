@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, overload
 
 from . import _arguments, _holder, _loops, _native
 from ._arguments import Duration, Settings
 from ._decorator import Decorator, Name, SkippingDecorator, decorate
 from ._holder import Details, Holder
-from ._lock import Lock, RwLock
+from ._lock import Guard, Lock, RwLock
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing_extensions import Self, Unpack
 
 
 class _LockOptions(TypedDict, total=False):
@@ -31,7 +31,7 @@ def connect(
     *,
     dialect: str | None = None,
     key_prefix: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
     label: str | None = None,
     request_timeout: Duration | None = None,
     connect_timeout: Duration | None = None,
@@ -44,7 +44,9 @@ def connect(
         url: The store, such as `redis://host/` or `sqlite:locks.db`. Several URLs form a quorum.
         dialect: The format of Redis keys. `redis-py` shares locks with redis-py's `Lock`.
         key_prefix: The prefix of Redis keys, if it is not the dialect's.
-        password: The store's password, to keep it out of the URL.
+        password: The store's password, to keep it out of the URL, or a function that returns the
+            current one, such as an IAM or Entra token. The user stays in the URL. On a quorum, it
+            applies to each URL that has no password.
         label: A name for this process, which others see as the holder.
         request_timeout: The limit for each request. The default is one second, and a slow store
             gets up to five times as long.
@@ -54,19 +56,28 @@ def connect(
         warn_after: How long a call waits before a warning names the holder or the outage. The
             default is 30 seconds, and zero disables the warning.
 
+    A password function is called without arguments, in the background, when each process first
+    connects. Its result is reused for two minutes, or until the store rejects it, and open Redis
+    connections then log in again. A call has 30 seconds, after which another may start. While the
+    function is slow or raises, open connections keep working and new ones try the last password.
+    Until its first result, calls raise `Unavailable` with its exception's text, which therefore
+    must not contain a secret. Raise `connect_timeout` and `request_timeout` if that result is slow.
+
     Raises:
         TypeError, ValueError: An argument is invalid.
     """
+    fixed_password, password_source = _arguments.password(password)
     settings = Settings(
         _arguments.urls(url),
         _arguments.optional_text("dialect", dialect),
         _arguments.optional_text("key_prefix", key_prefix),
-        _arguments.optional_text("password", password),
+        fixed_password,
         _arguments.optional_text("label", label),
         _arguments.optional_seconds("request_timeout", request_timeout),
         _arguments.optional_seconds("connect_timeout", connect_timeout),
         _arguments.optional_seconds("max_ttl", max_ttl),
         _arguments.optional_seconds("warn_after", warn_after),
+        password_source,
     )
     if max_ttl is not None and len(settings.urls) == 1:
         raise ValueError("max_ttl applies only to a quorum; pass a list of several URLs")
@@ -81,8 +92,13 @@ class Client(_native.Client):
     """A handle to a lock store. Create one with `connect`.
 
     Threads, event loops and child processes can share a client. A forked child, or a process that
-    unpickles it, opens connections of its own. A pickle includes the password.
+    unpickles it, opens connections of its own. A pickle includes the password or its function.
     """
+
+    def __new__(cls, settings: Settings | None = None, *_: object, **__: object) -> Self:
+        if not isinstance(settings, Settings):
+            raise TypeError("create a client with `fencelock.connect(url)`")
+        return super().__new__(cls, settings)
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -204,9 +220,21 @@ class Client(_native.Client):
         The call behaves as if its body were in `with` or `async with`. Use those directly in a
         generator, or if the work needs its guard for the fencing token or to check for a loss.
 
+        The order of decorators matters:
+
+        - Put `locked` below one that registers the function, such as `@app.post` or `@app.task`.
+          Above it, the framework calls the function without the lock.
+        - Put it above one that commits a transaction, such as Django's `@transaction.atomic`, so
+          that the commit happens inside the lock. `ATOMIC_REQUESTS` commits after the release, so
+          turn it off with `@transaction.non_atomic_requests` above both.
+        - Above one that supplies an argument, such as a session, pass the name's fields by keyword,
+          or name the lock with a function. A positional argument is matched with the wrong
+          parameter there, which can lock the wrong name without any error.
+
         Args:
-            name: A format string whose fields are parameters, such as `"order:{order.id}"`, or a
-                function that takes the call's arguments and returns the name.
+            name: A format string whose fields are parameters or keyword arguments, such as
+                `"order:{order.id}"`, or a function that takes the call's arguments and returns the
+                name.
             if_busy: `"wait"` waits, `"raise"` raises `Busy`, and `"skip"` returns `None`. The last
                 two make one attempt unless `wait` is given. An outage is never skipped.
             options: Those of `lock`.
@@ -221,6 +249,25 @@ class Client(_native.Client):
         return functools.partial(
             decorate, lambda name: self.lock(name, **options), name, if_busy == "skip"
         )
+
+    def adopt(self, ticket: str) -> Guard:
+        """Takes over the lock of a ticket from `Guard.detach`, here or in Rust, and renews it.
+
+        The client needs the same store, dialect and key prefix as the ticket's. The guard has the
+        ticket's TTL and a higher fencing token, but no `max_hold`, `min_hold` or metadata. A ticket
+        works once, so a task that is retried or redelivered cannot adopt it again.
+
+        Raises:
+            Lost: The lock has expired, or was released or already adopted.
+            Unavailable: The store did not reply. If it had executed the request, the lock is
+                released, as it is when the call is interrupted.
+            ValueError: The text is not a ticket.
+        """
+        return self._start_adopt(_arguments.ticket(ticket), Guard).run()
+
+    async def adopt_async(self, ticket: str) -> Guard:
+        """Works like `adopt`. Cancelling the task releases the lock if it was already adopted."""
+        return await _loops.run(self._start_adopt(_arguments.ticket(ticket), Guard))
 
     def inspect(self, name: str | bytes) -> Holder | None:
         """Returns the holder of a lock or semaphore, or `None` if it is free."""

@@ -35,7 +35,7 @@ class Lost(Error):
 
 
 class AlreadyHeld(Error):
-    """An enclosing `with` block holds the lock, so waiting for it would deadlock."""
+    """A block that cannot end during the wait holds the lock, so waiting would deadlock."""
 
 
 class Unavailable(Error):

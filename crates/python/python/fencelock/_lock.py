@@ -45,6 +45,25 @@ class Guard(_native.Guard):
         if release := self._start_release(False):
             await _loops.run(release)
 
+    def detach(self) -> str:
+        """Ends this guard without releasing the lock, and returns a ticket for `Client.adopt`.
+
+        The lock is extended to its full TTL, or to the end of `max_hold`, and is no longer renewed.
+        It stays held even if this process exits, so choose a TTL that covers the time until the
+        adoption. `min_hold` no longer applies, and leaving the guard's `with` block does nothing.
+        Anyone who has the ticket can release the lock, so keep it out of logs.
+
+        Raises:
+            Lost: The lock is no longer held.
+            Unavailable: The store did not reply. The lock is released in the background.
+            Unsupported: This is a read lock or a permit, which stays held.
+        """
+        return self._start_detach().run()
+
+    async def detach_async(self) -> str:
+        """Works like `detach`. If the task is cancelled, the lock is released or left to expire."""
+        return await _loops.run(self._start_detach())
+
     async def __aenter__(self) -> Guard:
         self._enter(_task_id())
         try:
@@ -91,8 +110,17 @@ class Lock(_native.Lock):
     case the loss is logged. If the store does not confirm the release within two seconds, a warning
     is logged and retries continue in the background.
 
+    Commit inside the lock: begin and commit a database transaction within the block. If it commits
+    after the release, the next holder can read the old rows and overwrite the update.
+
     Under `async with`, a loss also cancels the block. An outside cancellation stays a
-    `CancelledError`, except that Python 3.10 raises `Lost` if both happen together.
+    `CancelledError`, except that Python 3.10 raises `Lost` if both happen together. In an async
+    generator, a loss cancels the task that entered the block, even between two items. That task
+    then gets `CancelledError` instead of `Lost`, unless `asynccontextmanager` or a framework throws
+    it into the generator.
+
+    Python 3.14 can skip the exit of any `with` block that is interrupted just as it starts. The
+    lock would then be renewed for ever, so set `max_hold` there.
 
     Any number of threads and tasks can share the object. Each block releases its own guard, even if
     it ends on another thread, provided that one `with` statement or `ExitStack` enters and leaves
@@ -103,7 +131,12 @@ class Lock(_native.Lock):
 
     Locks are not re-entrant. Acquiring a name inside its own block raises `AlreadyHeld`, also with
     `try_acquire` or through another client of the store. A second permit or read lock may be tried,
-    but not waited for.
+    but not waited for. A thread or task that is started inside the block waits, unless its event
+    loop also runs inside the block.
+
+    A synchronous wait on an event loop's thread stops that loop's tasks. If their blocks hold what
+    it needs, it raises `AlreadyHeld`, or `Busy` at the end of its `wait`. Without a limit, it hangs
+    if such a task holds a guard outside any block, or is ahead of it in the queue.
     """
 
     _guard_class = Guard

@@ -1,4 +1,7 @@
-"""Logs the native module's warnings while the program waits or works."""
+"""Logs the native module's warnings while the program waits or works.
+
+The same thread passes on its requests for a password.
+"""
 
 import _thread
 import os
@@ -9,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType
 
-from . import _native
+from . import _native, _password
 
 _running: dict[int, _thread.LockType] = {}
 """By process, a lock that the thread holds until it ends."""
@@ -51,6 +54,7 @@ def prepare_exit() -> None:
 def _run(descriptor: int, running: _thread.LockType) -> None:
     with suppress(OSError):
         while os.read(descriptor, 4096):
+            _password.serve(is_package_thread=True)
             # A call that caused a warning should log it itself, before it returns.
             time.sleep(0.05)
             try:
@@ -71,6 +75,7 @@ def _watch_on_hub(descriptor: int) -> None:
     def wake() -> None:
         # A forked child inherits the watcher, and must leave its parent's socket alone.
         if os.getpid() == pid and os.read(descriptor, 4096):
+            _password.serve()
             gevent.spawn(_native.flush_warnings)
         else:
             watcher.stop()

@@ -24,6 +24,14 @@ class TestStore:
     """An in-memory store whose clients compete as separate processes would.
 
     Its methods return at once, so they also suit asyncio tests. Leases follow the real clock.
+
+    It differs from a real store in these ways:
+
+    - It ignores a patched client's settings. Every kind of lock works and has its native fencing
+      token, even if the client's own dialect or quorum would raise `Unsupported` or give none.
+    - A holder learns of `lose` at once. With a real store, that can take until the next renewal.
+    - Requests take no time, and fail at once during an `outage` instead of timing out.
+    - Other processes do not share it. In a forked child, a patched client gets an empty store.
     """
 
     __test__ = False  # pytest would collect the class by its name.

@@ -37,6 +37,11 @@ def hold(url: str, name: str) -> None:
         sys.stdin.read()
 
 
+def detach(url: str, name: str) -> None:
+    with connect(url) as locks:
+        print(locks.lock(name, ttl=LONG_TTL).acquire().detach())
+
+
 def hang(url: str, name: str) -> None:
     with connect(url).lock(name, ttl=LONG_TTL, max_hold=2) as held:
         print(held.fencing_token)
