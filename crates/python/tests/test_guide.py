@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import psycopg
 import pytest
 
 import fencelock
@@ -45,7 +46,11 @@ def example_with(text: str) -> str:
     return example
 
 
-@pytest.mark.parametrize("example", EXAMPLES, ids=range(len(EXAMPLES)))
+# The others are parts of a project, which their own tests supply.
+PROGRAMS = [example for example in EXAMPLES if "models import" not in example]
+
+
+@pytest.mark.parametrize("example", PROGRAMS, ids=range(len(PROGRAMS)))
 def test_example_runs(example: str, server: Redis, tmp_path: Path) -> None:
     output = run([sys.executable, save(example, server, tmp_path)], cwd=tmp_path)
     assert "None" not in output
@@ -79,26 +84,45 @@ def print(_, day):
 """
 
 
+WORKER = [sys.executable, "-m", "celery", "--app=example", "worker", "--concurrency=3"]
+WORKER += ["--loglevel=info", "--without-mingle", "--without-gossip"]
+
+
 def test_celery_task_runs_once_despite_copies_kills_and_failures(tmp_path: Path) -> None:
-    worker = [sys.executable, "-m", "celery", "--app=example", "worker", "--concurrency=3"]
-    worker += ["--loglevel=info", "--without-mingle", "--without-gossip"]
     days = ["killed", "failed", *"ababab"]
     send = f"import example\nfor day in {days}: example.send_report.delay(day)"
-    example = example_with("Celery").replace("backoff_max=10", "backoff_max=1") + CELERY_WORK
+    example = example_with("send_report").replace("backoff_max=10", "backoff_max=1") + CELERY_WORK
     log = tmp_path / "log"
     with redis_server() as server, log.open("w") as output:
         save(example, server, tmp_path)
-        with started(worker, cwd=tmp_path, stdout=output, stderr=subprocess.STDOUT):
+        with started(WORKER, cwd=tmp_path, stdout=output, stderr=subprocess.STDOUT):
             run([sys.executable, "-c", send], cwd=tmp_path)
             eventually(lambda: log.read_text().count("succeeded") >= len(days))
     assert sorted((tmp_path / "sent").read_text().split()) == ["a", "b", "failed", "killed"]
 
 
+def test_celery_task_is_queued_at_most_once(tmp_path: Path) -> None:
+    send = [sys.executable, "-c", "import example\nfor shop in 'ababab': example.enqueue(shop)"]
+    log = tmp_path / "log"
+    with redis_server() as server, log.open("w") as output, ThreadPoolExecutor(4) as pool:
+        save(example_with("def enqueue"), server, tmp_path)
+        list(pool.map(lambda _: run(send, cwd=tmp_path), range(4)))
+        assert server.client.llen("celery") == 2
+        with started(WORKER, cwd=tmp_path, stdout=output, stderr=subprocess.STDOUT):
+            eventually(lambda: log.read_text().count("succeeded") == 2)
+        run(send, cwd=tmp_path)
+        assert server.client.llen("celery") == 2
+
+
 @contextmanager
-def serving(folder: Path) -> Iterator[Callable[[str], int]]:
-    """Runs the saved example under uvicorn. Yields a function that posts and returns the status."""
+def serving(folder: Path, server: str = "uvicorn") -> Iterator[Callable[[str], int]]:
+    """Serves the saved example's `app`. Yields a function that posts and returns the status."""
     with socket.create_server(("127.0.0.1", 0), backlog=256) as listener:
-        command = [sys.executable, "-m", "uvicorn", f"--fd={listener.fileno()}", "--no-access-log"]
+        options = {
+            "uvicorn": [f"--fd={listener.fileno()}", "--no-access-log"],
+            "gunicorn": [f"--bind=fd://{listener.fileno()}", "--workers=2", "--threads=2"],
+        }
+        command = [sys.executable, "-m", server, *options[server]]
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
         def post(path: str) -> int:
@@ -117,13 +141,17 @@ def serving(folder: Path) -> Iterator[Callable[[str], int]]:
 FASTAPI_ROUTES = """
 import asyncio, time
 
+@app.post("/accounts/{account}/charge")
+def charge(held: Held):
+    held.check()
+
 @app.post("/accounts/{account}/hang")
-async def hang(held: Annotated[fencelock.Guard, Depends(hold_account, scope="function")]):
+async def hang(held: Held):
     await asyncio.sleep(600)
 
 @app.exception_handler(fencelock.Lost)
 async def lost(request, error):
-    return JSONResponse({}, status_code=503)
+    return Response(status_code=503)
 
 permits = locks.semaphore("render", 4)
 
@@ -153,6 +181,87 @@ def test_fastapi_handler(tmp_path: Path) -> None:
                 eventually(lambda: locks.inspect("account:3"))
                 server.client.flushall()
                 assert hung.result() == 503
+
+
+# A slow commit lets the next holder read the old balance, if the lock is released first.
+ACCOUNTS = """
+CREATE TABLE shop_account (id integer PRIMARY KEY, balance integer);
+INSERT INTO shop_account VALUES (1, 100);
+CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN PERFORM pg_sleep(0.02); RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON shop_account
+    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause();
+"""
+
+SQLALCHEMY_MODELS = """
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+class Base(DeclarativeBase): ...
+
+class Account(Base):
+    __tablename__ = "shop_account"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int]
+"""
+
+DJANGO_MODELS = """
+from django.db import models
+
+class Account(models.Model):
+    balance = models.IntegerField()
+"""
+
+DJANGO_PROJECT = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.urls import path
+
+database = dict(ENGINE="django.db.backends.postgresql", ATOMIC_REQUESTS=True, NAME="postgres")
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    DATABASES={{"default": dict(database, HOST={host!r}, USER={user!r})}},
+    INSTALLED_APPS=["shop"],
+    ROOT_URLCONF=__name__,
+)
+app = get_wsgi_application()
+{views}
+urlpatterns = [path("accounts/<int:pk>/charge", charge)]
+"""
+
+
+@pytest.fixture
+def shop(postgres_url: str) -> Iterator[psycopg.Connection]:
+    with psycopg.connect(postgres_url, autocommit=True) as db:
+        db.execute(ACCOUNTS)
+        yield db
+        db.execute("DROP TABLE shop_account; DROP FUNCTION pause")
+
+
+def check_charges(shop: psycopg.Connection, folder: Path, server: str) -> None:
+    with serving(folder, server) as post, ThreadPoolExecutor(4) as pool:
+        assert set(pool.map(post, ["/accounts/1/charge"] * 40)) == {200}
+    assert shop.execute("SELECT balance FROM shop_account").fetchall() == [(60,)]
+
+
+@pytest.mark.needs_postgres
+def test_fastapi_handler_loses_no_update(
+    shop: psycopg.Connection, postgres_url: str, server: Redis, tmp_path: Path
+) -> None:
+    (tmp_path / "models.py").write_text(SQLALCHEMY_MODELS)
+    example = example_with("FastAPI") + example_with("sqlalchemy")
+    save(example.replace("//localhost/shop", postgres_url.partition(":")[2]), server, tmp_path)
+    check_charges(shop, tmp_path, "uvicorn")
+
+
+@pytest.mark.needs_postgres
+def test_django_view_loses_no_update(
+    shop: psycopg.Connection, server: Redis, tmp_path: Path
+) -> None:
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/models.py").write_text(DJANGO_MODELS)
+    views, info = example_with("django"), shop.info
+    save(DJANGO_PROJECT.format(views=views, host=info.host, user=info.user), server, tmp_path)
+    check_charges(shop, tmp_path, "gunicorn")
 
 
 def test_leader_gives_way_when_revoked(tmp_path: Path) -> None:

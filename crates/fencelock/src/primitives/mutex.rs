@@ -417,6 +417,10 @@ impl Mutex {
     /// runtime to poll this future, so blocking code and spawned tasks must check
     /// [`Held::is_valid`] themselves. To skip the work if the lock is busy, use [`Mutex::try_run`].
     ///
+    /// **Commit inside the lock.** Begin and commit a database transaction within `work`, and do not
+    /// return it. Otherwise the next holder can read the old rows and overwrite the update. For work
+    /// inside one PostgreSQL transaction, a row lock or an advisory lock is simpler.
+    ///
     /// # Polling order
     ///
     /// Code that polls this future by hand, such as a language binding, can rely on the following.

@@ -14,6 +14,10 @@
 //! therefore acquire the lock. A streamed body is not protected; to protect one, lock in the
 //! handler and move the guard into the stream.
 //!
+//! **Commit inside the lock.** Commit a database transaction in the handler, or in a layer inside
+//! this one. An outer layer commits after the release, so the next request can read the old rows and
+//! overwrite the update. With axum's `Router::layer`, add the transaction's layer before this one.
+//!
 //! A waiting request keeps its ready inner service, so one busy name can exhaust an inner
 //! `ConcurrencyLimit`. To bound the number of waiters, add a limit and `LoadShed` outside this
 //! layer.
@@ -59,6 +63,8 @@ pub use self::{
 use crate::{client::Client, primitives::Mutex};
 
 /// A layer that handles each request under a lock. See the [module documentation](self).
+///
+/// A layer that commits a database transaction must be inside this one.
 pub struct LockLayer<F> {
     client: Client,
     name: Arc<F>,
