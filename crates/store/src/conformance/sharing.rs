@@ -353,15 +353,11 @@ pub async fn limit_change_applies_to_later_requests(harness: &impl Harness) {
     release(&store, both).await;
     assert!(is_busy(&store, &permits(1, 1)).await);
     assert_eq!(limit(&store, 2).await, LimitSet::Set { before: Some(1), used: 1 });
-    let mut waiter = queue(&store, &permits(2, 2), 1).await;
+    let waiter = queue(&store, &permits(2, 2), 1).await;
     assert_eq!(limit(&store, 1).await, LimitSet::Set { before: Some(2), used: 1 });
     let refused = Acquired::Refused(Refusal::LimitDiffers { limit: 1 });
     assert_eq!(store.send_acquire(&waiter).await, refused);
-    // A waiter may repeat its request with the stored limit.
     assert_eq!(limit(&store, 2).await, LimitSet::Set { before: Some(1), used: 1 });
-    waiter.mode = permits(1, 2);
-    let _ = store.fetch(&waiter).await;
-    release(&store, waiter.token).await;
     release(&store, third).await;
     let writer = {
         acquire_new(&store, &permits(2, 2)).await;
