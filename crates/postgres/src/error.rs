@@ -18,6 +18,7 @@ pub(crate) const FULL_POOL: &str = "behind a pooler, the pool may be full";
 
 const LOGIN: Class = (Denied, "rejected the login; check the user, the password and pg_hba.conf");
 const NO_DATABASE: Class = (Invalid, "has no such database; create it, or correct the URL");
+const NOT_NOW: Class = (Unavailable, "can't serve the request now");
 const TOO_MANY: Class = (
     Unavailable,
     "has too many connections; raise the limit, use a pooler or queue fewer processes",
@@ -34,6 +35,8 @@ pub(crate) fn from_driver(
         let cause = format!("{} (SQLSTATE {})", reply.message(), reply.code().code());
         return match of_reply(reply) {
             TOO_MANY => crowded(config, cause),
+            // Each pooler has its own code and words for a full pool.
+            NOT_NOW => classified(config, NOT_NOW, outcome, cause).partial(),
             class => classified(config, class, outcome, cause).reachable(),
         };
     }
@@ -63,6 +66,11 @@ pub(crate) fn unreachable(config: &Config, cause: impl fmt::Display) -> StoreErr
 /// Returns the error for a server without a connection to spare. Every waiter keeps waiting.
 pub(crate) fn crowded(config: &Config, cause: impl Into<String>) -> StoreError {
     classified(config, TOO_MANY, Outcome::NotDone, cause.into()).partial()
+}
+
+/// Returns whether `error` came from [`crowded`].
+pub(crate) fn is_crowded(error: &StoreError) -> bool {
+    error.to_string().contains(TOO_MANY.1)
 }
 
 /// Returns the text of `error`, followed by that of each cause.
@@ -103,9 +111,7 @@ fn of_reply(reply: &DbError) -> Class {
         (_, "08P01") if says("no more connections allowed") => TOO_MANY,
         (_, "25006") => (Unavailable, "is read-only; list the primary in the URL"),
         ("0A", _) => (Unsupported, "lacks a feature that Fencelock needs"),
-        ("08" | "25" | "40" | "53" | "55" | "57" | "58" | "72" | "XX", _) => {
-            (Unavailable, "can't serve the request now")
-        }
+        ("08" | "25" | "40" | "53" | "55" | "57" | "58" | "72" | "XX", _) => NOT_NOW,
         _ => (Protocol, "rejected the request"),
     }
 }
@@ -125,7 +131,7 @@ fn of_tls(error: &rustls::Error) -> Class {
 
 /// Returns whether the server itself refused a connection, so that another password may help.
 pub(crate) fn is_rejected_login(error: &StoreError) -> bool {
-    error.kind() == Denied && error.is_reachable()
+    error.kind() == Denied && error.is_reachable() || error.is_login_rejected()
 }
 
 /// Returns whether a login failed in TLS itself or for lack of a `pg_hba.conf` line.

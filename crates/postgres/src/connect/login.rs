@@ -1,6 +1,10 @@
 //! Negotiates TLS with one address, logs in and checks that the server accepts writes.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 use fencelock_store::{
     Credentials, Outcome, StoreError, StoreErrorKind,
@@ -32,6 +36,34 @@ pub(super) struct Login<'a> {
     pub(super) host: &'a Host,
     pub(super) address: &'a Address,
     pub(super) credentials: Option<&'a Credentials>,
+    pub(super) progress: &'a Progress,
+}
+
+/// How far the latest unfinished login has come, which decides what its timeout means.
+#[derive(Debug, Default)]
+pub(crate) struct Progress(Mutex<Stage>);
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    #[default]
+    Silent,
+    Answered,
+    LoggedIn,
+}
+
+impl Progress {
+    fn stage(&self) -> MutexGuard<'_, Stage> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks a timeout. A server that has accepted the login keeps every waiter waiting.
+    pub(crate) fn mark(&self, timeout: StoreError) -> StoreError {
+        match *self.stage() {
+            Stage::Silent => timeout,
+            Stage::Answered => timeout.reachable(),
+            Stage::LoggedIn => timeout.partial(),
+        }
+    }
 }
 
 struct Failure {
@@ -48,6 +80,7 @@ impl From<StoreError> for Failure {
 
 impl Login<'_> {
     pub(super) async fn run(&self) -> Result<Connection, StoreError> {
+        *self.progress.stage() = Stage::Silent;
         let connection = match self.address {
             Address::Tcp(address) => self.over_tcp(*address).await,
             // libpq ignores `sslmode` on a Unix socket.
@@ -57,7 +90,11 @@ impl Login<'_> {
                 connection.map(|it| it.over(Transport::Unix))
             }
         };
-        self.require_writable(connection.map_err(|failure| failure.error)?).await
+        let connection = connection.map_err(|failure| failure.error)?;
+        *self.progress.stage() = Stage::LoggedIn;
+        let checked = self.require_writable(connection).await;
+        *self.progress.stage() = Stage::Silent;
+        checked
     }
 
     /// Tries the transport that `sslmode` prefers, and then the other one if the mode allows it.
@@ -112,7 +149,9 @@ impl Login<'_> {
         }
         stream.write_all(&SSL_REQUEST).await.map_err(|error| self.unreachable(&error))?;
         // Reading exactly one byte keeps unencrypted data out of the TLS session.
-        match stream.read_u8().await.map_err(|error| self.unreachable(&error))? {
+        let reply = stream.read_u8().await.map_err(|error| self.unreachable(&error))?;
+        *self.progress.stage() = Stage::Answered;
+        match reply {
             b'S' => Ok(true),
             b'N' => Ok(false),
             b'E' => Err(error::unreachable(self.config, "the server cannot start a session")),
@@ -172,8 +211,10 @@ impl Login<'_> {
 
     /// Reads the session's settings, and fails unless it can write.
     async fn require_writable(&self, mut connection: Connection) -> Result<Connection, StoreError> {
+        // A standby rejects every query of a role whose default isolation is serializable.
         let query = format!(
-            "SET LOCAL statement_timeout = 0; SELECT pg_catalog.pg_is_in_recovery(), \
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+             SET LOCAL statement_timeout = 0; SELECT pg_catalog.pg_is_in_recovery(), \
              pg_catalog.current_setting('transaction_read_only'), pg_catalog.pg_backend_pid(), {}",
             overrides::expression()
         );

@@ -9,14 +9,20 @@ mod tls;
 
 use std::{
     error::Error,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
 use fencelock_store::{Credentials, StoreError, rt};
 
 pub(crate) use self::connection::{Connection, Transport};
-use self::{login::Login, socket::Resolver};
-use crate::{config::Config, error};
+use self::{
+    login::{Login, Progress},
+    socket::Resolver,
+};
+use crate::{
+    config::{Config, Host},
+    error,
+};
 
 /// Opens connections to the primary.
 #[derive(Debug)]
@@ -28,13 +34,16 @@ pub(crate) struct Connector {
     first: AtomicUsize,
     /// How often a connection attempt has begun or ended.
     events: AtomicUsize,
+    has_connected: AtomicBool,
+    pub(crate) progress: Progress,
 }
 
 impl Connector {
     pub(crate) fn new(mut config: Config) -> Self {
         config.provider = config.provider.map(|provider| provider.for_store());
         let resolvers = config.hosts.iter().map(Resolver::new).collect();
-        Self { config, resolvers, first: AtomicUsize::new(0), events: AtomicUsize::new(0) }
+        let (first, events, has_connected, progress) = Default::default();
+        Self { config, resolvers, first, events, has_connected, progress }
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -47,8 +56,6 @@ impl Connector {
     }
 
     /// Connects to the first host that accepts writes, starting with the one that last did.
-    ///
-    /// As in libpq, a rejected login ends the search.
     pub(crate) async fn connect(&self) -> Result<Connection, StoreError> {
         self.events.fetch_add(1, Ordering::Relaxed);
         let result = self.search_with_credentials().await;
@@ -72,7 +79,11 @@ impl Connector {
             }
         }
         match result {
-            Err(error) if error::is_rejected_login(&error) && provider.has_worked() => {
+            Err(error)
+                if error::is_rejected_login(&error)
+                    && !error.is_transient()
+                    && provider.has_worked() =>
+            {
                 let message = format!(
                     "{} rejected the login; an earlier login worked, so check that the password \
                      file, command or provider has the current password",
@@ -94,33 +105,52 @@ impl Connector {
                 Vec::new()
             });
             for address in &addresses {
-                let login = Login { config, host, address, credentials };
+                let login = Login { config, host, address, credentials, progress: &self.progress };
                 match rt::timeout(config.connect_timeout, login.run()).await {
-                    Some(Err(error)) if error.is_transient() => failures.push((host, error)),
-                    Some(result) => {
+                    Some(Ok(connection)) => {
                         attempt.keep_host();
-                        return result;
+                        self.has_connected.store(true, Ordering::Relaxed);
+                        return Ok(connection);
                     }
+                    Some(Err(error)) => failures.push((host, error)),
                     None => {
                         let limit = config.connect_timeout;
                         let cause = format!("no reply within {limit:?}; {}", error::FULL_POOL);
-                        failures.push((host, error::unreachable(config, cause)));
+                        let error = self.progress.mark(error::unreachable(config, cause));
+                        failures.push((host, error));
                     }
                 }
             }
         }
-        if failures.len() == 1 {
-            return Err(failures.remove(0).1);
+        Err(self.combine(failures))
+    }
+
+    /// Returns the error of a search in which every address failed.
+    fn combine(&self, mut failures: Vec<(&Host, StoreError)>) -> StoreError {
+        let config = &self.config;
+        let find = |test: fn(&StoreError) -> bool| failures.iter().position(|(_, it)| test(it));
+        let (rejected, busy) = (find(error::is_rejected_login), find(StoreError::is_partial));
+        // One host's refusal says nothing about another that is busy, or about one that is down if
+        // the settings have worked before.
+        let is_hopeful = busy.is_some()
+            || self.has_connected.load(Ordering::Relaxed)
+                && find(StoreError::is_transient).is_some();
+        let refusal = rejected.or(find(|it| !it.is_transient())).filter(|_| !is_hopeful);
+        if let Some(index) = refusal.or((failures.len() == 1).then_some(0)) {
+            return failures.swap_remove(index).1;
         }
         let causes: Vec<String> =
             failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
-        Err(if failures.iter().any(|(_, error)| error.is_reachable()) {
+        let error = if find(error::is_crowded).is_some() {
+            error::crowded(config, causes.join("; "))
+        } else if find(StoreError::is_reachable).is_some() {
             let message = format!("{config} has no host that accepts writes now");
-            let error = StoreError::unavailable(message).with_source(causes.join("; ")).reachable();
-            if failures.iter().any(|(_, it)| it.is_partial()) { error.partial() } else { error }
+            let error = StoreError::unavailable(message).with_source(causes.join("; "));
+            if busy.is_some() { error.partial() } else { error.reachable() }
         } else {
             error::unreachable(config, causes.join("; "))
-        })
+        };
+        if rejected.is_some() { error.login_rejected() } else { error }
     }
 }
 

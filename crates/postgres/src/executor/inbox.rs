@@ -117,8 +117,8 @@ impl Inbox {
                 "because another transaction keeps the lock's row or its table locked"
             }
         };
-        let mut message =
-            format!("a request to {} timed out {cause}", self.settings.connector.config());
+        let connector = &self.settings.connector;
+        let mut message = format!("a request to {} timed out {cause}", connector.config());
         if activity == Activity::Connecting
             || activity == Activity::Working && self.settings.is_pooled()
         {
@@ -127,8 +127,10 @@ impl Inbox {
         let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
         match activity {
             // The first attempt has its own limit for each host, which a waiter must not cut short.
-            Activity::Connecting if self.settings.connector.is_starting() => error.pending(),
-            Activity::Connecting => error,
+            Activity::Connecting if connector.is_starting() => {
+                connector.progress.mark(error).pending()
+            }
+            Activity::Connecting => connector.progress.mark(error),
             // A missing replica may never return, and an unlimited wait would hide it.
             _ if is_commit_stuck => error.reachable(),
             // The primary is merely busy, so even a client that has just started keeps waiting.

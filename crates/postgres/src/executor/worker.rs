@@ -351,8 +351,7 @@ impl Worker {
             }
         }
         if !was_connected {
-            // Only a refusal for too many connections is partial.
-            if error.is_partial() && !self.has_held {
+            if crate::error::is_crowded(&error) && !self.has_held {
                 self.inbox.backoff().pause(true);
             }
             // The waiting jobs share the failed attempt to connect, instead of each repeating it.

@@ -105,6 +105,38 @@ async fn closed_silent_and_standby_hosts_are_skipped_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn no_error_of_a_standby_hides_the_primary_needs_postgres() {
+    let primary = Postgres::start();
+    primary.sql("CREATE ROLE strict LOGIN");
+    primary.sql("ALTER ROLE strict SET default_transaction_isolation = serializable");
+    let standby = primary.standby("second");
+    standby.sql("SELECT pg_wal_replay_pause()");
+    crate::support::wait_for(&standby, "SELECT pg_get_wal_replay_pause_state()", "paused");
+    primary.sql("CREATE ROLE recent LOGIN");
+    primary.sql("CREATE DATABASE recent");
+    let both =
+        |query: &str| builder(&format!("{}?{query}", on_ports(&[standby.port(), primary.port()])));
+    let stores =
+        ["user=strict", "user=recent", "dbname=recent"].map(|it| both(it).build().unwrap());
+    for store in &stores {
+        connect(store).await.unwrap();
+    }
+    assert_fails(both("user=missing"), StoreErrorKind::Denied, "does not exist").await;
+
+    // Settings that have worked outlast an outage of the primary, but wrong ones still fail at once.
+    primary.kill();
+    for store in &stores {
+        for _ in 0..2 {
+            let error = connect(store).await.unwrap_err();
+            assert!(error.is_transient(), "{error}");
+        }
+    }
+    assert_fails(both("user=missing"), StoreErrorKind::Denied, "does not exist").await;
+    assert_fails(both("user=strict"), StoreErrorKind::Unavailable, "is a standby").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn standby_is_rejected_until_promoted_needs_postgres() {
     let primary = Postgres::start();
     let standby = primary.standby("second");

@@ -86,7 +86,7 @@ async fn the_last_poll_of_a_wait_ends_its_entry_needs_pgbouncer() {
 
 #[tokio::test]
 #[ignore = "needs PgBouncer"]
-async fn a_timeout_mentions_a_full_pool_needs_pgbouncer() {
+async fn a_full_pool_is_named_and_keeps_waiters_waiting_needs_pgbouncer() {
     let server = Postgres::start();
     let pooler = PgBouncer::start_with(&server, &["default_pool_size = 1"]);
     let connected = store(&pooler.url());
@@ -97,6 +97,27 @@ async fn a_timeout_mentions_a_full_pool_needs_pgbouncer() {
     wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
     for store in [connected, store(&pooler.url())] {
         let error = store.acquire(&request("job"), after(LIVE / 2)).await.unwrap_err();
-        assert!(error.to_string().contains("pool may be full"), "{error}");
+        assert!(error.to_string().contains("pool may be full") && error.is_partial(), "{error}");
+    }
+    let impatient = store(&format!("{}?connect_timeout=2", pooler.url()));
+    let error = acquire(&impatient, &request("job")).await.unwrap_err();
+    assert!(error.is_transient() && error.is_partial(), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs PgBouncer"]
+async fn a_poolers_own_timeout_keeps_waiters_waiting_needs_pgbouncer() {
+    let server = Postgres::start();
+    let pooler =
+        PgBouncer::start_with(&server, &["default_pool_size = 1", "query_wait_timeout = 1"]);
+    let mut psql = std::process::Command::new(server.psql().get_program());
+    psql.args(["-X", "-d", &pooler.url(), "-c", "SELECT pg_sleep(60)"]);
+    let _application = fencelock_testkit::Process::spawn(psql);
+    wait_for(&server, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
+    let store = store(&pooler.url());
+    // The second request shows that the first did not start the pause for a crowded server.
+    for _ in 0..2 {
+        let error = acquire(&store, &poller()).await.unwrap_err();
+        assert!(error.is_partial() && error.to_string().contains("can't serve"), "{error}");
     }
 }
