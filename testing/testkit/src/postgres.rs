@@ -200,6 +200,22 @@ impl Postgres {
         *self.postmaster() = Some(postmaster);
     }
 
+    /// Restarts the server so close to transaction ID wraparound that it warns of each write.
+    pub fn approach_wraparound(&self) {
+        // A segment of the commit log covers 2^20 transactions, and warnings start 40 million
+        // before the 2,048th.
+        const SEGMENT: u32 = 2_027;
+        self.stop();
+        let mut reset = programs::postgres("pg_resetwal");
+        reset.args(["-x", &(SEGMENT << 20).to_string()]).arg(self.data());
+        programs::unprivileged(&mut reset);
+        programs::run(reset);
+        let segment = self.data().join(format!("pg_xact/{SEGMENT:04X}"));
+        fs::write(&segment, vec![0; 1 << 18]).expect("the data directory is writable");
+        programs::give_away(&segment);
+        self.restart();
+    }
+
     /// Pauses the postmaster and all its children with SIGSTOP.
     pub fn freeze(&self) {
         let postmaster = self.postmaster().as_ref().expect("the server is running").id();

@@ -9,6 +9,10 @@ use crate::{
     table::rows::Changes,
 };
 
+/// The server's functions that warn of an approaching wraparound, at each write. Unlike the text of
+/// a warning they are not translated, and its code is the same as that of a cancelled commit.
+const HARMLESS_SOURCES: [&str; 2] = ["GetNewTransactionId", "GetNewMultiXactId"];
+
 /// Runs `write` and commits, in one round trip.
 pub(super) async fn after<T>(
     session: &Session,
@@ -38,12 +42,13 @@ pub(super) fn check_durable(session: &mut Session, changes: &Changes) -> Result<
     Err(StoreError::unknown(message).reachable().into())
 }
 
-/// Discards the messages received so far, and returns the last warning among them.
+/// Discards the messages received so far, and returns the last warning that may concern a commit.
 pub(super) fn take_warning(session: &mut Session) -> Option<String> {
     let messages = std::iter::from_fn(|| session.connection.messages.try_recv().ok());
     let warnings = messages.filter_map(|message| match message {
         AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
-            Some(notice.message().to_owned())
+            let is_harmless = notice.routine().is_some_and(|it| HARMLESS_SOURCES.contains(&it));
+            (!is_harmless).then(|| notice.message().to_owned())
         }
         _ => None,
     });

@@ -8,7 +8,8 @@
 //!   range, so the rules would decide the same at any time in it.
 //!
 //! A lease then counts from the estimate, so the reply deducts the difference. In any other case
-//! nothing is written, and the request runs in a transaction.
+//! the row keeps its contents, and the request runs in a transaction. A statement that loses a race
+//! has still locked the row, so its commit is a real one and can wait for a synchronous replica.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -97,7 +98,7 @@ pub(super) async fn run(
 }
 
 /// Sends the whole transaction at once, and returns the write's result with its time of arrival.
-/// Sets `is_unwritten` if it certainly has no effect.
+/// Sets `is_unwritten` if it certainly leaves the contents of the row unchanged.
 async fn write(
     session: &Session,
     changes: &Changes,

@@ -12,8 +12,8 @@ use fencelock_store::{
 use fencelock_testkit::{PgBouncer, Postgres, Process, eventually};
 
 use crate::support::{
-    PATIENCE, acquire, after, enqueue, inspect, name, renewal, request, soon, store, take,
-    wait_for, waiter,
+    PATIENCE, Path, acquire, after, enqueue, inspect, name, renewal, request, soon, store, take,
+    take_by, wait_for, waiter,
 };
 
 const WAITING_COMMITS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
@@ -24,6 +24,7 @@ fn careless_server() -> Postgres {
         .setting("synchronous_commit", "off")
         .setting("wal_writer_delay", "10s")
         .setting("client_min_messages", "error")
+        .setting("log_statement", "all")
         .start()
 }
 
@@ -31,6 +32,14 @@ fn require_replica(server: &Postgres, name: &str) {
     server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
     // The setting takes effect once the checkpointer has read it, and a restart waits for that.
     server.restart();
+}
+
+fn synchronous_pair() -> (Postgres, Postgres) {
+    let primary = careless_server();
+    let replica = primary.standby("replica");
+    require_replica(&primary, "replica");
+    wait_for(&primary, "SELECT sync_state FROM pg_stat_replication", "sync");
+    (primary, replica)
 }
 
 /// Runs `call` until its commit waits for a replica, cancels that wait, and returns the error.
@@ -57,9 +66,15 @@ fn both(first: &Postgres, second: &Postgres) -> PostgresStore {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_grant_survives_a_crash_needs_postgres() {
+    for path in Path::BOTH {
+        survives_a_crash(path).await;
+    }
+}
+
+async fn survives_a_crash(path: Path) {
     let server = careless_server();
     let store = store(&server.url());
-    let (token, grant) = take(&store, "job").await;
+    let (token, grant) = take_by(path, &server, &store, "job").await;
     server.kill();
     let failovers = store.failovers().unwrap();
     eventually(PATIENCE, "holders are asked to renew", || failovers.latest() > Moment::START);
@@ -98,18 +113,24 @@ fn a_table_whose_replica_wait_was_cancelled_is_not_reported_needs_postgres() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn a_grant_survives_the_promotion_of_a_synchronous_replica_needs_postgres() {
-    let primary = careless_server();
-    let replica = primary.standby("replica");
-    require_replica(&primary, "replica");
-    wait_for(&primary, "SELECT sync_state FROM pg_stat_replication", "sync");
+    for path in Path::BOTH {
+        survives_a_promotion(path).await;
+    }
+}
+
+async fn survives_a_promotion(path: Path) {
+    let (primary, replica) = synchronous_pair();
     let store = both(&replica, &primary);
-    let (token, _) = take(&store, "job").await;
+    let (token, grant) = take_by(path, &primary, &store, "job").await;
     primary.kill();
     let error = acquire(&store, &request("job")).await.unwrap_err();
     assert!(error.is_transient(), "a standby is rejected until it is promoted: {error}");
     replica.promote();
 
-    assert!(matches!(acquire(&store, &request("job")).await.unwrap(), Acquired::Busy(_)));
+    let Acquired::Busy(busy) = acquire(&store, &request("job")).await.unwrap() else {
+        panic!("the lock was granted twice")
+    };
+    assert_eq!(busy.holder.fencing_token, grant.fence.token());
     let renewed = store.renew(&[renewal("job", token)], soon(&store)).await.unwrap().answer;
     assert!(renewed[0].remaining().is_some());
 }
@@ -180,7 +201,9 @@ async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres(
     require_replica(&server, "absent");
     let store = store(&server.url());
     let request = request("job");
-    cancelled(&server, store.acquire(&request, soon(&store))).await;
+    let (path, _) =
+        Path::of(&server, cancelled(&server, store.acquire(&request, soon(&store)))).await;
+    assert_eq!(path, Path::Transaction);
     assert!(matches!(inspect(&store, "job").await, Inspection::Held(_)), "the row is visible");
 
     // None of these requests changes the row, but each must wait for the replica.
@@ -197,6 +220,36 @@ async fn a_grant_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres(
         panic!("the resent request was not granted")
     };
     assert_eq!(grant.novelty, Novelty::Repeated);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn one_statement_whose_replica_wait_was_cancelled_is_not_trusted_needs_postgres() {
+    let (primary, replica) = synchronous_pair();
+    let store = store(&primary.url());
+    for call in ["acquire", "renew", "release"] {
+        let attempt = async |number| {
+            let lock = format!("{call}:{number}");
+            let (token, _) = take(&store, &lock).await;
+            let release = ReleaseRequest::new(name(&lock), token);
+            if call == "acquire" {
+                let _ = store.release(&release, soon(&store)).await.unwrap();
+            }
+            replica.freeze();
+            let (request, renewal, by) = (request(&lock), [renewal(&lock, token)], soon(&store));
+            let cancel = async {
+                match call {
+                    "acquire" => cancelled(&primary, store.acquire(&request, by)).await,
+                    "renew" => cancelled(&primary, store.renew(&renewal, by)).await,
+                    _ => cancelled(&primary, store.release(&release, by)).await,
+                }
+            };
+            let result = Path::of(&primary, cancel).await;
+            replica.thaw();
+            result
+        };
+        Path::OneStatement.reach(attempt).await;
+    }
 }
 
 #[tokio::test]

@@ -8,8 +8,8 @@ use fencelock_store::{ManualClock, Store, rt};
 use fencelock_testkit::{PgBouncer, Postgres};
 
 use crate::support::{
-    acquire, enqueue, inspect, locking_transactions, logged_problems, manual_store, name, release,
-    renewal, request, soon, store, take, waiter,
+    Path, acquire, enqueue, inspect, locking_transactions, logged_problems, manual_store, name,
+    release, renewal, request, soon, store, take, take_by, waiter,
 };
 
 async fn renew(store: &PostgresStore, token: fencelock_core::Token) -> Renewed {
@@ -35,6 +35,20 @@ async fn an_uncontended_lock_takes_one_round_trip_for_each_request_needs_pgbounc
         assert!(counts[0] > 0 && counts[10..].contains(&0), "{counts:?}");
     }
     assert_eq!(logged_problems(&server), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_wraparound_warning_is_no_cancelled_commit_needs_postgres() {
+    let server =
+        Postgres::builder().setting("wal_level", "logical").setting("log_statement", "all").start();
+    let store = store(&server.url());
+    assert!(store.create_table(soon(&store)).await.unwrap());
+    // An unused slot keeps vacuum from curing the server.
+    server.sql("SELECT pg_create_logical_replication_slot('unused', 'pgoutput')");
+    server.approach_wraparound();
+    let _ = take_by(Path::OneStatement, &server, &store, "job").await;
+    assert!(server.log().contains("must be vacuumed"));
 }
 
 #[tokio::test]

@@ -77,6 +77,56 @@ pub(crate) async fn take(store: &PostgresStore, lock: &str) -> (Token, Grant) {
     }
 }
 
+/// The two ways in which the store writes a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Path {
+    Transaction,
+    OneStatement,
+}
+
+impl Path {
+    pub(crate) const BOTH: [Self; 2] = [Self::Transaction, Self::OneStatement];
+
+    /// Runs `call`, and returns the path that it took on a server with `log_statement = all`.
+    pub(crate) async fn of<T>(server: &Postgres, call: impl Future<Output = T>) -> (Self, T) {
+        let before = locking_transactions(server);
+        let result = call.await;
+        let has_locked = locking_transactions(server) > before;
+        (if has_locked { Self::Transaction } else { Self::OneStatement }, result)
+    }
+
+    /// Repeats `attempt` until it takes this path. A write that the machine delays falls back to a
+    /// transaction, so each attempt must make its own assertions.
+    pub(crate) async fn reach<T>(self, mut attempt: impl AsyncFnMut(u32) -> (Self, T)) -> T {
+        for number in 0..20 {
+            match attempt(number).await {
+                (path, result) if path == self => return result,
+                _ => {}
+            }
+        }
+        panic!("no write took the path {self:?}");
+    }
+}
+
+/// Acquires a lock that this store has not used, with a write that takes `path`.
+pub(crate) async fn take_by(
+    path: Path,
+    server: &Postgres,
+    store: &PostgresStore,
+    lock: &str,
+) -> (Token, Grant) {
+    let mut held = None;
+    path.reach(async |_| {
+        if let Some(token) = held {
+            assert_eq!(release(store, lock, token).await, Released::Held);
+        }
+        let (path, taken) = Path::of(server, take(store, lock)).await;
+        held = Some(taken.0);
+        (path, taken)
+    })
+    .await
+}
+
 /// Runs enough transactions that a direct connection has prepared its statements.
 pub(crate) async fn warm_up(store: &PostgresStore) {
     for _ in 0..10 {
