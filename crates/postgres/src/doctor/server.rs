@@ -15,10 +15,8 @@ use crate::{
 };
 
 const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
-/// A snapshot older than this many seconds noticeably slows a busy lock.
-const OLD_SNAPSHOT_SECONDS: i64 = 60;
-/// Of another role's snapshot, only the number of later transactions is visible.
-const OLD_SNAPSHOT_AGE: i32 = 1_000;
+/// A transaction that has been open for this many seconds is reported.
+const LONG_TRANSACTION_SECONDS: i64 = 60;
 /// What servers that only speak PostgreSQL's protocol put in their version.
 const OTHER_PRODUCTS: [&str; 9] = [
     "-yb-",
@@ -78,8 +76,6 @@ pub(super) struct Facts {
     times: [StoreTime; 3],
     /// The duration of the longest transaction that this role may see.
     oldest_seconds: Option<i64>,
-    /// The age of the oldest snapshot among the other sessions.
-    hidden_age: Option<i32>,
 }
 
 impl Facts {
@@ -87,9 +83,9 @@ impl Facts {
         const QUERY: &str = "SELECT current_setting('server_version') AS version, \
              current_setting('fsync')::bool AS fsync, clock_timestamp() AS clock, \
              current_setting('full_page_writes')::bool AS full_page_writes, \
-             extract(epoch FROM now() - min(xact_start))::bigint AS oldest_seconds, \
-             max(greatest(age(backend_xmin), age(backend_xid))) FILTER (WHERE xact_start IS NULL) AS hidden_age \
-             FROM pg_stat_activity WHERE datname = current_database() AND usesysid IS NOT NULL \
+             extract(epoch FROM now() - min(xact_start))::bigint AS oldest_seconds \
+             FROM pg_stat_activity WHERE datname = current_database() \
+             AND backend_type = 'client backend' \
              AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)";
         let before = rt::wall_now();
         let row = query_one(session, QUERY).await?;
@@ -99,7 +95,6 @@ impl Facts {
             full_page_writes: row.try_get("full_page_writes")?,
             times: [before, rows::store_time(row.try_get("clock")?), rt::wall_now()],
             oldest_seconds: row.try_get("oldest_seconds")?,
-            hidden_age: row.try_get("hidden_age")?,
         })
     }
 
@@ -141,29 +136,16 @@ impl Facts {
 
     pub(super) fn snapshots(&self) -> Check {
         const NAME: &str = "snapshots";
-        let warn = |what: String| {
-            let detail = format!("{what}, so old row versions accumulate and slow busy locks");
-            Check::warn(
+        match self.oldest_seconds {
+            Some(seconds @ LONG_TRANSACTION_SECONDS..) => Check::warn(
                 NAME,
-                detail,
-                "end that transaction, or keep locks in a database of their own",
-            )
-        };
-        match (self.oldest_seconds, self.hidden_age) {
-            (Some(seconds @ OLD_SNAPSHOT_SECONDS..), _) => {
-                warn(format!("a transaction has been open for {seconds} s"))
-            }
-            (_, Some(age @ OLD_SNAPSHOT_AGE..)) => {
-                warn(format!("another role's transaction has outlasted {age} later ones"))
-            }
-            (_, Some(age)) => Check::unknown(
-                NAME,
-                format!(
-                    "another role's transaction has outlasted {age} later ones, and its duration is hidden"
-                ),
-                "run this as a member of pg_monitor",
+                format!("a transaction has been open for {seconds} s, which can slow a busy lock"),
+                "if locks are slow, end it, or keep them in a database of their own",
             ),
-            _ => Check::ok(NAME, "no long transaction is open"),
+            _ => Check::ok(
+                NAME,
+                "no long transaction is visible to this role; standbys were not examined",
+            ),
         }
     }
 }

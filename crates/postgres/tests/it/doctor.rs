@@ -93,7 +93,7 @@ async fn publications_are_reported_before_and_after_the_table_exists_needs_postg
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn other_roles_rights_and_transactions_are_reported_needs_postgres() {
+async fn other_roles_rights_are_reported_but_not_their_transactions_needs_postgres() {
     let server = sound_server().await;
     server.sql("CREATE ROLE app LOGIN; CREATE ROLE anon; GRANT ALL ON fencelock_locks TO app");
     assert!(check(&server.url(), "access").await.detail.starts_with("app can also"));
@@ -108,9 +108,19 @@ async fn other_roles_rights_and_transactions_are_reported_needs_postgres() {
     assert_eq!(problems(&url).await, []);
 
     let _transaction = OpenTransaction::after(&server, "SELECT txid_current()");
-    assert_eq!(problems(&url).await, [("snapshots", Status::Unknown)]);
     server.sql("DO 'BEGIN FOR n IN 1..1000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END'");
-    assert_eq!(problems(&url).await, [("snapshots", Status::Warn)]);
+    assert_eq!(problems(&url).await, [], "a busy server is no sign of a long transaction");
+    assert!(check(&url, "snapshots").await.detail.contains("visible to this role"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_long_transaction_is_reported_needs_postgres() {
+    let server = Postgres::builder().clock().start();
+    let _transaction = OpenTransaction::after(&server, "SELECT txid_current()");
+    assert_eq!(check(&server.url(), "snapshots").await.status, Status::Ok);
+    server.clock().advance(std::time::Duration::from_secs(100));
+    assert_eq!(check(&server.url(), "snapshots").await.status, Status::Warn);
 }
 
 #[tokio::test]
