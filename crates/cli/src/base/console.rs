@@ -67,6 +67,11 @@ impl Console {
         self.notice(&format!("warning: {message}"));
     }
 
+    /// Prints a warning at every level, for a mistake that would otherwise do harm unnoticed.
+    pub(crate) fn urgent_warning(&self, message: &str) {
+        self.line(&format!("warning: {message}"));
+    }
+
     /// Prints a message if the level is verbose.
     pub(crate) fn detail(&self, message: impl FnOnce() -> String) {
         if self.wants_details() {

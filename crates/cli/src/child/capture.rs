@@ -24,7 +24,7 @@ pub(crate) fn capture(script: &str, timeout: Duration, bytes_max: u64) -> io::Re
     command.args(["-c", WRAPPER, "sh", script]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
     sys::unblock_in_child(&mut command);
-    let mut child = command.spawn()?;
+    let mut child = command.spawn().map_err(|it| io::Error::other(format!("/bin/sh: {it}")))?;
     let result = read(&mut child, timeout, bytes_max);
     if result.is_err() && matches!(child.try_wait(), Ok(None)) {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);

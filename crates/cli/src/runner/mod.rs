@@ -42,6 +42,12 @@ pub(crate) fn with_runner(
     let program = job.command.first().cloned().unwrap_or_default();
     let has_script_option = commands == CommandCount::One && job.names.len() == 1;
     lookup::check(&program).map_err(|it| lookup::suggest_shell(it, &program, has_script_option))?;
+    if job.health.is_some() {
+        lookup::check("/bin/sh".as_ref()).map_err(|failure| {
+            let message = format!("--health-cmd needs a shell: {failure}");
+            failure.with_message(message)
+        })?;
+    }
     let client = context.store.open()?;
     // Both require a single thread. The client starts its threads on first use.
     let mut watchdog = Watchdog::fork(commands).map_err(|error| supervision_failure(&error))?;

@@ -92,3 +92,32 @@ fn invalid_health_options_are_refused() {
         finish(&mut elect(&fixture, flags, "true")).assert_refused(64, &["--health-"]);
     }
 }
+
+#[test]
+fn check_that_cannot_start_warns_once_and_does_not_end_the_term() {
+    for program in ["no-such-program", "/"] {
+        let (fixture, check) = (Fixture::new(), format!("echo >>checks; {program} 2>&-"));
+        let flags = ["--health-cmd", &check, "--health-interval", "1ms", "--restart=never", "-q"];
+        let script = "touch checks; until [ $(wc -l <checks) -gt 5 ]; do sleep 0.01; done";
+        let ended = finish(&mut elect(&fixture, &flags, script));
+        assert_eq!(ended.code, 0, "{ended:?}");
+        ended.assert_one_line(&["the health check could not run"]);
+    }
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn option_that_needs_a_missing_shell_names_it_needs_namespaces() {
+    for (option, code) in [("--health-cmd", 126), ("--store-password-command", 78)] {
+        let mut command = std::process::Command::new("unshare");
+        let fixture = Fixture::new();
+        fixture.prepare(&mut command);
+        // A mount can make the shell unusable, but cannot remove it.
+        let script = r#"mount --bind /dev/null /bin/sh && exec "$@""#;
+        command.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+        command.args([env!("CARGO_BIN_EXE_fencelock"), "elect", "web", option, "true"]);
+        let server = fencelock_testkit::RedisServer::start();
+        command.args(["--store", &server.url(), "--", "true"]);
+        finish(&mut Process::spawn(command)).assert_refused(code, &[option, "/bin/sh"]);
+    }
+}

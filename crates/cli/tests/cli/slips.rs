@@ -16,14 +16,14 @@ fn missing_separator_warns_and_shows_both_spellings(fixture: &Fixture) {
 }
 
 #[test]
-fn quiet_flag_of_the_program_does_not_hide_a_missing_separator() {
+fn quiet_flag_does_not_hide_a_missing_separator() {
     let fixture = Fixture::new();
     for flag in ["-q", "-nq", "--quiet"] {
         let ended = fixture.run(["run", "deploy", "ssh", flag, "db-1", "--", "true"]);
         ended.assert_one_line(&["warning: ", "takes 3 locks"]);
     }
-    let ended = fixture.run(["run", "-q", "deploy", "ssh", "db-1", "--", "true", "-q"]);
-    assert_eq!((ended.code, &*ended.stderr), (0, ""));
+    let ended = fixture.run(["run", "-q", "deploy", "ssh", "db-1", "--", "true"]);
+    ended.assert_one_line(&["warning: ", "takes 3 locks"]);
 }
 
 #[test]

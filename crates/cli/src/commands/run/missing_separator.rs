@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::base::console::{Console, Level};
+use crate::base::console::Console;
 use crate::base::names::quoted;
 
 /// Programs that are commonly given `--` before a command or arguments that they pass on.
@@ -20,21 +20,9 @@ pub(super) fn warn(console: &Console, names: &[OsString], command: &[OsString]) 
         PROGRAMS.split(' ').any(|program| file == program)
     };
     let Some(at) = (1..names.len()).find(|&at| is_program(&names[at])) else { return };
-    let Some(message) = message(names, at, command) else { return };
-    if is_followed_by_quiet(&names[at]) {
-        Console::new(Level::Normal).warning(&message);
-    } else {
-        console.warning(&message);
+    if let Some(message) = message(names, at, command) {
+        console.urgent_warning(&message);
     }
-}
-
-/// Returns whether the quiet flag may be meant for `program`, as in `run deploy ssh -q db-1 -- reboot`.
-fn is_followed_by_quiet(program: &OsString) -> bool {
-    let ours = std::env::args_os().take_while(|word| word != "--");
-    ours.skip_while(|word| word != program).any(|word| {
-        let word = word.to_string_lossy();
-        word == "--quiet" || word.starts_with('-') && !word.starts_with("--") && word.contains('q')
-    })
 }
 
 fn message(names: &[OsString], at: usize, command: &[OsString]) -> Option<String> {
