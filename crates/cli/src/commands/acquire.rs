@@ -40,8 +40,14 @@ async fn acquire(
     // The lease outlives this process, which renews nothing.
     let mutex = identity.apply(client.mutexes(names))?.ttl(context.ttl());
     let mutex = mutex.bind(Binding::Unbound).unattended();
-    let request =
-        Request { mutex, names, mode, has_chosen_token: identity.has_chosen_token(), floor };
+    let request = Request {
+        mutex,
+        names,
+        mode,
+        has_chosen_token: identity.has_chosen_token(),
+        floor,
+        is_standby: false,
+    };
     let detach = async |guard: AnyGuard| {
         let records = guard.records(&context.settings, client, names, mode, context.ttl());
         Ok((records, guard.detach().await.map_err(|error| context.failure(&error))?))

@@ -31,6 +31,8 @@ pub(crate) struct Request<'a> {
     pub(crate) mode: Option<LockMode>,
     pub(crate) has_chosen_token: bool,
     pub(crate) floor: Option<FencingToken>,
+    /// Whether a long wait is normal, as in an election.
+    pub(crate) is_standby: bool,
 }
 
 /// Waits for the lock within the configured limit, and passes the grant to `accept`.
@@ -82,12 +84,17 @@ async fn wait_once(
             names::shown(names)
         ));
     }
+    let never = context.settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
     let waiting = Arc::new(Waiting {
         console: Arc::clone(&context.console),
         what: names::shown(names),
+        has_several_names: names.len() > 1,
+        is_single_attempt: never,
         store: store.to_owned(),
         began,
         status: Mutex::default(),
+        which: Mutex::default(),
+        logged: Mutex::default(),
         outage: Mutex::default(),
     });
     for pair in &context.settings.meta {
@@ -112,8 +119,7 @@ async fn wait_once(
         },
         Some(wait) => mutex.wait(Wait::For(wait.value.saturating_sub(began.elapsed()))),
     };
-    let never = context.settings.wait.as_ref().is_some_and(|wait| wait.value.is_zero());
-    let mutex = if never { mutex } else { waiting.attach_to(mutex) };
+    let mutex = waiting.attach_to(mutex);
     let mut is_over = context.settings.wait.is_some();
     let take = async {
         // A wait, or an explicit connect timeout, has its own retries.
@@ -128,8 +134,8 @@ async fn wait_once(
             is_over = true;
             Err(interrupted(&context.console, names, signal))
         }
-        answer = take => answer.map_err(|error| refused(context, request, store, &error)),
-        () = waiting.refresh() => unreachable!("the refreshing of a line has no end"),
+        answer = take => answer.map_err(|error| refused(context, request, &waiting, &error)),
+        () = waiting.refresh(request.is_standby) => unreachable!("the refreshing of a line has no end"),
     };
     context.console.clear_transient();
     if end.is_ok() {
@@ -161,10 +167,10 @@ pub(crate) fn interrupted(
 fn refused(
     context: &Context,
     request: &Request<'_>,
-    store: &str,
+    waiting: &Waiting,
     error: &fencelock::Error,
 ) -> Failure {
-    let names = request.names;
+    let (names, store) = (request.names, &waiting.store);
     if let (ErrorKind::FenceAhead, Some(floor)) = (error.kind(), request.floor) {
         let message = format!(
             "{} in {store}: --floor {floor} is over 10s ahead of the store's clock, read as \
@@ -182,7 +188,7 @@ fn refused(
                 }
                 _ => String::new(),
             };
-            // The library's error does not say which of several names it was: each may be free.
+            let which = waiting.which.lock().map(|it| it.clone()).unwrap_or_default();
             let one_of = if names.len() == 1 { "" } else { "one of " };
             let remedy = match would_deadlock {
                 true => "waiting would deadlock; ",
@@ -191,8 +197,8 @@ fn refused(
                 false => "wait longer with --wait, or ",
             };
             context.acquire_failure(error).with_message(format!(
-                "{one_of}{} is busy{waited}: held by {}{} in {store}; {remedy}inspect it with \
-                 `fencelock show{} {}`",
+                "{one_of}{} is busy{waited}: {which}held by {}{} in {store}; {remedy}inspect it \
+                 with `fencelock show{} {}`",
                 names::shown(names),
                 view::describe_holders(holder),
                 since(holder.since),
@@ -219,10 +225,17 @@ fn since(since: Option<SystemTime>) -> String {
 struct Waiting {
     console: Arc<Console>,
     what: String,
+    has_several_names: bool,
+    /// Whether the call does not wait, and so shows no progress.
+    is_single_attempt: bool,
     store: String,
     began: Instant,
+    /// The words that say which of several names was last held.
+    which: Mutex<String>,
     /// Status lines about the current holder, from longest to shortest.
     status: Mutex<Vec<String>>,
+    /// The status line that was last logged. A standby does not repeat it.
+    logged: Mutex<String>,
     outage: Mutex<Outage>,
 }
 
@@ -230,14 +243,26 @@ impl Waiting {
     /// Registers the callbacks that update this display.
     fn attach_to(self: &Arc<Self>, mutex: fencelock::Mutex) -> fencelock::Mutex {
         let (holder, store) = (Arc::clone(self), Arc::clone(self));
-        mutex.on_busy(move |busy| holder.busy(busy)).on_store_error(move |error| match error {
+        let mutex = mutex.on_busy(move |busy| holder.busy(busy));
+        if self.is_single_attempt {
+            return mutex;
+        }
+        mutex.on_store_error(move |error| match error {
             Some(error) => store.failed(error),
             None => store.answered(),
         })
     }
 
-    /// Reports the holder: in a status line on a terminal, otherwise only once.
+    /// Reports the holder: in a status line on a terminal, otherwise only the first time.
     fn busy(&self, busy: &BusyView) {
+        let which =
+            if self.has_several_names { format!("`{}` is ", busy.name) } else { String::new() };
+        if let Ok(mut last) = self.which.lock() {
+            last.clone_from(&which);
+        }
+        if self.is_single_attempt {
+            return;
+        }
         let holder = view::describe_holders(&busy.holder);
         let place = busy.position.map_or(String::new(), |position| {
             format!(", position {} of {}", position.place, position.waiting)
@@ -245,21 +270,31 @@ impl Waiting {
         let rank =
             busy.position.map_or(String::new(), |it| format!(" ({}/{})", it.place, it.waiting));
         let (what, store) = (&self.what, &self.store);
-        let short = format!("waiting for {what}{place}: held by {holder}");
+        let short = format!("waiting for {what}{place}: {which}held by {holder}");
         let line = format!("{short}{} [{store}]", since(busy.holder.since));
         let Ok(mut status) = self.status.lock() else { return };
         let first = status.is_empty();
         *status = vec![
             line.clone(),
             short,
-            format!("waiting for {what}{rank}: {holder}"),
+            match self.has_several_names {
+                true => format!("waiting for `{}`{rank}: {holder}", busy.name),
+                false => format!("waiting for {what}{rank}: {holder}"),
+            },
             format!("waiting{rank} for {holder}"),
         ];
         drop(status);
         if self.console.is_terminal() {
             self.show();
         } else if first {
-            self.console.notice(&line);
+            self.log("", line);
+        }
+    }
+
+    fn log(&self, prefix: &str, line: String) {
+        self.console.notice(&format!("{prefix}{line}"));
+        if let Ok(mut logged) = self.logged.lock() {
+            *logged = line;
         }
     }
 
@@ -288,22 +323,32 @@ impl Waiting {
         }
     }
 
-    /// Redraws the status line every second. Never returns.
-    async fn refresh(&self) {
-        if !self.console.is_terminal() {
-            return std::future::pending().await;
-        }
+    /// Redraws the status line every second, or repeats it in a log. Never returns.
+    async fn refresh(&self, is_standby: bool) {
+        let mut due = FIRST_REPEAT;
         loop {
             tokio::time::sleep(REFRESH_EVERY).await;
             if self.outage.lock().is_ok_and(|outage| outage.is_reported()) {
                 // The holder is unknown during an outage.
                 continue;
             }
-            self.show();
+            if self.console.is_terminal() {
+                self.show();
+                continue;
+            }
+            let line = self.status.lock().ok().and_then(|status| status.first().cloned());
+            let (Some(line), waited) = (line, self.began.elapsed()) else { continue };
+            if waited >= due && (!is_standby || self.logged.lock().is_ok_and(|it| *it != line)) {
+                self.log(&format!("[{}] ", duration::show(waited)), line);
+                due = waited + REPEAT_EVERY;
+            }
         }
     }
 }
 
+/// The library asks the store again after 30 seconds, and then warns every five minutes.
+const FIRST_REPEAT: Duration = Duration::from_millis(30_500);
+const REPEAT_EVERY: Duration = Duration::from_secs(300);
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// The time for releasing the votes that a minority of a quorum granted.
 const ROLL_BACK_WITHIN: Duration = Duration::from_millis(250);

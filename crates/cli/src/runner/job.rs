@@ -114,7 +114,8 @@ impl Runner<'_> {
             }
         };
         let Job { names, mode, has_chosen_token, floor, .. } = self.job;
-        let request = Request { mutex, names, mode, has_chosen_token, floor };
+        let request =
+            Request { mutex, names, mode, has_chosen_token, floor, is_standby: self.is_election() };
         let guard = waiting::acquire(self.context, &request, signals, accept).await?;
         self.report_grant(&guard);
         self.run_command(guard, watchdog, signals).await

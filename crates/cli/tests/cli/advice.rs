@@ -126,5 +126,8 @@ fn busy_set_suggests_showing_every_name() {
     let fixture = Fixture::new();
     fixture.acquire(&["b"]);
     let ended = fixture.run(["run", "a", "b", "-n", "--", "true"]);
-    ended.assert_refused(75, &["one of locks `a`, `b` is busy", "`fencelock show a b`"]);
+    ended.assert_refused(
+        75,
+        &["one of locks `a`, `b` is busy: `b` is held", "`fencelock show a b`"],
+    );
 }

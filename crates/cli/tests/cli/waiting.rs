@@ -127,3 +127,22 @@ fn wait_ends_on_time_during_an_outage() {
         }
     }
 }
+
+/// This takes half a minute, because the command line has no setting for the interval.
+#[test]
+fn log_of_a_long_wait_names_the_current_holder() {
+    let server = RedisServer::start();
+    let fixture = Fixture::on(&server);
+    let first = fixture.acquire(&["b", "--ttl", "10m", "--label", "first"]);
+    let mut second = fixture.start(["acquire", "b", "--ttl", "10m", "--label", "second"]);
+    wait_for_stderr(&mut second, "position 1");
+    let mut waiters = [&["run", "a", "b", "--", "true"][..], &["elect", "b", "--", "true"]]
+        .map(|words| fixture.start(words));
+    wait_for_stderr(&mut waiters[0], "`b` is held by");
+    wait_for_stderr(&mut waiters[1], "(first)");
+    assert_eq!(fixture.run(["release", "b", "--token", &first]).code, 0);
+    for waiter in &waiters {
+        eventually(LIMIT * 2, "the log is updated", || waiter.stderr().contains("(second)"));
+        assert_eq!(waiter.stderr().lines().count(), 2, "{}", waiter.stderr());
+    }
+}
