@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -12,13 +12,18 @@ use tracing::{Event, Metadata, Subscriber};
 
 use crate::base::console::Console;
 
-/// Forwards the notices to the console, unless it is quiet.
+static MISSING_TABLE: OnceLock<String> = OnceLock::new();
+
+/// Forwards the notices to the console.
 pub(crate) fn show_on(console: &Arc<Console>) {
-    if console.wants_notices() {
-        let printer = NoticePrinter { console: Arc::clone(console), warned: Mutex::default() };
-        // This fails only if a subscriber is already installed.
-        let _ = tracing::subscriber::set_global_default(printer);
-    }
+    let printer = NoticePrinter { console: Arc::clone(console), warned: Mutex::default() };
+    // This fails only if a subscriber is already installed.
+    let _ = tracing::subscriber::set_global_default(printer);
+}
+
+/// Returns the store's explanation if it has answered a request without having a table of locks.
+pub(crate) fn missing_table() -> Option<&'static str> {
+    MISSING_TABLE.get().map(String::as_str)
 }
 
 struct NoticePrinter {
@@ -29,7 +34,8 @@ struct NoticePrinter {
 
 impl Subscriber for NoticePrinter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        WARNINGS.contains(&metadata.target()) || NOTICES.contains(&metadata.target())
+        let target = metadata.target();
+        WARNINGS.iter().chain(&NOTICES).chain(&[OTHER_SCHEMAS, NO_TABLE]).any(|it| *it == target)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -38,8 +44,11 @@ impl Subscriber for NoticePrinter {
         let Note { store, message } = note;
         let line = if store.is_empty() { message } else { format!("{store}: {message}") };
         let target = event.metadata().target();
-        if NOTICES.contains(&target) {
-            return self.console.detail(|| line);
+        match target {
+            NO_TABLE => return drop(MISSING_TABLE.set(line)),
+            OTHER_SCHEMAS => return self.console.urgent_warning(&line),
+            _ if NOTICES.contains(&target) => return self.console.detail(|| line),
+            _ => {}
         }
         let key = if ONCE_PER_PROCESS.contains(&target) { target } else { &line };
         if self.warned.lock().is_ok_and(|mut warned| warned.insert(key.to_owned())) {
@@ -78,6 +87,10 @@ impl Visit for Note {
         let _ = write!(part, "{value:?}");
     }
 }
+
+/// The `tracing` target for a second table. Only the command that creates it can tell.
+const OTHER_SCHEMAS: &str = "fencelock_postgres::schemas";
+const NO_TABLE: &str = "fencelock_postgres::no_table";
 
 /// The `tracing` targets of the warnings that are shown by default.
 const WARNINGS: &[&str] = &[

@@ -12,7 +12,7 @@ use crate::args::Ls;
 use crate::base::console::Console;
 use crate::base::duration;
 use crate::base::failure::Failure;
-use crate::base::names;
+use crate::base::{names, notices};
 use crate::locking::context::{self, Context};
 use crate::settings::Dialect;
 use crate::view::{self, Record};
@@ -45,7 +45,9 @@ pub(super) fn execute(arguments: &Ls) -> Result<u8, Failure> {
         } else {
             view::print(&view::list(&held, io::stdout().is_terminal()))?;
         }
-        if held.is_empty() && !context.settings.json {
+        if let Some(why) = notices::missing_table().filter(|_| held.is_empty()) {
+            context.console.notice(&format!("{why} [{store}]"));
+        } else if held.is_empty() && !context.settings.json {
             // Use standard error, so that a script that counts lines still gets zero.
             let which = match prefix.is_empty() {
                 true => String::new(),

@@ -29,7 +29,7 @@ pub(super) fn execute(arguments: &Release) -> Result<u8, Failure> {
             return Err(Failure::usage("--holder takes exactly one lock name"));
         }
         if !arguments.yes {
-            confirm(&names, arguments.holder)?;
+            confirm(&context, &names, arguments.holder)?;
         }
         return context.with_warm_client(async |client| match arguments.holder {
             Some(number) => {
@@ -117,6 +117,7 @@ async fn force(context: &Context, client: &Client, names: &Names) -> Result<u8, 
         let removed = removed.map_err(|error| context.failure(&error))?;
         let Some(holder) = removed else {
             refuse_other_dialects(context, name).await?;
+            context.warn_of_missing_table();
             context.console.notice(&format!("lock `{name}` was already free [{store}]"));
             if context.settings.json {
                 view::print(&Record::free(name, dialect).to_line())?;
@@ -150,7 +151,7 @@ async fn refuse_other_dialects(context: &Context, name: &LockName) -> Result<(),
 }
 
 /// Asks the user to retype each name on the terminal, since standard input may be a script.
-fn confirm(names: &Names, holder: Option<u64>) -> Result<(), Failure> {
+fn confirm(context: &Context, names: &Names, holder: Option<u64>) -> Result<(), Failure> {
     let terminal = std::fs::File::options().read(true).write(true).open("/dev/tty");
     let Ok(terminal) = terminal else {
         return Err(Failure::usage(
@@ -158,10 +159,25 @@ fn confirm(names: &Names, holder: Option<u64>) -> Result<(), Failure> {
         ));
     };
     let mut lines = BufReader::new(&terminal).lines();
-    let holder = holder.map_or(String::new(), |number| format!("holder {number} of "));
-    for name in names {
-        let prompt =
-            format!("fencelock: force-release {holder}lock `{name}`? Type its name to confirm: ");
+    // The client is closed before the question, which may stay open for a long time.
+    let questions = context.with_warm_client(async |client| {
+        let mut questions = Vec::new();
+        for name in names {
+            let ends = match (holder, client.inspect(name).await) {
+                (Some(number), _) => format!("only its holder {number}"),
+                (None, Ok(Inspection::Held(holder))) => view::count_holders(&holder),
+                (None, Ok(_)) => "no holder at present".to_owned(),
+                (None, Err(error)) if error.kind() == ErrorKind::Denied => {
+                    "every holder".to_owned()
+                }
+                (None, Err(error)) => return Err(context.failure(&error)),
+            };
+            questions.push(format!("force-release lock `{name}`, which ends {ends}?"));
+        }
+        Ok(questions)
+    })?;
+    for (name, question) in names.iter().zip(questions) {
+        let prompt = format!("fencelock: {question} Type its name to confirm: ");
         (&terminal).write_all(prompt.as_bytes()).map_err(cannot_ask)?;
         let answer = lines.next().transpose().map_err(cannot_ask)?.unwrap_or_default();
         if answer.trim_end() != name.to_string() {

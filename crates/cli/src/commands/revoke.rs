@@ -85,6 +85,7 @@ async fn revoke(context: &Context, client: &Client, names: &Names) -> Result<u8,
         }
         Revoked::WasFree => {
             refuse_other_dialects(context, name).await?;
+            context.warn_of_missing_table();
             print(context, client, name, None)?;
             print_text(context, &format!("lock `{name}` is free; nothing to revoke [{store}]"))?;
             Ok(0)

@@ -9,6 +9,7 @@ use super::other_dialect;
 use crate::args::Show;
 use crate::base::exit::Exit;
 use crate::base::failure::Failure;
+use crate::base::{console::clean, notices};
 use crate::locking::context::{self, Context};
 use crate::settings::Dialect;
 use crate::view::{self, Record};
@@ -89,7 +90,10 @@ async fn show(
                 free = Some(if context.settings.json {
                     let fencing_token = fencing_token.map(|token| token.as_u64());
                     let record = Record { fencing_token, ..Record::free(name, dialect) };
+                    context.warn_of_missing_table();
                     record.with_details(&details, has_queue).to_line()
+                } else if let Some(why) = notices::missing_table() {
+                    format!("lock `{name}`: {} [{}]\n", clean(why), client.store_display())
                 } else {
                     view::show_free(name, &details, &client.store_display())
                 });

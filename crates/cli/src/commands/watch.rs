@@ -40,6 +40,7 @@ pub(super) fn execute(arguments: &Watch) -> Result<u8, Failure> {
     context.with_warm_client(async |client| {
         // `None` stands for an outage. One at start-up is fatal, because the URL may be wrong.
         let mut last = Some(client.inspect(&name).await.map_err(|error| context.failure(&error))?);
+        context.warn_of_missing_table();
         print(&context, &name, last.as_ref())?;
         loop {
             tokio::time::sleep(interval).await;

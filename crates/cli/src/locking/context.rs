@@ -107,6 +107,11 @@ impl Context {
         }
     }
 
+    /// Warns if a lock only seemed free, because the store has no table of locks.
+    pub(crate) fn warn_of_missing_table(&self) {
+        notices::missing_table().inspect(|why| self.console.warning(why));
+    }
+
     /// Like [`with_client`](Self::with_client), for work that does not retry a slow connection.
     pub(crate) fn with_warm_client<T>(
         &self,

@@ -55,6 +55,14 @@ pub(crate) fn count(holder: &HolderView) -> u32 {
     holder.sharing.as_ref().map_or(1, |sharing| sharing.holders)
 }
 
+/// Returns the number of holders in words.
+pub(crate) fn count_holders(holder: &HolderView) -> String {
+    match count(holder) {
+        1 => "1 holder".to_owned(),
+        count => format!("{count} holders"),
+    }
+}
+
 /// Returns whether this token holds the lock, or `None` if a truncated list leaves that open.
 pub(crate) fn is_held_by(holder: &HolderView, token_hash: &str) -> Option<bool> {
     if find_holder(holder, token_hash).is_some() {

@@ -6,7 +6,9 @@ mod holders;
 mod record;
 mod text;
 
-pub(crate) use holders::{any_unattended, describe_holders, find_holder, is_held_by};
+pub(crate) use holders::{
+    any_unattended, count_holders, describe_holders, find_holder, is_held_by,
+};
 pub(crate) use record::{HolderRecord, Record, escape_invisible, millis, rfc3339};
 pub(crate) use text::{list, show, show_free};
 

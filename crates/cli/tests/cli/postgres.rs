@@ -38,10 +38,12 @@ fn run_works_on_an_empty_database_needs_postgres() {
                 "-c",
                 script,
             ]);
-            assert_eq!((run.code, &*run.stderr), (0, ""));
-            run.stdout.trim().parse::<u64>().unwrap()
+            assert_eq!(run.code, 0, "{run:?}");
+            (run.stdout.trim().parse::<u64>().unwrap(), run.stderr)
         });
-    assert!(tokens[0] < tokens[1], "{tokens:?}");
+    let [(first, created), (second, silence)] = &tokens;
+    assert!(first < second && silence.is_empty(), "{tokens:?}");
+    assert!(created.contains("created the table fencelock.fencelock_locks"), "{created}");
     assert!(!server.log().contains("ERROR"), "{}", server.log());
 }
 
@@ -53,6 +55,8 @@ fn read_only_commands_create_nothing_needs_postgres() {
     for (command, code) in [(&["ls"][..], 0), (&["show", "job"], 1)] {
         let finished = fixture.run(command);
         assert_eq!(finished.code, code, "{finished:?}");
+        let text = finished.stdout + &finished.stderr;
+        assert!(text.contains("no table locks.") && !text.contains("free"), "{text}");
     }
     let doctor = fixture.run(["doctor"]);
     assert!(doctor.stdout.contains("fsync"), "{doctor:?}");
@@ -95,14 +99,24 @@ fn revoke_hands_leadership_to_the_next_candidate_needs_postgres() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn schemas_separate_locks_needs_postgres() {
+fn second_schema_has_its_own_locks_and_names_the_first_needs_postgres() {
     let server = Postgres::start();
     let fixture = Fixture::at(&server.url());
     let mut holder = fixture.hold(&["job"]);
     fixture.write("other.toml", &format!("store = \"{}?schema=other\"", server.url()));
     let other = fixture.path("other.toml").display().to_string();
-    let run = Fixture::new().run(["run", "job", "--no-wait", "--config", &other, "--", "true"]);
-    assert_eq!(run.code, 0, "{run:?}");
+    let run = |words: &[&str]| {
+        Fixture::new().run([&words[..1], &["--config", &other], &words[1..]].concat())
+    };
+    for words in [&["ls"][..], &["show", "job", "--json"], &["revoke", "job"]] {
+        run(words).assert_one_line(&["no table other.", "in the schema public"]);
+    }
+    let quiet = run(&["run", "job", "--no-wait", "-q", "--", "true"]);
+    assert_eq!(quiet.code, 0, "{quiet:?}");
+    quiet.assert_one_line(&["does not exclude the locks in the schema public"]);
+    assert!(run(&["show", "job"]).stdout.contains("is free"));
+    let init = fixture.run(["init", "--store", &format!("{}?schema=third", server.url())]);
+    init.assert_one_line(&["in the schema other, public"]);
     fixture.release_holders();
     assert_eq!(finish(&mut holder).code, 0);
 }

@@ -182,10 +182,20 @@ fn force_on_a_terminal_asks_for_the_name() {
     let _token = fixture.acquire(&["the job"]);
     let wrong = force_at_a_terminal(&fixture, "the jop\n");
     assert_eq!(wrong.code, 64, "{wrong:?}");
-    assert!(wrong.stdout.contains("Type its name"), "{wrong:?}");
+    assert!(wrong.stdout.contains("ends 1 holder? Type its name"), "{wrong:?}");
     assert_eq!(fixture.run(["show", "the job"]).code, 0);
     let right = force_at_a_terminal(&fixture, "the job\n");
     assert_eq!(right.code, 0, "{right:?}");
     assert!(right.stdout.contains("force-released lock `the job`, held by process"), "{right:?}");
     assert_eq!(fixture.run(["show", "the job"]).code, 1);
+}
+
+#[test]
+fn force_on_a_terminal_counts_the_holders() {
+    let fixture = Fixture::new();
+    for _ in 0..3 {
+        fixture.acquire(&["the job", "--limit", "4"]);
+    }
+    let asked = force_at_a_terminal(&fixture, "no\n");
+    assert!(asked.stdout.contains("ends 3 holders?"), "{asked:?}");
 }

@@ -128,7 +128,7 @@ fn actions_need_confirmation_and_spare_a_newer_holder_needs_tmux() {
         top.expect("> job");
         top.press(&["x", "Enter"]).expect("Cancelled");
         top.press(&["r", "y"]).expect("no process renews job");
-        top.press(&["x"]).expect("[y/N]");
+        assert!(top.press(&["x"]).expect("[y/N]").contains("Force-release 1 holder?"));
         assert_eq!(fixture.run(["release", "job", "--token", &token]).code, 0);
         let mut successor = fixture.hold(&["job"]);
         top.press(&["y"]).expect("Nothing done");

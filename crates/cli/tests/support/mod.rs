@@ -191,7 +191,10 @@ macro_rules! on_each_store {
             #[ignore = "needs PostgreSQL"]
             fn needs_postgres() {
                 let server = fencelock_testkit::Postgres::start();
-                super::$case(&Fixture::at(&format!("{}?schema=fencelock&{PATIENT}", server.url())));
+                let fixture = Fixture::at(&format!("{}?schema=fencelock&{PATIENT}", server.url()));
+                // The first lock would otherwise announce the table.
+                assert_eq!(fixture.run(["init"]).code, 0);
+                super::$case(&fixture);
             }
         }
     )+};

@@ -76,6 +76,7 @@ pub(crate) async fn run(
                 batch.iter().map(|job| Some(session.reply((job.work.apply)(&mut rows), &rows)));
             let replies = replies.collect();
             if rows.is_empty() {
+                session.note_missing_table(&catalog);
                 return Ok(Committed { replies, new_rows: 0 });
             }
             session.create_table_for_lock().await?;

@@ -10,7 +10,10 @@ use crate::table::schema::{COLUMNS, KEY_PREFIX, LAYOUT, Sql, TABLE, quote};
 const CREATION_LOCK: i64 = 0x6665_6e63_656c_636b;
 
 const LOOK_UP: &str = "SELECT clock_timestamp() AS clock, pg_postmaster_start_time() AS boot, \
-     n.oid IS NOT NULL AS has_schema, c.oid AS relation, k.conname::text AS key \
+     n.oid IS NOT NULL AS has_schema, c.oid AS relation, k.conname::text AS key, \
+     CASE WHEN c.oid IS NULL THEN (SELECT string_agg(quote_ident(nspname), ', ') FROM (\
+      SELECT nspname FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace \
+      WHERE t.relname = $2::name AND t.relkind = 'r' ORDER BY 1 LIMIT 10) found) END AS others \
      FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname = $1::name \
      LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = $2::name \
      LEFT JOIN pg_constraint k ON k.conrelid = c.oid AND k.contype = 'p'";
@@ -30,6 +33,8 @@ pub(crate) const PUBLISHED_FIX: &str =
 pub(crate) struct Catalog {
     pub(crate) has_schema: bool,
     pub(crate) has_table: bool,
+    /// If the table is missing, the first few other schemas that have one.
+    others: Option<String>,
     /// The result that this was read from, for [`Session::rows`].
     pub(crate) row: Row,
 }
@@ -62,7 +67,20 @@ impl Session {
         }
         self.has_table = relation.is_some();
         self.note_boot(&row)?;
-        Ok(Catalog { has_schema: row.try_get("has_schema")?, has_table: self.has_table, row })
+        let (has_schema, others) = (row.try_get("has_schema")?, row.try_get("others")?);
+        Ok(Catalog { has_schema, has_table: self.has_table, others, row })
+    }
+
+    /// Logs that a reply describes no real locks. The command line puts this in place of "free".
+    pub(crate) fn note_missing_table(&self, catalog: &Catalog) {
+        let others = catalog.others.as_ref().map(|others| {
+            format!(", but there is one in the schema {others}; check `?schema=` in the URL")
+        });
+        let (schema, others) = (&self.settings.sql.schema, others.unwrap_or_default());
+        tracing::debug!(
+            target: "fencelock_postgres::no_table",
+            "there is no table {schema}.{TABLE}{others}"
+        );
     }
 
     /// Creates the schema and the table unless they exist. Returns whether it created the table.
@@ -96,6 +114,16 @@ impl Session {
             result => result?,
         }
         self.has_table = true;
+        if let Some(others) = catalog.others {
+            // The command line shows this target even with `--quiet`.
+            tracing::warn!(
+                target: "fencelock_postgres::schemas",
+                store = %self.settings.connector.config(),
+                "the new table {}.{TABLE} does not exclude the locks in the schema {others}; \
+                 clients that share locks need the same `?schema=` in their URLs",
+                self.settings.sql.schema
+            );
+        }
         if !catalog.has_table
             && let Ok(Some(names)) = self.publications().await
         {
@@ -109,11 +137,18 @@ impl Session {
 
     /// Creates the table for a lock, whose user may not expect that.
     pub(crate) async fn create_table_for_lock(&mut self) -> Result<(), Failure> {
-        if self.create_table().await? && self.settings.sql.schema == "public" {
+        if self.create_table().await? {
+            let schema = &self.settings.sql.schema;
+            let advice = match &**schema {
+                "public" => {
+                    ", which migration tools may reject or drop; exclude it in the tool, or add \
+                     ?schema=fencelock to the URL of every client while no lock is held"
+                }
+                _ => "",
+            };
             self.warn(&format!(
-                "created the table public.{TABLE}, which migration tools may reject or drop; add \
-                 ?schema=fencelock to the URL of every client, or exclude the table in the tool. If \
-                 it existed before, its locks are lost and their holders may still be running"
+                "created the table {schema}.{TABLE}{advice}. If it existed before, its locks are \
+                 lost and their holders may still be running"
             ));
         }
         Ok(())

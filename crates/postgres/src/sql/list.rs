@@ -14,6 +14,7 @@ pub(crate) async fn page(
     if !session.has_table {
         let catalog = session.catalog().await?;
         if !catalog.has_table {
+            session.note_missing_table(&catalog);
             return Ok(session.reply(Page::default(), &session.rows(&catalog.row)?));
         }
     }

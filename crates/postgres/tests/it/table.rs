@@ -96,6 +96,29 @@ async fn the_documented_definition_and_privileges_suffice_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn the_documented_backup_has_the_table_but_no_lease_needs_postgres() {
+    let server = Postgres::start();
+    server.sql("CREATE ROLE app LOGIN; CREATE ROLE owner LOGIN");
+    server.sql("CREATE DATABASE shop OWNER owner");
+    let (table, grants) = (documented("CREATE TABLE"), documented("GRANT"));
+    let mut psql = server.psql();
+    psql.args(["-U", "owner", "-d", "shop", "-c", table, "-c", grants]);
+    assert!(psql.output().unwrap().status.success());
+    let app = store(&format!("{}?user=app&dbname=shop&schema=fencelock", server.url()));
+    let _ = take(&app, "job").await;
+
+    let line = GUIDE.lines().find(|line| line.starts_with("pg_dump ")).unwrap();
+    let directory = std::path::Path::new(psql.get_program()).parent().unwrap();
+    let mut backup = std::process::Command::new("sh");
+    let port = server.port();
+    backup.args(["-c", &format!("./{line} -h 127.0.0.1 -p {port} -U owner")]);
+    let backup = backup.current_dir(directory).output().unwrap();
+    let dump = String::from_utf8_lossy(&backup.stdout);
+    assert!(dump.contains("CREATE TABLE fencelock.") && !dump.contains("COPY"), "{backup:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_newer_layout_is_refused_even_on_an_open_connection_needs_postgres() {
     let server = Postgres::start();
     let (connected, prepared) = (store(&server.url()), store(&server.url()));

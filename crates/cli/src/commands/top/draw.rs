@@ -67,11 +67,12 @@ fn status(app: &App) -> Line<'static> {
 fn prompt(app: &App) -> Line<'static> {
     let actions = if app.capabilities.conditional { "r revoke  x force-release  " } else { "" };
     match (&app.mode, &app.message) {
-        (Mode::Confirm(request), _) => line(match request.action {
-            Action::Revoke => "Ask the holders above to release this lock? [y/N]",
-            Action::ForceRelease => {
-                "Force-release? A live holder would keep running without the lock. [y/N]"
-            }
+        (Mode::Confirm(request), _) => line(&match request.action {
+            Action::Revoke => "Ask the holders above to release this lock? [y/N]".to_owned(),
+            Action::ForceRelease => format!(
+                "Force-release {}? A live one would keep running without the lock. [y/N]",
+                view::count_holders(&request.holder)
+            ),
         })
         .reversed(),
         (Mode::Filter, _) => line(&format!("/{}_   Enter keep  Esc clear", app.filter)),
