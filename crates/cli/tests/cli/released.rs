@@ -10,6 +10,8 @@
 //!
 //! Release 0.1.2 did the same, and wrote a run report. On PostgreSQL it left what it did on Redis,
 //! except for the dialects, and `pg_dump` saved the table.
+//!
+//! Release 0.1.3 did the same, and also ran `resize` and the commands that take `--holder`.
 
 use std::{
     fs,
@@ -37,6 +39,7 @@ struct Release(&'static str);
 const V0_1_0: Release = Release("0.1.0");
 const V0_1_1: Release = Release("0.1.1");
 const V0_1_2: Release = Release("0.1.2");
+const V0_1_3: Release = Release("0.1.3");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -148,7 +151,7 @@ async fn check(release: Release, store: &str, url: &str, tickets: &[&str]) {
     let fixture = release.fixture(url);
     let recorded = |command| release.recorded(&format!("{store}/{command}"));
     // The start of a hold is derived from the times that the tests shift.
-    let varying = ["ttl_ms", "since"];
+    let varying = ["ttl_ms", "since", "last_seen_ms"];
     assert_covers(
         &fixture.run(["ls", "--json"]).objects().into(),
         &recorded("ls").into(),
@@ -207,15 +210,31 @@ async fn redis_records_of_0_1_2_are_fully_read() {
 }
 
 #[tokio::test]
+async fn redis_records_of_0_1_3_are_fully_read() {
+    let server = V0_1_3.redis();
+    check(V0_1_3, "redis", &server.url(), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn table_of_0_1_2_is_fully_read_needs_postgres() {
-    let server = V0_1_2.postgres();
-    check(V0_1_2, "postgres", &server.url(), &["ticket", "ticket-chosen"]).await;
+    check_table(V0_1_2).await;
+}
 
-    let fixture = V0_1_2.fixture(&server.url());
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn table_of_0_1_3_is_fully_read_needs_postgres() {
+    check_table(V0_1_3).await;
+}
+
+async fn check_table(release: Release) {
+    let server = release.postgres();
+    check(release, "postgres", &server.url(), &["ticket", "ticket-chosen"]).await;
+
+    let fixture = release.fixture(&server.url());
     let init = fixture.run(["init", "--json"]).objects();
-    assert_covers(&init.into(), &V0_1_2.recorded("postgres/init").into(), &["store", "state"]);
-    assert_keeps_checks(&fixture, V0_1_2.recorded("postgres/doctor"));
+    assert_covers(&init.into(), &release.recorded("postgres/init").into(), &["store", "state"]);
+    assert_keeps_checks(&fixture, release.recorded("postgres/doctor"));
 }
 
 #[tokio::test]
@@ -237,8 +256,14 @@ async fn sqlite_file_of_0_1_2_is_fully_read() {
 }
 
 #[tokio::test]
+async fn sqlite_file_of_0_1_3_is_fully_read() {
+    let folder = tempfile::tempdir().unwrap();
+    check(V0_1_3, "sqlite", &V0_1_3.sqlite(folder.path()), &["ticket", "ticket-chosen"]).await;
+}
+
+#[tokio::test]
 async fn version_2_tickets_are_adopted() {
-    for release in [V0_1_1, V0_1_2] {
+    for release in [V0_1_1, V0_1_2, V0_1_3] {
         let server = release.redis();
         for dialect in ["redislock", "redislock-fenced"] {
             let ticket = release.ticket(&format!("redis/ticket-{dialect}"));
@@ -262,24 +287,54 @@ fn json_keeps_the_fields_of_0_1_2() {
 }
 
 #[test]
-fn run_report_keeps_the_fields_of_0_1_2() {
+fn json_keeps_the_fields_of_0_1_3() {
+    check_json(V0_1_3);
+}
+
+#[test]
+fn run_report_keeps_its_released_fields() {
     let server = RedisServer::start();
-    let fixture = V0_1_2.fixture(&server.url());
-    assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
-    let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
-    let report = objects(&fixture.read("report"));
-    assert_covers(&report.into(), &V0_1_2.recorded("json/report").into(), &varying);
+    for release in [V0_1_2, V0_1_3] {
+        let fixture = release.fixture(&server.url());
+        assert_eq!(fixture.run(["run", "job", "--report", "report", "--", "true"]).code, 0);
+        let varying = ["wait_ms", "hold_ms", "fencing_token", "host", "started_at", "finished_at"];
+        let report = objects(&fixture.read("report"));
+        assert_covers(&report.into(), &release.recorded("json/report").into(), &varying);
+    }
+}
+
+#[test]
+fn json_of_resize_and_of_one_holder_keeps_the_fields_of_0_1_3() {
+    let server = RedisServer::start();
+    let fixture = V0_1_3.fixture(&server.url());
+    let check = |command, arguments: &[&str]| {
+        assert_json(V0_1_3, command, &fixture.run([arguments, &["--json"]].concat()).stdout);
+    };
+    let number = |name| fixture.run(["show", name, "--json"]).objects()[0]["number"].to_string();
+
+    let _holder = fixture.hold(&["encode", "--limit", "3", "--permits", "2"]);
+    check("resize", &["resize", "encode", "6"]);
+    check("revoke-holder", &["revoke", "encode", "--holder", &number("encode")]);
+    fixture.acquire(&["upload", "--limit", "3", "--permits", "2"]);
+    check(
+        "release-holder",
+        &["release", "upload", "--force", "--yes", "--holder", &number("upload")],
+    );
+    fixture.release_holders();
+}
+
+/// Asserts that `output` has every field that the release printed for `command`.
+fn assert_json(release: Release, command: &str, output: &str) {
+    let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
+    let varying = [&grant[..], &["host", "pid", "since", "at", "store"]].concat();
+    let recorded = release.recorded(&format!("json/{command}"));
+    assert_covers(&objects(output).into(), &recorded.into(), &varying);
 }
 
 fn check_json(release: Release) {
     let server = RedisServer::start();
     let fixture = release.fixture(&server.url());
-    let recorded = |command: &str| release.recorded(&format!("json/{command}"));
-    let check = |command: &str, output: &str| {
-        let grant = ["token_hash", "fencing_token", "number", "ttl_ms", "validity_ms"];
-        let varying = [&grant[..], &["host", "pid", "since", "at", "store"]].concat();
-        assert_covers(&objects(output).into(), &recorded(command).into(), &varying);
-    };
+    let check = |command: &str, output: &str| assert_json(release, command, output);
 
     let token = fixture.acquire(&["job"]);
     check("renew", &fixture.run(["renew", "job", "--json", "--token", &token]).stdout);
@@ -291,7 +346,7 @@ fn check_json(release: Release) {
     check("run", &fixture.run(["run", "job", "--json", "--", "true"]).stderr);
     check("revoke", &fixture.run(["revoke", "job", "--json"]).stdout);
     check("init", &fixture.run(["init", "--yes", "--json"]).stdout);
-    assert_keeps_checks(&fixture, recorded("doctor"));
+    assert_keeps_checks(&fixture, release.recorded("json/doctor"));
 }
 
 /// Asserts that `doctor` still makes each recorded check. New ones may appear between them.
