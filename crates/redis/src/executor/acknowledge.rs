@@ -14,10 +14,16 @@
 //! grant and sends a single `WAIT`. Grants that arrive meanwhile form the next round, so a grant
 //! waits for at most two rounds under any load.
 //!
+//! A round may last as long as a lease, and its connection may be silent. The next round therefore
+//! starts early once one of its grants has spent half of its time waiting. Each write has its own
+//! grant's deadline, because only a timeout makes the pool replace a connection. Rounds may overlap
+//! on one connection, since a `WAIT` covers all earlier writes.
+//!
 //! The acknowledgement must come from the server process that made the grant. It is rejected if the
 //! server does not identify its incarnation.
 
 use std::{
+    mem::take,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -75,6 +81,8 @@ struct Pending {
     incarnation: Option<Incarnation>,
     /// The deadline of the caller's whole operation.
     by: Moment,
+    /// When its round must start, even if the previous one has not ended.
+    start_by: Moment,
     result: oneshot::Sender<Result<(), StoreError>>,
 }
 
@@ -113,8 +121,9 @@ impl Acknowledgement {
         // A replica rejects `WAIT`.
         write.skip_role_check();
         let (result, acknowledged) = oneshot::channel();
-        self.enqueue(Pending { write, key, incarnation: incarnation.cloned(), by, result }, clock);
-        let now = clock.now();
+        let (now, incarnation) = (clock.now(), incarnation.cloned());
+        let start_by = now.saturating_add(by.saturating_since(now) / 2);
+        self.enqueue(Pending { write, key, incarnation, by, start_by, result }, clock);
         let limit = by.saturating_since(now) / 8 * 7;
         match clock.timeout_at(now.saturating_add(limit), acknowledged).await {
             Some(Ok(result)) => result,
@@ -140,17 +149,30 @@ impl Acknowledgement {
 impl Rounds {
     async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<Pending>, clock: Clock) {
         let mut grants = Vec::new();
-        while queue.recv_many(&mut grants, usize::MAX).await > 0 {
+        while !grants.is_empty() || queue.recv_many(&mut grants, usize::MAX).await > 0 {
             grants.retain(|grant| !grant.result.is_closed());
-            self.round(std::mem::take(&mut grants), &clock).await;
+            let (rounds, own_clock, own) = (Arc::clone(&self), clock.clone(), take(&mut grants));
+            let mut round = Box::pin(async move { rounds.round(own, &own_clock).await });
+            let next_is_due = async {
+                let mut due = Moment::NEVER;
+                while let Some(Some(grant)) = clock.timeout_at(due, queue.recv()).await {
+                    due = due.min(grant.start_by);
+                    grants.push(grant);
+                }
+            };
+            if rt::first(&mut round, next_is_due).await.is_none() {
+                rt::try_spawn(round);
+            }
+            grants.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         }
     }
 
     /// Acknowledges `grants` with one `WAIT` and sends each its result.
     async fn round(&self, mut grants: Vec<Pending>, clock: &Clock) {
         let Some(end) = grants.iter().map(|grant| grant.by).max() else { return };
-        let writes =
-            grants.iter_mut().map(|grant| self.connections.execute(&mut grant.write, clock, end));
+        let writes = grants
+            .iter_mut()
+            .map(|grant| self.connections.execute(&mut grant.write, clock, grant.by));
         let writes = join_all(writes).await;
         let within = self.within.min(end.saturating_since(clock.now()) / 4 * 3);
         let early = writes.iter().flatten().find(|write| write.server_info.confirms_before_sync);
