@@ -3,6 +3,7 @@
 use std::{
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use fencelock_store::{StoreError, StoreErrorKind, rt};
@@ -29,6 +30,11 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// When a second connection is opened beside one that is not ready yet. Every renewal waits for
+    /// the same attempt, so a silent handshake would otherwise outlast a short lease. The first
+    /// attempt continues, because the server may merely be slow.
+    const SECOND_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
+
     pub(super) fn new(server: Server, guard: Option<RestartGuard>) -> Self {
         let router = Arc::new(Router::new(&server.url));
         let dialled = Mutex::new(server.url.endpoint.clone());
@@ -49,27 +55,49 @@ impl Target {
             ..failure
         };
         demoted.check(endpoint, server).await.map_err(named)?;
-        let (session, is_replica) =
-            Session::connect(server, endpoint, limit).await.map_err(named)?;
+        let second = async {
+            if limit > Self::SECOND_ATTEMPT_AFTER {
+                rt::sleep(Self::SECOND_ATTEMPT_AFTER).await;
+                if let Ok(session) = Box::pin(self.open(endpoint, limit, demoted)).await {
+                    return session;
+                }
+            }
+            std::future::pending().await
+        };
+        let session = rt::select! {
+            biased;
+            first = self.open(endpoint, limit, demoted) => first.map_err(named)?,
+            second = second => second,
+        };
+        self.router.take(&destination, &session, &server.at).map_err(|failure| {
+            // Do not retry once the store is closed.
+            if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
+        })?;
+        Ok(session)
+    }
+
+    /// Connects to `endpoint` and verifies its role, allowing `limit` for each step.
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        limit: Duration,
+        demoted: &Demoted,
+    ) -> Result<Arc<Session>, Failure> {
+        let server = &self.server;
+        let (session, is_replica) = Session::connect(server, endpoint, limit).await?;
         // A cluster's replica supplies slot maps and redirections.
         if is_replica && server.role == Role::Standalone {
             rt::timeout(limit, session.load_info()).await;
             if let Some(refusal) = session.replica_refusal(&server.at) {
                 demoted.keep(session, endpoint.clone(), refusal.clone());
-                return Err(named(refusal));
+                return Err(refusal);
             }
         }
         demoted.forget();
         if self.router.must_be_primary() {
             let reported = rt::timeout(limit, session.verify_primary(&server.at)).await;
-            reported
-                .unwrap_or_else(|| Err(error::unreachable(&server.at, "timed out")))
-                .map_err(named)?;
+            reported.unwrap_or_else(|| Err(error::unreachable(&server.at, "timed out")))?;
         }
-        self.router.take(&destination, &session, &server.at).map_err(|failure| {
-            // Do not retry once the store is closed.
-            if failure.kind == StoreErrorKind::Closed { failure } else { named(failure) }
-        })?;
         Ok(session)
     }
 
