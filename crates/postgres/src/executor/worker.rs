@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc, time::Duration};
 
 use fencelock_core::Incarnation;
 use fencelock_store::{
-    Failovers, Outcome, rt,
+    Failovers, Outcome, StoreError, rt,
     transactional::{Call, Number},
 };
 use tokio_postgres::error::SqlState;
@@ -273,7 +273,7 @@ impl Worker {
             Some(session) => session,
             slot @ None => {
                 self.inbox.set_activity(Activity::Connecting);
-                let session = slot.insert(Session::open(&self.inbox.settings).await?);
+                let session = slot.insert(connect(&self.inbox, running).await?);
                 self.inbox.set_activity(Activity::Working);
                 session
             }
@@ -373,5 +373,24 @@ impl Worker {
             self.failovers.record(self.inbox.settings.clock.now());
         }
         rt::try_spawn(session.connection.close());
+    }
+}
+
+/// Opens a session. If a renewal has to wait for a silent login, a second one starts beside it.
+async fn connect(inbox: &Inbox, running: &[Deadline]) -> Result<Session, StoreError> {
+    let second = async {
+        rt::sleep(MIN_SILENCE).await;
+        while running.iter().all(|it| it.renews.is_none()) && inbox.renewals().is_empty() {
+            rt::sleep(SILENCE_CHECK).await;
+        }
+        match Box::pin(Session::open(&inbox.settings)).await {
+            Ok(session) => session,
+            Err(_) => std::future::pending().await,
+        }
+    };
+    rt::select! {
+        biased;
+        first = Session::open(&inbox.settings) => first,
+        second = second => Ok(second),
     }
 }
