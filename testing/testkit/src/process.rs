@@ -353,6 +353,14 @@ fn stat(pid: u32) -> Option<Stat> {
     Some(Stat { state, group, threads })
 }
 
+/// Raises this process's limit on open files as far as it may, for a test with many connections.
+pub fn raise_file_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    // The old limit may well be enough.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
 fn to_pid(pid: u32) -> rustix::process::Pid {
     i32::try_from(pid)
         .ok()

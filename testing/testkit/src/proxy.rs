@@ -158,6 +158,35 @@ impl Proxy {
         self.shared.change(|control| control.cut_in = count);
     }
 
+    /// Makes the connection that carries the `count`-th request from now silent in both directions,
+    /// starting with that request. Every request counts, whether or not it is targeted.
+    pub fn silence_at_request(&self, count: u64) {
+        self.shared.change(|control| (control.silence_in, control.forwards_last) = (count, false));
+    }
+
+    /// Works like [`Proxy::silence_at_request`], but the server still receives that request.
+    pub fn silence_after_request(&self, count: u64) {
+        self.shared.change(|control| (control.silence_in, control.forwards_last) = (count, true));
+    }
+
+    /// Returns whether one of those two faults has occurred.
+    #[must_use]
+    pub fn has_silenced(&self) -> bool {
+        self.shared.look(|control| control.has_silenced)
+    }
+
+    /// Replaces `port` in replies with the port of `proxy`, so that a client which follows a
+    /// Sentinel or a cluster's slot map connects through that proxy.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the two ports differ in length.
+    pub fn announce(&self, port: u16, proxy: &Self) {
+        let (port, own) = (port.to_string(), proxy.port.port().to_string());
+        assert_eq!(port.len(), own.len(), "a reply must keep its length");
+        self.shared.change(|control| control.ports.push((port, own)));
+    }
+
     /// Drops the replies to the next `count` requests, and all later replies on their connections.
     pub fn drop_next_replies(&self, count: u64) {
         self.shared.change(|control| control.swallow_left = count);

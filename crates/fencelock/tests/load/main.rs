@@ -7,6 +7,7 @@ mod blocked_runtime;
 mod bursts;
 mod local_queues;
 mod postgres;
+mod silent_connection;
 mod stalled_tasks;
 #[path = "../support/mod.rs"]
 mod support;

@@ -100,7 +100,7 @@ fn forward(shared: &Shared, id: u64, mut server: TcpStream, queue: &Receiver<Arr
 /// Forwards replies to the client, and closes the connection at the end of the stream.
 fn deliver(shared: &Shared, id: u64, mut client: TcpStream, queue: &Receiver<Arrival>) {
     for Arrival { at, frame } in queue {
-        let Some(frame) = frame else {
+        let Some(mut frame) = frame else {
             if shared.wait_turn(id, Direction::Reply, at, "")
                 && !shared.look(|control| control.shows_end(id))
             {
@@ -119,6 +119,7 @@ fn deliver(shared: &Shared, id: u64, mut client: TcpStream, queue: &Receiver<Arr
         if !shared.wait_turn(id, Direction::Reply, at, "") {
             return;
         }
+        shared.look(|control| control.replace_ports(&mut frame));
         // The requests of a disconnected client are still executed.
         let _ = client.write_all(&frame);
     }

@@ -43,6 +43,13 @@ pub(super) struct Control {
     pub(super) aim: Vec<String>,
     /// Requests until the cut, that one included; 0 for none.
     pub(super) cut_in: u64,
+    /// Requests until a connection goes silent, that one included; 0 for none.
+    pub(super) silence_in: u64,
+    /// Whether that request still reaches the server.
+    pub(super) forwards_last: bool,
+    pub(super) has_silenced: bool,
+    /// The ports to replace in replies, each with its replacement.
+    pub(super) ports: Vec<(String, String)>,
     pub(super) swallow_left: u64,
     pub(super) double_left: u64,
     pub(super) requests: u64,
@@ -182,7 +189,7 @@ impl Control {
         self.requests_lane = Lane { held: held[0], ..Lane::default() };
         self.replies_lane = Lane { held: held[1], ..Lane::default() };
         (self.blackhole, self.drop_replies) = (false, false);
-        (self.cut_in, self.swallow_left, self.double_left) = (0, 0, 0);
+        (self.cut_in, self.silence_in, self.swallow_left, self.double_left) = (0, 0, 0, 0);
         self.aim.clear();
         let lost: Vec<u64> = self
             .live
@@ -216,6 +223,10 @@ impl Control {
         }
         if live.drops_requests {
             return Forward::Never;
+        }
+        if take_one(&mut self.silence_in) && self.silence_in == 0 {
+            (live.drops_requests, live.drops_replies, self.has_silenced) = (true, true, true);
+            return if self.forwards_last { Forward::Once } else { Forward::Never };
         }
         if self.is_stream {
             // Requests and replies do not pair up, so an action applies to the next reply.
@@ -261,6 +272,21 @@ impl Control {
             ReplyAction::Skip => Deliver::No,
             ReplyAction::Deliver | ReplyAction::Swallow if live.drops_replies => Deliver::No,
             ReplyAction::Deliver | ReplyAction::Swallow => Deliver::Yes,
+        }
+    }
+
+    /// Replaces the ports in a reply. A port ends a line, and follows a colon or starts that line.
+    pub(super) fn replace_ports(&self, frame: &mut [u8]) {
+        if self.ports.is_empty() {
+            return;
+        }
+        for line in frame.split_mut(|byte| *byte == b'\r') {
+            let Some(port) = line.rsplit_mut(|byte| matches!(byte, b':' | b'\n')).next() else {
+                continue;
+            };
+            if let Some((_, to)) = self.ports.iter().find(|(from, _)| from.as_bytes() == port) {
+                port.copy_from_slice(to.as_bytes());
+            }
         }
     }
 
