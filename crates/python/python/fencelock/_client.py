@@ -60,8 +60,9 @@ def connect(
     connects. Its result is reused for two minutes, or until the store rejects it, and open Redis
     connections then log in again. A call has 30 seconds, after which another may start. While the
     function is slow or raises, open connections keep working and new ones try the last password.
-    Until its first result, calls raise `Unavailable` with its exception's text, which therefore
-    must not contain a secret. Raise `connect_timeout` and `request_timeout` if that result is slow.
+    `acquire` waits for a slow first result, but `try_acquire` raises `Unavailable` at its request
+    timeout. If the function keeps failing before its first result, calls raise `Unavailable` with
+    its exception's text, which therefore must not contain a secret.
 
     Raises:
         TypeError, ValueError: An argument is invalid.
