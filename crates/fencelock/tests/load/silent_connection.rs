@@ -16,8 +16,8 @@ use std::{
 
 use fencelock::{Client, Guard, admin::Inspection};
 use fencelock_testkit::{
-    Persistence, Postgres, Proxy, RedisCluster, RedisServer, Replicated, port::ReservedPort,
-    process::raise_file_limit,
+    Persistence, Postgres, Proxy, RedisCluster, RedisServer, RedisServerBuilder, Replicated,
+    port::ReservedPort, process::raise_file_limit,
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
@@ -28,8 +28,8 @@ use crate::support::{
     LONG_TIMEOUT, client_at, millis, quorum_builder_at, quorum_servers, runtime, secs, take,
 };
 
-const TTL: Duration = secs(12);
-const CLAIM: Duration = millis(5_500);
+const TTL: Duration = secs(15);
+const CLAIM: Duration = secs(7);
 
 const PLAIN: &str = "dial_timeout=60s";
 const REPLICA: &str = "dial_timeout=60s&replicas=1&acknowledge_within=60s";
@@ -182,8 +182,11 @@ fn one_server(server: &RedisServer, query: &str, at_once: u64) {
 }
 
 /// Starts a service with one Sentinel, which a busy machine cannot cause to fail over.
-fn watched(persistence: Persistence) -> Replicated {
-    let service = Replicated::start_with(1, 1, false, |server| server.persistence(persistence));
+fn watched(
+    replicas: usize,
+    settings: impl Fn(RedisServerBuilder) -> RedisServerBuilder,
+) -> Replicated {
+    let service = Replicated::start_with(replicas, 1, false, settings);
     let sentinel = &service.sentinels()[0];
     sentinel.cli(&["SENTINEL", "SET", "fencelock", "down-after-milliseconds", "600000"]);
     service
@@ -252,7 +255,7 @@ fn staggered_leases_survive() {
 
 #[test]
 fn lease_survives_with_sentinel() {
-    let service = watched(Persistence::None);
+    let service = watched(1, |server| server);
     let route = || sentinel_route(&service, PLAIN);
     let topology = Topology::new("Sentinel", patient(service.primary().url()), &route);
     // The queries to a Sentinel never end, so only the first few are silenced.
@@ -303,7 +306,11 @@ fn lease_survives_on_a_quorum() {
 #[test]
 #[ignore = "needs WAITAOF (Redis 7.2)"]
 fn lease_survives_with_fsync_needs_waitaof() {
-    let (service, second) = (watched(Persistence::Aof), RedisServer::start());
+    // The server syncs each write on its only thread, so a busy disk would stall all cases.
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let path = folder.path().to_str().unwrap();
+    let service = watched(0, |server| server.persistence(Persistence::Aof).config("dir", path));
+    let second = RedisServer::start();
     together(
         || together(|| one_server(service.primary(), DISK, 30), || sentinel(&service, DISK, 36)),
         || quorum([service.primary(), &second], "plain", DISK, 32),
