@@ -102,8 +102,8 @@ async fn the_documented_backup_has_the_table_but_no_lease_needs_postgres() {
     server.sql("CREATE DATABASE shop OWNER owner");
     let (table, grants) = (documented("CREATE TABLE"), documented("GRANT"));
     let mut psql = server.psql();
-    psql.args(["-U", "owner", "-d", "shop", "-c", table, "-c", grants]);
-    assert!(psql.output().unwrap().status.success());
+    psql.args(["-c", "\\connect shop owner", "-c", table, "-c", grants]);
+    assert!(psql.status().unwrap().success());
     let app = store(&format!("{}?user=app&dbname=shop&schema=fencelock", server.url()));
     let _ = take(&app, "job").await;
 
