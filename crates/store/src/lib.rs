@@ -20,6 +20,7 @@ mod failovers;
 mod faulty;
 #[doc(hidden)]
 pub mod fork;
+mod forward;
 #[doc(hidden)]
 pub mod lookup;
 mod memory;

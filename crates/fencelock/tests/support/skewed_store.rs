@@ -12,13 +12,7 @@ use std::{
 use fencelock::{
     store::{
         BoxFuture, Capabilities, Clock, Store, StoreError, StoreResult, Subscription, WakeupSink,
-        core::{
-            AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-            ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-            ListRequest, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-            RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
-            Shortened,
-        },
+        core::{AcquireRequest, Acquired, Names, RenewRequest, Renewed},
     },
     sync::Moment,
     testing::MemoryStore,
@@ -96,6 +90,42 @@ impl SkewedStore {
         *self.state.answers.lock().unwrap_or_else(PoisonError::into_inner) = Some(leases);
     }
 
+    fn acquire_or_delay<'a>(
+        &'a self,
+        request: &'a AcquireRequest,
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Acquired>> {
+        let mut late = self.state.late.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(late) = late.as_mut() {
+            late.push(request.clone());
+            return Box::pin(async move {
+                self.memory.clock().sleep_until(by).await;
+                Err(StoreError::unknown("the request is delayed"))
+            });
+        }
+        drop(late);
+        self.skew(self.memory.acquire(request, by))
+    }
+
+    fn record_and_renew<'a>(
+        &'a self,
+        batch: &'a [RenewRequest],
+        by: Moment,
+    ) -> BoxFuture<'a, StoreResult<Vec<Renewed>>> {
+        let names = batch.iter().map(|request| request.names.clone()).collect();
+        let batch_seen = Batch { at: self.memory.clock().now(), names };
+        self.state.renewals.lock().unwrap_or_else(PoisonError::into_inner).push(batch_seen);
+        let answers = self.state.answers.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let call = self.skew(self.memory.renew(batch, by));
+        Box::pin(async move {
+            let reply = call.await?;
+            Ok(reply.map(|all| match answers {
+                Some(count) => all.into_iter().take(count).collect(),
+                None => all,
+            }))
+        })
+    }
+
     fn skew<'a, A: Send + 'a>(
         &'a self,
         call: BoxFuture<'a, StoreResult<A>>,
@@ -117,6 +147,12 @@ impl fmt::Display for SkewedStore {
     }
 }
 
+macro_rules! forward {
+    ($this:ident.acquire $arguments:tt) => { $this.acquire_or_delay $arguments };
+    ($this:ident.renew $arguments:tt) => { $this.record_and_renew $arguments };
+    ($this:ident.$method:ident $arguments:tt) => { $this.skew($this.memory.$method $arguments) };
+}
+
 impl Store for SkewedStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.memory.capabilities();
@@ -131,133 +167,7 @@ impl Store for SkewedStore {
         self.memory.clock()
     }
 
-    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        self.skew(self.memory.connect(by))
-    }
-
-    fn acquire<'a>(
-        &'a self,
-        request: &'a AcquireRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        let mut late = self.state.late.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(late) = late.as_mut() {
-            late.push(request.clone());
-            return Box::pin(async move {
-                self.memory.clock().sleep_until(by).await;
-                Err(StoreError::unknown("the request is delayed"))
-            });
-        }
-        drop(late);
-        self.skew(self.memory.acquire(request, by))
-    }
-
-    fn renew<'a>(
-        &'a self,
-        batch: &'a [RenewRequest],
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Vec<Renewed>>> {
-        let names = batch.iter().map(|request| request.names.clone()).collect();
-        let batch_seen = Batch { at: self.memory.clock().now(), names };
-        self.state.renewals.lock().unwrap_or_else(PoisonError::into_inner).push(batch_seen);
-        let answers = self.state.answers.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let call = self.skew(self.memory.renew(batch, by));
-        Box::pin(async move {
-            let reply = call.await?;
-            Ok(reply.map(|all| match answers {
-                Some(count) => all.into_iter().take(count).collect(),
-                None => all,
-            }))
-        })
-    }
-
-    fn shorten<'a>(
-        &'a self,
-        request: &'a ShortenRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Shortened>> {
-        self.skew(self.memory.shorten(request, by))
-    }
-
-    fn release<'a>(
-        &'a self,
-        request: &'a ReleaseRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Released>> {
-        self.skew(self.memory.release(request, by))
-    }
-
-    fn exchange_token<'a>(
-        &'a self,
-        request: &'a ExchangeRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Exchanged>> {
-        self.skew(self.memory.exchange_token(request, by))
-    }
-
-    fn downgrade<'a>(
-        &'a self,
-        request: &'a DowngradeRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Downgraded>> {
-        self.skew(self.memory.downgrade(request, by))
-    }
-
-    fn set_limit<'a>(
-        &'a self,
-        request: &'a SetLimitRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<LimitSet>> {
-        self.skew(self.memory.set_limit(request, by))
-    }
-
-    fn raise_fence<'a>(
-        &'a self,
-        request: &'a RaiseFenceRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Raised>> {
-        self.skew(self.memory.raise_fence(request, by))
-    }
-
-    fn heal<'a>(
-        &'a self,
-        request: &'a HealRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Healed>> {
-        self.skew(self.memory.heal(request, by))
-    }
-
-    fn inspect<'a>(
-        &'a self,
-        request: &'a InspectRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Inspection>> {
-        self.skew(self.memory.inspect(request, by))
-    }
-
-    fn list<'a>(
-        &'a self,
-        request: &'a ListRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Page>> {
-        self.skew(self.memory.list(request, by))
-    }
-
-    fn force_release<'a>(
-        &'a self,
-        request: &'a ForceReleaseRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Forced>> {
-        self.skew(self.memory.force_release(request, by))
-    }
-
-    fn revoke<'a>(
-        &'a self,
-        request: &'a RevokeRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Revoked>> {
-        self.memory.revoke(request, by)
-    }
+    fencelock_store::forward_requests!(forward);
 
     fn listen(
         &self,

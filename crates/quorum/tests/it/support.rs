@@ -10,13 +10,10 @@ use std::{
 use fencelock_quorum::{QuorumStore, QuorumStoreBuilder};
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Fault, FaultyStore, ManualClock, MemoryStore, Store,
-    StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
+    StoreError, StoreErrorKind, Subscription, WakeupSink,
     core::{
-        AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged, Fence,
-        FencingToken, ForceReleaseRequest, Forced, Grant, HealRequest, Healed, InspectRequest,
-        Inspection, LimitSet, ListRequest, LockName, Moment, Page, RaiseFenceRequest, Raised,
-        ReleaseRequest, Released, RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest,
-        ShortenRequest, Shortened, Token, Ttl,
+        AcquireRequest, Acquired, Fence, FencingToken, Grant, InspectRequest, Inspection, LockName,
+        Moment, ReleaseRequest, Released, RenewRequest, Renewed, Token, Ttl,
     },
     rt,
 };
@@ -223,18 +220,10 @@ impl fmt::Display for VolatileStore {
 }
 
 macro_rules! forward {
-    ($($operation:ident($request:ty) -> $answer:ty;)*) => {
-        $(
-            fn $operation<'a>(
-                &'a self,
-                request: &'a $request,
-                by: Moment,
-            ) -> BoxFuture<'a, StoreResult<$answer>> {
-                let store = self.current();
-                Box::pin(async move { store.$operation(request, by).await })
-            }
-        )*
-    };
+    ($this:ident.$method:ident($($argument:ident),*)) => {{
+        let store = $this.current();
+        Box::pin(async move { store.$method($($argument),*).await })
+    }};
 }
 
 impl Store for VolatileStore {
@@ -246,38 +235,17 @@ impl Store for VolatileStore {
         Clock::Manual(self.clock.clone())
     }
 
-    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        let store = self.current();
-        Box::pin(async move { store.connect(by).await })
-    }
-
-    forward! {
-        acquire(AcquireRequest) -> Acquired;
-        renew([RenewRequest]) -> Vec<Renewed>;
-        shorten(ShortenRequest) -> Shortened;
-        release(ReleaseRequest) -> Released;
-        exchange_token(ExchangeRequest) -> Exchanged;
-        downgrade(DowngradeRequest) -> Downgraded;
-        set_limit(SetLimitRequest) -> LimitSet;
-        raise_fence(RaiseFenceRequest) -> Raised;
-        heal(HealRequest) -> Healed;
-        inspect(InspectRequest) -> Inspection;
-        list(ListRequest) -> Page;
-        force_release(ForceReleaseRequest) -> Forced;
-        revoke(RevokeRequest) -> Revoked;
-    }
+    fencelock_store::forward_requests!(forward);
 
     fn listen(
         &self,
         sink: Arc<dyn WakeupSink>,
         by: Moment,
     ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
-        let store = self.current();
-        Box::pin(async move { store.listen(sink, by).await })
+        forward!(self.listen(sink, by))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        let store = self.current();
-        Box::pin(async move { store.close().await })
+        forward!(self.close())
     }
 }

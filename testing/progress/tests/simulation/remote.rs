@@ -8,13 +8,7 @@ use std::{
     },
 };
 
-use fencelock_core::{
-    AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-    ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-    ListRequest, ListenerId, Moment, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-    RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest, Shortened,
-    StoreNow,
-};
+use fencelock_core::{ListenerId, Moment, StoreNow};
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Modes, Outcome, Reply, Store, StoreError,
     StoreErrorKind, StoreResult, Subscription, WakeupSink, rt,
@@ -103,18 +97,18 @@ fn notify(state: &mut State, server: usize, now: Moment) {
     }
 }
 
-/// Implements the methods that pass their request to the table.
+/// Sends a request to the server, or straight to its table.
 macro_rules! forward {
-    ($($method:ident($request:ty) -> $answer:ty;)*) => {$(
-        fn $method<'a>(
-            &'a self,
-            request: &'a $request,
-            by: Moment,
-        ) -> BoxFuture<'a, StoreResult<$answer>> {
-            let request = request.to_owned();
-            self.call(by, move |server, now| server.table.$method(&request, now))
-        }
-    )*};
+    ($this:ident.$method:ident($by:ident)) => { $this.call($by, |_, _| Default::default()) };
+    ($this:ident.$method:ident($request:ident, $by:ident)) => {{
+        let request = $request.to_owned();
+        $this.call($by, move |server, now| forward!(server.$method(request) at now))
+    }};
+    ($server:ident.acquire($it:ident) at $now:ident) => { $server.acquire($it, $now) };
+    ($server:ident.release($it:ident) at $now:ident) => { $server.release(&$it, $now) };
+    ($server:ident.if_held($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };
+    ($server:ident.if_shared($it:ident) at $now:ident) => { $it.apply_to(&mut $server.table, $now) };
+    ($server:ident.$method:ident($it:ident) at $now:ident) => { $server.table.$method(&$it, $now) };
 }
 
 impl Store for Remote {
@@ -133,41 +127,7 @@ impl Store for Remote {
         self.network.clock.clone()
     }
 
-    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        self.call(by, |_, _| ())
-    }
-
-    fn acquire<'a>(
-        &'a self,
-        request: &'a AcquireRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        let request = request.clone();
-        self.call(by, move |server, now| server.acquire(request, now))
-    }
-
-    fn release<'a>(
-        &'a self,
-        request: &'a ReleaseRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Released>> {
-        let request = request.clone();
-        self.call(by, move |server, now| server.release(&request, now))
-    }
-
-    forward! {
-        renew([RenewRequest]) -> Vec<Renewed>;
-        shorten(ShortenRequest) -> Shortened;
-        exchange_token(ExchangeRequest) -> Exchanged;
-        downgrade(DowngradeRequest) -> Downgraded;
-        set_limit(SetLimitRequest) -> LimitSet;
-        raise_fence(RaiseFenceRequest) -> Raised;
-        heal(HealRequest) -> Healed;
-        inspect(InspectRequest) -> Inspection;
-        list(ListRequest) -> Page;
-        force_release(ForceReleaseRequest) -> Forced;
-        revoke(RevokeRequest) -> Revoked;
-    }
+    fencelock_store::forward_requests!(forward);
 
     fn listen(
         &self,

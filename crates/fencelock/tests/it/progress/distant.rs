@@ -9,14 +9,7 @@ use std::{
 use fencelock::{
     Client,
     store::{
-        BoxFuture, Capabilities, Clock, Store, StoreError, StoreResult, Subscription, WakeupSink,
-        core::{
-            AcquireRequest, Acquired, DowngradeRequest, Downgraded, ExchangeRequest, Exchanged,
-            ForceReleaseRequest, Forced, HealRequest, Healed, InspectRequest, Inspection, LimitSet,
-            ListRequest, Names, Page, RaiseFenceRequest, Raised, ReleaseRequest, Released,
-            RenewRequest, Renewed, RevokeRequest, Revoked, SetLimitRequest, ShortenRequest,
-            Shortened,
-        },
+        BoxFuture, Capabilities, Clock, Store, StoreError, Subscription, WakeupSink, core::Names,
     },
     sync::Moment,
     testing::{FaultyStore, MemoryStore},
@@ -103,15 +96,19 @@ impl Distant {
 }
 
 macro_rules! forward {
-    ($($method:ident($request:ty) -> $answer:ty;)*) => {$(
-        fn $method<'a>(
-            &'a self,
-            request: &'a $request,
-            by: Moment,
-        ) -> BoxFuture<'a, StoreResult<$answer>> {
-            Box::pin(self.call(by, self.memory.$method(request, Moment::NEVER)))
-        }
-    )*};
+    ($this:ident.acquire($request:ident, $by:ident)) => {{
+        let mut request = $request.clone();
+        request.place.take_if(|_| $this.route.lock().unwrap().is_crowded);
+        Box::pin(
+            async move { $this.call($by, $this.memory.acquire(&request, Moment::NEVER)).await },
+        )
+    }};
+    ($this:ident.$method:ident($by:ident)) => {
+        Box::pin($this.call($by, $this.memory.$method(Moment::NEVER)))
+    };
+    ($this:ident.$method:ident($request:ident, $by:ident)) => {
+        Box::pin($this.call($by, $this.memory.$method($request, Moment::NEVER)))
+    };
 }
 
 impl Store for Distant {
@@ -128,41 +125,14 @@ impl Store for Distant {
         self.clock.clone()
     }
 
-    fn connect(&self, by: Moment) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.call(by, self.memory.connect(Moment::NEVER)))
-    }
-
-    fn acquire<'a>(
-        &'a self,
-        request: &'a AcquireRequest,
-        by: Moment,
-    ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        let mut request = request.clone();
-        request.place.take_if(|_| self.route.lock().unwrap().is_crowded);
-        Box::pin(async move { self.call(by, self.memory.acquire(&request, Moment::NEVER)).await })
-    }
-
-    forward! {
-        renew([RenewRequest]) -> Vec<Renewed>;
-        shorten(ShortenRequest) -> Shortened;
-        release(ReleaseRequest) -> Released;
-        exchange_token(ExchangeRequest) -> Exchanged;
-        downgrade(DowngradeRequest) -> Downgraded;
-        set_limit(SetLimitRequest) -> LimitSet;
-        raise_fence(RaiseFenceRequest) -> Raised;
-        heal(HealRequest) -> Healed;
-        inspect(InspectRequest) -> Inspection;
-        list(ListRequest) -> Page;
-        force_release(ForceReleaseRequest) -> Forced;
-        revoke(RevokeRequest) -> Revoked;
-    }
+    fencelock_store::forward_requests!(forward);
 
     fn listen(
         &self,
         sink: Arc<dyn WakeupSink>,
         by: Moment,
     ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
-        Box::pin(self.call(by, self.memory.listen(sink, Moment::NEVER)))
+        forward!(self.listen(sink, by))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
