@@ -165,7 +165,7 @@ pub(super) async fn wait_locally(
     let (context, queue) = (wait.context, handle.gate());
     context.keeper.start()?;
     // Without a limit, waiting for another task of this client needs no timer.
-    if wait.end != Moment::NEVER {
+    if wait.deadline.end != Moment::NEVER {
         wait.check_can_wait()?;
     }
     wait.queue_locally();
@@ -174,13 +174,13 @@ pub(super) async fn wait_locally(
     {
         wait.see(view, at);
     }
-    let last_check = wait.last_check(Moment::START).min(wait.end);
+    let last_check = wait.deadline.last_check(Moment::START).min(wait.deadline.end);
     let mut is_admitted = handle.admitted(context, waiter, last_check).await;
     context.check_open()?;
     if !is_admitted && !wait.is_over() {
         let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
         checker.inspect(|checker| checker.request_retry());
-        is_admitted = handle.admitted(context, waiter, wait.end).await;
+        is_admitted = handle.admitted(context, waiter, wait.deadline.end).await;
         context.check_open()?;
     }
     if (!is_admitted || wait.is_over())
@@ -190,6 +190,6 @@ pub(super) async fn wait_locally(
     }
     wait.last_error = queue.update(|queue, _| queue.last_error.clone());
     wait.has_waited |= queue.update(|queue, _| queue.seen.is_some());
-    wait.note_delay(wait.end);
+    wait.deadline.note_delay(&context.timeouts(), wait.deadline.end);
     if is_admitted { Ok(()) } else { Err(wait.expired()) }
 }

@@ -214,7 +214,7 @@ impl PendingAcquire {
             return;
         }
         let (release, context) = (self.release_request(), Arc::clone(&self.context));
-        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
+        let by = context.timeouts().repeatable(Moment::NEVER);
         self.queued = !try_spawn(async move {
             let _best_effort = context.call(context.store.release(&release, by)).await;
         });

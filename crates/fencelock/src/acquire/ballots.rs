@@ -42,7 +42,8 @@ pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     if context.contested.wanted(wait.plan.names()).is_some() {
         let (window, now) = (ballot_window(context, 0), context.clock.now());
         // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
-        let most = (wait.end.saturating_since(now) / 4).min(context.settings.request_timeout);
+        let most =
+            (wait.deadline.end.saturating_since(now) / 4).min(context.settings.request_timeout);
         let begin = now.saturating_add((window + jitter(window)).min(most));
         let yielding = Yielding(wait);
         context.clock.sleep_until(begin).await;
@@ -135,7 +136,7 @@ impl Strategy for Ballots {
         }
         wait.check_can_wait()?;
         if is_queued {
-            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.end).await;
+            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.deadline.end).await;
             return Ok(Next::attempt_if(self.sleep(wait, busy).await));
         }
         // Subscribing pays off only now that the caller has to wait.
@@ -174,7 +175,7 @@ impl QueueEntries {
     /// Waits for wakeups until `until` and returns their number.
     async fn wait_for_wakeups(&self, wait: &WaitState<'_>, until: Moment) -> u32 {
         let clock = &wait.context.clock;
-        let mut poll_at = until.min(wait.end);
+        let mut poll_at = until.min(wait.deadline.end);
         loop {
             let PendingWakeups { retry, turns, next, .. } = self.mailbox.take();
             if retry || clock.now() >= poll_at {

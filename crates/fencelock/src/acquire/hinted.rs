@@ -69,7 +69,7 @@ impl Strategy for Waiter {
         pace: &mut Pace<'_>,
     ) -> Result<Next, Error> {
         if is_queued {
-            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.end).await;
+            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.deadline.end).await;
             return Ok(Next::attempt_if(self.sleep(wait, busy, pace).await));
         }
         wait.check_can_wait()?;
@@ -92,7 +92,8 @@ impl Waiter {
         if self.hints == Hints::All {
             let clock = &wait.context.clock;
             let interval = POLL_INTERVAL - jitter(POLL_INTERVAL / 8);
-            let until = clock.now().saturating_add(after_lease(busy).min(interval)).min(wait.end);
+            let until =
+                clock.now().saturating_add(after_lease(busy).min(interval)).min(wait.deadline.end);
             let until = until.min(wait.next_check(clock.now()));
             self.until_notified(clock.sleep_until(until)).await;
             return !wait.is_over();

@@ -15,6 +15,7 @@
 mod admission;
 mod attempt;
 mod ballots;
+mod deadline;
 mod hinted;
 mod instrument;
 mod local_queue;
@@ -31,7 +32,7 @@ mod withdrawal;
 
 use std::sync::Arc;
 
-use self::{admission::Method, result::AttemptResult};
+use self::{admission::Method, deadline::WaitDeadline, result::AttemptResult};
 pub(crate) use self::{
     instrument::AcquireTrace, options::LockOptions, plan::Plan, queue_entry::QueueEntry,
     queues::LocalQueues, wait_state::WaitState,
@@ -86,7 +87,8 @@ pub(crate) async fn try_lock(
     scope::check_trying(context, plan.names(), plan.mode())?;
     let mut trace = AcquireTrace::begin(context, &plan, options.class);
     let span = trace.span();
-    let mut wait = WaitState::single_attempt(context, options, &plan, &mut trace);
+    let mut wait = WaitState::new(context, options, &plan, &mut trace);
+    wait.deadline.make_single();
     let trying = span.within(attempt::once(&mut wait));
     let result = trying.await.and_then(|tried| match tried {
         AttemptResult::Granted(guard) => plan.accept(guard).map(AttemptResult::Granted),
@@ -111,7 +113,7 @@ pub(crate) async fn lock(
     let mut trace = AcquireTrace::begin(context, plan, options.class);
     let span = trace.span();
     let mut wait = WaitState::new(context, options, plan, &mut trace);
-    let called = wait.start.saturating_sub(options.waited);
+    let called = wait.deadline.start.saturating_sub(options.waited);
     let mut call = WaitingCall::new(context, plan.names(), called, options.wait_limit());
     wait.has_turn = Some(&mut call.has_turn);
     // The grant of a part counts once its caller has all the others, and a re-entry is no turn.
@@ -123,7 +125,7 @@ pub(crate) async fn lock(
 
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.
 async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
-    let WaitState { context, options, plan, start, end, .. } = *wait;
+    let WaitState { context, options, plan, deadline: WaitDeadline { start, end, .. }, .. } = *wait;
     // Starting again would repeat the caller's retries, or release a lease that was just re-taken.
     let can_restart =
         plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();
@@ -134,7 +136,7 @@ async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result
         .filter(|_| can_restart && !is_strict);
     let is_temporary =
         |error: &Error| error.is_wait_expired() || error.retry() == RetryAdvice::Later;
-    wait.end = timeout.map_or(end, |timeout| timeout.from);
+    wait.deadline.end = timeout.map_or(end, |timeout| timeout.from);
     loop {
         let timeout = match (run_strategy(wait, queues).await, timeout.take()) {
             (Err(error), Some(timeout)) if wait.is_over() && is_temporary(&error) => timeout,
@@ -148,7 +150,7 @@ async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result
 /// Every waiting task holds this future, so the rarer strategies are boxed.
 async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, options, plan, .. } = *wait;
-    if wait.is_single_attempt() {
+    if wait.deadline.is_single_attempt() {
         wait.trace.count_request();
         match Box::pin(attempt::once(wait)).await? {
             AttemptResult::Granted(guard) => return Ok(guard),

@@ -158,7 +158,8 @@ impl QueueEntry {
                 return Ok(guard);
             }
             // Keep polling during a slow subscription, or the entry would expire.
-            let limit = if wait.is_single_attempt() { Moment::NEVER } else { self.schedule.due() };
+            let limit =
+                if wait.deadline.is_single_attempt() { Moment::NEVER } else { self.schedule.due() };
             self.subscribe(wait, limit).await;
         }
     }
@@ -200,13 +201,13 @@ impl QueueEntry {
                 return Err(wait.expired());
             }
             wait.check_can_wait()?;
-            let until = due.min(wait.end);
+            let until = due.min(wait.deadline.end);
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
         self.schedule.resend_by(due);
         // A single attempt may need a second request to register a new subscription.
-        let has_request_left = wait.is_single_attempt() && wait.requests < 2;
+        let has_request_left = wait.deadline.is_single_attempt() && wait.requests < 2;
         if wait.is_over() && self.last_request.is_some() && !has_request_left {
             return Err(wait.expired());
         }
@@ -270,7 +271,7 @@ impl QueueEntry {
             _ => reservations::keep_for(context.round_trip.shortest().unwrap_or_default()),
         };
         // A latch or barrier hands nothing over, and a local follower inherits the entry.
-        let stays = wait.end == Moment::NEVER
+        let stays = wait.deadline.end == Moment::NEVER
             || self.outlives_waits
             || !plan.mode().kind().is_held()
             || wait.tokens_wanted() > Some(0);
@@ -285,8 +286,8 @@ impl QueueEntry {
             longest_interval: retake::interval(plan, Duration::MAX),
             round_trip,
             keep_for: keep_for.min(plan.ttl().as_duration() / 2),
-            start: wait.start,
-            end: if stays { Moment::NEVER } else { wait.end },
+            start: wait.deadline.start,
+            end: if stays { Moment::NEVER } else { wait.deadline.end },
         }
     }
 

@@ -10,9 +10,7 @@ use fencelock_core::{Kind, Mode, Moment, Names, Owner};
 use fencelock_store::rt;
 
 use super::{
-    plan::Plan,
-    queue_entry::QueueEntry,
-    wait_state::{Followers, LAST_CHECK},
+    deadline::LAST_CHECK, plan::Plan, queue_entry::QueueEntry, wait_state::Followers,
     withdrawal::Withdrawal,
 };
 use crate::{

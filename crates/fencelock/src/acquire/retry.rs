@@ -57,7 +57,7 @@ pub(super) async fn repeat(
     retry: &RetryStrategy,
 ) -> Result<Option<Guard>, Error> {
     let context = wait.context;
-    let mut pace = Pace::new(context, retry, wait.end);
+    let mut pace = Pace::new(context, retry, wait.deadline.end);
     loop {
         let tried_at = context.clock.now();
         wait.trace.count_request();
@@ -128,8 +128,7 @@ pub(super) async fn back_off(
     error: Error,
     tried_at: Moment,
 ) -> Result<(), Error> {
-    let error = wait.failed(error, tried_at)?;
-    let (clock, limit) = (&wait.context.clock, wait.retry_limit(&error));
+    let ((error, limit), clock) = (wait.failed(error, tried_at)?, &wait.context.clock);
     clock.sleep_until(wait.failures.retry_at(clock.now(), limit).unwrap_or(limit)).await;
     if clock.now() < limit { Ok(()) } else { Err(error) }
 }

@@ -13,10 +13,14 @@ pub(super) async fn read<'a, A>(
 ) -> Result<A, Error> {
     let mut may_repeat = true;
     loop {
-        let by = context.call_limit(Moment::NEVER);
+        let by = context.timeouts().single(Moment::NEVER);
         match context.call(send(by)).await.result {
             Ok(reply) => return Ok(reply.answer),
-            Err(error) if may_repeat && error.is_transient() && context.overdue(by).is_some() => {
+            Err(error)
+                if may_repeat
+                    && error.is_transient()
+                    && context.timeouts().overdue(by).is_some() =>
+            {
                 may_repeat = false;
             }
             Err(error) => return Err(failure(context, error, by)),
@@ -29,13 +33,13 @@ pub(super) async fn write<'a, A>(
     context: &Context,
     send: impl FnOnce(Moment) -> BoxFuture<'a, StoreResult<A>>,
 ) -> Result<A, Error> {
-    let by = context.call_limit(Moment::NEVER);
+    let by = context.timeouts().single(Moment::NEVER);
     let result = context.call(send(by)).await.result;
     result.map(|reply| reply.answer).map_err(|error| failure(context, error, by))
 }
 
 fn failure(context: &Context, error: StoreError, by: Moment) -> Error {
-    let late = context.overdue(by).filter(|_| error.is_transient());
+    let late = context.timeouts().overdue(by).filter(|_| error.is_transient());
     let error = Error::from_non_acquire(error).with_store(&context.display);
     match late {
         Some(late) => error.blocked(late),

@@ -65,7 +65,7 @@ pub(crate) async fn revoke_within(
         pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
         context.check_open()?;
         // The last poll starts at the wait limit, so it needs its own timeout.
-        let by = context.call_limit(Moment::NEVER);
+        let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.inspect(&request, by)).await;
         let failure = match response.result {
             Ok(reply) => match Inspection::of(reply.answer) {

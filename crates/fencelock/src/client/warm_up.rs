@@ -42,7 +42,7 @@ impl Client {
             && (is_pending || !context.was_reached())
             && context.check_open().is_ok()
         {
-            let by = context.call_limit(Moment::NEVER);
+            let by = context.timeouts().single(Moment::NEVER);
             let response = context.call(context.store.connect(by)).await;
             let Err(error) = response.result else { return };
             let now = context.clock.now();

@@ -26,8 +26,13 @@ pub(crate) async fn release_in(
     limit: Moment,
 ) -> StoreResult<Released> {
     let now = context.clock.now();
-    let sending =
-        send_release(context, request, min_hold_end, now, context.patient_limit(now, limit));
+    let sending = send_release(
+        context,
+        request,
+        min_hold_end,
+        now,
+        context.timeouts_at(now).repeatable(limit),
+    );
     rt::pin!(sending);
     slot.send(context, now, sending, Result::is_ok).await
 }
@@ -115,7 +120,8 @@ pub(crate) fn release_unconfirmed(context: &Arc<Context>, job: Job, window: Opti
     // The keeper steps in if this runtime is blocked or ends. Sending both releases at once would
     // make a cancelled call cost more than a successful one.
     let (request, now) = (job.request().clone(), context.clock.now());
-    let due = context.call_limit_from(now, now.saturating_add(context.expected_reply()));
+    let timeouts = context.timeouts_at(now);
+    let due = timeouts.single(now.saturating_add(timeouts.expected_reply()));
     let backup = context.keeper.push_backup(job, due);
     let context = Arc::clone(context);
     try_spawn(async move {

@@ -20,18 +20,21 @@ use fencelock_store::{
 };
 
 use super::{
-    contested::Contested, keeper::Keeper, owners::Owners, reused::ReusedValues,
-    stalls::StallMonitor, subscriptions::Subscriptions, timeouts::CallerTimeouts, window::Windows,
+    caller_timeouts::CallerTimeouts,
+    contested::Contested,
+    keeper::Keeper,
+    owners::Owners,
+    request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts},
+    reused::ReusedValues,
+    stalls::StallMonitor,
+    subscriptions::Subscriptions,
+    window::Windows,
 };
 use crate::{
     lease::LeaseCell,
     telemetry::Meter,
     types::{Error, ErrorKind, metadata, process},
 };
-
-/// How many request timeouts a slow store may get. A dead connection goes unnoticed for as long.
-pub(super) const MAX_STRETCH: u32 = 5;
-const FAIR_TRY: Duration = Duration::from_millis(100);
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -83,7 +86,7 @@ pub(crate) struct Context {
     pub(crate) hand_offs_until: Contested<Moment>,
     /// Until when a long wait is not reported again, by name.
     pub(super) silent_until: Contested<Moment>,
-    pub(super) timeouts: CallerTimeouts,
+    pub(super) caller_timeouts: CallerTimeouts,
     pub(crate) owners: Owners,
     /// The store's address for messages, without its password.
     pub(crate) display: Arc<str>,
@@ -141,7 +144,7 @@ impl Context {
             contested: Contested::default(),
             hand_offs_until: Contested::default(),
             silent_until: Contested::default(),
-            timeouts: CallerTimeouts::default(),
+            caller_timeouts: CallerTimeouts::default(),
             owners: Owners::default(),
             display: Arc::from(display),
             identity: Arc::from(identity),
@@ -228,7 +231,7 @@ impl Context {
         cell: &LeaseCell,
         request: &RenewRequest,
     ) -> Option<Response<Renewed>> {
-        let by = self.lease_limit(cell.deadline());
+        let by = self.timeouts().for_lease(cell.deadline());
         if cell.renewal_sent(request.ttl, by) { Some(self.renew(request, by).await) } else { None }
     }
 
@@ -295,59 +298,26 @@ impl Context {
         offset.latest_at(by.saturating_add(StoreOffset::STEP))
     }
 
-    /// Returns the timeout for a request that starts now, capped at `limit`.
-    pub(crate) fn call_limit(&self, limit: Moment) -> Moment {
-        self.call_limit_from(self.clock.now(), limit)
+    /// Returns the time limits of requests that start now.
+    pub(crate) fn timeouts(&self) -> RequestTimeouts {
+        self.timeouts_at(self.clock.now())
     }
 
-    /// Works like [`Context::call_limit`], reusing the caller's clock reading.
-    pub(crate) fn call_limit_from(&self, now: Moment, limit: Moment) -> Moment {
-        let discovery = if self.was_reached() { Duration::ZERO } else { self.settings.discovery };
-        let timeout = self.settings.request_timeout;
-        let timeout = self.expected_reply().clamp(timeout, timeout * MAX_STRETCH);
-        now.saturating_add(timeout).saturating_add(discovery).min(limit)
-    }
-
-    /// Works like [`Context::call_limit_from`], but allows more time after a timeout or a late reply.
-    /// This suits requests that would otherwise be repeated.
-    pub(crate) fn patient_limit(&self, now: Moment, limit: Moment) -> Moment {
-        let timeout = self.round_trip.timeout(self.settings.request_timeout, MAX_STRETCH);
-        self.call_limit_from(now, limit).max(now.saturating_add(timeout).min(limit))
-    }
-
-    /// Returns the timeout for a holder's request about a lease that ends at `deadline`. Even the
-    /// first slow reply counts, as long as half of the lease remains for another attempt.
-    pub(crate) fn lease_limit(&self, deadline: Moment) -> Moment {
-        let (now, longest) = (self.clock.now(), self.settings.request_timeout * MAX_STRETCH);
-        let timeout = (deadline.saturating_since(now) / 2).min(longest);
-        self.patient_limit(now, deadline).max(now.saturating_add(timeout))
-    }
-
-    /// Returns how long the store may take to reply before that is unusual.
-    pub(crate) fn expected_reply(&self) -> Duration {
-        self.round_trip.typical().saturating_mul(3)
-    }
-
-    /// Returns the time that an attempt deserves. One that is cut off sooner is no sign of an outage.
-    pub(crate) fn fair_try(&self) -> Duration {
-        FAIR_TRY.max(self.round_trip.shortest().unwrap_or_default().saturating_mul(4))
-    }
-
-    /// Returns how long ago `by` was, if the caller has run too late for a timer set to that time.
-    /// Its runtime was then blocked, or the process paused.
-    pub(crate) fn overdue(&self, by: Moment) -> Option<Duration> {
-        /// Longer than the scheduling delay of a busy machine.
-        const GRACE: Duration = Duration::from_millis(200);
-        Some(self.clock.now().saturating_since(by)).filter(|late| *late > GRACE)
+    /// Works like [`Context::timeouts`], reusing the caller's clock reading.
+    pub(crate) fn timeouts_at(&self, now: Moment) -> RequestTimeouts {
+        let Settings { request_timeout, connect_timeout, discovery, .. } = self.settings;
+        let mut timeouts = RequestTimeouts::new(now, request_timeout, &self.round_trip);
+        (timeouts.connect_timeout, timeouts.discovery) = (connect_timeout, discovery);
+        if !self.was_reached() {
+            let is_answered = self.answered.load(Ordering::Relaxed);
+            timeouts.contact = if is_answered { Contact::Answered } else { Contact::None };
+            timeouts.last_pending = self.last_pending();
+        }
+        timeouts
     }
 
     pub(crate) fn schedule(&self) -> RenewalSchedule {
         RenewalSchedule::new(self.settings.request_timeout)
-    }
-
-    /// Returns `true` if any server has ever replied, even a replica or a Sentinel.
-    pub(crate) fn was_answered(&self) -> bool {
-        self.was_reached() || self.answered.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if the client has ever reached a server that can grant locks, or soon will.

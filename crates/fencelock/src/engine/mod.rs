@@ -1,5 +1,9 @@
 //! A client's shared machinery: store requests, subscriptions and the keeper thread.
+//!
+//! [`Context`] and the keeper own each other by design: each request can end a lease, and the keeper
+//! sends requests. `gate`, `stalls`, `pause` and `request_timeouts` depend on neither.
 
+mod caller_timeouts;
 mod cleanup;
 mod contested;
 mod context;
@@ -8,14 +12,15 @@ mod keeper;
 mod long_wait;
 mod owners;
 mod pause;
+mod request_timeouts;
 mod reserve;
 mod reused;
 mod stalls;
 pub(crate) mod subscriptions;
-mod timeouts;
 mod window;
 
 pub(crate) use self::{
+    caller_timeouts::{ExpectedTimeout, WaitingCall},
     cleanup::{InFlight, REQUEST_IN_FLIGHT, release_in, release_unconfirmed},
     context::{Context, Response, Settings, checked_ttl, loss_reason},
     gate::{Gate, Policy, SlotHandle},
@@ -23,7 +28,7 @@ pub(crate) use self::{
     long_wait::LongWait,
     owners::{Registration, is_held_by, wake_winner},
     pause::{Failures, jitter},
+    request_timeouts::{Contact, RequestTimeouts},
     reserve::reserve_more,
-    timeouts::{ExpectedTimeout, WaitingCall},
     window::{Traffic, WindowSlot, closed, inspect},
 };

@@ -119,7 +119,7 @@ struct Opening {
 impl Opening {
     async fn run(mut self) {
         let context = &self.context;
-        let by = context.patient_limit(context.clock.now(), Moment::NEVER);
+        let by = context.timeouts().repeatable(Moment::NEVER);
         let subscriber = Arc::new(Subscriber::new(context.clock.clone()));
         let sink = Arc::clone(&subscriber) as Arc<dyn WakeupSink>;
         self.slot = Some(match context.store.listen(sink, by).await {

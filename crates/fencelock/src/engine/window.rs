@@ -18,8 +18,9 @@ use fencelock_core::{InspectRequest, Inspection, Moment, Names};
 use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
 
 use super::{
-    context::{Context, MAX_STRETCH},
+    context::Context,
     gate::{Gate, Lane, Policy, SlotHandle},
+    request_timeouts::MAX_STRETCH,
 };
 use crate::types::rounded;
 
@@ -139,7 +140,7 @@ pub(crate) async fn inspect(context: &Context, names: &Names) -> Option<Inspecti
     let slot =
         WindowSlot::acquire(context, names, Traffic::Acquire, || Moment::NEVER).await.ok()?;
     let (request, now) = (InspectRequest::new(names.first().clone()), context.clock.now());
-    let call = context.store.inspect(&request, context.call_limit_from(now, Moment::NEVER));
+    let call = context.store.inspect(&request, context.timeouts_at(now).single(Moment::NEVER));
     Some(slot.send(context, now, call, Result::is_ok).await.ok()?.answer)
 }
 

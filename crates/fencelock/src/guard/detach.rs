@@ -40,7 +40,7 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         let mut request = exchange_request(context, &cell.info.names, cell.info.token, ttl)?;
         request.metadata = cell.info.metadata.clone();
         let (to, mut exchange) = (request.to, Exchange::new(context, request));
-        let limit = context.lease_limit(cell.deadline());
+        let limit = context.timeouts().for_lease(cell.deadline());
         let (grant, _) = exchange.run(limit).await.map_err(|why| match why {
             Failure::NotHeld(reason) => {
                 context.lose(cell, reason);
@@ -52,7 +52,9 @@ pub(crate) async fn detach(context: &Arc<Context>, cell: &Arc<LeaseCell>) -> Res
         let mut last = RenewRequest::new(cell.info.names.clone(), to, ttl);
         last.retain = cell.info.retain;
         last.unattended = true;
-        if let Err(error) = context.renew(&last, context.call_limit(Moment::NEVER)).await.result {
+        if let Err(error) =
+            context.renew(&last, context.timeouts().single(Moment::NEVER)).await.result
+        {
             tracing::debug!(lock = %last.names, store = %context.display, %error, "failed to mark a lease as unattended");
         }
         if !exchange.outstanding.take().is_some_and(Outstanding::keep) {
@@ -119,7 +121,7 @@ pub(crate) async fn adopt(
     request.value.clone_from(&ticket.value);
     let (to, own_metadata) = (request.to, request.metadata.clone());
     let mut exchange = Exchange::new(context, request);
-    let limit = context.call_limit(Moment::NEVER);
+    let limit = context.timeouts().single(Moment::NEVER);
     let (grant, sent) = exchange.run(limit).await.map_err(|why| match why {
         Failure::NotHeld(reason) => named(Error::lost(reason, None)),
         Failure::Other(error) => error,

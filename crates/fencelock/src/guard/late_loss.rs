@@ -20,7 +20,7 @@ pub(crate) async fn check_released(
         Released::Expired => LossReason::ExpiredAtStore,
     };
     for part in parts {
-        let by = part.context.call_limit(Moment::NEVER);
+        let by = part.context.timeouts().single(Moment::NEVER);
         for name in part.names() {
             let request = InspectRequest::new(name.clone());
             match part.context.store.inspect(&request, by).await.map(|reply| reply.answer) {

@@ -124,7 +124,7 @@ pub(crate) async fn try_send(
     request: &ReleaseRequest,
     min_hold_end: Moment,
 ) -> Result<Released, StoreError> {
-    let limit = RELEASE_LIMIT.max(context.expected_reply());
+    let limit = RELEASE_LIMIT.max(context.timeouts().expected_reply());
     let end = context.clock.now().saturating_add(limit);
     let mut unsure = false;
     let mut previous = None;

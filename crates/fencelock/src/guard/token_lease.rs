@@ -79,7 +79,7 @@ impl TokenLease {
         let mut previous = None;
         let mut failures = Failures::default();
         loop {
-            let by = self.context.patient_limit(self.context.clock.now(), Moment::NEVER);
+            let by = self.context.timeouts().repeatable(Moment::NEVER);
             let response = self.context.renew(&request, by).await;
             let next = failures.retry_at(self.context.clock.now(), end).unwrap_or(end);
             match response.result.map(|reply| reply.answer) {
@@ -182,7 +182,7 @@ impl TokenLease {
     /// downgrade, and there is no upgrade.
     async fn is_shared(&self, name: &LockName) -> Result<bool, Error> {
         let request = InspectRequest::new(name.clone());
-        let by = self.context.call_limit(Moment::NEVER);
+        let by = self.context.timeouts().single(Moment::NEVER);
         let response = self.context.call(self.context.store.inspect(&request, by)).await;
         let seen = response.result.map_err(Error::from_store)?.answer;
         Ok(matches!(seen, Inspection::Held(holder) if holder.sharing.is_some()))

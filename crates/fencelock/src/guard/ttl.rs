@@ -170,7 +170,7 @@ async fn shorten(context: &Context, lease: &RenewRequest, limit: Moment) -> Stor
     let mut request = ShortenRequest::new(lease.names.clone(), lease.token, lease.ttl);
     request.retain = lease.retain;
     request.value.clone_from(&lease.value);
-    let by = context.patient_limit(context.clock.now(), limit);
+    let by = context.timeouts().repeatable(limit);
     context.call(context.store.shorten(&request, by)).await.result
 }
 
@@ -191,7 +191,7 @@ async fn stored_ttl(
     // An inspection can miss a shared holder, or one on a degraded quorum, and gives no reason for
     // a loss. A renewal is definite, and the shortest one extends a lease only in its last 10 ms.
     lease.ttl = Ttl::MIN;
-    match context.renew(&lease, context.call_limit(Moment::NEVER)).await.result?.answer {
+    match context.renew(&lease, context.timeouts().single(Moment::NEVER)).await.result?.answer {
         Renewed::Extended { remaining, .. } => Ok(Ok(remaining)),
         Renewed::NotHeld(why) => Ok(Err(loss_reason(&why))),
         _ => Err(StoreError::unknown("the store could not confirm that the lock is held")),
@@ -215,7 +215,7 @@ async fn inspected_ttl(
     for name in &lease.names {
         let mut request = InspectRequest::new(name.clone());
         request.confirm = evidence == Evidence::Confirmed;
-        let by = context.call_limit(Moment::NEVER);
+        let by = context.timeouts().single(Moment::NEVER);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
         let Inspection::Held(holder) = reply.answer else { return Ok(None) };
         let is_ours = match lease.value {

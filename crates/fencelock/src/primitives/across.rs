@@ -256,9 +256,9 @@ async fn raise(
     let mut failures = Failures::default();
     loop {
         guard.check_live()?;
-        let now = context.clock.now();
-        let cutoff = end.max(now).saturating_add(context.fair_try());
-        let by = context.patient_limit(now, guard.deadline().min(cutoff));
+        let timeouts = context.timeouts();
+        let cutoff = end.max(timeouts.now).saturating_add(timeouts.overrun());
+        let by = timeouts.repeatable(guard.deadline().min(cutoff));
         let response = context.call(context.store.raise_fence(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             Ok(Raised::Raised) => return Ok(None),

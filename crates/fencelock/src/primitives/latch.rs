@@ -96,7 +96,7 @@ impl Latch {
         let (name, display) = (plan.names().first(), &context.display);
         let named = |error: Error| error.with_lock(plan.names(), display);
         let request = SetLimitRequest::new(name.clone(), self.count);
-        let by = context.call_limit(Moment::NEVER);
+        let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
         match response.result.map_err(|error| named(Error::from_non_acquire(error)))?.answer {
             LimitSet::Set { before, .. } => Ok(before.is_none()),

@@ -318,7 +318,7 @@ impl Semaphore {
         }
         let mut request = SetLimitRequest::new(names.first().clone(), limit);
         request.retain = context.settings.retain;
-        let by = context.call_limit(Moment::NEVER);
+        let by = context.timeouts().single(Moment::NEVER);
         let response = context.call(context.store.set_limit(&request, by)).await;
         let failed = |error| match Error::from_non_acquire(error) {
             error if error.is_unknown() => named(error).with_hint("it is safe to retry"),

@@ -25,7 +25,8 @@ pub(super) async fn lock_all(parts: Vec<Mutex>, wait: Option<Wait>) -> Result<Gu
         let (Ok(()), Ok(names)) = (&result, &part.options.names) else { break };
         let mut call = WaitingCall::new(part.context(), names, start, limit);
         // A part that was free at once has no queue whose turn could be wasted.
-        call.has_turn = clock.now().saturating_since(now) > part.context().expected_reply();
+        call.has_turn =
+            clock.now().saturating_since(now) > part.context().timeouts().expected_reply();
         calls.push(call);
     }
     for call in calls {
@@ -33,7 +34,7 @@ pub(super) async fn lock_all(parts: Vec<Mutex>, wait: Option<Wait>) -> Result<Gu
     }
     match result {
         Err(error) if error.is_wait_expired() => {
-            taken.roll_back(end_of(start, wait).saturating_add(context.fair_try())).await;
+            taken.roll_back(end_of(start, wait).saturating_add(context.timeouts().overrun())).await;
             Err(error)
         }
         result => result.map(|()| taken),

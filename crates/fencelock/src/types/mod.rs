@@ -11,6 +11,7 @@ mod run_error;
 mod shared_token;
 pub(crate) mod sync;
 mod ticket;
+mod wait_expired;
 
 pub use self::{
     details::{DetailsView, WaiterView},
@@ -21,4 +22,4 @@ pub use self::{
     shared_token::SharedToken,
     ticket::Ticket,
 };
-pub(crate) use self::{error::rounded, holder::hash, options::Order};
+pub(crate) use self::{error::rounded, holder::hash, options::Order, wait_expired::Obstacle};

@@ -53,6 +53,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "plan",
             "result",
             "instrument",
+            "deadline",
             "wait_state",
             "withdrawal",
             "attempt",

@@ -19,7 +19,7 @@ pub(super) async fn find(
     let mut proofs = Vec::new();
     for name in names {
         let request = InspectRequest::new(name.clone());
-        let by = context.call_limit(limit);
+        let by = context.timeouts().single(limit);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
         let Inspection::Held(holder) = reply.answer else { return Ok(Vec::new()) };
         let Some(proof) = proof_if_carrying(holder, chosen) else { return Ok(Vec::new()) };

@@ -88,7 +88,7 @@ impl PendingAcquire {
             true => Traffic::Urgent,
             false => Traffic::Acquire,
         };
-        let (context, names, limit) = (&self.context, &self.request.names, wait.admission_limit());
+        let (context, names, limit) = (&self.context, &self.request.names, wait.send_by());
         let cancellation = Cancellation { wait, outstanding: None };
         if !is_follow_up {
             self.follow_own_releases(wait, limit()).await;
@@ -106,7 +106,7 @@ impl PendingAcquire {
         let releases = &context.keeper.pending_releases;
         if let Some(turn) = releases.follow(&request.names, is_read, is_ordered) {
             let now = context.clock.now();
-            let longest = context.patient_limit(now, limit).saturating_since(now);
+            let longest = context.timeouts_at(now).repeatable(limit).saturating_since(now);
             Box::pin(context.clock.timeout(longest, turn)).await;
         }
     }
@@ -170,7 +170,8 @@ impl PendingAcquire {
             self.in_flight.count -= 1;
             self.slot = None;
         }
-        wait.request_ended(by, response.result.as_ref().is_err_and(StoreError::is_transient));
+        let has_failed = response.result.as_ref().is_err_and(StoreError::is_transient);
+        wait.deadline.end_request(has_failed.then(|| (self.context.timeouts(), by)));
         response
     }
 

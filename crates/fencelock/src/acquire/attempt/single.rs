@@ -12,7 +12,7 @@ use crate::{
 /// Makes one attempt, and another if the caller's own delay spoiled it.
 pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) && wait.end_attempt() {
+    if matches!(result, AttemptResult::Failed(_)) && wait.deadline.end_attempt() {
         result = Box::pin(attempt(wait)).await?;
     }
     Ok(match result {
@@ -29,15 +29,15 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
     if let Err(error) = pending.admit(wait, false).await {
         return pending.failed(error).map(AttemptResult::Failed);
     }
-    let limit = wait.begin_attempt();
+    let limit = wait.deadline.begin_attempt(&context.timeouts());
     pending.set_subscriber(context.subscriptions.live());
     if let Some(chosen) = plan.chosen_token() {
         if pending.value.is_some() && !plan.is_raw() {
             pending.make_value_unique()?;
         }
-        let by = context.call_limit(limit);
+        let by = context.timeouts().single(limit);
         if let Err(error) = Box::pin(pending.prepare_retake(chosen, plan.is_raw(), limit)).await {
-            wait.note_delay(by);
+            wait.deadline.note_delay(&context.timeouts(), by);
             // No acquire has been sent, whatever became of the inspection.
             return pending.failed(error.with_outcome(Outcome::NotDone)).map(AttemptResult::Failed);
         }
@@ -58,7 +58,8 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
                 });
             }
             Err(error) => {
-                let (transient, limit) = (error.is_transient(), wait.request_limit());
+                let (transient, limit) =
+                    (error.is_transient(), wait.deadline.reply_by(&context.timeouts()));
                 let next = failures.retry_at(context.clock.now(), limit);
                 let Some(next) = next.filter(|_| transient && pending.is_uncertain()) else {
                     let error = context.last_cause(error, previous, limit);

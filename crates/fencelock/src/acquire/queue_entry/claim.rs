@@ -29,8 +29,11 @@ impl Claim {
         }
         // `min_hold` does not apply until the caller has the lock.
         self.guard.cell().limits.set_min_hold_enabled(false);
-        wait.note_delay(wait.end);
-        let renewal = context.clock.timeout_at(wait.cutoff(), self.guard.renew(plan.ttl().into()));
+        let timeouts = context.timeouts();
+        wait.deadline.note_delay(&timeouts, wait.deadline.end);
+        let renewal = context
+            .clock
+            .timeout_at(wait.deadline.cutoff(&timeouts), self.guard.renew(plan.ttl().into()));
         let renewed = Box::pin(renewal).await.unwrap_or_else(|| {
             let error = StoreError::unknown("the wait ended before the store confirmed the grant");
             Err(context.store_error(error).with_names(plan.names()))

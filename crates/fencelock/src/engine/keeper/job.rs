@@ -166,7 +166,7 @@ impl Job {
             return None;
         }
         let now = context.clock.now();
-        let by = context.patient_limit(now, Moment::NEVER);
+        let by = context.timeouts_at(now).repeatable(Moment::NEVER);
         let (request, min_hold_end) = (&self.request, self.min_hold_end);
         // Unlimited repeats would keep a slow store so busy that each of them timed out too.
         let result = if self.is_repeat {
@@ -199,7 +199,7 @@ impl Job {
         (self.precedence, self.is_repeat) = (None, true);
         let was_held = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
         if was_held && !self.had_guard && !self.confirmed {
-            context.timeouts.wasted(self.names(), context.clock.now());
+            context.caller_timeouts.wasted(self.names(), context.clock.now());
         }
         let mut until_refused = Duration::MAX;
         match result {

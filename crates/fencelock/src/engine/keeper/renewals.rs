@@ -37,7 +37,7 @@ impl Batch {
             Completion { context: Arc::clone(context), batch_class: due.batch_class, timings };
         let mut leases = due.leases;
         let mut requests = Vec::with_capacity(leases.len());
-        let (expected, mut patience) = (context.expected_reply(), None);
+        let (expected, mut patience) = (context.timeouts().expected_reply(), None);
         leases.retain(|kept| {
             match kept.cell.step(schedule, expected, now) {
                 Step::Renew(request, own) => {

@@ -141,7 +141,7 @@ async fn downgrade(guard: &Guard) -> Result<(), Error> {
     let mut failures = Failures::default();
     loop {
         guard.check_live()?;
-        let by = context.patient_limit(context.clock.now(), guard.deadline());
+        let by = context.timeouts().repeatable(guard.deadline());
         let response = context.call(context.store.downgrade(&request, by)).await;
         match response.result.map(|reply| reply.answer) {
             // The store may still have the lease after its local deadline.

@@ -82,7 +82,7 @@ impl<'a> WaitingCall<'a> {
         if is_granted {
             let now = context.clock.now();
             let queued = now.saturating_since(start).saturating_sub(context.round_trip.typical());
-            context.timeouts.each(names, now, |backlog| backlog.granted(queued, now));
+            context.caller_timeouts.each(names, now, |backlog| backlog.granted(queued, now));
         }
     }
 }
@@ -91,7 +91,7 @@ impl Drop for WaitingCall<'_> {
     fn drop(&mut self) {
         // In a forked child, a thread of the parent may have held the mutex.
         if !self.context.is_forked() {
-            let (timeouts, now) = (&self.context.timeouts, self.context.clock.now());
+            let (timeouts, now) = (&self.context.caller_timeouts, self.context.clock.now());
             let call = Cancelled { limit: self.limit, waited: now.saturating_since(self.start) };
             timeouts.cancelled(self.names, call, now);
             if self.has_turn {
@@ -118,11 +118,12 @@ impl ExpectedTimeout {
     ) -> Option<Self> {
         let mut timeout = None;
         context
-            .timeouts
+            .caller_timeouts
             .each(names, start, |backlog| timeout = timeout.max(backlog.inferred(limit)));
         let timeout = timeout?;
         // The last attempt must end in time, and the callers' timeouts vary a little.
-        let (at, tolerance) = (start.saturating_add(timeout), context.fair_try().saturating_mul(2));
+        let (at, tolerance) =
+            (start.saturating_add(timeout), context.timeouts().overrun().saturating_mul(2));
         let margin = tolerance.min(timeout / 8).max(context.round_trip.typical().saturating_mul(8));
         let (from, until) =
             (at.saturating_sub(margin.min(timeout / 2)), at.saturating_add(tolerance));
@@ -139,7 +140,7 @@ impl ExpectedTimeout {
     pub(crate) async fn outlive(self, context: &Context, names: &Names) -> Result<(), Error> {
         context.clock.sleep_until(self.until).await;
         context.check_open().map_err(|error| error.with_names(names))?;
-        context.timeouts.each(names, self.until, |backlog| backlog.turns = Turns::Used);
+        context.caller_timeouts.each(names, self.until, |backlog| backlog.turns = Turns::Used);
         Ok(())
     }
 }
