@@ -93,7 +93,7 @@ fn wait_at_the_store<'a>(
         Method::Queue => {
             let mut entry = QueueEntry::new(context, plan);
             if let Some(handle) = handle {
-                handle.attach(context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+                handle.attach(&**context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
             }
             Box::pin(async move { entry.granted(wait).await })
         }
@@ -162,7 +162,7 @@ pub(super) async fn wait_locally(
     handle: &SlotHandle<Queue>,
     waiter: &Waiter,
 ) -> Result<(), Error> {
-    let (context, queue) = (wait.context, handle.gate());
+    let (context, queue) = (&**wait.context, handle.gate());
     context.keeper.start()?;
     // Without a limit, waiting for another task of this client needs no timer.
     if wait.deadline.end != Moment::NEVER {

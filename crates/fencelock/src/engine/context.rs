@@ -5,7 +5,7 @@ use std::{
     future::Future,
     panic::{self, AssertUnwindSafe},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -26,7 +26,7 @@ use super::{
     owners::Owners,
     request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts},
     reused::ReusedValues,
-    stalls::StallMonitor,
+    stalls::{Host, Monitored, StallMonitor},
     subscriptions::Subscriptions,
     window::Windows,
 };
@@ -464,6 +464,22 @@ impl Context {
             );
         });
         let _panicked = panic::catch_unwind(report);
+    }
+}
+
+impl Host for Context {
+    fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    fn is_closed(&self) -> bool {
+        Self::is_closed(self)
+    }
+
+    fn monitor(&self, gate: Weak<dyn Monitored>) {
+        if self.stalls.add(gate) {
+            self.keeper.schedule_stall_check(self.clock.now());
+        }
     }
 }
 

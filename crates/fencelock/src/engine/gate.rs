@@ -32,10 +32,7 @@ use std::{
 use fencelock_core::Moment;
 use fencelock_store::{Clock, rt};
 
-use super::{
-    context::Context,
-    stalls::{self, Monitored},
-};
+use super::stalls::{self, Host, Monitored};
 use crate::types::sync::{Mutex, MutexGuard};
 
 /// Roll calls wake at most this many tasks per check on average. On a starved machine every task
@@ -263,22 +260,10 @@ impl<P: Policy> SlotHandle<P> {
         &self.gate
     }
 
-    /// Makes the keeper check the gate for stalled tasks.
-    fn monitor(&self, context: &Context) {
-        if context.stalls.add(Arc::downgrade(&self.gate) as Weak<dyn Monitored>) {
-            context.keeper.schedule_stall_check(context.clock.now());
-        }
-    }
-
     /// Waits for a slot. Returns `false` at `end`, or if the client is closed.
     ///
     /// This is cancel safe: the handle keeps its position. The keeper must be running.
-    pub(crate) async fn admitted(
-        &self,
-        context: &Context,
-        waiter: &P::Waiter,
-        end: Moment,
-    ) -> bool {
+    pub(crate) async fn admitted(&self, host: &dyn Host, waiter: &P::Waiter, end: Moment) -> bool {
         let mut is_first_poll = true;
         let admitted = poll_fn(|cx| {
             if self.gate.is_forked() {
@@ -305,16 +290,16 @@ impl<P: Policy> SlotHandle<P> {
             drop(state);
             next.into_iter().for_each(Waker::wake);
             if !was_monitored {
-                self.monitor(context);
+                host.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
             }
             // Check this last, so that a concurrent `close` is either seen here or wakes this task.
-            if context.is_closed() { Poll::Ready(false) } else { Poll::Pending }
+            if host.is_closed() { Poll::Ready(false) } else { Poll::Pending }
         });
         if end == Moment::NEVER {
             return admitted.await;
         }
         // Boxed, so that a task without a limit does not carry a timer.
-        rt::first(admitted, Box::pin(sleep_until(&context.clock, end))).await.unwrap_or(false)
+        rt::first(admitted, Box::pin(sleep_until(host.clock(), end))).await.unwrap_or(false)
     }
 
     /// Runs `future`, and keeps the slot for as long as it is polled.
@@ -338,13 +323,13 @@ impl<P: Policy> SlotHandle<P> {
 
     /// Stores `baton` in the slot, so that it is dropped when the slot is freed or reclaimed. The
     /// gate is monitored meanwhile if several tasks have slots.
-    pub(crate) fn attach(&self, context: &Context, baton: P::Baton) {
+    pub(crate) fn attach(&self, host: &dyn Host, baton: P::Baton) {
         let mut state = self.gate.state();
         let Some(slot) = state.slots.get_mut(&self.number) else { return };
         slot.baton = Some(baton);
         if state.slots.len() > 1 && !std::mem::replace(&mut state.is_monitored, true) {
             drop(state);
-            self.monitor(context);
+            host.monitor(Arc::downgrade(&self.gate) as Weak<dyn Monitored>);
         }
     }
 

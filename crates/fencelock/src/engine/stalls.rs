@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use fencelock_store::Clock;
+
 use crate::types::sync::{Mutex, MutexGuard};
 
 /// The time between checks. A stalled task loses its slot at the second check at the earliest.
@@ -20,6 +22,16 @@ pub(crate) trait Monitored: Send + Sync {
 
     /// Wakes every waiting task.
     fn wake_all(&self);
+}
+
+/// What a gate needs from its client.
+pub(crate) trait Host: Sync {
+    fn clock(&self) -> &Clock;
+
+    fn is_closed(&self) -> bool;
+
+    /// Checks `gate` for stalled tasks until it has no waiters.
+    fn monitor(&self, gate: Weak<dyn Monitored>);
 }
 
 #[derive(Default)]

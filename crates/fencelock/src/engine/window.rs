@@ -29,6 +29,10 @@ const MIN_SIZE: usize = 8;
 const MAX_SIZE: usize = 1_024;
 /// The delay that a reply may always have without being late.
 const TOLERANCE: Duration = Duration::from_millis(50);
+/// A store that works in batches delays a request by this many round trips without any backlog.
+const BATCH_ROUND_TRIPS: u32 = 4;
+/// A reply within this many round trips is never late, because no smaller window could hasten it.
+const SLOW_STORE_ROUND_TRIPS: u32 = 2;
 /// Idle windows are dropped when there are this many, because their runtimes may have ended.
 const MAX_IDLE_WINDOWS: usize = 256;
 
@@ -208,12 +212,11 @@ impl Window {
         }
     }
 
-    /// A store that works in batches delays a request by a few round trips without any backlog. A
-    /// reply that nearly times out is late, unless the store is that slow in any case.
+    /// A reply that nearly times out is late, unless the store is that slow in any case.
     fn is_late(&self, took: Duration, timeout: Duration) -> bool {
         let (shortest, nearly_timeout) = (self.shortest.unwrap_or_default(), timeout / 4 * 3);
-        let slow_store = (shortest * 2).min(nearly_timeout * MAX_STRETCH);
-        took > (shortest * 4 + TOLERANCE).min(nearly_timeout).max(slow_store)
+        let slow_store = (shortest * SLOW_STORE_ROUND_TRIPS).min(nearly_timeout * MAX_STRETCH);
+        took > (shortest * BATCH_ROUND_TRIPS + TOLERANCE).min(nearly_timeout).max(slow_store)
     }
 
     fn overload(&self, waited: Duration) -> StoreError {

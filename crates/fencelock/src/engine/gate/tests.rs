@@ -10,7 +10,7 @@ use std::{
 use fencelock_store::{ManualClock, MemoryStore};
 
 use super::*;
-use crate::engine::Settings;
+use crate::engine::{Context, Settings};
 
 /// Has a fixed capacity. Each waiter names its lane.
 struct Fixed(usize);
