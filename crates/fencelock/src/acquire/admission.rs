@@ -168,7 +168,8 @@ pub(super) async fn wait_locally(
     if wait.deadline.end != Moment::NEVER {
         wait.check_can_wait()?;
     }
-    wait.queue_locally();
+    wait.trace.contended();
+    wait.was_queued = true;
     if wait.options.on_busy.is_some()
         && let Some((view, at)) = queue.update(|queue, _| queue.holder())
     {

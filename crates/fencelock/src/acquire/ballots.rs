@@ -24,10 +24,10 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, Registration, jitter, wake_winner},
+    engine::{Context, Registration, wake_winner},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
-    types::Error,
+    types::{Error, jitter},
 };
 
 /// On a distant quorum, ballots are this many round trips apart, or they would keep colliding.

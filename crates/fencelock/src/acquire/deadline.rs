@@ -13,10 +13,7 @@ use std::time::Duration;
 
 use fencelock_core::Moment;
 
-use crate::{
-    engine::{Contact, RequestTimeouts},
-    types::Wait,
-};
+use crate::types::{Contact, RequestTimeouts, Wait};
 
 /// Rejected grants this far apart count as separate incidents.
 const INCIDENT_GAP: Duration = Duration::from_secs(30);

@@ -19,10 +19,10 @@ use super::{
     wait_state::WaitState,
 };
 use crate::{
-    engine::{jitter, wake_winner},
+    engine::wake_winner,
     guard::Guard,
     lease::Mailbox,
-    types::Error,
+    types::{Error, jitter},
 };
 
 /// Retries until the lock is granted or the wait limit expires.

@@ -36,10 +36,10 @@ use super::{
     withdrawal::{TokenOffer, Withdrawal},
 };
 use crate::{
-    engine::{Context, Registration, jitter},
+    engine::{Context, Registration},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
-    types::{Error, Position, RetryAdvice},
+    types::{Error, Position, RetryAdvice, jitter},
 };
 
 /// A queue entry, which exists in the store after the first busy reply.

@@ -7,9 +7,9 @@ use fencelock_store::rt;
 
 use super::{result::AttemptResult, wait_state::WaitState};
 use crate::{
-    engine::{Context, jitter},
+    engine::Context,
     guard::Guard,
-    types::Error,
+    types::{Error, jitter},
 };
 
 /// A way to repeat attempts on a busy lock.

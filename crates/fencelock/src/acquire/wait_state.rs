@@ -9,9 +9,9 @@ use fencelock_core::{Busy, Mode, Moment, Queued};
 
 use super::{deadline::WaitDeadline, instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
-    engine::{Context, Failures, LongWait},
+    engine::{Context, LongWait},
     lease::{Mailbox, Subscriber},
-    types::{BusyView, Error, ErrorKind, HolderView, Obstacle, Position},
+    types::{BusyView, Error, ErrorKind, Failures, HolderView, Obstacle, Position},
 };
 
 /// The tasks of this client that wait behind a call, and learn what it sees.
@@ -130,11 +130,6 @@ impl<'a> WaitState<'a> {
 
     pub(super) fn tokens_wanted(&self) -> Option<u32> {
         self.followers().find_map(Followers::tokens_wanted)
-    }
-
-    pub(super) fn queue_locally(&mut self) {
-        self.trace.contended();
-        self.was_queued = true;
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -314,10 +309,9 @@ impl<'a> WaitState<'a> {
 /// that it may have ended.
 fn own_hold(context: &Context, BusyView { name, holder, .. }: &BusyView) -> Option<Duration> {
     let is_local = holder.sharing.is_none() && holder.pid.is_none_or(|pid| pid == context.process);
-    let mut leases = is_local.then(|| context.keeper.leases())?.into_iter();
-    Some(
-        leases.find(|cell| cell.is_valid() && cell.info.names.iter().any(|own| own == name))?.age(),
-    )
+    let leases = is_local.then(|| context.keeper.leases())?;
+    let own = leases.iter().find(|it| it.is_valid() && it.info.names.iter().any(|it| it == name));
+    own.map(|cell| cell.age())
 }
 
 fn is_outage(error: &Error) -> bool {

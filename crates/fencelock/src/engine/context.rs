@@ -24,7 +24,6 @@ use super::{
     contested::Contested,
     keeper::Keeper,
     owners::Owners,
-    request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts},
     reused::ReusedValues,
     stalls::{Host, Monitored, StallMonitor},
     subscriptions::Subscriptions,
@@ -33,7 +32,7 @@ use super::{
 use crate::{
     lease::LeaseCell,
     telemetry::Meter,
-    types::{Error, ErrorKind, metadata, process},
+    types::{Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, metadata, process},
 };
 
 /// The settings of a client.

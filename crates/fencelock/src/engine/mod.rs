@@ -1,7 +1,7 @@
 //! A client's shared machinery: store requests, subscriptions and the keeper thread.
 //!
 //! [`Context`] and the keeper own each other by design: each request can end a lease, and the keeper
-//! sends requests. `gate`, `stalls`, `pause` and `request_timeouts` depend on neither.
+//! sends requests. `gate` and `stalls` depend on neither.
 
 mod caller_timeouts;
 mod cleanup;
@@ -11,8 +11,6 @@ mod gate;
 mod keeper;
 mod long_wait;
 mod owners;
-mod pause;
-mod request_timeouts;
 mod reserve;
 mod reused;
 mod stalls;
@@ -27,8 +25,6 @@ pub(crate) use self::{
     keeper::{Job, Outstanding},
     long_wait::LongWait,
     owners::{Registration, is_held_by, wake_winner},
-    pause::{Failures, jitter},
-    request_timeouts::{Contact, RequestTimeouts},
     reserve::reserve_more,
     window::{Traffic, WindowSlot, closed, inspect},
 };

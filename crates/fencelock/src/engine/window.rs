@@ -20,9 +20,8 @@ use fencelock_store::{Outcome, StoreError, StoreErrorKind, rt};
 use super::{
     context::Context,
     gate::{Gate, Lane, Policy, SlotHandle},
-    request_timeouts::MAX_STRETCH,
 };
-use crate::types::rounded;
+use crate::types::{MAX_STRETCH, rounded};
 
 const INITIAL_SIZE: usize = 128;
 const MIN_SIZE: usize = 8;

@@ -13,12 +13,9 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{
-        Context, Failures, InFlight, Job, Outstanding, checked_ttl, loss_reason,
-        release_unconfirmed,
-    },
+    engine::{Context, InFlight, Job, Outstanding, checked_ttl, loss_reason, release_unconfirmed},
     lease::{Ending, Granted, LeaseCell, LeaseInfo, Policy, Renewal},
-    types::{Error, ErrorKind, Renew, Ticket, metadata},
+    types::{Error, ErrorKind, Failures, Renew, Ticket, metadata},
 };
 
 /// Extends a lease to its full TTL, unbinds it from this process and stops tracking it. On an

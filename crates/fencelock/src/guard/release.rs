@@ -7,9 +7,9 @@ use fencelock_store::{Outcome, StoreError, rt};
 
 use super::Guard;
 use crate::{
-    engine::{Context, Failures, Job, Outstanding, Traffic, WindowSlot, release_in},
+    engine::{Context, Job, Outstanding, Traffic, WindowSlot, release_in},
     lease::{Ending, LeaseCell},
-    types::Error,
+    types::{Error, Failures},
 };
 
 /// The result of releasing a lock.

@@ -10,8 +10,8 @@ use fencelock_store::{Outcome, rt};
 
 use super::{Guard, Released, detach, release};
 use crate::{
-    engine::{Context, Failures, checked_ttl, loss_reason},
-    types::{Error, ErrorKind, Renew, Ticket, holder},
+    engine::{Context, checked_ttl, loss_reason},
+    types::{Error, ErrorKind, Failures, Renew, Ticket, holder},
 };
 
 /// A handle to a lease without a guard. It does not renew automatically or release on drop.

@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     acquire::Attempt,
-    engine::{Context, Failures, loss_reason},
+    engine::{Context, loss_reason},
     guard::{Guard, GuardSet, Held, Released, ScopedLock, check_released, first, scope},
-    types::{Error, ErrorKind, Order},
+    types::{Error, ErrorKind, Failures, Order},
 };
 
 impl Mutex {

@@ -22,13 +22,13 @@ impl Client {
     /// Names are sorted and deduplicated, so callers that list them in different orders cannot
     /// deadlock.
     ///
-    /// On a store with a wait queue, a set whose turn has come on one name keeps the earlier names
-    /// reserved while it waits for a later one. It gives them up after 25 ms or four round trips.
-    /// That time grows whenever it was too short, so that a large set does not starve among small
-    /// ones. Its limit starts at two thirds of the [claim](Mutex::claim), and rises with the set's
-    /// wait to five claims. A slow store gets 16 round trips instead, and the limit never exceeds
-    /// half the TTL. If the later names together always take longer, raise the claim and the TTL, or
-    /// use [`Client::all_of`].
+    /// The set is granted only when all of its names are free, so it can wait for ever behind names
+    /// that are always busy. [`Client::all_of`] cannot starve in a wait queue, but holds each name
+    /// while it waits for the next.
+    ///
+    /// In a wait queue, a name is *reserved* for a set whose turn has come. If a later name is
+    /// reserved for another set, the set keeps its own for 25 ms or four round trips, so that one of
+    /// the two is granted. If a later name has a holder, it gives them up at once.
     ///
     /// # Examples
     ///

@@ -63,10 +63,16 @@ impl Mutex {
     /// An explicit wait, including [`Wait::Forever`], also rides out a failover: once any server
     /// has replied, even a Sentinel or a replica, transient errors are retried until it ends.
     ///
-    /// The limit does not cut off the call's first request before 100 ms or four round trips have
-    /// passed. A limit shorter than that allows a whole attempt, as a limit of zero does. While
-    /// the store is answering, a later request gets three round trips. A hand-off that arrives late
-    /// is extended before the call returns, which can take one more request.
+    /// Once the store has answered this client, a wait ends within 100 ms or four round trips of
+    /// its limit, whichever is longer. The shortest recent round trip counts, so a stall does not
+    /// lengthen it. The first request always gets that much time, however short the limit.
+    ///
+    /// - A limit of zero works like [`try_lock`](Self::try_lock), which can take two request timeouts.
+    /// - Until the first reply, a limit below 100 ms allows a request timeout, in order to connect.
+    /// - A call whose runtime is blocked ends when it runs again, after one more attempt if the
+    ///   delay spoiled its first.
+    /// - Each remaining part of [`Client::all_of`] or [`across_slots`](Self::across_slots) gets one
+    ///   attempt after the limit, until one fails.
     pub fn wait(mut self, wait: impl Into<Wait>) -> Self {
         self.options.wait = Some(wait.into());
         self

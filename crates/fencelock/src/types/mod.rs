@@ -6,7 +6,9 @@ pub(crate) mod holder;
 pub(crate) mod limits;
 pub(crate) mod metadata;
 mod options;
+mod pause;
 pub(crate) mod process;
+mod request_timeouts;
 mod run_error;
 mod shared_token;
 pub(crate) mod sync;
@@ -22,4 +24,11 @@ pub use self::{
     shared_token::SharedToken,
     ticket::Ticket,
 };
-pub(crate) use self::{error::rounded, holder::hash, options::Order, wait_expired::Obstacle};
+pub(crate) use self::{
+    error::rounded,
+    holder::hash,
+    options::Order,
+    pause::{Failures, jitter},
+    request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts},
+    wait_expired::Obstacle,
+};

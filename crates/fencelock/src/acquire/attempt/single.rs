@@ -5,8 +5,7 @@ use fencelock_store::Outcome;
 use super::PendingAcquire;
 use crate::{
     acquire::{result::AttemptResult, wait_state::WaitState},
-    engine::Failures,
-    types::Error,
+    types::{Error, Failures},
 };
 
 /// Makes one attempt, and another if the caller's own delay spoiled it.

@@ -11,10 +11,9 @@ use crate::{
         attempt::PendingAcquire, result::AttemptResult, retake, retry::back_off,
         wait_state::WaitState,
     },
-    engine::jitter,
     guard::Guard,
     lease::Mailbox,
-    types::Error,
+    types::{Error, jitter},
 };
 
 impl QueueEntry {

@@ -80,7 +80,7 @@ impl Waiter<'_> {
             // the heartbeat. It blocks no other client.
             Mode::Meeting { .. } => self.ttl.as_duration() / 2,
             _ if self.is_subscribed => {
-                self.claim.max(self.reaction().max(self.claim / 3).saturating_add(self.keep_for))
+                self.claim.max(self.reaction().saturating_add(self.keep_for))
             }
             // Finding the grant and extending it take three more round trips than the interval.
             _ => {
@@ -279,7 +279,7 @@ mod tests {
             (Waiter { is_barging: true, ..subscribed() }, 3_000, 3_000),
             (Waiter { round_trip: ms(2_000), ..subscribed() }, 8_000, 30_000),
             (Waiter { round_trip: ms(9_000), ..subscribed() }, 30_000, 30_000),
-            (Waiter { keep_for: ms(6_000), ..subscribed() }, 7_000, 30_000),
+            (Waiter { keep_for: ms(6_000), ..subscribed() }, 6_004, 30_000),
             (Waiter { mode: &Mode::Meeting { parties: 2 }, ..subscribed() }, 15_000, 30_000),
             (Waiter { claim: ms(100), ..polling() }, 500, 1_000),
             (Waiter { round_trip: ms(300), ..polling() }, 3_000, 2_400),

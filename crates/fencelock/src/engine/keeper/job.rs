@@ -19,11 +19,10 @@ use crate::{
     engine::{
         cleanup::{release_in, send_release},
         context::Context,
-        pause::jitter,
         window::{Traffic, WindowSlot},
     },
     lease::{Copies, LeaseCell},
-    types::Error,
+    types::{Error, jitter},
 };
 
 pub(crate) struct Job {

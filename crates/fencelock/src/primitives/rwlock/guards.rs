@@ -5,10 +5,10 @@ use std::sync::{Arc, atomic::Ordering};
 use fencelock_core::{DowngradeRequest, Downgraded, FencingToken, Token};
 
 use crate::{
-    engine::{Context, Failures, loss_reason},
+    engine::{Context, loss_reason},
     guard::{Guard, Held},
     primitives::macros::{guard_methods, held_methods, shared_leak},
-    types::{Error, SharedToken, Ticket},
+    types::{Error, Failures, SharedToken, Ticket},
 };
 
 /// A held read lock, released on drop.

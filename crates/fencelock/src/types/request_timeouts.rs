@@ -6,7 +6,7 @@ use fencelock_core::Moment;
 use fencelock_store::RoundTrip;
 
 /// How many request timeouts a slow store may get. A dead connection goes unnoticed for as long.
-pub(super) const MAX_STRETCH: u32 = 5;
+pub(crate) const MAX_STRETCH: u32 = 5;
 /// Enough for a nearby store to reply on a busy machine.
 const MIN_OVERRUN: Duration = Duration::from_millis(100);
 /// Longer than the scheduling delay of a busy machine.
