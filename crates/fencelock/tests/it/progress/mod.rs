@@ -9,3 +9,4 @@ mod sets;
 mod slow_store;
 mod time_limits;
 mod timeouts;
+mod wait_limits;

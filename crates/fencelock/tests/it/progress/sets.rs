@@ -1,8 +1,8 @@
-//! Some waiting set always wins, and none starves or blocks its free names for long.
+//! Sets do not block each other forever, nor the users of their free names for long.
 
 use std::cell::Cell;
 
-use fencelock::Client;
+use fencelock::{Attempt, Client, Wait, admin::Inspection};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +31,7 @@ async fn sets_queued_on_different_names_are_all_served(client: &Client) {
     assert!(early.iter().chain(&late).all(Result::is_ok));
 }
 
-async fn large_set_is_served_among_small_ones(client: &Client) {
+async fn all_of_is_served_among_busy_sets(client: &Client) {
     let (is_served, transfers) = (Cell::new(false), Cell::new(0));
     // Two tasks on each pair keep all four names busy at every moment.
     let pairs = [["a", "b"], ["a", "b"], ["c", "d"], ["c", "d"]];
@@ -43,7 +43,9 @@ async fn large_set_is_served_among_small_ones(client: &Client) {
     }));
     let large = async {
         until_async("the pairs are busy", async || transfers.get() > 4).await;
-        let all = client.mutexes(["a", "b", "c", "d"]).wait(LONG_TIMEOUT);
+        let all = client
+            .all_of(["a", "b", "c", "d"].map(|it| client.mutex(it).into()))
+            .wait(LONG_TIMEOUT);
         let result = all.run(|_| async {}).await;
         is_served.set(true);
         result.unwrap();
@@ -67,10 +69,30 @@ async fn waiting_set_gives_its_free_name_back(client: &Client) {
     }
 }
 
+async fn reservation_is_not_reported_as_a_hold(client: &Client) {
+    let (first, mutex) = (take(client.mutex("kept:a")).await, client.mutex("kept:a"));
+    let busy = async || match mutex.try_lock().await.unwrap() {
+        Attempt::Busy(busy) => busy.holder,
+        Attempt::Granted(_) => panic!("the name is free"),
+    };
+    let holder = busy().await;
+    assert!(!holder.reserved && holder.since.is_some(), "{holder:?}");
+    let both = client.mutexes(["kept:a", "kept:b"]).ttl(LONG_TIMEOUT).claim(LONG_TIMEOUT);
+    let _set = both.enqueue().await.unwrap();
+    first.release().await;
+    let Inspection::Held(shown) = client.inspect("kept:a").await.unwrap() else { panic!("free") };
+    for holder in [busy().await, shown] {
+        assert!(holder.reserved && holder.since.is_none(), "{holder:?}");
+    }
+    let error = mutex.wait(Wait::Never).lock().await.unwrap_err().to_string();
+    assert!(error.contains("reserved for a waiter") && !error.contains("held"), "{error}");
+}
+
 async fn sets_make_progress(store: TestStore) {
     let client = &store.tolerant_client();
     sets_queued_on_different_names_are_all_served(client).await;
-    large_set_is_served_among_small_ones(client).await;
+    all_of_is_served_among_busy_sets(client).await;
+    reservation_is_not_reported_as_a_hold(client).await;
     waiting_set_gives_its_free_name_back(client).await;
 }
 
@@ -108,21 +130,23 @@ async fn set_behind_a_long_holder_hardly_delays_the_users_of_its_other_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_set_outlasts_holds_that_are_longer_than_its_claim() {
-    for (hold, tasks) in [(5_000, 2), (5_000, 3), (14_000, 1), (7_000, 2)] {
-        let (client, hold) = (TestStore::memory().client(), millis(hold));
-        let pairs = [(["a", "b"], millis(0)), (["c", "d"], hold / 2)].repeat(tasks);
-        let small = join_all(pairs.into_iter().map(async |(pair, offset)| {
-            sleep(offset).await;
-            while client.mutexes(pair).run(|_| sleep(hold)).await.is_ok() {}
-        }));
-        let large = async {
-            sleep(hold).await;
-            client.mutexes(["a", "b", "c", "d"]).wait(hold * 40).run(|_| async {}).await
+async fn sets_behind_a_busy_name_hardly_delay_the_users_of_their_other_name() {
+    for busy in ["a", "c"] {
+        let client = TestStore::memory().client();
+        let repeat = async |(mutex, hold): (fencelock::Mutex, u64)| {
+            while mutex.run(|_| sleep(millis(hold))).await.is_ok() {}
+        };
+        let load = [vec![(client.mutex(busy), 300); 3], vec![(client.mutexes(["b", busy]), 10); 5]];
+        let traffic = async {
+            for _ in 0..300 {
+                client.mutex("b").wait(millis(200)).run(|_| sleep(millis(50))).await.unwrap();
+                sleep(millis(37)).await;
+            }
         };
         tokio::select! {
-            _ = small => panic!("the pairs failed"),
-            result = large => assert!(result.is_ok(), "{tasks} tasks for {hold:?}: {result:?}"),
+            biased;
+            () = traffic => {}
+            _ = join_all(load.concat().into_iter().map(repeat)) => panic!("the load failed"),
         }
     }
 }

@@ -142,17 +142,6 @@ async fn past_delay_of_a_quorum_hardly_postpones_the_next_ballot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn brief_waits_do_not_grow_during_an_outage() {
-    let (store, client, _) = connected().await;
-    store.inject_all(Some(Fault::LostRequest));
-    for lock in ["a", "b", "c"] {
-        let start = Instant::now();
-        client.mutex(lock).wait(millis(2)).lock().await.unwrap_err();
-        assert!(start.elapsed() < millis(1_100), "{:?}", start.elapsed());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn paused_caller_does_not_inflate_the_limit_of_a_release() {
     let (store, client, _) = connected().await;
     route(&store).delay = millis(1);

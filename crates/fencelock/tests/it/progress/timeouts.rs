@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::{
-    Client,
+    Client, Wait,
     config::Renew,
     registry::{Registry, RegistrySettings},
     store::StoreErrorKind,
@@ -17,22 +17,22 @@ use crate::support::{TestStore, millis, secs, started, take, waiting};
 const TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Returns a client whose last grants of `job` all came after their callers' timeout.
-async fn after_wasted_turns() -> Client {
+async fn after_wasted_turns(wait: impl Into<Wait>) -> Client {
     let (store, client, _) = connected().await;
-    waste_turns(&store, &client).await;
+    waste_turns(&store, &client, wait.into()).await;
     client
 }
 
-async fn waste_turns(store: &Node, client: &Client) {
+async fn waste_turns(store: &Node, client: &Client, wait: Wait) {
     for _ in 0..4 {
         store.inject(Operation::Acquire, Fault::HoldReply);
-        timeout(TIMEOUT, client.mutex("job").lock()).await.unwrap_err();
+        timeout(TIMEOUT, client.mutex("job").wait(wait).lock()).await.unwrap_err();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_inference() {
-    let client = after_wasted_turns().await;
+    let client = after_wasted_turns(Wait::Forever).await;
     let held = take(client.mutex("job")).await;
     let mut calls = Vec::new();
     for at_the_timeout in [0, 2] {
@@ -49,8 +49,27 @@ async fn call_that_outlives_an_inferred_timeout_queues_again_and_ends_the_infere
 }
 
 #[tokio::test(start_paused = true)]
+async fn inferred_timeout_applies_only_to_calls_with_the_same_wait_limit() {
+    let waits = [Wait::Forever, Wait::For(secs(2)), Wait::For(secs(3))];
+    for (cancelled, wait) in waits.into_iter().flat_map(|first| waits.map(|it| (first, it))) {
+        for is_composite in [false, true] {
+            let client = after_wasted_turns(cancelled).await;
+            let _held = take(client.mutex("job")).await;
+            let mutex = client.mutex("job").wait(wait);
+            let all = client.all_of([client.mutex("free").into(), mutex.clone().into()]).wait(wait);
+            tokio::spawn(async move {
+                if is_composite { drop(all.lock().await) } else { drop(mutex.lock().await) }
+            });
+            sleep(TIMEOUT).await;
+            let expected = u32::from(wait != cancelled);
+            assert_eq!(waiting(&client, "job").await, expected, "{wait:?} after {cancelled:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn strict_call_or_chosen_token_keeps_its_position_through_an_inferred_timeout() {
-    let client = after_wasted_turns().await;
+    let client = after_wasted_turns(Wait::Forever).await;
     let mutex = client.mutex("job");
     let _held = take(mutex.clone()).await;
     for mutex in [mutex.clone().strict_fifo(), mutex.chosen_token("mine".parse().unwrap())] {
@@ -65,7 +84,7 @@ async fn strict_call_or_chosen_token_keeps_its_position_through_an_inferred_time
 
 #[tokio::test(start_paused = true)]
 async fn registry_call_that_has_outlived_an_inferred_timeout_keeps_its_turn() {
-    let client = after_wasted_turns().await;
+    let client = after_wasted_turns(secs(5)).await;
     let held = take(client.mutex("job")).await;
     let registry = Registry::new(client, "", RegistrySettings::default());
     let call = || {
@@ -87,7 +106,7 @@ async fn registry_call_that_has_outlived_an_inferred_timeout_keeps_its_turn() {
 #[tokio::test(start_paused = true)]
 async fn inferred_timeout_does_not_hide_a_permanent_error() {
     let (store, client, other) = connected().await;
-    waste_turns(&store, &client).await;
+    waste_turns(&store, &client, Wait::Forever).await;
     sleep(millis(1)).await;
     let _permit = other.semaphore("job", 2).acquire().await.unwrap();
     route(&store).delay = millis(1);
@@ -100,8 +119,8 @@ async fn inferred_timeout_does_not_hide_a_permanent_error() {
 
 #[tokio::test(start_paused = true)]
 async fn inferred_timeout_does_not_change_a_wait_limit() {
-    for limit in [millis(700), millis(900), secs(5)] {
-        let client = after_wasted_turns().await;
+    for limit in [millis(900), secs(5)] {
+        let client = after_wasted_turns(limit).await;
         let (_held, start) = (take(client.mutex("job")).await, Instant::now());
         assert!(client.mutex("job").wait(limit).lock().await.unwrap_err().is_wait_expired());
         assert!(start.elapsed().abs_diff(limit) < millis(5), "{:?}", start.elapsed());
@@ -125,7 +144,7 @@ async fn timeouts_behind_a_long_holder_cost_no_other_call_its_position() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_get_their_whole_timeout_again_once_the_queue_has_drained() {
-    let mutex = after_wasted_turns().await.mutex("job");
+    let mutex = after_wasted_turns(Wait::Forever).await.mutex("job");
     let first = mutex.run(|_| sleep(TIMEOUT - millis(20)));
     let second = async {
         sleep(millis(5)).await;
@@ -156,7 +175,7 @@ async fn claim_that_is_not_extended_in_time_counts_as_a_wasted_turn() {
 
 #[tokio::test(start_paused = true)]
 async fn inference_outlasts_a_reentry_and_the_cancellations_of_other_names() {
-    let client = after_wasted_turns().await;
+    let client = after_wasted_turns(Wait::Forever).await;
     let own = client.reentrant("job", "owner");
     let _holds = (own.try_lock().await.unwrap(), own.lock().await.unwrap());
     for index in 0..1_100 {
@@ -172,7 +191,7 @@ async fn inference_outlasts_a_reentry_and_the_cancellations_of_other_names() {
 
 #[tokio::test(start_paused = true)]
 async fn prompt_grant_to_an_earlier_owner_ends_the_inference() {
-    let client = after_wasted_turns().await;
+    let client = after_wasted_turns(Wait::Forever).await;
     let own = client.reentrant("job", "owner");
     drop(own.try_lock().await.unwrap());
     let _held = own.lock().await.unwrap();
