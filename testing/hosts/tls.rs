@@ -27,6 +27,7 @@ async fn lock(url: &str) -> Result<(), fencelock::Error> {
 fn ping(server: &RedisServer, authority: &Authority) -> Result<(), Box<dyn std::error::Error>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(authority.file())?)?;
+    #[allow(deprecated)] // Existing programs call this.
     let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let url = server.tls_url();
     let address = url.trim_start_matches("rediss://").trim_end_matches("/0");
