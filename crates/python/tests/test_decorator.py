@@ -10,7 +10,9 @@ from dataclasses import make_dataclass
 from pathlib import Path
 from types import SimpleNamespace
 
+import click
 import pytest
+from django.utils.decorators import method_decorator
 
 import fencelock
 from fencelock import Client
@@ -63,6 +65,13 @@ def test_argument_is_not_a_format_string(locks: Client, wrap: Callable) -> None:
     assert wrap(locks.locked("{order}"), lambda: locks.inspect("{step}"))("{step}")
 
 
+def test_format_specification_can_have_a_field(locks: Client, wrap: Callable) -> None:
+    call = wrap(locks.locked("{order:0>{step}}"), lambda: locks.inspect("007"))
+    assert call(7, "3")
+    assert call(order=7, step="3")
+    assert locks.locked("{order:0{width}}")(lambda order, width=3: locks.inspect("007"))(order=7)
+
+
 def test_annotations_are_not_evaluated(locks: Client) -> None:
     source = """
 class Account:
@@ -90,15 +99,36 @@ def test_inner_decorator_can_supply_an_argument(locks: Client) -> None:
     assert stack("{order}", ship, "session")(order=7) == ["7"]
     assert stack("{order}:{step}", ship, "session")(order=7) == ["7:pay"]
     assert stack("{order}", lambda order, *, session: None, session=1)(7) == ["7"]
-    # Django's `method_decorator` supplies `self`, and its `dispatch` takes any keyword.
-    assert stack("{pk}", lambda self, request, pk: None, "self")("request", pk=7) == ["7"]
-    dispatch = stack("{pk}", lambda self, request, *args, **kwargs: None, "self")
-    assert dispatch("request", pk=7) == ["7"]
-    with pytest.raises(TypeError, match=r"no argument for \{pk\}"):
-        dispatch(request="request")
     # Where the shift leaves a parameter without an argument, it can be seen.
     with pytest.raises(TypeError, match="by keyword"):
         stack("{order}", lambda session, order, count: None, "session")(7, 3)
+
+
+def test_click_supplies_its_context(locks: Client) -> None:
+    @click.command()
+    @click.argument("order")
+    @locks.locked("{order}")
+    @click.pass_context
+    def ship(context: click.Context, order: str) -> object:
+        return locks.inspect("7")
+
+    assert ship(["7"], standalone_mode=False)
+
+
+def test_django_supplies_the_view(locks: Client) -> None:
+    class View:
+        @method_decorator(locks.locked("{pk}"))
+        def post(self, request: str, pk: int) -> object:
+            return locks.inspect("7")
+
+        @method_decorator(locks.locked("{pk}"))
+        def dispatch(self, request: str, *args: object, **kwargs: object) -> object:
+            return locks.inspect("7")
+
+    assert View().post("request", pk=7)
+    assert View().dispatch("request", pk=7)
+    with pytest.raises(TypeError, match=r"no argument for \{pk\}"):
+        View().dispatch(request="request")
 
 
 def test_keyword_does_not_replace_a_positional_only_field(locks: Client) -> None:

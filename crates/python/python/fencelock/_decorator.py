@@ -9,7 +9,7 @@ import re
 import string
 import sys
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable, Mapping, MappingView
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, MappingView
 from inspect import Parameter
 from types import MethodWrapperType, SimpleNamespace
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
@@ -89,7 +89,7 @@ def _naming(name: Name, function: Callable[..., Any]) -> Callable[..., str | byt
         return name
     if isinstance(name, bytes):
         return lambda *_args, **_kwargs: name
-    fields = {re.split(r"[.\[]", it)[0] for _, it, _, _ in _FORMATTER.parse(name) if it is not None}
+    fields = set(_fields(name))
     if not fields:
         fixed = name.format()
         return lambda *_args, **_kwargs: fixed
@@ -109,6 +109,14 @@ def _naming(name: Name, function: Callable[..., Any]) -> Callable[..., str | byt
         return _FORMATTER.vformat(name, (), values)
 
     return format_name
+
+
+def _fields(template: str) -> Iterator[str]:
+    """Yields the arguments that a format string uses, such as both in `{order.id:0{width}}`."""
+    for _, field, specification, _ in _FORMATTER.parse(template):
+        if field is not None:
+            yield re.split(r"[.\[]", field)[0]
+            yield from _fields(specification or "")
 
 
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
