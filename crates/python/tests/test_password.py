@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+import gevent
 import psycopg
 import pytest
 
@@ -101,6 +102,10 @@ def test_postgres_logs_in_with_the_new_password(name: str) -> None:
                 outlast_ttl(held)
 
 
+def time_out() -> str:
+    raise gevent.Timeout(5)  # Like asyncio's `CancelledError`, this is not an `Exception`.
+
+
 @pytest.mark.parametrize(
     ("function", "message"),
     [
@@ -108,6 +113,7 @@ def test_postgres_logs_in_with_the_new_password(name: str) -> None:
         (lambda: b"right", "must return str, not bytes"),
         (lambda: "right\ud800", "surrogate"),
         (sys.exit, "raised SystemExit"),
+        (time_out, "raised Timeout: 5 seconds"),
     ],
 )
 def test_failure_is_explained(protected: str, function: Callable, message: str) -> None:

@@ -17,7 +17,9 @@ class Source:
     def answer(self, request: _native.PasswordRequest) -> None:
         try:
             password: object = self.function()
-        except (Exception, SystemExit) as error:
+        except KeyboardInterrupt:  # During exit, this can be the main thread.
+            raise
+        except BaseException as error:
             request.fail(f"the password function raised {type(error).__name__}: {error}")
             return
         if not isinstance(password, str):
@@ -35,7 +37,7 @@ def serve(*, is_package_thread: bool = False) -> None:
         try:
             _thread.start_new_thread(source.answer, (request,))
         except RuntimeError as error:
-            # Python 3.12 and newer start no thread during exit. Other callers may be daemon threads
+            # Python 3.12 may refuse a new thread during exit. Other callers may be daemon threads
             # inside the native module, where the interpreter cannot stop them safely.
             if is_package_thread or _thread.get_ident() == threading.main_thread().ident:
                 source.answer(request)
