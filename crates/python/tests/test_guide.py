@@ -248,7 +248,8 @@ def test_fastapi_handler_loses_no_update(
     shop: psycopg.Connection, postgres_url: str, server: Redis, tmp_path: Path
 ) -> None:
     (tmp_path / "models.py").write_text(SQLALCHEMY_MODELS)
-    example = example_with("FastAPI") + example_with("sqlalchemy")
+    example = example_with("FastAPI").replace("wait=5", f"wait={LIMIT}")
+    example += example_with("sqlalchemy")
     save(example.replace("//localhost/shop", postgres_url.partition(":")[2]), server, tmp_path)
     check_charges(shop, tmp_path, "uvicorn")
 
@@ -259,7 +260,7 @@ def test_django_view_loses_no_update(
 ) -> None:
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop/models.py").write_text(DJANGO_MODELS)
-    views, info = example_with("django"), shop.info
+    views, info = example_with("django").replace("wait=5", f"wait={LIMIT}"), shop.info
     save(DJANGO_PROJECT.format(views=views, host=info.host, user=info.user), server, tmp_path)
     check_charges(shop, tmp_path, "gunicorn")
 

@@ -62,7 +62,8 @@ def connect(
     function is slow or raises, open connections keep working and new ones try the last password.
     `acquire` waits for a slow first result, but `try_acquire` raises `Unavailable` at its request
     timeout. If the function keeps failing before its first result, calls raise `Unavailable` with
-    its exception's text, which therefore must not contain a secret.
+    its exception's text, which therefore must not contain a secret. Give the function a timeout:
+    if no thread can start, as during the exit of Python 3.12, a waiting call runs it to its end.
 
     Raises:
         TypeError, ValueError: An argument is invalid.
@@ -227,7 +228,8 @@ class Client(_native.Client):
           Above it, the framework calls the function without the lock.
         - Put it above one that commits a transaction, such as Django's `@transaction.atomic`, so
           that the commit happens inside the lock. `ATOMIC_REQUESTS` commits after the release, so
-          turn it off with `@transaction.non_atomic_requests` above both.
+          turn it off with `@transaction.non_atomic_requests` above both, or on the `dispatch` of a
+          class-based view. `atomic(durable=True)` raises an error if it is still on.
         - Above one that supplies an argument, such as a session, pass the name's fields by keyword,
           or name the lock with a function. A positional argument is matched with the wrong
           parameter there, which can lock the wrong name without any error.
