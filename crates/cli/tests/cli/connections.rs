@@ -69,7 +69,7 @@ fn provider_urls_work_or_name_their_equivalent() {
     ended.assert_refused(64, &["rediss://", "h:6380"]);
     for (url, equivalent) in [
         ("h:26379,serviceName=main", "redis+sentinel://"),
-        ("unix://:s3cret@/none/r.sock", "&password="),
+        ("unix://:s3/cret@/none/r.sock", "&password="),
     ] {
         Fixture::new().run(["ls", "--store", url]).assert_refused(64, &[equivalent]);
     }

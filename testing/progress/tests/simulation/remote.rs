@@ -99,7 +99,12 @@ fn notify(state: &mut State, server: usize, now: Moment) {
 
 /// Sends a request to the server, or straight to its table.
 macro_rules! forward {
-    ($this:ident.$method:ident($by:ident)) => { $this.call($by, |_, _| Default::default()) };
+    // A simulated server never restarts.
+    ($this:ident.restart_state($by:ident)) => {{
+        let _ = $by;
+        Box::pin(async { Ok(Reply::new(None)) })
+    }};
+    ($this:ident.$method:ident($by:ident)) => { $this.call($by, |_, _| ()) };
     ($this:ident.$method:ident($request:ident, $by:ident)) => {{
         let request = $request.to_owned();
         $this.call($by, move |server, now| forward!(server.$method(request) at now))

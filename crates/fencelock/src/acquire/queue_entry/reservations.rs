@@ -77,7 +77,8 @@ mod tests {
             ("a b b a B", Some(65)),
             ("lost B", Some(35)),
         ] {
-            let (mut set, at) = (Reservations::default(), |ms| Moment::from_nanos(ms * 1_000_000));
+            let (mut set, at) =
+                (Reservations::default(), |ms: u64| Moment::from_nanos(ms * 1_000_000));
             for (reply, now) in replies.split(' ').zip((0..).step_by(10).map(at)) {
                 let mut busy = Busy::new(name(&reply.to_lowercase()), Holder::new(None));
                 busy.holder.reserved = reply == reply.to_uppercase();
