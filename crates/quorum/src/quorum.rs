@@ -259,6 +259,7 @@ fn capabilities(stores: &[Arc<dyn Store>], needed: usize) -> Capabilities {
     let notifies = |can: &Capabilities| can.wakeups && (can.hints == Hints::None || publishes);
     can.wakeups = each().filter(notifies).count() >= needed;
     can.store_time = false;
+    can.acknowledgement = each().map(|can| can.acknowledgement).max().unwrap_or_default();
     can.max_names = each().map(|can| can.max_names).min().unwrap_or(1);
     can
 }

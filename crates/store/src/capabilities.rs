@@ -1,6 +1,8 @@
 //! The features of a store or dialect. Rule 10 of the [contract](crate::Store#contract) covers
 //! requests for missing features.
 
+use std::time::Duration;
+
 use fencelock_core::Mode;
 
 /// The features that a store supports, as far as they are known before connecting.
@@ -51,6 +53,9 @@ pub struct Capabilities {
     pub whole_values: bool,
     /// [`Store::if_held`](crate::Store::if_held) is supported.
     pub conditional: bool,
+    /// The time that a request needs for replicas or disks to acknowledge its grant, if the store
+    /// is configured to wait for them.
+    pub acknowledgement: Duration,
 }
 
 /// Which holders publish release notifications, in dialects that leave this to the holder.
@@ -165,6 +170,7 @@ impl Capabilities {
             chosen_tokens: false,
             whole_values: false,
             conditional: false,
+            acknowledgement: Duration::ZERO,
         }
     }
 

@@ -68,7 +68,7 @@ impl WaitDeadline {
         self.extension = self.extension.max(until.or_else(|| Some(timeouts.single(Moment::NEVER))));
     }
 
-    /// Returns when the call must return, whatever it is doing.
+    /// Returns when the call must return, unless it is a single try, may have to connect, or was blocked.
     pub(super) fn cutoff(&self, timeouts: &RequestTimeouts) -> Moment {
         let is_try = self.wait.and_then(Wait::limit) == Some(Duration::ZERO);
         match timeouts.shortest.is_some() && !is_try && self.resumed <= self.end {

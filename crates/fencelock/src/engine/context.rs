@@ -16,7 +16,8 @@ use fencelock_core::{
     RenewalSchedule, Renewed, Retain, RetryStrategy, StoreOffset, StoreTime, Ttl, min_validity,
 };
 use fencelock_store::{
-    Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreErrorKind, StoreResult, rt,
+    Capabilities, Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreErrorKind,
+    StoreResult, rt,
 };
 
 use super::{
@@ -104,8 +105,7 @@ pub(crate) struct Context {
     /// `stepped` is the total of all steps, in microseconds.
     step_seen: AtomicU64,
     stepped: AtomicU64,
-    /// Whether all names share one store clock.
-    one_clock: bool,
+    capabilities: Capabilities,
     reached: AtomicBool,
     answered: AtomicBool,
     /// When a request last failed as [pending](StoreError::pending), in nanoseconds.
@@ -131,7 +131,7 @@ impl Context {
         Self {
             clock: store.clock(),
             failovers: store.failovers(),
-            one_clock: store.capabilities().one_clock,
+            capabilities: store.capabilities(),
             store,
             settings,
             keeper: Keeper::default(),
@@ -189,7 +189,7 @@ impl Context {
                 self.note_reached();
                 self.round_trip.measured(sent, took);
                 // Clocks of several servers differ without any of them having stepped.
-                if let Some(at) = reply.at.filter(|_| self.one_clock) {
+                if let Some(at) = reply.at.filter(|_| self.capabilities.one_clock) {
                     self.learn_offset(at, sent, received);
                 }
             }
@@ -307,6 +307,7 @@ impl Context {
         let Settings { request_timeout, connect_timeout, discovery, .. } = self.settings;
         let mut timeouts = RequestTimeouts::new(now, request_timeout, &self.round_trip);
         (timeouts.connect_timeout, timeouts.discovery) = (connect_timeout, discovery);
+        timeouts.acknowledgement = self.capabilities.acknowledgement;
         if !self.was_reached() {
             let is_answered = self.answered.load(Ordering::Relaxed);
             timeouts.contact = if is_answered { Contact::Answered } else { Contact::None };

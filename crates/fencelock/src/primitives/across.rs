@@ -257,7 +257,10 @@ async fn raise(
     loop {
         guard.check_live()?;
         let timeouts = context.timeouts();
-        let cutoff = end.max(timeouts.now).saturating_add(timeouts.overrun());
+        let cutoff = match end {
+            Moment::START => Moment::NEVER,
+            end => end.max(timeouts.now).saturating_add(timeouts.overrun()),
+        };
         let by = timeouts.repeatable(guard.deadline().min(cutoff));
         let response = context.call(context.store.raise_fence(&request, by)).await;
         match response.result.map(|reply| reply.answer) {

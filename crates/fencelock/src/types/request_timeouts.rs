@@ -34,6 +34,8 @@ pub(crate) struct RequestTimeouts {
     pub(crate) discovery: Duration,
     /// The shortest recent round trip, once there has been a reply.
     pub(crate) shortest: Option<Duration>,
+    /// The time that the store is configured to take for a grant, unlike for other replies.
+    pub(crate) acknowledgement: Duration,
     typical: Duration,
     configured: Duration,
     stretched: Duration,
@@ -49,6 +51,7 @@ impl RequestTimeouts {
             connect_timeout: Duration::ZERO,
             discovery: Duration::ZERO,
             shortest: round_trip.shortest(),
+            acknowledgement: Duration::ZERO,
             typical: round_trip.typical(),
             configured,
             stretched: round_trip.timeout(configured, MAX_STRETCH),
@@ -82,7 +85,8 @@ impl RequestTimeouts {
 
     /// Returns the time for one real attempt, which is also how far a wait may exceed its limit.
     pub(crate) fn overrun(&self) -> Duration {
-        MIN_OVERRUN.max(self.shortest.unwrap_or_default().saturating_mul(4))
+        let round_trips = self.shortest.unwrap_or_default().saturating_mul(4);
+        MIN_OVERRUN.max(round_trips.saturating_add(self.acknowledgement))
     }
 
     /// Returns how long ago `due` was, if the caller has run too late for a timer set to that time.

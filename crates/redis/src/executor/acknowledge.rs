@@ -102,6 +102,11 @@ impl Acknowledgement {
         Self { rounds: Arc::new(rounds), queues: Mutex::default() }
     }
 
+    /// Returns the time that a call needs for a whole wait, which may use three quarters of it.
+    pub(crate) fn time_needed(&self) -> Duration {
+        self.rounds.within.saturating_mul(4) / 3
+    }
+
     pub(crate) fn close(&self) {
         self.rounds.connections.close();
     }

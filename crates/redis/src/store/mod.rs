@@ -152,6 +152,8 @@ impl Store for RedisStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.dialect.ops().capabilities();
         capabilities.one_clock = !self.executor.connections.is_cluster();
+        capabilities.acknowledgement =
+            self.acknowledgement.as_ref().map(|it| it.time_needed()).unwrap_or_default();
         capabilities
     }
 

@@ -103,6 +103,32 @@ async fn short_wait_gets_every_part_from_a_distant_store() {
     drop(client.all_of(parts).wait(millis(2)).lock().await.unwrap());
 }
 
+#[tokio::test(start_paused = true)]
+async fn single_attempt_across_slots_gets_the_request_timeout_for_its_token() {
+    let (store, client, _) = connected().await;
+    route(&store).delay = millis(10);
+    let set = client.mutexes(["a", "b"]).across_slots();
+    let (attempt, ()) = tokio::join!(set.try_lock(), async {
+        sleep(millis(15)).await;
+        route(&store).delay = millis(500);
+    });
+    assert!(attempt.unwrap().granted().is_some() && store.calls(Operation::RaiseFence) > 0);
+}
+
+#[tokio::test]
+async fn short_wait_allows_for_the_configured_acknowledgement() {
+    let service = Replicated::without_sentinels(1);
+    let client = patient(format!("{}?replicas=1&acknowledge_within=20s", service.primary().url()));
+    measure(&client).await;
+    let (mutex, replica) = (client.mutex("job").wait(millis(2)), service.replicas()[0]);
+    replica.freeze();
+    let (guard, ()) = tokio::join!(mutex.lock(), async {
+        sleep(millis(500)).await;
+        replica.resume();
+    });
+    drop(guard.unwrap());
+}
+
 /// The client's request timeout is so long that a busy machine cannot be mistaken for it.
 async fn gives_up_once_frozen(client: Client, freeze: impl FnOnce()) {
     measure(&client).await;
