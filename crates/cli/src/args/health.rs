@@ -18,7 +18,7 @@ pub(crate) struct HealthArgs {
     /// The leader runs SCRIPT with /bin/sh for as long as COMMAND runs, even while COMMAND shuts
     /// down. After --health-retries failures in a row, COMMAND receives TERM and, after --grace,
     /// KILL. The leader then resigns, and waits at least one interval before it campaigns again.
-    /// A check that cannot be started, as with exit code 126 or 127, only prints a warning.
+    /// Until the check has passed once, exit code 126 or 127 (not found) only prints a warning.
     #[arg(long, visible_alias = "health-check", value_name = "SCRIPT")]
     health_cmd: Option<String>,
     /// Pause before each check [default: 10s]

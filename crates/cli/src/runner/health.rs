@@ -11,7 +11,7 @@ use crate::child::probe;
 
 /// Returns once the check has failed too many times in a row.
 ///
-/// A check that cannot be started says nothing about the command, and restarting that would not help.
+/// A check that has never been able to start says nothing about the command.
 pub(super) async fn until_unhealthy(check: &HealthCheck, console: &Console, what: &str) {
     let began = Instant::now();
     let (mut failures, mut has_passed, mut has_warned) = (0, false, false);
@@ -23,22 +23,22 @@ pub(super) async fn until_unhealthy(check: &HealthCheck, console: &Console, what
                 if failures > 0 {
                     console.notice(&format!("{what}: the health check passes again"));
                 }
-                (failures, has_passed, has_warned) = (0, true, false);
+                (failures, has_passed) = (0, true);
                 continue;
             }
             _ if is_starting => continue,
             // With these codes, the shell says that a program is not executable or was not found.
-            Ok(result @ (Ok(126 | 127) | Err(_))) => {
+            Ok(Ok(code @ (126 | 127))) if !has_passed => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    let why = result.map_or_else(|it| it.to_string(), |it| format!("code {it}"));
                     console.urgent_warning(&format!(
-                        "{what}: the health check could not run ({why}), so the command is \
+                        "{what}: the health check could not run (code {code}), so the command is \
                          unchecked until it does"
                     ));
                 }
                 continue;
             }
             Ok(Ok(code)) => format!("exited with code {code}"),
+            Ok(Err(error)) => format!("could not run: {error}"),
             Err(_) => format!("timed out after {}", duration::show(check.timeout)),
         };
         failures += 1;

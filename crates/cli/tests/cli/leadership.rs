@@ -106,6 +106,16 @@ fn check_that_cannot_start_warns_once_and_does_not_end_the_term() {
 }
 
 #[test]
+fn check_that_is_killed_or_can_no_longer_start_ends_the_term() {
+    for check in ["kill -9 0", "test -e passed && exit 127; touch passed"] {
+        let flags = ["--health-cmd", check, "--health-interval", "1ms", "--restart=never"];
+        let fixture = Fixture::new();
+        let ended = finish(&mut elect(&fixture, &flags, "sleep 600"));
+        assert_eq!(ended.code, 79, "{ended:?}");
+    }
+}
+
+#[test]
 #[ignore = "needs user namespaces"]
 fn option_that_needs_a_missing_shell_names_it_needs_namespaces() {
     for (option, code) in [("--health-cmd", 126), ("--store-password-command", 78)] {
