@@ -35,8 +35,11 @@ pub(crate) fn from_driver(
         let cause = format!("{} (SQLSTATE {})", reply.message(), reply.code().code());
         return match of_reply(reply) {
             TOO_MANY => crowded(config, cause),
-            // Each pooler has its own code and words for a full pool.
-            NOT_NOW => classified(config, NOT_NOW, outcome, cause).partial(),
+            // Each pooler has its own code and words for a full pool. A server that accepts no
+            // sessions (57P03) may be a standby, which never will.
+            NOT_NOW if reply.code().code() != "57P03" => {
+                classified(config, NOT_NOW, outcome, cause).partial()
+            }
             class => classified(config, class, outcome, cause).reachable(),
         };
     }
@@ -96,6 +99,7 @@ fn of_reply(reply: &DbError) -> Class {
         // PgBouncer uses one code for all its errors.
         (_, "08P01") if says("authentication failed") || says("no such user") => LOGIN,
         (_, "08P01") if says("SSL required") || says("login rejected") => LOGIN,
+        (_, "08P01") if reply.message() == "not allowed" => LOGIN,
         (_, "08P01") if says("no such database") => NO_DATABASE,
         (_, "08P01") if says("unsupported startup parameter") => {
             (Invalid, "rejected a startup parameter; remove `options` and PGOPTIONS")

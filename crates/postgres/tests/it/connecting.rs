@@ -137,6 +137,20 @@ async fn no_error_of_a_standby_hides_the_primary_needs_postgres() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn host_that_accepts_no_sessions_does_not_hide_a_refusal_needs_postgres() {
+    let (primary, stopping) = (Postgres::start(), Postgres::start());
+    // A smart shutdown refuses new sessions for as long as this one lasts.
+    let session = builder(&stopping.url()).build().unwrap();
+    connect(&session).await.unwrap();
+    stopping.sql("COPY (SELECT) TO PROGRAM 'cat; kill $(head -n 1 postmaster.pid)'");
+    eventually(LIMIT, "the shutdown begins", || stopping.log().contains("smart shutdown"));
+    assert_fails(builder(&stopping.url()), StoreErrorKind::Unavailable, "57P03").await;
+    let both = format!("{}?user=missing", on_ports(&[stopping.port(), primary.port()]));
+    assert_fails(builder(&both), StoreErrorKind::Denied, "does not exist").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn standby_is_rejected_until_promoted_needs_postgres() {
     let primary = Postgres::start();
     let standby = primary.standby("second");
