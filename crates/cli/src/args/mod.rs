@@ -445,8 +445,8 @@ pub(crate) struct Revoke {
 /// passed. `init` marks each --store as new, which lets it vote immediately. Exits with 75 if a
 /// server was in use before a recent restart, or is empty while another one holds locks.
 ///
-/// On PostgreSQL, `init` creates the table. The first lock does the same, so this is needed only if
-/// the clients' role may not create tables.
+/// On PostgreSQL, `init` creates the table. The first lock does the same, but if the clients have
+/// their own role, run `init` as the database's owner, or the owner's backups will be denied.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock init --store redis://a --store redis://b --store redis://c

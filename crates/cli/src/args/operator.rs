@@ -37,7 +37,7 @@ pub(crate) struct Doctor {
 /// Change the limit of a semaphore
 ///
 /// Permits that are held stay valid, even above a lower limit. Commands that are already waiting
-/// adopt the new limit, unless they ask for more permits. Later ones must pass it as --limit.
+/// adopt the new limit, or fail if they need more permits. Later ones must pass it as --limit.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::with_codes("Examples:
   fencelock resize encode 6

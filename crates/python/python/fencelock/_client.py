@@ -48,8 +48,8 @@ def connect(
             current one, such as an IAM or Entra token. The user stays in the URL. On a quorum, it
             applies to each URL that has no password.
         label: A name for this process, which others see as the holder.
-        request_timeout: The limit for each request. The default is one second, and a slow store
-            gets up to five times as long.
+        request_timeout: The limit for each request. The default is one second, and recent slow
+            replies raise it up to fivefold.
         connect_timeout: How long to retry a store that has never replied. The default is two
             seconds.
         max_ttl: The longest TTL on a quorum, as given to `fencelock init`. The default is a minute.

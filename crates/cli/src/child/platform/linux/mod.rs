@@ -67,7 +67,9 @@ impl Platform for Linux {
     }
 
     fn require_single_thread(&self) -> io::Result<()> {
-        match fs::read_dir("/proc/self/task")?.count() {
+        let explain =
+            |it: io::Error| io::Error::new(it.kind(), format!("/proc must be mounted: {it}"));
+        match fs::read_dir("/proc/self/task").map_err(explain)?.count() {
             1 => Ok(()),
             count => Err(io::Error::other(format!("expected one thread, found {count}"))),
         }
