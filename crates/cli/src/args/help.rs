@@ -100,8 +100,8 @@ With --restart on-failure, the next step depends on why COMMAND ended:
   the health check kept failing     campaign again after a delay
   code 0, or HUP, INT, TERM, PIPE   exit with the command's code
   any other code or signal          campaign again after a delay
-The delay doubles from 100ms to 30s. The leader resigns first, so that another
-candidate can take over. `always` also campaigns after a successful exit.
+The delay starts at 50-100ms and doubles up to 15-30s. The leader resigns first,
+so that another candidate can take over. `always` also campaigns after a success.
 `never` exits after one term, with code 79 if it was lost or unhealthy.
 
 A store error at start-up is fatal (69 or 77). After that, a candidate waits
