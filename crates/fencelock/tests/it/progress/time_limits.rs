@@ -6,7 +6,7 @@ use fencelock::{
     sync::LeaseState,
     testing::{Fault, Operation},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::distant::{connected, measure, quorum, route};
 use crate::support::{millis, name, secs, started, take};
