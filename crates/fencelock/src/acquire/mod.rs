@@ -15,7 +15,6 @@
 mod admission;
 mod attempt;
 mod ballots;
-mod deadline;
 mod hinted;
 mod instrument;
 mod local_queue;
@@ -32,7 +31,7 @@ mod withdrawal;
 
 use std::sync::Arc;
 
-use self::{admission::Method, deadline::WaitDeadline, result::AttemptResult};
+use self::{admission::Method, result::AttemptResult};
 pub(crate) use self::{
     instrument::AcquireTrace, options::LockOptions, plan::Plan, queue_entry::QueueEntry,
     queues::LocalQueues, wait_state::WaitState,
@@ -125,7 +124,8 @@ pub(crate) async fn lock(
 
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.
 async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
-    let WaitState { context, options, plan, deadline: WaitDeadline { start, end, .. }, .. } = *wait;
+    let WaitState { context, options, plan, .. } = *wait;
+    let (start, end) = (wait.deadline.start, wait.deadline.end);
     // Starting again would repeat the caller's retries, or release a lease that was just re-taken.
     let can_restart =
         plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();

@@ -10,7 +10,9 @@ use fencelock_core::{Kind, Mode, Moment, Names, Owner};
 use fencelock_store::rt;
 
 use super::{
-    deadline::LAST_CHECK, plan::Plan, queue_entry::QueueEntry, wait_state::Followers,
+    plan::Plan,
+    queue_entry::QueueEntry,
+    wait_state::{Followers, LAST_CHECK},
     withdrawal::Withdrawal,
 };
 use crate::{

@@ -1,5 +1,7 @@
 //! The state of one waiting call: its deadline, callbacks and last observed result.
 
+mod deadline;
+
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -7,7 +9,9 @@ use std::{
 
 use fencelock_core::{Busy, Mode, Moment, Queued};
 
-use super::{deadline::WaitDeadline, instrument::AcquireTrace, options::LockOptions, plan::Plan};
+pub(super) use self::deadline::LAST_CHECK;
+use self::deadline::WaitDeadline;
+use super::{instrument::AcquireTrace, options::LockOptions, plan::Plan};
 use crate::{
     engine::{Context, LongWait},
     lease::{Mailbox, Subscriber},

@@ -53,7 +53,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "plan",
             "result",
             "instrument",
-            "deadline",
             "wait_state",
             "withdrawal",
             "attempt",

@@ -20,12 +20,12 @@ const INCIDENT_GAP: Duration = Duration::from_secs(30);
 
 /// A sleeping waiter repeats its request this long before its limit, so that it does not report a
 /// store that has since failed as a busy lock.
-pub(super) const LAST_CHECK: Duration = Duration::from_millis(250);
+pub(crate) const LAST_CHECK: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
-pub(super) struct WaitDeadline {
-    pub(super) start: Moment,
-    pub(super) end: Moment,
+pub(crate) struct WaitDeadline {
+    pub(crate) start: Moment,
+    pub(crate) end: Moment,
     /// The wait that the caller asked for, if any.
     wait: Option<Wait>,
     /// The deadline of a single attempt, once it has begun.
@@ -34,7 +34,7 @@ pub(super) struct WaitDeadline {
     /// Whether the caller has had a real attempt, or an extension for its own delay.
     has_tried: bool,
     /// How late the caller was for the last request.
-    pub(super) late: Option<Duration>,
+    pub(crate) late: Option<Duration>,
     /// When the caller last resumed after a delay.
     resumed: Moment,
     /// The times of the first and latest rejected grant in the current incident.
@@ -43,7 +43,7 @@ pub(super) struct WaitDeadline {
 
 impl WaitDeadline {
     /// Starts a wait, of which the caller has already spent `waited` elsewhere.
-    pub(super) fn new(timeouts: &RequestTimeouts, wait: Option<Wait>, waited: Duration) -> Self {
+    pub(crate) fn new(timeouts: &RequestTimeouts, wait: Option<Wait>, waited: Duration) -> Self {
         let left = wait.and_then(Wait::limit).map(|limit| limit.saturating_sub(waited));
         let end = left.map_or(Moment::NEVER, |left| timeouts.now.saturating_add(left));
         let mut deadline = Self { start: timeouts.now, end, wait, ..Self::default() };
@@ -54,7 +54,7 @@ impl WaitDeadline {
     }
 
     /// Replaces the wait with one attempt, as `try_lock` makes it.
-    pub(super) fn make_single(&mut self) {
+    pub(crate) fn make_single(&mut self) {
         (self.end, self.wait, self.extension) = (self.start, Some(Wait::Never), None);
     }
 
@@ -69,7 +69,7 @@ impl WaitDeadline {
     }
 
     /// Returns when the call must return, unless it is a single try, may have to connect, or was blocked.
-    pub(super) fn cutoff(&self, timeouts: &RequestTimeouts) -> Moment {
+    pub(crate) fn cutoff(&self, timeouts: &RequestTimeouts) -> Moment {
         let is_try = self.wait.and_then(Wait::limit) == Some(Duration::ZERO);
         match timeouts.shortest.is_some() && !is_try && self.resumed <= self.end {
             true => self.end.saturating_add(timeouts.overrun()),
@@ -78,12 +78,12 @@ impl WaitDeadline {
     }
 
     /// Returns `true` if there is no time to wait, which allows one attempt.
-    pub(super) fn is_single_attempt(&self) -> bool {
+    pub(crate) fn is_single_attempt(&self) -> bool {
         self.end == self.start
     }
 
     /// Returns when to stop retrying a failing store.
-    pub(super) fn retry_until(&self, timeouts: &RequestTimeouts) -> Moment {
+    pub(crate) fn retry_until(&self, timeouts: &RequestTimeouts) -> Moment {
         // The first DNS lookup and Sentinel discovery have their own limits.
         let since = self.start.max(timeouts.last_pending).max(self.resumed);
         let limit = match timeouts.contact {
@@ -98,7 +98,7 @@ impl WaitDeadline {
 
     /// Records a rejected grant, and returns when to stop retrying it. A full store or a missing
     /// replica may never recover unaided, and a wait that nobody asked for would hide that.
-    pub(super) fn on_rejected(&mut self, timeouts: &RequestTimeouts) -> Moment {
+    pub(crate) fn on_rejected(&mut self, timeouts: &RequestTimeouts) -> Moment {
         let now = timeouts.now;
         let incident = self.rejected.filter(|(_, last)| now.saturating_since(*last) < INCIDENT_GAP);
         let (first, _) = *self.rejected.insert((incident.map_or(now, |(first, _)| first), now));
@@ -107,7 +107,7 @@ impl WaitDeadline {
     }
 
     /// Returns the latest deadline for any request of the current attempt.
-    pub(super) fn reply_by(&self, timeouts: &RequestTimeouts) -> Moment {
+    pub(crate) fn reply_by(&self, timeouts: &RequestTimeouts) -> Moment {
         match self.is_single_attempt() {
             true => self.attempt_end.unwrap_or(Moment::NEVER).min(self.cutoff(timeouts)),
             false => self.retry_until(timeouts),
@@ -115,19 +115,19 @@ impl WaitDeadline {
     }
 
     /// Starts the timeout of a single attempt, which covers its resends.
-    pub(super) fn begin_attempt(&mut self, timeouts: &RequestTimeouts) -> Moment {
+    pub(crate) fn begin_attempt(&mut self, timeouts: &RequestTimeouts) -> Moment {
         self.attempt_end = self.is_single_attempt().then(|| timeouts.single(Moment::NEVER));
         self.reply_by(timeouts)
     }
 
     /// Ends a single attempt, and returns `true` if the caller is owed another.
-    pub(super) fn end_attempt(&mut self) -> bool {
+    pub(crate) fn end_attempt(&mut self) -> bool {
         self.attempt_end = None;
         self.extension.is_some()
     }
 
     /// Returns the deadline of a request that is sent now.
-    pub(super) fn begin_request(&mut self, timeouts: &RequestTimeouts, is_failing: bool) -> Moment {
+    pub(crate) fn begin_request(&mut self, timeouts: &RequestTimeouts, is_failing: bool) -> Moment {
         if self.is_single_attempt() {
             return timeouts.single(self.reply_by(timeouts));
         }
@@ -140,7 +140,7 @@ impl WaitDeadline {
     }
 
     /// Records the end of a request, with its deadline if it failed.
-    pub(super) fn end_request(&mut self, failure: Option<(RequestTimeouts, Moment)>) {
+    pub(crate) fn end_request(&mut self, failure: Option<(RequestTimeouts, Moment)>) {
         (self.late, self.extension) = (None, None);
         failure.inspect(|(timeouts, by)| self.note_delay(timeouts, *by));
         self.has_tried = true;
@@ -148,7 +148,7 @@ impl WaitDeadline {
 
     /// Checks whether the caller was too late for a timer set to `due`. If so, the time does not
     /// count against the store, and a caller that has had no real attempt gets one.
-    pub(super) fn note_delay(&mut self, timeouts: &RequestTimeouts, due: Moment) {
+    pub(crate) fn note_delay(&mut self, timeouts: &RequestTimeouts, due: Moment) {
         let Some(late) = timeouts.overdue(due) else { return };
         (self.late, self.resumed) = (Some(late), timeouts.now);
         if !std::mem::replace(&mut self.has_tried, true) {
@@ -157,7 +157,7 @@ impl WaitDeadline {
     }
 
     /// Returns when to make the last check, or `NEVER` if the request at `previous` is recent enough.
-    pub(super) fn last_check(&self, previous: Moment) -> Moment {
+    pub(crate) fn last_check(&self, previous: Moment) -> Moment {
         let unchecked = self.end.saturating_since(previous.max(self.start));
         let is_needed = self.end != Moment::NEVER && unchecked > LAST_CHECK * 2;
         if is_needed { self.end.saturating_sub(LAST_CHECK) } else { Moment::NEVER }
