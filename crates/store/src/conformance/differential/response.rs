@@ -79,6 +79,7 @@ fn trim_holder(holder: &mut Holder, can: &Capabilities) {
     holder.value = None;
     if !can.fencing {
         (holder.fencing_token, holder.last_fence) = (None, None);
+        holder.reserved = false;
     }
     if !can.metadata {
         holder.metadata = Metadata::default();
