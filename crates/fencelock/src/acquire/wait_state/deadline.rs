@@ -211,7 +211,7 @@ mod tests {
                     "try" => by = deadline.begin_attempt(&now),
                     "send" | "resend" => by = deadline.begin_request(&now, event == "resend"),
                     "reply" | "fail" => {
-                        deadline.end_request((event == "fail").then_some((now, by)))
+                        deadline.end_request((event == "fail").then_some((now, by)));
                     }
                     "rejected" => by = deadline.on_rejected(&now),
                     _ => by = deadline.retry_until(&now),
