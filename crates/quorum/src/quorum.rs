@@ -42,6 +42,8 @@ pub(crate) struct Quorum {
     pub(crate) max_ttl: Ttl,
     pub(crate) policy: Policy,
     pub(crate) node_timeout: Arc<NodeTimeout>,
+    /// Adapts to ballots alone, so that fast releases and renewals cannot hide slow grants.
+    ballot_timeout: NodeTimeout,
     /// Has a receiver for each release that some node has yet to answer.
     pub(crate) pending_releases: watch::Sender<()>,
     closed: AtomicBool,
@@ -96,6 +98,7 @@ impl Quorum {
             sweeper: Sweeper::new(Arc::clone(&node_timeout)),
             max_ttl,
             policy,
+            ballot_timeout: NodeTimeout::new(node_timeout.least),
             node_timeout,
             pending_releases: watch::Sender::new(()),
             closed: AtomicBool::new(false),
@@ -137,10 +140,30 @@ impl Quorum {
         now.saturating_add(self.node_timeout.current()).min(by)
     }
 
+    /// Returns the per-node deadline for a ballot sent at `now`.
+    pub(crate) fn ballot_by(&self, now: Moment, by: Moment) -> Moment {
+        let timeout = self.node_timeout.current().max(self.ballot_timeout.current());
+        now.saturating_add(timeout).min(by)
+    }
+
     /// Adapts the node timeout to a round that was sent at `sent`, and has just been decided.
     pub(crate) fn measure<A>(&self, results: &[Option<NodeResult<A>>], sent: Moment) {
+        let took = self.clock.now().saturating_since(sent);
+        self.node_timeout.record(took, self.has_majority(results));
+    }
+
+    /// Works like [`measure`](Self::measure), for a ballot.
+    pub(crate) fn measure_ballot<A>(&self, results: &[Option<NodeResult<A>>], sent: Moment) {
+        let took = self.clock.now().saturating_since(sent);
+        let has_majority = self.has_majority(results);
+
+        self.node_timeout.record(took, has_majority);
+        self.ballot_timeout.record(took, has_majority);
+    }
+
+    fn has_majority<A>(&self, results: &[Option<NodeResult<A>>]) -> bool {
         let replies = results.iter().flatten().filter(|result| result.is_ok()).count();
-        self.node_timeout.record(self.clock.now().saturating_since(sent), replies >= self.needed);
+        replies >= self.needed
     }
 
     /// Returns an error if two nodes are the same server. Only their replies reveal this, since

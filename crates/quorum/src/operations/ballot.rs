@@ -54,7 +54,7 @@ pub(crate) async fn acquire(
         return Ok(Reply::new(Acquired::Refused(Refusal::FenceAhead)));
     };
     // A reply that arrives after the lease has expired is useless.
-    let node_by = quorum.node_by(now, by).min(now.saturating_add(request.ttl.into()));
+    let node_by = quorum.ballot_by(now, by).min(now.saturating_add(request.ttl.into()));
     let mut asked = request.clone();
     asked.proposed = proposal.token;
     asked.binding = Binding::Unbound;
@@ -66,7 +66,7 @@ pub(crate) async fn acquire(
 
     // Measure before the last votes, because a split vote waits for a silent minority.
     round.until(|results| ballot.is_explained(results) || ballot.is_lost(results)).await;
-    quorum.measure(round.results(), now);
+    quorum.measure_ballot(round.results(), now);
     loop {
         round.until(|results| ballot.is_won(results) || ballot.is_lost(results)).await;
         if !max_ttl::discard_early_votes(quorum, &mut round) {

@@ -74,8 +74,8 @@ async fn fast_releases_do_not_hide_slow_grants() {
 
 #[tokio::test(start_paused = true)]
 async fn short_waits_alone_learn_that_grants_have_become_slow() {
-    // Each doubling takes four calls. The window and a quorum's node timeout must adapt too.
-    for (delay, most_failures) in [(millis(150), 8), (millis(700), 25)] {
+    // Each doubling takes four calls, and one more if the window holds some callers back.
+    for (delay, most_failures) in [(millis(150), 5), (millis(700), 15)] {
         for callers in [1, 10] {
             for (nodes, client) in nearby_stores().await {
                 delay_acquires(&nodes, delay);
@@ -87,6 +87,17 @@ async fn short_waits_alone_learn_that_grants_have_become_slow() {
                 }
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fast_renewals_do_not_hide_slow_grants() {
+    for (nodes, client) in nearby_stores().await {
+        let _renewed = client.mutex("held").ttl(millis(600)).lock().await.unwrap();
+        delay_acquires(&nodes, millis(700));
+
+        let outcomes = outcomes(&client, "job", 40).await;
+        assert_eq!(outcomes[15..], [true; 25], "on {} nodes", nodes.len());
     }
 }
 
