@@ -86,6 +86,7 @@ local function fast_join(key, raw, is_hash, mode)
 
     local ttl_ms = string.sub(lease, 1, LISTENER - 1)
     local ends = string.format('%016.0f', now + ttl_ms * 1000)
+    -- The clock is the next fencing token, because both the last one and the floor are behind it.
     local fencing_token = now
     local share = ends .. fencing_token .. mode.weight .. string.sub(lease, LISTENER)
 
@@ -158,12 +159,17 @@ local function fast_join(key, raw, is_hash, mode)
     -- While a slot migrates, its node refuses commands on absent keys, so the deleted record could not
     -- be replaced. On a cluster, the channel prefix is an absent key in the same slot.
     local is_cluster = string.sub(queue_options, CHANNEL_TYPE, CHANNEL_TYPE) == '2'
-    if is_cluster and redis.pcall('GET', string.sub(queue_options, CHANNEL_PREFIX)) then
-      return nil
+    if is_cluster then
+      local migration_error = redis.pcall('GET', string.sub(queue_options, CHANNEL_PREFIX))
+      if migration_error then
+        return nil
+      end
     end
 
-    -- This changes nothing, but fails if the memory is full. DEL and the writes after it would not.
-    if redis.pcall('SET', key, '', 'NX', 'KEEPTTL') then
+    -- This changes nothing, but fails if the memory is full. Redis checks its memory only until a
+    -- script's first write, so it refuses nothing after the DEL.
+    local memory_error = redis.pcall('SET', key, '', 'NX', 'KEEPTTL')
+    if memory_error then
       return nil
     end
 
@@ -208,7 +214,10 @@ local function fast_join(key, raw, is_hash, mode)
   return join_first()
 end
 
-local stored_string, stored_fields
+-- The reply to GET: a string, false for an absent key, or an error table. It is nil without a GET.
+local stored_string
+-- A hash's record and queue bounds, and the token's queue entry and share. It is nil without a record.
+local stored_fields
 
 -- Reads the key into `stored_fields` if it is a hash, and otherwise into `stored_string`. A command
 -- for the wrong type costs as much as two others, so the client's hint decides which comes first.
@@ -260,8 +269,11 @@ local function try_fast_join(key)
 end
 
 if #KEYS == 1 and try_fast_join(KEYS[1]) then
-  local NO_WAITERS = '00000000'
+  local GRANTED, NO_WAITERS = 'g1', '00000000'
+  local fencing_token = now
   wrote = true
-  return now .. 'g1' .. now .. now .. NO_WAITERS
+
+  -- A share reserves no range, so its first and last fencing tokens are the same.
+  return now .. GRANTED .. fencing_token .. fencing_token .. NO_WAITERS
 end
 

@@ -2,7 +2,7 @@
 -- and fast_shares.lua, and precedes release.lua, which describes the keys, arguments and replies.
 --
 -- In any other case it writes nothing. If the only key is a hash, give.lua has read its record and
--- the bounds of its queue into `fields`.
+-- the bounds of its queue into `fields`. It has also named the arguments `token` and `retain`.
 --
 -- luacheck: globals wrote
 -- luacheck: read globals KEYS fields load_fast_shares now redis retain token

@@ -1,8 +1,8 @@
 -- Reads and encodes a read lock or semaphore that has no queue, for fast_join.lua and
 -- fast_leave.lua. A fragment that follows clock.lua. It writes nothing.
 --
--- crowd.lua describes the formats, and shares.lua the invariants of the summary. Each function
--- returns nil for anything unusual, which leaves the request to that general code.
+-- crowd.lua describes the formats, and shares.lua the invariants of the summary. The functions that
+-- decode or measure return nil for anything unusual, which leaves the request to that general code.
 --
 -- Times and fencing tokens stay strings of 16 digits. They compare as their numbers do, and
 -- converting them would cost more than the rest of the decoding.

@@ -30,6 +30,7 @@ local wants_place, barging = sub(wish, 1, 8) ~= '00000000', sub(wish, 27, 27) ==
 
 local seen, failure = {}, nil
 if #KEYS == 1 then
+  -- fast_join.lua has already read the key.
   seen[1], failure = look(key, token, stored_string, 'summary', stored_fields)
 else
   seen, failure = look_all(1, #KEYS, token, 'summary')

@@ -139,6 +139,7 @@ end
 local function position(key, line, number)
   local before = number - line.head
   local gaps = line.tail - line.head + 1 - line.length
+  -- The last entry needs no count, because its position is the queue's length.
   if gaps > 0 and before <= 100 and number < line.tail then
     local there = 1
     for n = line.head, number - 1 do

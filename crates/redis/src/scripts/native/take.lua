@@ -79,6 +79,7 @@ if fields and fields[1] and fields[2] and sub(wish, 1, 8) ~= '00000000' and byte
     local gaps = tail - head + 1 - length
     local ahead = (mine or tail + 1) - head
     if length % 1 == 0 and length > 0 and gaps >= 0 and tail < 1e15
+      -- These are the cases in which `position` of line.lua needs no count.
       and (gaps == 0 or ahead > 100 or head + ahead >= tail)
       and (mine and ahead >= 0 and mine + 0 <= tail or not mine and length < waiting_max) then
       local live, who = sub(wish, 9, 16), sub(raw, 38, 94) .. sub(raw, 111)
