@@ -25,6 +25,27 @@ macro_rules! lua {
 
 const QUEUE: &str = lua!("record", "crowd", "shares", "crowd_changes", "line");
 
+/// Makes relative expiries count from the script's time, because the server's clock keeps running.
+const FIXED_CLOCK: &str = "
+    local now = table.remove(ARGV)
+
+    local function with_fixed_clock(call)
+      return function(...)
+        local reply = call(...)
+        local command, key, span, option, set_span = ...
+        if command == 'PEXPIRE' and reply == 1 then
+          call('PEXPIREAT', key, string.format('%.0f', now / 1000 + span))
+        elseif command == 'SET' and option == 'PX' and reply.ok then
+          call('PEXPIREAT', key, string.format('%.0f', now / 1000 + set_span))
+        end
+        return reply
+      end
+    end
+
+    local calls = { call = with_fixed_clock(redis.call), pcall = with_fixed_clock(redis.pcall) }
+    local redis = setmetatable(calls, { __index = redis })
+";
+
 /// Three forms of one operation's script. Each takes the time as its last argument.
 struct Scripts {
     whole: Script,
@@ -34,10 +55,8 @@ struct Scripts {
 
 impl Scripts {
     fn new(start: &str, fast: &str, end: &str) -> Self {
-        let start = format!(
-            "local wrote, resting, stored_string, stored_fields\n\
-             local now = table.remove(ARGV)\n{start}"
-        );
+        let start =
+            format!("local wrote, resting, stored_string, stored_fields{FIXED_CLOCK}{start}");
         Self {
             whole: Script::new(&format!("{start}{fast}{QUEUE}{end}")),
             general: Script::new(&format!("{start}{QUEUE}{end}")),
@@ -148,6 +167,8 @@ struct Join {
     deadline: u64,
     floor: u64,
     keys: &'static [&'static str],
+    waits: bool,
+    barges: bool,
 }
 
 const READ: Join = Join {
@@ -160,6 +181,8 @@ const READ: Join = Join {
     deadline: 9_999_999_999_999_999,
     floor: 0,
     keys: &[KEY],
+    waits: false,
+    barges: false,
 };
 const PERMIT: Join = Join { letter: 'p', limit: LIMIT, ..READ };
 
@@ -183,14 +206,21 @@ impl Request {
     fn arguments(self, expects_hash: bool) -> Vec<String> {
         match self {
             Self::Join(join) => {
-                let hint = if expects_hash { 2 } else { 0 };
+                let hint = if join.barges {
+                    1
+                } else if expects_hash {
+                    2
+                } else {
+                    0
+                };
+                let entry_ms = if join.waits { 60_000 } else { 0 };
                 let owner = if join.letter == 'o' { "01a" } else { "00" };
                 vec![
                     token(join.token),
                     "3600000".to_owned(),
                     format!("{:08}00000000000000cd{}host=b", join.ttl / 1_000, join.marks),
                     format!("{:016}", join.deadline),
-                    format!("{:016}0003600000{hint}00001wake:", 0),
+                    format!("{entry_ms:08}{entry_ms:08}0003600000{hint}00000wake:"),
                     format!("{:016}", join.floor),
                     format!("{}{:010}{:010}{owner}", join.letter, join.weight, join.limit),
                     HOUR.to_string(),
@@ -212,8 +242,7 @@ struct Outcome {
     /// The reply, or the error's code.
     reply: Result<String, Option<String>>,
     stored: Stored,
-    /// Rounded, because the server's own clock keeps running.
-    hours_to_live: i64,
+    expiry_ms: i64,
 }
 
 struct Comparison {
@@ -276,7 +305,7 @@ impl Comparison {
             Stored::String(record) => commands.set(KEY, record),
             Stored::Hash(fields) => commands.cmd("HSET").arg(KEY).arg(fields),
         };
-        commands.expire(KEY, 5 * 3_600);
+        commands.cmd("PEXPIREAT").arg(KEY).arg((self.now + 5 * HOUR) / 1_000);
 
         if self.is_memory_full {
             commands.cmd("CONFIG").arg(&["SET", "maxmemory", "1"]);
@@ -308,8 +337,8 @@ impl Comparison {
         call.arg(request.arguments(expects_hash)).arg(self.now);
         let reply = call.invoke(&mut self.user).map_err(|error| error.code().map(str::to_owned));
 
-        let seconds: i64 = self.admin.ttl(KEY).expect("a TTL");
-        Outcome { reply, stored: self.read(), hours_to_live: (seconds + 1_800) / 3_600 }
+        let expiry_ms = self.admin.pexpire_time(KEY).expect("an expiry");
+        Outcome { reply, stored: self.read(), expiry_ms }
     }
 
     /// Compares the scripts with both of the client's hints. Returns whether the fast path answered.
@@ -451,6 +480,28 @@ fn unusual_locks_get_the_general_reply() {
 
     let crowded = comparison.lock(READ, 1_024).stored();
     assert!(!comparison.compare(&crowded, READ));
+}
+
+#[test]
+fn queue_is_left_to_the_general_code() {
+    let mut comparison = Comparison::start();
+    let waiter = Join { token: NEW_TOKEN + 1, weight: LIMIT, waits: true, ..PERMIT };
+
+    for count in [1, 4, 12] {
+        let held = comparison.lock(PERMIT, count).stored();
+        let queued = comparison.run(|scripts| &scripts.general, &held, waiter.into(), true).stored;
+        assert!(matches!(&queued, Stored::Hash(fields) if fields.contains_key("q")));
+
+        for join in [PERMIT, Join { waits: true, ..PERMIT }, Join { barges: true, ..PERMIT }] {
+            assert!(comparison.compare(&held, join));
+            assert!(!comparison.compare(&queued, join));
+        }
+
+        assert!(!comparison.compare(&held, waiter));
+        assert!(!comparison.compare(&queued, waiter));
+        assert!(!comparison.compare(&queued, leave(waiter.token)));
+        assert!(!comparison.compare(&queued, leave(0)));
+    }
 }
 
 #[test]

@@ -85,6 +85,27 @@ async fn exclusive_lock_runs_no_sharing_commands() {
 }
 
 #[tokio::test]
+async fn refused_request_learns_which_command_reads_the_key() {
+    for (held, asked, wrong_command) in
+        [(Mode::Exclusive, Mode::Shared, "HMGET"), (permits(4), permits(1), "GET")]
+    {
+        let server = RedisServer::start();
+        let _ = join(&native(&server), held, token()).await;
+
+        let store = native(&server);
+        let request = shared(asked, token());
+        assert!(matches!(send_acquire(&store, &request).await, Acquired::Busy(_)));
+
+        let watched = server.monitor();
+        assert!(matches!(send_acquire(&store, &request).await, Acquired::Busy(_)));
+
+        let commands = commands(&watched.take());
+        assert!(commands.iter().any(|words| words.contains(&KEY.to_owned())), "{commands:?}");
+        assert!(commands.iter().all(|words| words[0] != wrong_command), "{commands:?}");
+    }
+}
+
+#[tokio::test]
 async fn shares_are_limited_to_the_maximum() {
     let server = RedisServer::start();
     let store = native(&server);
