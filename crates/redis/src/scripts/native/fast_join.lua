@@ -30,11 +30,19 @@ local function decode_mode(mode)
   return { kind = 's', weight = weight, limit = limit, max_used = limit - weight }
 end
 
--- Returns whether the record `raw` would be full if all of its shares were like the caller's. This
--- only spares a busy semaphore the cost of decoding its record twice.
+-- Returns whether the record `raw` is probably full, or is no shared lock's. This only spares a busy
+-- semaphore the cost of decoding its record twice.
 local function looks_full(raw, mode)
-  local COUNT, LIMIT = 55, 63
+  local USED, EARLIEST_END, COUNT, LIMIT = 6, 13, 55, 63
+  local NO_SUMMARY = '0000000'
 
+  local used = string.sub(raw, USED, EARLIEST_END - 1)
+  if used ~= NO_SUMMARY then
+    used = tonumber(used)
+    return not used or used > mode.max_used
+  end
+
+  -- Without a summary, assume that the other shares weigh as much as the caller's.
   local count = tonumber(string.sub(raw, COUNT, LIMIT - 1))
   return not count or count * mode.weight > mode.max_used
 end
