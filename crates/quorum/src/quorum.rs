@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Drift, Moment, Ttl};
+use fencelock_core::{Acquired, Drift, Moment, Ttl};
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Outcome, Store, StoreError, StoreErrorKind, StoreResult,
     rt::{self, sync::watch},
@@ -42,7 +42,7 @@ pub(crate) struct Quorum {
     pub(crate) max_ttl: Ttl,
     pub(crate) policy: Policy,
     pub(crate) node_timeout: Arc<NodeTimeout>,
-    /// Adapts to ballots alone, so that fast releases and renewals cannot hide slow grants.
+    /// Adapts to grants alone, so that fast refusals, releases and renewals cannot hide slow ones.
     ballot_timeout: NodeTimeout,
     /// Has a receiver for each release that some node has yet to answer.
     pub(crate) pending_releases: watch::Sender<()>,
@@ -153,12 +153,16 @@ impl Quorum {
     }
 
     /// Works like [`measure`](Self::measure), for a ballot.
-    pub(crate) fn measure_ballot<A>(&self, results: &[Option<NodeResult<A>>], sent: Moment) {
+    pub(crate) fn measure_ballot(&self, results: &[Option<NodeResult<Acquired>>], sent: Moment) {
         let took = self.clock.now().saturating_since(sent);
         let has_majority = self.has_majority(results);
-
         self.node_timeout.record(took, has_majority);
-        self.ballot_timeout.record(took, has_majority);
+
+        let mut replies = results.iter().flatten().flatten();
+        let has_grant = replies.any(|reply| matches!(reply.answer, Acquired::Granted(_)));
+        if has_grant || !has_majority {
+            self.ballot_timeout.record(took, has_majority);
+        }
     }
 
     fn has_majority<A>(&self, results: &[Option<NodeResult<A>>]) -> bool {

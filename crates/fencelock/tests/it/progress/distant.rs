@@ -9,7 +9,8 @@ use std::{
 use fencelock::{
     Client,
     store::{
-        BoxFuture, Capabilities, Clock, Store, StoreError, Subscription, WakeupSink, core::Names,
+        BoxFuture, Capabilities, Clock, Store, StoreError, Subscription, WakeupSink,
+        core::{Acquired, Names},
     },
     sync::Moment,
     testing::{FaultyStore, MemoryStore},
@@ -30,7 +31,7 @@ pub(super) struct Distant {
 pub(super) struct Route {
     /// The delay of each reply. The request itself runs at once.
     pub(super) delay: Duration,
-    /// The additional delay of each reply to an acquire, like that of a slow commit.
+    /// The additional delay of each acquire that writes, like that of a slow commit.
     pub(super) acquire_delay: Duration,
     pub(super) capabilities: Capabilities,
     /// Whether the store declines to queue waiters, as a crowded PostgreSQL server does.
@@ -117,9 +118,13 @@ macro_rules! forward {
     ($this:ident.acquire($request:ident, $by:ident)) => {{
         let mut request = $request.clone();
         request.place.take_if(|_| $this.route.lock().unwrap().is_crowded);
-        let extra = $this.route.lock().unwrap().acquire_delay;
         Box::pin(async move {
-            $this.delayed_call(extra, $by, $this.memory.acquire(&request, Moment::NEVER)).await
+            let result = $this.memory.acquire(&request, Moment::NEVER).await;
+            let extra = match &result {
+                Ok(reply) if matches!(reply.answer, Acquired::Busy(_)) => Duration::ZERO,
+                _ => $this.route.lock().unwrap().acquire_delay,
+            };
+            $this.delayed_call(extra, $by, Box::pin(async { result })).await
         })
     }};
     ($this:ident.$method:ident($by:ident)) => {
