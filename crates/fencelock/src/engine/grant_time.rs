@@ -40,7 +40,7 @@ pub(crate) fn record_cut_off(context: &Arc<Context>, names: &Names, took: Durati
     };
 
     // Repeated stalls look like slow grants, so the allowance of four samples may only double.
-    let sample = took.min(context.timeouts().overrun() / 2);
+    let sample = took.min(context.timeouts().grant_that_doubles_overrun());
 
     let context = Arc::clone(context);
     let release = ReleaseRequest::new(names.clone(), rt::fresh_token());

@@ -96,6 +96,13 @@ impl RequestTimeouts {
         MIN_OVERRUN.max(round_trips.saturating_add(self.acknowledgement))
     }
 
+    /// Returns the time for a grant that would double [`overrun`](Self::overrun).
+    pub(crate) fn grant_that_doubles_overrun(&self) -> Duration {
+        let doubled = self.overrun().saturating_mul(2);
+        let round_trip = doubled.saturating_sub(self.acknowledgement) / 4;
+        round_trip.saturating_add(self.acknowledgement)
+    }
+
     /// Returns how long ago `due` was, if the caller has run too late for a timer set to that time.
     /// Its runtime was then blocked, or the process paused.
     pub(crate) fn overdue(&self, due: Moment) -> Option<Duration> {

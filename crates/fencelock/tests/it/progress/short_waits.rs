@@ -102,6 +102,35 @@ async fn fast_renewals_do_not_hide_slow_grants() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn fast_refusals_do_not_hide_slow_grants() {
+    let (nodes, client, other) = quorum();
+    let _held = other.mutex("held").lock().await.unwrap();
+    delay_acquires(&nodes, millis(700));
+
+    let mut outcomes = Vec::new();
+    for index in 0..10 {
+        let refusal = client.mutex("held").wait(Duration::ZERO).lock().await.unwrap_err();
+        assert!(refusal.is_wait_expired(), "{refusal}");
+
+        let result = client.mutex(format!("free:{index}")).wait(Duration::ZERO).lock().await;
+        outcomes.push(result.is_ok());
+    }
+    assert_eq!(outcomes[2..], [true; 8]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_waits_learn_that_grants_outlast_their_acknowledgement() {
+    let (store, ..) = connected().await;
+    route(&store).capabilities.acknowledgement = millis(250);
+    route(&store).delay = millis(1);
+    let client = Client::with_store(Arc::new(store.clone()));
+    measure(&client).await;
+
+    route(&store).acquire_delay = millis(400);
+    assert_eq!(outcomes(&client, "job", 40).await[15..], [true; 25]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn frozen_store_does_not_lengthen_later_waits() {
     for (nodes, client) in nearby_stores().await {
         delay_replies(&nodes, FROZEN);
