@@ -392,8 +392,8 @@ pub fn fresh_token() -> Token {
 /// Generates a value that ties a reply to its request, without a system call. It must not identify
 /// a holder.
 ///
-/// It depends on this thread's last token, so copies of a memory snapshot get different values from
-/// their first acquire onwards.
+/// It depends on this thread's last token, so copies of a memory snapshot get different values once
+/// the thread has drawn a token.
 #[must_use]
 pub fn fresh_tag() -> Token {
     let mut bytes = [0; 16];

@@ -88,7 +88,7 @@ impl Client {
         self.context().store.connect(by).await
     }
 
-    /// Reaches the server of `name` within the connect timeout, for a call that cannot be repeated.
+    /// Reaches the store within the connect timeout, before a call on `name` that cannot be repeated.
     #[doc(hidden)] // For the Python package.
     pub async fn warm_up_for(&self, name: &LockName) -> Result<(), Error> {
         let context = self.context();
