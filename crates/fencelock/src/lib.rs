@@ -155,7 +155,7 @@
 //!
 //! ```toml
 //! [dependencies]
-//! fencelock = { path = "../fencelock/crates/fencelock", default-features = false, features = ["redis-no-provider"] }
+//! fencelock = { path = "../fencelock/crates/fencelock", default-features = false, features = ["redis"] }
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread", "signal", "time"] }
 //! ```
 //!
