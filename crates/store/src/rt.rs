@@ -2,6 +2,7 @@
 //!
 //! Switching to another runtime, or a simulated one, requires changing only this module.
 
+mod poison;
 mod timer;
 mod tokio_clock;
 
@@ -24,6 +25,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 
 pub(crate) use self::timer::CAN_PAUSE;
 pub use self::{
+    poison::IgnorePoison,
     timer::{has_timers, sleep, timeout},
     tokio_clock::TokioClock,
 };
@@ -94,6 +96,29 @@ pub async fn first<F: Future>(future: F, other: impl Future<Output = ()>) -> Opt
         biased;
         output = future => Some(output),
         () = other => None,
+    }
+}
+
+/// Runs `attempt`, and runs it again beside the first if `when` completes sooner.
+///
+/// Returns the first attempt's result, unless the second succeeds before it.
+pub async fn with_second_attempt<T, E, F>(
+    attempt: impl Fn() -> F,
+    when: impl Future<Output = ()>,
+) -> Result<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let second = async {
+        when.await;
+        // Boxed, because it is rare and would double the size of this future.
+        Box::pin(attempt()).await
+    };
+
+    tokio::select! {
+        biased;
+        result = attempt() => result,
+        Ok(value) = second => Ok(value),
     }
 }
 
@@ -417,6 +442,13 @@ pub fn fresh_listener() -> ListenerId {
 #[must_use]
 pub fn chance() -> u32 {
     with_generator(|generator| generator.next_u32())
+}
+
+/// Returns a random part of `span`.
+#[must_use]
+pub fn jitter(span: Duration) -> Duration {
+    let fraction = f64::from(chance()) / f64::from(u32::MAX);
+    span.mul_f64(fraction)
 }
 
 /// Makes this thread's tokens and jitter follow from `seed`, and returns a clock that follows the
