@@ -60,35 +60,25 @@ impl Rules {
     ) -> Released {
         let mut worst = None;
         let mut withdrawn = false;
+
         for (index, slot) in records.iter_mut().enumerate() {
             withdrawn |= lines.remove(index, request.token);
             let before = slot.as_ref().map(|record| record.end);
-            let answer = match &mut *slot {
-                Some(record) if record.is_reserved_for(request.token, now) => {
-                    withdrawn = true;
-                    record.end = now.lease;
-                    None
-                }
-                Some(record) if record.crowd.is_some() => {
-                    Some(share::release(record, request, now))
-                }
-                Some(record) if record.token == Some(request.token) => match record.state {
-                    RecordState::Held if record.is_live(now) => {
-                        free(record, request.retain, now);
-                        Some(Released::Held)
-                    }
-                    RecordState::Free => Some(Released::Held),
-                    _ => Some(Released::Expired),
-                },
-                other => match Record::not_held(other.as_ref(), request.token) {
-                    NotHeld::Taken | NotHeld::Foreign(_) => Some(Released::Taken),
-                    _ => Some(Released::Expired),
-                },
-            };
-            worst = worst.max(answer);
+
+            if let Some(record) = slot
+                && record.is_reserved_for(request.token, now)
+            {
+                withdrawn = true;
+                record.end = now.lease;
+            } else {
+                let answer = release_one(slot, request, now);
+                worst = worst.max(Some(answer));
+            }
+
             self.pass_on(slot, lines, index, None, now);
             queue::announce_nearer(slot, lines, index, before, now);
         }
+
         // A withdrawn waiter usually held no name, so the other names' results are irrelevant. On a
         // quorum the token may also have a healed lease, and then `Held` takes precedence.
         match worst {
@@ -107,25 +97,23 @@ impl Rules {
         binding: &Binding,
         now: StoreNow,
     ) -> Downgraded {
-        let why = |slot: &Option<Record>| Record::not_held(slot.as_ref(), request.token);
-        // Re-entrant holds and permits cannot be downgraded to a read lock.
-        let is_other = |record: &Record| {
-            let owner = record.crowd.as_ref().and_then(|crowd| crowd.owner.as_ref());
-            record.kind != Kind::Lock || owner.is_some()
+        let record = match slot {
+            Some(record) if record.is_live_for(request.token, now) && can_downgrade(record) => {
+                record
+            }
+            _ => return Downgraded::NotHeld(Record::not_held(slot.as_ref(), request.token)),
         };
-        let Some(record) = slot
-            .as_mut()
-            .filter(|record| record.is_live_for(request.token, now) && !is_other(record))
-        else {
-            return Downgraded::NotHeld(why(slot));
-        };
+
         let is_alone = record.state == RecordState::Held;
         if is_alone {
             share::share_alone(record, binding);
             record.refresh(now);
         }
-        let share = record.live_share(request.token, now);
-        let remaining = share.map_or(Duration::ZERO, |s| s.end.saturating_since(now.lease));
+
+        let remaining = match record.live_share(request.token, now) {
+            Some(share) => share.end.saturating_since(now.lease),
+            None => Duration::ZERO,
+        };
         if is_alone {
             self.pass_on(slot, lines, 0, None, now);
         }
@@ -146,7 +134,8 @@ impl Rules {
                 holder.waiting = waiting;
                 Inspection::Held(holder)
             }
-            other => Inspection::Free { fencing_token: other.and_then(|r| r.fencing_token) },
+            Some(record) => Inspection::Free { fencing_token: record.fencing_token },
+            None => Inspection::Free { fencing_token: None },
         }
     }
 
@@ -163,9 +152,12 @@ impl Rules {
     ) -> Forced {
         let mut forced = Forced::WasFree;
         for (index, slot) in records.iter_mut().enumerate() {
-            if let Some(record) = slot.as_mut().filter(|record| record.is_live(now)) {
+            if let Some(record) = slot
+                && record.is_live(now)
+            {
                 let mut holder = record.holder(now);
                 holder.waiting = lines.len(index);
+
                 let crowd = record.crowd.take();
                 free(record, request.retain, now);
                 match crowd {
@@ -174,6 +166,7 @@ impl Rules {
                 }
                 forced = Forced::Removed(holder);
             }
+
             self.pass_on(slot, lines, index, None, now);
         }
         forced
@@ -193,16 +186,19 @@ impl Rules {
         let Some(record) = records.iter_mut().flatten().find(held) else {
             return Revoked::WasFree;
         };
+
         let mut holder = record.holder(now);
         holder.waiting = lines.len(0);
         if holder.unattended {
             return Revoked::Unattended(holder);
         }
+
         holder.revoked = true;
         if record.state == RecordState::Shared {
             share::revoke(record, lines, now);
             return Revoked::Requested(holder);
         }
+
         record.revoked = true;
         if let (Some(listener), Some(token)) = (record.listener, record.token) {
             lines.tell(listener, Wakeup::Revoked(token));
@@ -211,17 +207,47 @@ impl Rules {
     }
 }
 
+/// Releases the token's lease on one name.
+fn release_one(slot: &mut Option<Record>, request: &ReleaseRequest, now: StoreNow) -> Released {
+    match slot {
+        Some(record) if record.crowd.is_some() => share::release(record, request, now),
+        Some(record) if record.token == Some(request.token) => match record.state {
+            RecordState::Held if record.is_live(now) => {
+                free(record, request.retain, now);
+                Released::Held
+            }
+            RecordState::Free => Released::Held,
+            _ => Released::Expired,
+        },
+        _ => match Record::not_held(slot.as_ref(), request.token) {
+            NotHeld::Taken | NotHeld::Foreign(_) => Released::Taken,
+            _ => Released::Expired,
+        },
+    }
+}
+
+/// Re-entrant holds and permits cannot be downgraded to a read lock.
+fn can_downgrade(record: &Record) -> bool {
+    let owner = record.crowd.as_ref().and_then(|crowd| crowd.owner.as_ref());
+    record.kind == Kind::Lock && owner.is_none()
+}
+
+/// Returns whether `token` has an active lease on this name.
+fn is_held_by(slot: &Option<Record>, token: Token, now: StoreNow) -> bool {
+    slot.as_ref().is_some_and(|record| record.is_live_for(token, now))
+}
+
 /// Returns why the token does not hold all names, or `None` if it does.
 fn not_held(records: &Records, token: Token, now: StoreNow) -> Option<NotHeld> {
-    records
-        .iter()
-        .find(|record| !record.as_ref().is_some_and(|record| record.is_live_for(token, now)))
-        .map(|record| Record::not_held(record.as_ref(), token))
+    let lost = records.iter().find(|slot| !is_held_by(slot, token, now))?;
+    Some(Record::not_held(lost.as_ref(), token))
 }
 
 fn busy(records: &Records, index: usize, names: &crate::Names, now: StoreNow) -> Busy {
-    let holder = records[index].as_ref().map(|record| record.holder_for_contender(now));
-    let holder = holder.unwrap_or_else(|| crate::Holder::new(None));
+    let holder = match &records[index] {
+        Some(record) => record.holder_for_contender(now),
+        None => crate::Holder::new(None),
+    };
     Busy::new(names.as_slice()[index].clone(), holder)
 }
 

@@ -1,6 +1,6 @@
 //! Acquires one or more names, or returns the grant that an earlier copy of the request created.
 
-use super::{Records, Rules, longest, sharing};
+use super::{Records, Rules, is_held_by, longest, sharing};
 use crate::{
     AcquireRequest, Acquired, Fence, FencingToken, Foreign, Grant, Kind, Novelty, QueueStorage,
     Record, RecordState, Refusal, StoreNow, StoreTime, Token,
@@ -19,6 +19,7 @@ impl Rules {
             grant.waiting = longest(records, lines);
             return Acquired::Granted(grant);
         }
+
         for (index, slot) in records.iter_mut().enumerate() {
             if let Some(kind) = sharing::other_kind(slot, lines, index, request.mode.kind(), now) {
                 let name = request.names.as_slice()[index].clone();
@@ -28,38 +29,48 @@ impl Rules {
         if let Some(refusal) = refusal(records, request.token, request.deadline, now) {
             return Acquired::Refused(refusal);
         }
+
         if !request.mode.is_exclusive() {
             return match records {
                 [slot] => self.join(slot, lines, request, now),
                 _ => Acquired::Refused(Refusal::CrowdFull),
             };
         }
+
         if !request.barging {
             for (index, slot) in records.iter_mut().enumerate() {
                 self.pass_on(slot, lines, index, Some(request.token), now);
             }
         }
-        let other = |slot: &Option<Record>| {
-            slot.as_ref().is_some_and(|r| {
-                r.is_live(now) && !r.is_reserved_for(request.token, now) && !is_replaced(r, request)
-            })
-        };
-        if let Some(index) = records.iter().position(other) {
+        if let Some(index) = records.iter().position(|slot| blocks(slot, request, now)) {
             return self.wait(records, lines, index, request, now);
         }
+
+        self.grant_all(records, lines, request, now)
+    }
+
+    /// Grants every name exclusively. The caller has checked that no holder is in the way.
+    fn grant_all(
+        &self,
+        records: &mut Records,
+        lines: &mut dyn QueueStorage,
+        request: &AcquireRequest,
+        now: StoreNow,
+    ) -> Acquired {
         let Some(fence) = self.fence(records, request.floor, request.proposed, now) else {
             return Acquired::Refused(Refusal::FenceAhead);
         };
         let reserve = if records.len() == 1 { request.reserve } else { 0 };
-        let last = fence
-            .token()
-            .and_then(|token| token.checked_add(reserve.min(AcquireRequest::MAX_RESERVE)));
+        let reserve = reserve.min(AcquireRequest::MAX_RESERVE);
+        let last = fence.token().and_then(|first| first.checked_add(reserve));
         if fence.token().is_some() && last.is_none() {
             return Acquired::Refused(Refusal::FenceAhead);
         }
+
         let end = now.lease.saturating_add(request.ttl.as_duration());
         for (index, slot) in records.iter_mut().enumerate() {
             lines.remove(index, request.token);
+
             let previous = slot.as_ref().and_then(|record| record.fencing_token);
             let fencing_token = match fence {
                 Fence::Token(_) => last,
@@ -82,8 +93,11 @@ impl Rules {
                 crowd: None,
             });
         }
+
         let mut grant = Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh);
-        grant.last_fence = last.filter(|_| last != fence.token());
+        if last != fence.token() {
+            grant.last_fence = last;
+        }
         grant.waiting = longest(records, lines);
         Acquired::Granted(grant)
     }
@@ -106,6 +120,7 @@ impl Rules {
         if !self.allows([floor, proposed], now) {
             return None;
         }
+
         match proposed {
             None => FencingToken::mint(previous, floor, now.wall).map(Fence::Token),
             Some(proposed) => match previous.max(floor) {
@@ -121,16 +136,18 @@ impl Rules {
 /// Its fencing token is usable only if this token wrote the same value to every name. Names that
 /// were raised or healed separately need a higher one first.
 pub(super) fn repeated(records: &Records, token: Token, now: StoreNow) -> Option<Grant> {
-    let ours = |slot: &Option<Record>| slot.as_ref().is_some_and(|r| r.is_live_for(token, now));
-    if !records.iter().all(ours) {
+    if !records.iter().all(|slot| is_held_by(slot, token, now)) {
         return None;
     }
+
     if let [Some(record)] = records
         && let Some(share) = record.live_share(token, now)
     {
         let fence = share.fencing_token.map_or(Fence::None, Fence::Token);
-        return Some(Grant::new(fence, share.end.saturating_since(now.lease), Novelty::Repeated));
+        let remaining = share.end.saturating_since(now.lease);
+        return Some(Grant::new(fence, remaining, Novelty::Repeated));
     }
+
     let held = || records.iter().flatten();
     let remaining = held().map(|record| record.end.saturating_since(now.lease)).min()?;
     let highest = held().filter_map(|record| record.fencing_token).max();
@@ -141,8 +158,11 @@ pub(super) fn repeated(records: &Records, token: Token, now: StoreNow) -> Option
         (Some(highest), _) => Fence::Behind(highest),
         (None, _) => Fence::None,
     };
+
     let mut grant = Grant::new(fence, remaining, Novelty::Repeated);
-    grant.last_fence = highest.filter(|_| written && highest != own);
+    if written && highest != own {
+        grant.last_fence = highest;
+    }
     Some(grant)
 }
 
@@ -155,17 +175,29 @@ pub(super) fn refusal(
 ) -> Option<Refusal> {
     // A known token that does not hold all names has lost or released some, so this must be a
     // delayed copy of its request.
-    let known = |r: &Record| {
-        // An expired share's token counts as forgotten, even if the share is not yet removed.
-        let spent = r.crowd.as_ref().is_some_and(|crowd| crowd.spent.contains(&token));
-        spent
-            || r.live_share(token, now).is_some()
-            || r.token == Some(token) && !r.is_reserved_for(token, now)
-    };
-    if records.iter().flatten().any(known) {
+    if records.iter().flatten().any(|record| knows(record, token, now)) {
         return Some(Refusal::TokenRetired);
     }
-    deadline.filter(|&deadline| now.lease > deadline).map(|_| Refusal::DeadlinePassed)
+    if deadline.is_some_and(|deadline| now.lease > deadline) {
+        return Some(Refusal::DeadlinePassed);
+    }
+    None
+}
+
+/// Returns whether the record shows that `token` holds or has held the name.
+fn knows(record: &Record, token: Token, now: StoreNow) -> bool {
+    let is_spent = record.crowd.as_ref().is_some_and(|crowd| crowd.spent.contains(&token));
+    let held_alone = record.token == Some(token) && !record.is_reserved_for(token, now);
+    // An expired share's token counts as forgotten, even if the share is not yet removed.
+    is_spent || record.live_share(token, now).is_some() || held_alone
+}
+
+/// Returns whether another holder of this name is in the way of an exclusive request.
+fn blocks(slot: &Option<Record>, request: &AcquireRequest, now: StoreNow) -> bool {
+    let Some(record) = slot else { return false };
+    record.is_live(now)
+        && !record.is_reserved_for(request.token, now)
+        && !is_replaced(record, request)
 }
 
 /// Returns whether the request takes over this record's exclusive holder.

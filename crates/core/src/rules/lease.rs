@@ -3,11 +3,11 @@
 
 use core::time::Duration;
 
-use super::{Records, Rules, busy, grant, longest, not_held, queue, share, sharing};
+use super::{Records, Rules, busy, grant, is_held_by, longest, not_held, queue, share, sharing};
 use crate::{
-    AcquireRequest, Binding, ExchangeRequest, Exchanged, FencingToken, Grant, HealRequest, Healed,
-    Kind, Mode, Novelty, QueueStorage, RaiseFenceRequest, Raised, Record, RecordState, Refusal,
-    RenewRequest, Renewed, Share, ShortenRequest, Shortened, StoreNow, StoreTime,
+    AcquireRequest, Binding, ExchangeRequest, Exchanged, Grant, HealRequest, Healed, Kind, Mode,
+    Novelty, QueueStorage, RaiseFenceRequest, Raised, Record, RecordState, Refusal, RenewRequest,
+    Renewed, Share, ShortenRequest, Shortened, StoreNow, StoreTime, Token,
 };
 
 impl Rules {
@@ -22,10 +22,13 @@ impl Rules {
         if let Some(why) = not_held(records, request.token, now) {
             return Renewed::NotHeld(why);
         }
+
         let end = now.lease.saturating_add(request.ttl.as_duration());
         let mut remaining = Duration::MAX;
         let single = records.len() == 1;
-        let (mut revoked, mut last_fence) = (false, None);
+        let mut revoked = false;
+        let mut last_fence = None;
+
         for record in records.iter_mut().flatten() {
             if record.state == RecordState::Shared {
                 let (left, asked) = share::prolong(record, request, end, now);
@@ -33,20 +36,25 @@ impl Rules {
                 remaining = remaining.min(left);
                 continue;
             }
+
             record.end = record.end.max(end);
             if single && record.fence_by_token && record.first_fence.is_some() {
                 self.widen(record, request.reserve, now);
-                last_fence =
-                    record.fencing_token.filter(|_| record.fencing_token != record.first_fence);
+                if record.fencing_token != record.first_fence {
+                    last_fence = record.fencing_token;
+                }
             }
+
             let forget_at =
                 Record::forget_time(record.end, record.fencing_token, request.retain, now);
             record.forget_at = record.forget_at.max(forget_at);
             record.listener = request.listener.or(record.listener);
             record.unattended = request.unattended;
+
             revoked |= record.revoked;
             remaining = remaining.min(record.end.saturating_since(now.lease));
         }
+
         Renewed::Extended { remaining, last_fence, waiting: longest(records, lines), revoked }
     }
 
@@ -54,9 +62,12 @@ impl Rules {
     /// clock.
     fn widen(&self, record: &mut Record, reserve: u32, now: StoreNow) {
         let reserve = reserve.min(AcquireRequest::MAX_RESERVE);
-        let wider = record.fencing_token.and_then(|last| last.checked_add(reserve));
-        let wider = wider.filter(|&last| self.fence_limit.allows(last, now.wall));
-        record.fencing_token = wider.or(record.fencing_token);
+        if let Some(last) = record.fencing_token
+            && let Some(wider) = last.checked_add(reserve)
+            && self.fence_limit.allows(wider, now.wall)
+        {
+            record.fencing_token = Some(wider);
+        }
     }
 
     /// Shortens a lease. This never extends it.
@@ -70,6 +81,7 @@ impl Rules {
         if let Some(why) = not_held(records, request.token, now) {
             return Shortened::NotHeld(why);
         }
+
         let end = now.lease.saturating_add(request.ttl.as_duration());
         let mut remaining = Duration::ZERO;
         for (index, record) in records.iter_mut().flatten().enumerate() {
@@ -82,9 +94,11 @@ impl Rules {
                 record.end.saturating_since(now.lease)
             };
             remaining = remaining.max(left);
+
             // The first waiter's timer is still set to the old expiry.
             queue::announce(lines, index, left, now);
         }
+
         Shortened::Shortened { remaining }
     }
 
@@ -107,13 +121,16 @@ impl Rules {
         let Some(fence) = self.fence(records, request.floor, None, now) else {
             return Exchanged::Refused(Refusal::FenceAhead);
         };
+
         let end = now.lease.saturating_add(request.ttl.as_duration());
         let mut remaining = Duration::MAX;
         for record in records.iter_mut().flatten() {
             if record.state == RecordState::Shared {
-                remaining = remaining.min(share::exchange(record, request, fence, end, now));
+                let left = share::exchange(record, request, fence, end, now);
+                remaining = remaining.min(left);
                 continue;
             }
+
             record.token = Some(request.to);
             record.fencing_token = fence.token();
             record.fence_by_token = true;
@@ -126,6 +143,7 @@ impl Rules {
             record.metadata = request.metadata.clone();
             remaining = remaining.min(record.end.saturating_since(now.lease));
         }
+
         Exchanged::Granted(Grant::new(fence, remaining, Novelty::Fresh))
     }
 
@@ -142,22 +160,28 @@ impl Rules {
         if !self.fence_limit.allows(request.fencing_token, now.wall) {
             return Raised::Refused(Refusal::FenceAhead);
         }
+
         let new = Some(request.fencing_token);
         for record in records.iter().flatten() {
-            let in_crowd = record.live_share(request.token, now);
-            let by_token =
-                in_crowd.map_or(record.fence_by_token, |share| share.fencing_token == new);
-            let ours = record.fencing_token == new && by_token;
-            let current = record.fencing_token.filter(|&current| Some(current) >= new);
-            if let Some(current) = current.filter(|_| !ours) {
+            let by_token = match record.live_share(request.token, now) {
+                Some(share) => share.fencing_token == new,
+                None => record.fence_by_token,
+            };
+            let is_repeated = record.fencing_token == new && by_token;
+            if let Some(current) = record.fencing_token
+                && current >= request.fencing_token
+                && !is_repeated
+            {
                 return Raised::Behind(current);
             }
         }
+
         for record in records.iter_mut().flatten() {
             if record.state == RecordState::Shared {
                 share::raise(record, request);
                 continue;
             }
+
             record.fencing_token = new;
             record.fence_by_token = true;
             record.first_fence = new;
@@ -174,61 +198,78 @@ impl Rules {
         if deadline_passed {
             return Healed::Refused(Refusal::DeadlinePassed);
         }
-        let released = |record: &Record| {
-            let spent = record.crowd.as_ref().is_some_and(|c| c.spent.contains(&request.token));
-            spent || record.state == RecordState::Free && record.token == Some(request.token)
-        };
-        if records.iter().flatten().any(released) {
+        if records.iter().flatten().any(|record| was_released(record, request.token)) {
             return Healed::Refused(Refusal::TokenRetired);
         }
+
         let mode = request.owner.clone().map(Mode::Owned);
-        let other = |slot: &Option<Record>| {
-            slot.as_ref().is_some_and(|r| {
-                r.is_live(now)
-                    && r.token != Some(request.token)
-                    && !r.is_live_for(request.token, now)
-                    && !mode.as_ref().is_some_and(|mode| sharing::fits(slot, mode, now))
-            })
-        };
-        if let Some(index) = records.iter().position(other) {
+        let blocked =
+            records.iter().position(|slot| blocks_heal(slot, request.token, mode.as_ref(), now));
+        if let Some(index) = blocked {
             return Healed::Busy(busy(records, index, &request.names, now));
         }
-        let ahead = |token: FencingToken| !self.fence_limit.allows(token, now.wall);
-        if request.fencing_token.is_some_and(ahead) {
+
+        if let Some(token) = request.fencing_token
+            && !self.fence_limit.allows(token, now.wall)
+        {
             return Healed::Refused(Refusal::FenceAhead);
         }
+
         for slot in records.iter_mut() {
-            if slot.as_ref().is_some_and(|record| record.is_live_for(request.token, now)) {
+            if is_held_by(slot, request.token, now) {
                 continue;
             }
-            if let Some(mode) = &mode {
-                heal_hold(slot, mode, request, now);
-                continue;
+            match &mode {
+                Some(mode) => heal_hold(slot, mode, request, now),
+                None => heal_alone(slot, request, now),
             }
-            let previous = slot.as_ref().and_then(|record| record.fencing_token);
-            let fencing_token = previous.max(request.fencing_token);
-            let written_before = slot
-                .as_ref()
-                .is_some_and(|record| record.token == Some(request.token) && record.fence_by_token);
-            let end = now.lease.saturating_add(request.ttl.as_duration());
-            *slot = Some(Record {
-                kind: Kind::Lock,
-                state: RecordState::Held,
-                token: Some(request.token),
-                fencing_token,
-                fence_by_token: request.fencing_token > previous || written_before,
-                first_fence: fencing_token,
-                listener: None,
-                revoked: false,
-                unattended: false,
-                end,
-                forget_at: Record::forget_time(end, fencing_token, request.retain, now),
-                metadata: request.metadata.clone(),
-                crowd: None,
-            });
         }
         Healed::Healed
     }
+}
+
+fn was_released(record: &Record, token: Token) -> bool {
+    let released_share = record.crowd.as_ref().is_some_and(|crowd| crowd.spent.contains(&token));
+    let released_alone = record.state == RecordState::Free && record.token == Some(token);
+    released_share || released_alone
+}
+
+/// Returns whether another holder is in the way. `mode` is `None` for an exclusive lease.
+fn blocks_heal(slot: &Option<Record>, token: Token, mode: Option<&Mode>, now: StoreNow) -> bool {
+    let Some(record) = slot else { return false };
+    if !record.is_live(now) {
+        return false;
+    }
+
+    let is_ours = record.token == Some(token) || record.is_live_for(token, now);
+    let can_share = mode.is_some_and(|mode| sharing::fits(slot, mode, now));
+    !is_ours && !can_share
+}
+
+/// Restores an exclusive lease on one name.
+fn heal_alone(slot: &mut Option<Record>, request: &HealRequest, now: StoreNow) {
+    let previous = slot.as_ref().and_then(|record| record.fencing_token);
+    let fencing_token = previous.max(request.fencing_token);
+    let written_before = slot
+        .as_ref()
+        .is_some_and(|record| record.token == Some(request.token) && record.fence_by_token);
+    let end = now.lease.saturating_add(request.ttl.as_duration());
+
+    *slot = Some(Record {
+        kind: Kind::Lock,
+        state: RecordState::Held,
+        token: Some(request.token),
+        fencing_token,
+        fence_by_token: request.fencing_token > previous || written_before,
+        first_fence: fencing_token,
+        listener: None,
+        revoked: false,
+        unattended: false,
+        end,
+        forget_at: Record::forget_time(end, fencing_token, request.retain, now),
+        metadata: request.metadata.clone(),
+        crowd: None,
+    });
 }
 
 /// Restores one hold of a re-entrant mutex.
@@ -236,6 +277,7 @@ fn heal_hold(slot: &mut Option<Record>, mode: &Mode, request: &HealRequest, now:
     if let Some(record) = slot {
         record.refresh(now);
     }
+
     let share = Share {
         token: request.token,
         fencing_token: request.fencing_token,

@@ -17,9 +17,11 @@ impl Rules {
         retain: Retain,
         now: StoreNow,
     ) -> bool {
-        let has_share =
-            |it: &&mut Record| it.live_shares(now).any(|share| share.fencing_token == Some(number));
-        let Some(record) = slot.as_mut().filter(has_share) else { return false };
+        let Some(record) = slot else { return false };
+        if !record.live_shares(now).any(|share| share.fencing_token == Some(number)) {
+            return false;
+        }
+
         if let Some(crowd) = &mut record.crowd {
             crowd.shares.retain(|share| share.fencing_token != Some(number));
         }
@@ -27,6 +29,7 @@ impl Rules {
         if record.state == RecordState::Free {
             record.forget_at = Record::forget_time(now.lease, record.fencing_token, retain, now);
         }
+
         self.pass_on(slot, lines, 0, None, now);
         true
     }
@@ -40,17 +43,26 @@ impl Rules {
         number: FencingToken,
         now: StoreNow,
     ) -> Option<bool> {
-        let shares = slot.as_mut()?.crowd.as_mut()?.shares.iter_mut();
-        let mut is_attended = None;
-        for share in shares.filter(|it| it.end > now.lease && it.fencing_token == Some(number)) {
-            is_attended = is_attended.max(Some(!share.unattended));
+        let crowd = slot.as_mut()?.crowd.as_mut()?;
+        let mut is_found = false;
+        let mut is_attended = false;
+
+        for share in &mut crowd.shares {
+            let is_target = share.end > now.lease && share.fencing_token == Some(number);
+            if !is_target {
+                continue;
+            }
+
+            is_found = true;
             if !share.unattended {
+                is_attended = true;
                 share.revoked = true;
                 if let Some(listener) = share.listener {
                     lines.tell(listener, Wakeup::Revoked(share.token));
                 }
             }
         }
-        is_attended
+
+        if is_found { Some(is_attended) } else { None }
     }
 }

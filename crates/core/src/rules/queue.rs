@@ -35,11 +35,13 @@ impl Rules {
         if let Some(record) = slot {
             record.refresh(now);
         }
+
         let mut joined = false;
         for _ in 0..MAX_PASSED_OVER {
             if is_held_alone(slot, now) {
                 return;
             }
+
             let Some(place) = lines.first(index) else { return };
             if place.is_expired(now.lease) {
                 lines.remove(index, place.token);
@@ -48,39 +50,44 @@ impl Rules {
             if keep == Some(place.token) {
                 return;
             }
+
             let is_over =
                 matches!(place.mode, Mode::Opening { .. }) && fits(slot, &place.mode, now);
-            // A semaphore's waiters outlast a change of its limit, if they can still fit.
-            let is_refused =
-                |kept| place.mode.kind() != Kind::Semaphore || place.mode.weight() > kept;
-            if is_over || other_limit(slot, &place.mode).is_some_and(is_refused) {
+            if is_over || is_refused_by_limit(slot, &place.mode) {
                 // The waiter must poll, because the latch is open or its request is now refused.
                 let _ = lines.offer(index, &place, Wakeup::Turn(place.token));
                 lines.remove(index, place.token);
                 continue;
             }
+
             if !fits(slot, &place.mode, now) {
                 if joined {
                     announce(lines, index, left_for(slot, &place.mode, now), now);
                 }
                 return;
             }
+
             if place.barging {
                 // A barging waiter gets no hand-off. The lock stays free for the next request.
-                if lines.offer(index, &place, Wakeup::Turn(place.token)) == Delivery::Perhaps {
+                let delivery = lines.offer(index, &place, Wakeup::Turn(place.token));
+                if delivery == Delivery::Perhaps {
                     return;
                 }
                 lines.remove(index, place.token);
                 continue;
             }
-            if !place.mode.is_exclusive() {
+
+            if place.mode.is_exclusive() {
+                let is_done = hand_alone(slot, lines, index, place, now);
+                if is_done {
+                    return;
+                }
+            } else {
                 match hand_share(slot, lines, index, &place, now) {
                     Handed::Over => joined = true,
                     Handed::ToNobody => {}
                     Handed::NoNumber => return,
                 }
-            } else if hand_alone(slot, lines, index, place, now) {
-                return;
             }
         }
     }
@@ -97,11 +104,14 @@ impl Rules {
         let mut busy = busy(records, index, &request.names, now);
         // Without a holder, as on a latch with no steps yet, there is no expiry to report.
         let live = records[index].as_ref().is_some_and(|record| record.is_live(now));
-        busy.holder.remaining = live.then(|| left_for(&records[index], &request.mode, now));
+        busy.holder.remaining =
+            if live { Some(left_for(&records[index], &request.mode, now)) } else { None };
+
         let Some(enqueue) = request.place else {
             busy.holder.waiting = lines.len(index);
             return Acquired::Busy(busy);
         };
+
         if !self.allows([request.floor, None], now) {
             return Acquired::Refused(Refusal::FenceAhead);
         }
@@ -110,6 +120,7 @@ impl Rules {
         if !known && length >= self.max_waiting {
             return Acquired::Refused(Refusal::QueueFull);
         }
+
         let place = QueueEntry {
             token: request.token,
             is_set: records.len() > 1,
@@ -130,6 +141,7 @@ impl Rules {
             self.move_set(records, lines, index, &place, keeps, now);
         }
         let position = lines.put(index, place);
+
         // Notify the holder of the first waiter, since it may be passing the lease locally.
         if length == 0
             && let Some(record) = &records[index]
@@ -137,6 +149,7 @@ impl Rules {
         {
             lines.tell(listener, Wakeup::Waiting(token));
         }
+
         busy.holder.waiting = lines.len(index);
         Acquired::Queued(Queued::new(busy, position))
     }
@@ -153,25 +166,27 @@ impl Rules {
         now: StoreNow,
     ) {
         let token = place.token;
-        let keeps = keeps
-            && (0..records.len()).filter(|other| *other != index).any(|other| {
-                records[other].as_ref().is_some_and(|record| record.is_reserved_for(token, now))
-                    || lines.has(other, token)
-            });
+        let keeps = keeps && comes_from_another_name(records, lines, index, token, now);
+
         for (other, slot) in records.iter_mut().enumerate() {
             if other == index {
                 continue;
             }
+
             let mut left = lines.remove(other, token);
             if keeps && other < index {
-                if !slot.as_ref().is_some_and(|record| record.is_live(now)) {
+                let is_live = slot.as_ref().is_some_and(|record| record.is_live(now));
+                if !is_live {
                     let previous = slot.as_ref().and_then(|record| record.fencing_token);
                     *slot = Some(handed(place.clone(), previous, None, previous, now));
                     announce(lines, other, place.claim.as_duration(), now);
                 }
                 continue;
             }
-            if let Some(record) = slot.as_mut().filter(|r| r.is_reserved_for(token, now)) {
+
+            if let Some(record) = slot
+                && record.is_reserved_for(token, now)
+            {
                 // Clear the token so that it is not retired. The set will retry with it.
                 record.state = RecordState::Free;
                 record.token = Some(Token::from_bytes([0; Token::BYTES]));
@@ -185,6 +200,34 @@ impl Rules {
     }
 }
 
+/// Returns whether a set has a reservation or a queue entry at a name other than `index`.
+fn comes_from_another_name(
+    records: &Records,
+    lines: &mut dyn QueueStorage,
+    index: usize,
+    token: Token,
+    now: StoreNow,
+) -> bool {
+    for (other, slot) in records.iter().enumerate() {
+        if other == index {
+            continue;
+        }
+
+        let is_reserved = slot.as_ref().is_some_and(|record| record.is_reserved_for(token, now));
+        if is_reserved || lines.has(other, token) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether the stored limit now rules out a waiter's request.
+fn is_refused_by_limit(slot: &Option<Record>, mode: &Mode) -> bool {
+    let Some(limit) = other_limit(slot, mode) else { return false };
+    // A semaphore's waiters outlast a change of its limit, if they can still fit.
+    mode.kind() != Kind::Semaphore || mode.weight() > limit
+}
+
 /// Returns whether the name is held exclusively or reserved.
 fn is_held_alone(slot: &Option<Record>, now: StoreNow) -> bool {
     slot.as_ref().is_some_and(|record| record.is_live(now) && record.state != RecordState::Shared)
@@ -195,7 +238,7 @@ fn is_held_alone(slot: &Option<Record>, now: StoreNow) -> bool {
 fn left_for(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> Duration {
     let Some(record) = slot else { return Duration::ZERO };
     let first = record.crowd.as_ref().and_then(SharedHolders::first_end);
-    let end = first.filter(|_| !mode.is_exclusive()).unwrap_or(record.end);
+    let end = if mode.is_exclusive() { record.end } else { first.unwrap_or(record.end) };
     end.saturating_since(now.lease)
 }
 
@@ -210,16 +253,21 @@ fn hand_alone(
 ) -> bool {
     let previous = slot.as_ref().and_then(|record| record.fencing_token);
     let Some((first, last)) = range(&place, previous, now) else { return true };
+
     let mut hand_off = HandOff::new(place.token, place.seen, now.lease, place.claim.as_duration());
     hand_off.fencing_token = first;
-    hand_off.last_fence = last.filter(|_| last != first);
+    if last != first {
+        hand_off.last_fence = last;
+    }
     hand_off.waiting = lines.len(index).saturating_sub(1);
+
     let wakeup = if place.is_set { Wakeup::Turn(place.token) } else { Wakeup::Granted(hand_off) };
     let told = lines.offer(index, &place, wakeup);
     lines.remove(index, place.token);
     if told == Delivery::Nobody {
         return false;
     }
+
     let left = place.claim.as_duration();
     *slot = Some(handed(place, previous, first, last, now));
     announce(lines, index, left, now);
@@ -240,14 +288,17 @@ fn hand_share(
     if fence.is_none() {
         return Handed::NoNumber;
     }
+
     let mut hand_off = HandOff::new(place.token, place.seen, now.lease, claim_of(place));
     hand_off.fencing_token = fence;
     hand_off.waiting = lines.len(index).saturating_sub(1);
+
     let told = lines.offer(index, place, Wakeup::Granted(hand_off));
     lines.remove(index, place.token);
     if told == Delivery::Nobody {
         return Handed::ToNobody;
     }
+
     let share = share_of(place, fence, now);
     sharing::add(slot, &place.mode, share, place.retain, now);
     Handed::Over
@@ -265,7 +316,8 @@ enum Handed {
 
 /// Notifies the first waiter of the current lease's remaining time, so that it polls on expiry.
 pub(super) fn announce(lines: &mut dyn QueueStorage, index: usize, left: Duration, now: StoreNow) {
-    if let Some(next) = lines.first(index).filter(|place| !place.is_expired(now.lease))
+    if let Some(next) = lines.first(index)
+        && !next.is_expired(now.lease)
         && let Some(listener) = next.listener
     {
         lines.tell(listener, Wakeup::Next(next.token, left));
@@ -281,9 +333,11 @@ pub(super) fn announce_nearer(
     before: Option<StoreTime>,
     now: StoreNow,
 ) {
-    let Some(record) = slot.as_ref().filter(|record| record.state == RecordState::Shared) else {
+    let Some(record) = slot else { return };
+    if record.state != RecordState::Shared {
         return;
-    };
+    }
+
     if before > Some(record.end)
         && let Some(first) = lines.first(index)
         && first.mode.is_exclusive()
@@ -302,6 +356,7 @@ fn range(
     if place.is_set {
         return Some((None, previous));
     }
+
     let first = FencingToken::mint(previous, place.floor, now.wall)?;
     let last = first.checked_add(place.reserve.min(AcquireRequest::MAX_RESERVE))?;
     Some((Some(first), Some(last)))

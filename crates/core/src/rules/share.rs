@@ -25,13 +25,18 @@ pub(super) fn prolong(
     share.end = share.end.max(end);
     share.listener = request.listener.or(share.listener);
     share.unattended = request.unattended;
-    let (ends, revoked) = (share.end, share.revoked);
-    if let (Kind::Latch, Some(crowd)) = (record.kind, &mut record.crowd) {
+    let ends = share.end;
+    let revoked = share.revoked;
+
+    if record.kind == Kind::Latch
+        && let Some(crowd) = &mut record.crowd
+    {
         // The steps of a latch expire together.
         for step in &mut crowd.shares {
             step.end = step.end.max(ends);
         }
     }
+
     record.refresh(now);
     let forget_at = Record::forget_time(ends, record.fencing_token, request.retain, now);
     record.forget_at = record.forget_at.max(forget_at);
@@ -61,9 +66,11 @@ pub(super) fn release(record: &mut Record, request: &ReleaseRequest, now: StoreN
         let again = crowd.spent.contains(&request.token);
         return if again { Released::Held } else { Released::Expired };
     }
+
     crowd.shares.retain(|share| share.token != request.token);
     crowd.spend(request.token);
     record.refresh(now);
+
     if record.state == RecordState::Free {
         record.end = now.lease;
         record.forget_at =
@@ -81,6 +88,7 @@ pub(super) fn exchange(
     now: StoreNow,
 ) -> Duration {
     record.fencing_token = fence.token().or(record.fencing_token);
+
     let Some(share) = share(record, request.from) else { return Duration::ZERO };
     share.token = request.to;
     share.fencing_token = fence.token();
@@ -90,6 +98,7 @@ pub(super) fn exchange(
     share.metadata = request.metadata.clone();
     share.binding = request.binding.clone();
     let ends = share.end;
+
     record.refresh(now);
     let forget_at = Record::forget_time(ends, record.fencing_token, request.retain, now);
     record.forget_at = record.forget_at.max(forget_at);
@@ -110,6 +119,7 @@ pub(super) fn raise(record: &mut Record, request: &RaiseFenceRequest) {
 pub(super) fn revoke(record: &mut Record, lines: &mut dyn QueueStorage, now: StoreNow) {
     let Some(crowd) = &mut record.crowd else { return };
     crowd.shares.sort_by_key(Share::order);
+
     let live = crowd.shares.iter_mut().filter(|share| share.end > now.lease && !share.unattended);
     for share in live {
         share.revoked = true;
@@ -138,6 +148,7 @@ pub(super) fn share_alone(record: &mut Record, binding: &Binding) {
         metadata: core::mem::take(&mut record.metadata),
         binding: binding.clone(),
     };
+
     record.state = RecordState::Shared;
     record.fence_by_token = false;
     record.first_fence = None;

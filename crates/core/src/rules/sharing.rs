@@ -29,14 +29,21 @@ pub(super) fn other_kind(
     kind: Kind,
     now: StoreNow,
 ) -> Option<ForeignKind> {
-    let there = match slot {
-        Some(record) if record.is_live(now) => Some(record.kind),
-        _ => lines
-            .first(index)
-            .filter(|place| !place.is_expired(now.lease))
-            .map(|place| place.mode.kind()),
+    let current = match slot {
+        Some(record) if record.is_live(now) => record.kind,
+        _ => {
+            let first = lines.first(index)?;
+            if first.is_expired(now.lease) {
+                return None;
+            }
+            first.mode.kind()
+        }
     };
-    there.filter(|&there| there != kind).map(|there| ForeignKind::Kind(there.as_str().into()))
+
+    if current == kind {
+        return None;
+    }
+    Some(ForeignKind::Kind(current.as_str().into()))
 }
 
 /// Returns whether a lease of this mode is compatible with the current holders.
@@ -49,6 +56,7 @@ pub(super) fn fits(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> bool {
         Some(record) => record.crowd.as_ref(),
         None => None,
     };
+
     match (mode, crowd) {
         (Mode::Opening { .. }, crowd) => crowd.is_some_and(SharedHolders::is_full),
         (Mode::Meeting { .. }, _) => false,
@@ -69,7 +77,8 @@ pub(super) fn fits(slot: &Option<Record>, mode: &Mode, now: StoreNow) -> bool {
 pub(super) fn other_limit(slot: &Option<Record>, mode: &Mode) -> Option<u32> {
     let record = slot.as_ref().filter(|record| record.kind == mode.kind())?;
     let kept = record.crowd.as_ref()?.limit?;
-    (mode.limit() != Some(kept) || mode.weight() > kept).then_some(kept)
+    let conflicts = mode.limit() != Some(kept) || mode.weight() > kept;
+    if conflicts { Some(kept) } else { None }
 }
 
 /// Converts the record to the mode's kind, creating it and its `SharedHolders` if needed.
@@ -93,6 +102,7 @@ fn crowd_of<'r>(slot: &'r mut Option<Record>, mode: &Mode, now: StoreNow) -> &'r
         !record.is_live(now) || record.state == RecordState::Shared && record.kind == mode.kind(),
         "nobody else is there"
     );
+
     if record.kind != mode.kind() || record.crowd.is_none() {
         record.crowd = Some(SharedHolders { limit: mode.limit(), ..SharedHolders::default() });
     }
@@ -102,6 +112,7 @@ fn crowd_of<'r>(slot: &'r mut Option<Record>, mode: &Mode, now: StoreNow) -> &'r
         // Any exclusive lease has ended by this point.
         _ => RecordState::Free,
     };
+
     record.token = None;
     record.fence_by_token = false;
     record.first_fence = None;
@@ -121,21 +132,26 @@ pub(super) fn add(
 ) {
     let record = crowd_of(slot, mode, now);
     record.fencing_token = record.fencing_token.max(share.fencing_token);
+
     if let Some(crowd) = &mut record.crowd {
         if let Mode::Owned(owner) = mode {
             crowd.owner = Some(owner.clone());
         }
         if let Mode::CountDown { .. } = mode {
             // The steps of a latch expire together.
-            share.end = crowd.latest_end().max(Some(share.end)).unwrap_or(share.end);
+            if let Some(latest) = crowd.latest_end() {
+                share.end = share.end.max(latest);
+            }
             for step in &mut crowd.shares {
                 step.end = share.end;
             }
         }
+
         // A token has at most one share, even if it got one by exchange while queued.
         crowd.shares.retain(|other| other.token != share.token);
         crowd.shares.push(share);
     }
+
     record.refresh(now);
     let forget_at = Record::forget_time(record.end, record.fencing_token, retain, now);
     record.forget_at = record.forget_at.max(forget_at);
@@ -149,6 +165,7 @@ fn admit(
     now: StoreNow,
 ) {
     lines.remove(0, request.token);
+
     let share = Share {
         token: request.token,
         fencing_token: fence.token(),
@@ -218,12 +235,14 @@ impl Rules {
         if !request.mode.is_valid() {
             return Acquired::Refused(Refusal::Impossible);
         }
+
         if let Some(record) = slot {
             record.refresh(now);
         }
         if let Some(limit) = other_limit(slot, &request.mode) {
             return Acquired::Refused(Refusal::LimitDiffers { limit });
         }
+
         if !request.barging {
             self.pass_on(slot, lines, 0, Some(request.token), now);
             // A waiter behind an expired entry may just have been granted the name.
@@ -235,6 +254,7 @@ impl Rules {
                 return Acquired::Refused(Refusal::LimitDiffers { limit });
             }
         }
+
         let opened = slot.as_ref().is_some_and(|record| {
             record.is_live(now) && record.crowd.as_ref().is_some_and(SharedHolders::is_full)
         });
@@ -248,32 +268,35 @@ impl Rules {
             }
             Mode::Meeting { parties } => {
                 // Check before dequeuing the other parties, so that a refusal leaves them queued.
-                let may = self.fence(alone(slot), request.floor, None, now).is_some();
-                if may && let Some(others) = met(lines, request, *parties, now) {
+                let has_fence = self.fence(alone(slot), request.floor, None, now).is_some();
+                if has_fence && let Some(others) = met(lines, request, *parties, now) {
                     return self.meet(slot, lines, request, others, now);
                 }
             }
             _ => {}
         }
-        let is_crowded = slot.as_ref().and_then(|record| record.crowd.as_ref());
-        let is_crowded =
-            is_crowded.is_some_and(|crowd| crowd.shares.len() >= SharedHolders::MAX_SHARES);
+
+        let crowd = slot.as_ref().and_then(|record| record.crowd.as_ref());
+        let is_crowded = crowd.is_some_and(|crowd| crowd.shares.len() >= SharedHolders::MAX_SHARES);
         if is_crowded && request.place.is_none() {
             return Acquired::Refused(Refusal::CrowdFull);
         }
+
         let reenters = shared_fence(slot, &request.mode).is_some()
             || matches!(request.mode, Mode::CountDown { .. });
-        if !fits(slot, &request.mode, now) || !reenters && !is_next(lines, request, now) {
-            if matches!(request.mode, Mode::Opening { .. } | Mode::Meeting { .. }) {
-                // Even without a holder, the waiters determine the name's kind and limit.
-                let retain = request.retain;
-                let record = crowd_of(slot, &request.mode, now);
-                let forget_at = Record::forget_time(record.end, record.fencing_token, retain, now);
-                record.forget_at = record.forget_at.max(forget_at);
-            }
-            return self.wait(alone(slot), lines, 0, request, now);
+        if fits(slot, &request.mode, now) && (reenters || is_next(lines, request, now)) {
+            return self.enter(slot, lines, request, now);
         }
-        self.enter(slot, lines, request, now)
+
+        if matches!(request.mode, Mode::Opening { .. } | Mode::Meeting { .. }) {
+            // Even without a holder, the waiters determine the name's kind and limit.
+            let retain = request.retain;
+            let record = crowd_of(slot, &request.mode, now);
+            let forget_at = Record::forget_time(record.end, record.fencing_token, retain, now);
+            record.forget_at = record.forget_at.max(forget_at);
+        }
+
+        self.wait(alone(slot), lines, 0, request, now)
     }
 
     /// Grants a share to the caller.
@@ -289,9 +312,11 @@ impl Rules {
             _ => self.fence(alone(slot), request.floor, None, now),
         };
         let Some(fence) = fence else { return Acquired::Refused(Refusal::FenceAhead) };
+
         admit(slot, lines, request, fence, now);
         // Compatible waiters may have been queued behind the caller, or a latch may now be open.
         self.pass_on(slot, lines, 0, None, now);
+
         let mut grant = Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh);
         grant.waiting = lines.len(0);
         Acquired::Granted(grant)
@@ -309,15 +334,18 @@ impl Rules {
         let Some(fence) = self.fence(alone(slot), request.floor, None, now) else {
             return Acquired::Refused(Refusal::FenceAhead);
         };
+
         for place in others {
             let mut hand_off = HandOff::new(place.token, place.seen, now.lease, claim_of(&place));
             hand_off.fencing_token = fence.token();
             // The party counts as arrived even if the wakeup is not delivered.
             let _ = lines.offer(0, &place, Wakeup::Granted(hand_off));
             lines.remove(0, place.token);
+
             let share = share_of(&place, fence.token(), now);
             add(slot, &request.mode, share, place.retain, now);
         }
+
         admit(slot, lines, request, fence, now);
         Acquired::Granted(Grant::new(fence, request.ttl.as_duration(), Novelty::Fresh))
     }
@@ -337,22 +365,27 @@ impl Rules {
         if let Some(kind) = other_kind(slot, lines, 0, Kind::Semaphore, now) {
             return LimitSet::Foreign(kind);
         }
+
         let limit = request.limit.clamp(1, Mode::MAX_LIMIT);
         let before = slot
             .as_ref()
             .filter(|record| record.kind == Kind::Semaphore)
             .and_then(|record| record.crowd.as_ref()?.limit);
+
         let mode = Mode::Permits { permits: 1, limit };
         let record = crowd_of(slot, &mode, now);
         record.refresh(now);
+
         let mut used = 0;
         if let Some(crowd) = &mut record.crowd {
             crowd.limit = Some(limit);
             used = crowd.used();
         }
+
         let end = if record.is_live(now) { record.end } else { now.lease };
         let forget_at = Record::forget_time(end, record.fencing_token, request.retain, now);
         record.forget_at = record.forget_at.max(forget_at);
+
         self.pass_on(slot, lines, 0, None, now);
         LimitSet::Set { before, used }
     }
@@ -363,6 +396,7 @@ fn is_next(lines: &mut dyn QueueStorage, request: &AcquireRequest, now: StoreNow
     if request.barging {
         return true;
     }
+
     match lines.first(0) {
         None => true,
         Some(place) => place.token == request.token || place.barging || place.is_expired(now.lease),
@@ -378,17 +412,21 @@ fn met(
 ) -> Option<Vec<QueueEntry>> {
     let needed = usize::try_from(parties).unwrap_or(usize::MAX).saturating_sub(1);
     let known = lines.has(0, request.token);
-    let there = lines.len(0).saturating_sub(u32::from(known));
-    if usize::try_from(there).unwrap_or(0) < needed {
+    let mut others = lines.len(0);
+    if known {
+        others = others.saturating_sub(1);
+    }
+    if usize::try_from(others).unwrap_or(0) < needed {
         return None;
     }
+
     // The queue length includes expired entries, which do not count as parties.
     let kind = request.mode.kind();
     let is_party = |place: &QueueEntry| {
         place.token != request.token && !place.is_expired(now.lease) && place.mode.kind() == kind
     };
     let parties: Vec<_> = lines.all(0).into_iter().filter(is_party).take(needed).collect();
-    (parties.len() >= needed).then_some(parties)
+    if parties.len() >= needed { Some(parties) } else { None }
 }
 
 fn alone(slot: &mut Option<Record>) -> &mut [Option<Record>] {
