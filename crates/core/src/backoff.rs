@@ -141,18 +141,24 @@ impl RetryStrategy {
             Self::None => return None,
             Self::Fixed { delay, jitter } => (*delay, *jitter),
             Self::Linear { initial, step, max, jitter } => {
-                (initial.saturating_add(step.saturating_mul(n)).min(*max), *jitter)
+                let pause = initial.saturating_add(step.saturating_mul(n));
+                (pause.min(*max), *jitter)
             }
             Self::Exponential { initial, max, jitter } => {
                 let factor = 1u32.checked_shl(n).unwrap_or(u32::MAX);
-                (initial.saturating_mul(factor).min(*max), *jitter)
+                let pause = initial.saturating_mul(factor);
+                (pause.min(*max), *jitter)
             }
             Self::Limited { retries, strategy } => {
                 return if n < *retries { strategy.delay(n, chance) } else { None };
             }
-            Self::AtLeast { min, strategy } => (strategy.delay(n, chance)?.max(*min), Jitter::None),
+            Self::AtLeast { min, strategy } => {
+                let pause = strategy.delay(n, chance)?;
+                (pause.max(*min), Jitter::None)
+            }
             Self::Custom(delays) => (delays(n)?, Jitter::None),
         };
+
         let spread = match jitter {
             Jitter::None => pause,
             Jitter::Full => scale(pause, share(chance)),

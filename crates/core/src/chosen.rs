@@ -45,7 +45,8 @@ impl ChosenToken {
         let separator = Self::SEPARATOR.as_bytes();
         let at = value.windows(separator.len()).rposition(|window| window == separator)?;
         let (hex, rest) = value[at + separator.len()..].split_at_checked(Token::HEX_CHARACTERS)?;
-        Some((&value[..at], Token::from_hex(hex).ok()?, rest))
+        let attempt = Token::from_hex(hex).ok()?;
+        Some((&value[..at], attempt, rest))
     }
 
     /// Returns whether a redislock value carries this token. Without a separator the end of the
@@ -81,8 +82,8 @@ pub struct ChosenTokenError {
 
 impl fmt::Display for ChosenTokenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (max, length) = (ChosenToken::MAX_BYTES, self.length);
-        write!(f, "a chosen token must have 1 to {max} bytes, not {length}")
+        let max = ChosenToken::MAX_BYTES;
+        write!(f, "a chosen token must have 1 to {max} bytes, not {}", self.length)
     }
 }
 

@@ -66,11 +66,14 @@ impl Details {
         let queue = queue.filter(|entry| !entry.is_expired(now.lease));
         let waiters = queue.take(Self::MAX_WAITERS).map(waiter).collect();
         let mut details = Self { state, shares: Vec::new(), waiters, waiting, limit: None };
-        if let Some(record) = record {
-            let mut shares: Vec<_> = record.live_shares(now).collect();
-            shares.sort_by_key(|share| share.order());
-            details.shares = shares.iter().rev().map(|it| it.holder(record.kind, now)).collect();
-            details.limit = record.crowd.as_ref().and_then(|it| Some((record.kind, it.limit?)));
+        let Some(record) = record else { return details };
+
+        let mut shares: Vec<_> = record.live_shares(now).collect();
+        shares.sort_by_key(|share| share.order());
+        details.shares = shares.iter().rev().map(|share| share.holder(record.kind, now)).collect();
+
+        if let Some(crowd) = &record.crowd {
+            details.limit = crowd.limit.map(|limit| (record.kind, limit));
         }
         details
     }

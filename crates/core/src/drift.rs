@@ -57,7 +57,9 @@ impl Drift {
     /// Returns the most time that can pass on the store's clock while `here` passes locally.
     #[must_use]
     pub fn longest(self, here: Duration) -> Duration {
-        here.saturating_add(here.mul_f64(f64::from(self.rate_ppm) / 1e6)).saturating_add(self.step)
+        let rate = f64::from(self.rate_ppm) / 1e6;
+        let gained = here.mul_f64(rate);
+        here.saturating_add(gained).saturating_add(self.step)
     }
 
     /// Returns the validity of a lease that has `left` remaining in the store.
@@ -67,14 +69,18 @@ impl Drift {
         let million = 1_000_000u64;
         let nanos = certain.as_nanos();
         let divisor = million + u64::from(self.rate_ppm);
-        let shortened =
-            match u64::try_from(nanos).ok().and_then(|nanos| nanos.checked_mul(million)) {
-                // Fast path for up to five hours. A 128-bit division is several times slower, and
-                // each lock needs four divisions.
-                Some(product) => product / divisor,
-                None => u64::try_from(nanos * u128::from(million) / u128::from(divisor))
-                    .unwrap_or(u64::MAX),
-            };
+
+        let shortened = if let Ok(nanos) = u64::try_from(nanos)
+            && let Some(product) = nanos.checked_mul(million)
+        {
+            // Fast path for up to five hours. A 128-bit division is several times slower, and
+            // each lock needs four divisions.
+            product / divisor
+        } else {
+            let quotient = nanos * u128::from(million) / u128::from(divisor);
+            u64::try_from(quotient).unwrap_or(u64::MAX)
+        };
+
         Duration::from_nanos(shortened).saturating_sub(Self::GRANULARITY)
     }
 }

@@ -159,9 +159,12 @@ impl Lease {
         if self.poll_state(now).is_final() {
             return self.state;
         }
-        self.deadline = self.deadline.max(self.drift.deadline(left, sent)).min(self.limit);
+
+        let renewed_until = self.drift.deadline(left, sent);
+        self.deadline = self.deadline.max(renewed_until).min(self.limit);
         self.last_success = self.last_success.max(sent);
         self.since = self.last_success;
+
         self.term_is_capped = self.term.max(left) < self.ttl.as_duration() / 2;
         self.term = left;
         self.state = LeaseState::Held;

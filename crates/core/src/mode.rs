@@ -219,7 +219,8 @@ pub struct OwnerError {
 
 impl fmt::Display for OwnerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (most, length) = (Owner::MAX_BYTES, self.length);
+        let most = Owner::MAX_BYTES;
+        let length = self.length;
         write!(f, "the owner of a re-entrant lock must be 1 to {most} bytes, not {length}")
     }
 }

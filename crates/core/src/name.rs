@@ -100,20 +100,19 @@ impl From<&LockName> for LockName {
 
 impl fmt::Display for LockName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.as_str() {
-            // Keep text in any script readable, but escape control and invisible characters.
-            Some(text) => {
-                for character in text.chars() {
-                    if is_escaped(character) {
-                        write!(f, "{}", character.escape_default())?;
-                    } else {
-                        write!(f, "{character}")?;
-                    }
-                }
-                Ok(())
+        let Some(text) = self.as_str() else {
+            return write!(f, "{}", self.0.escape_ascii());
+        };
+
+        // Keep text in any script readable, but escape control and invisible characters.
+        for character in text.chars() {
+            if is_escaped(character) {
+                write!(f, "{}", character.escape_default())?;
+            } else {
+                write!(f, "{character}")?;
             }
-            None => write!(f, "{}", self.0.escape_ascii()),
         }
+        Ok(())
     }
 }
 
@@ -187,6 +186,7 @@ impl Names {
         if names.len() > Self::MAX_GIVEN {
             return Err(NamesError::TooMany { count: names.len() });
         }
+
         names.sort();
         names.dedup();
         match names.len() {

@@ -55,6 +55,7 @@ impl StoreOffset {
         if self.stepped_back.is_some_and(|seen| sent < seen) {
             return None;
         }
+
         let at = i128::from(at.as_micros());
         let seen = Bounds {
             least: at - micros_up(received),
@@ -64,6 +65,7 @@ impl StoreOffset {
             self.bounds = Some(seen);
             return None;
         };
+
         // Clocks drift, so report a step only if the old and new bounds are more than `STEP` apart.
         let step = i128::try_from(Self::STEP.as_micros()).unwrap_or(i128::MAX);
         if seen.least > known.most.saturating_add(step) {
@@ -75,6 +77,7 @@ impl StoreOffset {
             self.stepped_back = Some(received);
             return Some(ClockStep::Back(span(known.least - seen.most)));
         }
+
         let both = Bounds { least: known.least.max(seen.least), most: known.most.min(seen.most) };
         self.bounds = Some(if both.least <= both.most { both } else { seen });
         None

@@ -46,6 +46,7 @@ impl ListenerId {
         if hex.len() != Self::DIGITS || !hex.iter().all(lower) {
             return None;
         }
+
         let text = core::str::from_utf8(hex).ok()?;
         u64::from_str_radix(text, 16).ok().map(Self)
     }
@@ -177,7 +178,11 @@ impl HandOff {
         let there = self.at.saturating_since(seen);
         let here = drift.longest(received.saturating_since(sent));
         let is_answered = self.seen == seen && self.at >= seen;
-        (is_answered && there <= here).then(|| there.saturating_add(self.claim))
+        if !is_answered || there > here {
+            return None;
+        }
+
+        Some(there.saturating_add(self.claim))
     }
 }
 

@@ -101,6 +101,7 @@ impl Record {
     pub fn refresh(&mut self, now: StoreNow) {
         let Some(crowd) = &mut self.crowd else { return };
         crowd.shares.retain(|share| share.end > now.lease);
+
         match crowd.latest_end() {
             Some(end) => {
                 self.state = RecordState::Shared;
@@ -124,7 +125,10 @@ impl Record {
     /// Returns the grant's own fencing token, which is the first of its range if it has one.
     #[must_use]
     pub fn own_fence(&self) -> Option<FencingToken> {
-        self.first_fence.filter(|_| self.fence_by_token).or(self.fencing_token)
+        match self.first_fence {
+            Some(first) if self.fence_by_token => Some(first),
+            _ => self.fencing_token,
+        }
     }
 
     /// Returns `true` if the store may delete the record.
@@ -176,6 +180,7 @@ impl Record {
         if let Some(crowd) = &self.crowd {
             return Self::sharing_holder(holder, crowd, self.live_shares(now));
         }
+
         holder.metadata = self.metadata.clone();
         holder.fencing_token = self.own_fence();
         holder.last_fence = self.fencing_token;
@@ -192,7 +197,10 @@ impl Record {
         crowd: &SharedHolders,
         shares: impl Iterator<Item = &'s Share>,
     ) -> Holder {
-        let (mut holders, mut used, mut revoked, mut unattended) = (0, 0_u32, false, true);
+        let mut holders = 0;
+        let mut used = 0_u32;
+        let mut revoked = false;
+        let mut unattended = true;
         let mut latest: Option<&Share> = None;
         for share in shares {
             holders += 1;
@@ -203,6 +211,7 @@ impl Record {
                 latest = Some(share);
             }
         }
+
         if let Some(latest) = latest {
             holder.metadata = latest.metadata.clone();
             holder.fencing_token = latest.fencing_token;
@@ -230,9 +239,12 @@ impl Record {
             holder.proof = self.token.map(Proof::from);
             return holder;
         };
+
         let mut shares: Vec<_> = self.live_shares(now).collect();
         shares.sort_by_key(|share| share.order());
-        holder.proof = shares.pop().map(|share| Proof::from(share.token));
+        let latest = shares.pop();
+        holder.proof = latest.map(|share| Proof::from(share.token));
+
         sharing.others = shares
             .into_iter()
             .rev()

@@ -55,11 +55,12 @@ impl RenewalSchedule {
         if lease.state().is_final() {
             return None;
         }
+
         let due = match last_try {
             None => lease.since().saturating_add(Self::first(lease)),
             Some(last_try) => last_try.saturating_add(Self::pause(lease.term(), chance)),
         };
-        (due <= self.latest_start(lease)).then_some(due)
+        if due <= self.latest_start(lease) { Some(due) } else { None }
     }
 
     /// Returns the delay between attempts: a tenth of `term`, reduced randomly by up to a quarter.
@@ -67,7 +68,8 @@ impl RenewalSchedule {
     pub fn pause(term: Duration, chance: u32) -> Duration {
         let pause = term / 10;
         // Use integer arithmetic, because this runs for every renewal.
-        let part = (pause.as_nanos() >> 2) * u128::from(chance) / u128::from(u32::MAX);
+        let quarter = pause.as_nanos() / 4;
+        let part = quarter * u128::from(chance) / u128::from(u32::MAX);
         pause.saturating_sub(Duration::from_nanos(u64::try_from(part).unwrap_or(0)))
     }
 

@@ -41,6 +41,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Acquired::Foreign(foreign);
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, lines| {
             rules.acquire(records, lines, request, now)
@@ -56,6 +57,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Renewed::NotHeld(NotHeld::Foreign(foreign.kind));
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, lines| rules.renew(records, lines, request, now))
     }
@@ -65,6 +67,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Shortened::NotHeld(NotHeld::Foreign(foreign.kind));
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, lines| {
             rules.shorten(records, lines, request, now)
@@ -76,12 +79,11 @@ impl LockTable {
         // A foreign value has overwritten that name's record. Release the other names anyway.
         let (own, foreign): (Vec<_>, Vec<_>) =
             request.names.iter().cloned().partition(|name| !self.foreign.contains_key(name));
+
+        let Ok(names) = Names::new(own) else { return Released::Taken };
         let rules = self.rules;
-        let answer = match Names::new(own) {
-            Ok(names) => self
-                .apply(&names, now, |records, lines| rules.release(records, lines, request, now)),
-            Err(_) => Released::Taken,
-        };
+        let answer =
+            self.apply(&names, now, |records, lines| rules.release(records, lines, request, now));
         if foreign.is_empty() { answer } else { Released::Taken }
     }
 
@@ -90,6 +92,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Exchanged::NotHeld(NotHeld::Foreign(foreign.kind));
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, _| rules.exchange_token(records, request, now))
     }
@@ -99,6 +102,7 @@ impl LockTable {
         if let Some(kind) = self.foreign.get(&request.name) {
             return Downgraded::NotHeld(NotHeld::Foreign(kind.clone()));
         }
+
         let rules = self.rules;
         let names = Names::one(request.name.clone());
         self.apply(&names, now, |records, lines| {
@@ -111,6 +115,7 @@ impl LockTable {
         if let Some(kind) = self.foreign.get(&request.name) {
             return LimitSet::Foreign(kind.clone());
         }
+
         let rules = self.rules;
         let names = Names::one(request.name.clone());
         self.apply(&names, now, |records, lines| {
@@ -123,6 +128,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Raised::NotHeld(NotHeld::Foreign(foreign.kind));
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, _| rules.raise_fence(records, request, now))
     }
@@ -132,6 +138,7 @@ impl LockTable {
         if let Some(foreign) = self.first_foreign(&request.names) {
             return Healed::Foreign(foreign);
         }
+
         let rules = self.rules;
         self.apply(&request.names, now, |records, _| rules.heal(records, request, now))
     }
@@ -141,6 +148,7 @@ impl LockTable {
         if let Some(kind) = self.foreign.get(&request.name) {
             return Inspection::Foreign(kind.clone());
         }
+
         let record = self.records.get(&request.name).filter(|record| !record.is_forgotten(now));
         self.rules.inspect(record, self.waiting(&request.name), request, now)
     }
@@ -160,7 +168,8 @@ impl LockTable {
         now: StoreNow,
         rule: impl FnOnce(Rules, &mut Option<Record>, &mut dyn QueueStorage) -> A,
     ) -> A {
-        let (rules, names) = (self.rules, Names::one(name.clone()));
+        let rules = self.rules;
+        let names = Names::one(name.clone());
         self.apply(&names, now, |records, lines| rule(rules, &mut records[0], lines))
     }
 
@@ -170,12 +179,14 @@ impl LockTable {
         let after =
             request.cursor.as_ref().and_then(|cursor| LockName::new(cursor.as_bytes()).ok());
         let lower = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+
         let records = self.records.range::<LockName, _>((lower, Bound::Unbounded));
         let foreign = self.foreign.range::<LockName, _>((lower, Bound::Unbounded));
         let mut names: Vec<&LockName> =
             records.map(|(name, _)| name).chain(foreign.map(|(name, _)| name)).collect();
         names.sort();
         names.dedup();
+
         let mut locks = Vec::new();
         for name in names {
             if !name.as_bytes().starts_with(&request.prefix) {
@@ -185,6 +196,7 @@ impl LockTable {
             if matches!(seen, Inspection::Free { .. }) {
                 continue;
             }
+
             if locks.len() == limit {
                 let last: Option<&(LockName, Inspection)> = locks.last();
                 let next = last.map(|(name, _)| Cursor::new(name.as_bytes()));
@@ -192,6 +204,7 @@ impl LockTable {
             }
             locks.push((name.clone(), seen));
         }
+
         Page::new(locks, None)
     }
 
@@ -200,6 +213,7 @@ impl LockTable {
         if let Some(kind) = self.foreign.get(&request.name) {
             return Forced::Foreign(kind.clone());
         }
+
         let rules = self.rules;
         let names = Names::one(request.name.clone());
         self.apply(&names, now, |records, lines| rules.force_release(records, lines, request, now))
@@ -210,6 +224,7 @@ impl LockTable {
         if let Some(kind) = self.foreign.get(&request.name) {
             return Revoked::Foreign(kind.clone());
         }
+
         let rules = self.rules;
         let names = Names::one(request.name.clone());
         self.apply(&names, now, |records, lines| rules.revoke(records, lines, request, now))
@@ -249,7 +264,9 @@ impl LockTable {
     /// read the result.
     pub fn load(&mut self, name: &LockName, record: Option<Record>, queue: Vec<QueueEntry>) {
         self.delete(name);
-        self.records.extend(record.map(|record| (name.clone(), record)));
+        if let Some(record) = record {
+            self.records.insert(name.clone(), record);
+        }
         if !queue.is_empty() {
             self.lines.insert(name.clone(), queue.into());
         }
@@ -296,9 +313,12 @@ impl LockTable {
         now: StoreNow,
         rule: impl FnOnce(&mut [Option<Record>], &mut dyn QueueStorage) -> A,
     ) -> A {
-        let taken = names.iter().map(|name| self.records.remove(name));
-        let mut records: Vec<_> =
-            taken.map(|record| record.filter(|record| !record.is_forgotten(now))).collect();
+        let mut records = Vec::with_capacity(names.len());
+        for name in names {
+            let record = self.records.remove(name);
+            records.push(record.filter(|record| !record.is_forgotten(now)));
+        }
+
         let mut lines = TableQueues {
             names: names.as_slice(),
             lines: &mut self.lines,
@@ -306,6 +326,7 @@ impl LockTable {
             outbox: &mut self.outbox,
         };
         let answer = rule(&mut records, &mut lines);
+
         for (name, record) in names.iter().zip(records) {
             if let Some(record) = record {
                 self.records.insert(name.clone(), record);
@@ -352,16 +373,19 @@ impl QueueStorage for TableQueues<'_> {
     fn put(&mut self, index: usize, place: QueueEntry) -> u32 {
         let known = self.position(index, place.token);
         let line = self.lines.entry(self.names[index].clone()).or_default();
-        match known.and_then(|position| line.get_mut(position)) {
-            Some(old) => *old = place,
-            None => line.push_back(place),
+
+        if let Some(position) = known {
+            line[position] = place;
+            u32::try_from(position + 1).unwrap_or(1)
+        } else {
+            line.push_back(place);
+            length(line)
         }
-        let position = known.map_or_else(|| length(line), |p| u32::try_from(p + 1).unwrap_or(0));
-        position.max(1)
     }
 
     fn remove(&mut self, index: usize, token: Token) -> bool {
         let Some(position) = self.position(index, token) else { return false };
+
         let name = &self.names[index];
         if let Some(line) = self.lines.get_mut(name) {
             line.remove(position);

@@ -36,6 +36,7 @@ impl Token {
         const fn digit(half: u8) -> u8 {
             half + b'0' + ((half > 9) as u8) * (b'a' - b'9' - 1)
         }
+
         let mut hex = [0; Self::HEX_CHARACTERS];
         for (index, byte) in self.0.into_iter().enumerate() {
             hex[2 * index] = digit(byte >> 4);
@@ -54,7 +55,7 @@ impl Token {
             let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
             let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
             for index in 0..=chunk.len() {
-                let sextet = bits >> (18 - 6 * index) & 63;
+                let sextet = (bits >> (18 - 6 * index)) & 63;
                 text.push(char::from(BASE64URL[sextet as usize]));
             }
         }
@@ -70,13 +71,17 @@ impl Token {
         if text.len() != BASE64URL_CHARACTERS {
             return Err(ParseTokenError);
         }
-        let (mut bits, mut count, mut at) = (0u32, 0, 0);
+
+        let mut bits = 0u32;
+        let mut count = 0;
+        let mut at = 0;
         let mut bytes = [0; Self::BYTES];
         for character in text.bytes() {
             let sextet = BASE64URL.iter().position(|known| *known == character);
             let sextet = sextet.and_then(|sextet| u32::try_from(sextet).ok());
             bits = bits << 6 | sextet.ok_or(ParseTokenError)?;
             count += 6;
+
             if count >= 8 {
                 count -= 8;
                 let [.., byte] = (bits >> count).to_be_bytes();
@@ -84,6 +89,7 @@ impl Token {
                 at += 1;
             }
         }
+
         let token = Self(bytes);
         if token.reveal_base64url() == text { Ok(token) } else { Err(ParseTokenError) }
     }
