@@ -35,6 +35,7 @@ impl Transaction<'_> {
         })?;
         let mut answer = answer.unwrap_or_else(Acquired::Foreign);
         partial_load::count_unloaded(&mut answer, &slots);
+
         let is_new = matches!(&answer, Acquired::Granted(grant) if grant.novelty == Novelty::Fresh);
         if is_new || self.made.get() > 0 {
             sweep::after_grant(self)?;
@@ -43,14 +44,15 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn renew(&self, rules: Rules, batch: &[RenewRequest]) -> Result<Vec<Renewed>> {
-        let renew = |request: &RenewRequest| {
-            let slots = self.slots_for(&request.names, request.token, Purpose::Renew)?;
-            let answer = self.apply_to(&slots, Rebind::Keep, |records, queues| {
-                rules.renew(records, queues, request, self.now)
-            })?;
-            Ok(answer.unwrap_or_else(|foreign| Renewed::NotHeld(not_held(foreign))))
-        };
-        batch.iter().map(renew).collect()
+        batch.iter().map(|request| self.renew_one(rules, request)).collect()
+    }
+
+    fn renew_one(&self, rules: Rules, request: &RenewRequest) -> Result<Renewed> {
+        let slots = self.slots_for(&request.names, request.token, Purpose::Renew)?;
+        let answer = self.apply_to(&slots, Rebind::Keep, |records, queues| {
+            rules.renew(records, queues, request, self.now)
+        })?;
+        Ok(answer.unwrap_or_else(|foreign| Renewed::NotHeld(not_held(foreign))))
     }
 
     pub(crate) fn shorten(&self, rules: Rules, request: &ShortenRequest) -> Result<Shortened> {
@@ -66,6 +68,7 @@ impl Transaction<'_> {
         let all = slots.len();
         slots.retain(|(_, slot)| !matches!(slot, Slot::Foreign(_)));
         let some_foreign = slots.len() < all;
+
         let answer = self.rule(&slots, Rebind::Keep, |records, queues| {
             rules.release(records, queues, request, self.now)
         })?;
@@ -90,6 +93,7 @@ impl Transaction<'_> {
             }
             _ => Binding::Unbound,
         };
+
         let answer = self.apply(&names, Rebind::Keep, |records, queues| {
             rules.downgrade(&mut records[0], queues, request, &binding, self.now)
         })?;
@@ -101,6 +105,7 @@ impl Transaction<'_> {
         let answer = self.apply(&names, Rebind::Keep, |records, queues| {
             rules.set_limit(&mut records[0], queues, request, self.now)
         })?;
+
         if self.made.get() > 0 {
             sweep::after_grant(self)?;
         }
@@ -134,6 +139,7 @@ impl Transaction<'_> {
             0 => Vec::new(),
             _ => queue_entry::live(self, &request.name, Details::MAX_WAITERS)?,
         };
+
         let state = self.inspection(rules, request, &slot);
         Ok(Details::of(state, self.remembered(&slot), queue.iter(), waiting(&slot), self.now))
     }
@@ -177,9 +183,11 @@ impl Transaction<'_> {
         rules: Rules,
         request: &ConditionalRequest,
     ) -> Result<Conditional> {
-        if !request.matches(&self.inspect(rules, &InspectRequest::new(request.name.clone()))?) {
+        let inspection = self.inspect(rules, &InspectRequest::new(request.name.clone()))?;
+        if !request.matches(&inspection) {
             return Ok(Conditional::HolderChanged);
         }
+
         match request.action {
             Action::Revoke => self.revoke(rules, &request.to_revoke()).map(Conditional::from),
             Action::ForceRelease(retain) => {
@@ -228,20 +236,25 @@ impl Transaction<'_> {
     ) -> Result<A> {
         let mut records: Vec<_> =
             slots.iter().map(|(_, slot)| self.remembered(slot).cloned()).collect();
-        let mut queues =
-            WaitQueues::new(self, slots.iter().map(|(name, slot)| (*name, waiting(slot))));
+        let lengths = slots.iter().map(|(name, slot)| (*name, waiting(slot)));
+        let mut queues = WaitQueues::new(self, lengths);
+
         let answer = rule(&mut records, &mut queues);
         queues.check()?;
-        for (index, ((name, slot), after)) in slots.iter().zip(&records).enumerate() {
+
+        // Rules never remove a record. The sweep does, after its retention period.
+        for (index, (name, slot)) in slots.iter().enumerate() {
             let now_waiting = queues.waiting(index);
-            match after {
-                Some(record) if Some(record) != self.remembered(slot) => {
-                    let rebind = queues.handed(index, record.token).map_or(rebind, Rebind::As);
-                    self.save(name, slot, record, rebind, now_waiting, queues.all_handed(index))?;
-                }
-                // Rules never remove a record. The sweep does, after its retention period.
-                _ if now_waiting != waiting(slot) => self.count_waiting(name, now_waiting)?,
-                _ => {}
+            if let Some(record) = &records[index]
+                && Some(record) != self.remembered(slot)
+            {
+                let rebind = match queues.handed(index, record.token) {
+                    Some(bound) => Rebind::As(bound),
+                    None => rebind,
+                };
+                self.save(name, slot, record, rebind, now_waiting, queues.all_handed(index))?;
+            } else if now_waiting != waiting(slot) {
+                self.count_waiting(name, now_waiting)?;
             }
         }
         Ok(answer)
@@ -263,10 +276,8 @@ impl Transaction<'_> {
     /// Returns the record to pass to the rules, unless its retention period has ended.
     fn remembered<'s>(&self, slot: &'s Slot) -> Option<&'s Record> {
         match slot {
-            Slot::Present(lock) => {
-                Some(&lock.record).filter(|record| !record.is_forgotten(self.now))
-            }
-            Slot::Absent | Slot::Foreign(_) => None,
+            Slot::Present(lock) if !lock.record.is_forgotten(self.now) => Some(&lock.record),
+            _ => None,
         }
     }
 }

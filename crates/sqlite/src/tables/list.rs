@@ -21,9 +21,12 @@ impl Transaction<'_> {
     pub(crate) fn list(&self, rules: Rules, request: &ListRequest) -> Result<Page> {
         let limit = request.limit.clamp(1, ListRequest::MAX_LIMIT);
         // Every name sorts after the empty string.
-        let mut last: Vec<u8> =
-            request.cursor.as_ref().map(|cursor| cursor.as_bytes().to_vec()).unwrap_or_default();
+        let mut last = match &request.cursor {
+            Some(cursor) => cursor.as_bytes().to_vec(),
+            None => Vec::new(),
+        };
         let mut locks = Vec::new();
+
         let mut select = self.sql.prepare_cached(SELECT)?;
         let mut rows = select.query(params![last, request.prefix])?;
         let mut scanned = 0;
@@ -36,6 +39,7 @@ impl Transaction<'_> {
                 return Ok(Page::new(locks, Some(Cursor::new(last))));
             }
             scanned += 1;
+
             if let Ok(lock) = LockName::new(name) {
                 let slot = self.complete(&lock, Slot::of(row, self.here, self.now))?;
                 let seen = self.inspection(rules, &InspectRequest::new(lock.clone()), &slot);
@@ -46,9 +50,11 @@ impl Transaction<'_> {
                     locks.push((lock, seen));
                 }
             }
+
             last.clear();
             last.extend_from_slice(name);
         }
+
         Ok(Page::new(locks, None))
     }
 }

@@ -5,11 +5,14 @@
 use fencelock_core::{Binding, ForeignKind, LockName, Record, RecordState, Token};
 use rusqlite::{OptionalExtension as _, params};
 
-use crate::tables::{
-    mode,
-    row::{Bound, LockRow, Slot, columns, kind_column, listener_column, state_column, to_column},
-    share, sweep, tally,
-    transaction::Transaction,
+use crate::{
+    boot_identity::Surroundings,
+    tables::{
+        mode,
+        row::{Bound, Slot, columns, kind_column, listener_column, state_column, to_column},
+        share, sweep, tally,
+        transaction::Transaction,
+    },
 };
 
 /// How an operation changes a lease's process binding.
@@ -21,6 +24,25 @@ pub(crate) enum Rebind<'r> {
     To(&'r Binding),
     /// Uses the binding from the waiter's queue entry, for a hand-off.
     As(Option<&'r Bound>),
+}
+
+impl Rebind<'_> {
+    /// Returns the binding to store with a record in `state`, which replaces the row `before`.
+    fn resolve(self, state: RecordState, before: &Slot, here: &Surroundings) -> Option<Bound> {
+        if matches!(state, RecordState::Free | RecordState::Shared) {
+            return None;
+        }
+
+        match self {
+            Self::As(bound) => bound.cloned(),
+            Self::To(binding) => Bound::new(binding, here),
+            Self::Keep => match before {
+                // Process IDs from another boot or time namespace are not valid here.
+                Slot::Present(lock) if lock.written_here => lock.bound.clone(),
+                _ => None,
+            },
+        }
+    }
 }
 
 const SELECT: &str = concat!("SELECT ", columns!(), " FROM lock WHERE name = ?1");
@@ -41,7 +63,8 @@ const UPDATE: &str = "UPDATE lock SET kind = ?1, held = ?2, token = ?3, fencing_
 impl Transaction<'_> {
     /// Loads a name with all of its shares.
     pub(crate) fn load(&self, name: &LockName) -> rusqlite::Result<Slot> {
-        self.complete(name, self.load_row(name)?)
+        let slot = self.load_row(name)?;
+        self.complete(name, slot)
     }
 
     /// Loads a name without its shares.
@@ -59,6 +82,7 @@ impl Transaction<'_> {
         if lock.record.crowd.is_none() {
             return Ok(slot);
         }
+
         let Some(shares) = share::all(self, name)? else {
             return Ok(Slot::Foreign(ForeignKind::Unreadable));
         };
@@ -76,31 +100,6 @@ impl Transaction<'_> {
         waiting: u32,
         handed: &[(Token, Option<Bound>)],
     ) -> rusqlite::Result<()> {
-        let bound = match (record.state, rebind, before) {
-            (RecordState::Free | RecordState::Shared, ..) => None,
-            (RecordState::Held | RecordState::Reserved, Rebind::As(bound), _) => bound.cloned(),
-            (RecordState::Held | RecordState::Reserved, Rebind::To(binding), _) => {
-                Bound::new(binding, self.here)
-            }
-            (
-                RecordState::Held | RecordState::Reserved,
-                Rebind::Keep,
-                Slot::Present(LockRow { bound, written_here, .. }),
-            ) => {
-                // Process IDs from another boot or time namespace are not valid here.
-                bound.clone().filter(|_| *written_here)
-            }
-            (RecordState::Held | RecordState::Reserved, Rebind::Keep, _) => None,
-        };
-        // A free lock uses neither field. These values preserve the row's length, so that a release
-        // overwrites it in place and needs no free space, even for a long row.
-        let (first_fence, listener) = match (record.state, before) {
-            (RecordState::Free, Slot::Present(before)) => {
-                (record.fencing_token, before.record.listener)
-            }
-            _ => (record.first_fence, record.listener),
-        };
-        let is_new = matches!(before, Slot::Absent);
         let known = match before {
             Slot::Present(lock) if lock.record.crowd.is_some() => lock.shares.as_slice(),
             _ => {
@@ -111,19 +110,54 @@ impl Transaction<'_> {
                 &[]
             }
         };
+
         // Delete before writing, so that a release succeeds on a full file.
         share::remove_missing(self, name, known, record.crowd.as_ref())?;
+        self.save_row(name, before, record, rebind, waiting)?;
+        share::save(self, name, known, handed, record.crowd.as_ref())?;
+
+        if matches!(before, Slot::Absent) {
+            self.made.set(self.made.get() + 1);
+        }
+        Ok(())
+    }
+
+    /// Writes a record without its shares.
+    fn save_row(
+        &self,
+        name: &LockName,
+        before: &Slot,
+        record: &Record,
+        rebind: Rebind<'_>,
+        waiting: u32,
+    ) -> rusqlite::Result<()> {
+        let bound = rebind.resolve(record.state, before, self.here);
+
+        // A free lock uses neither field. These values preserve the row's length, so that a release
+        // overwrites it in place and needs no free space, even for a long row.
+        let (first_fence, listener) = match (record.state, before) {
+            (RecordState::Free, Slot::Present(before)) => {
+                (record.fencing_token, before.record.listener)
+            }
+            _ => (record.first_fence, record.listener),
+        };
+
         let unloaded = match before {
             Slot::Present(lock) => lock.unloaded,
             _ => None,
         };
         // The sweep reads only this row, so its expiry must cover every share.
-        let end = unloaded.map_or(record.end, |unloaded| record.end.max(unloaded.end));
+        let end = match unloaded {
+            Some(unloaded) => record.end.max(unloaded.end),
+            None => record.end,
+        };
         let crowd = record
             .crowd
             .as_ref()
             .map(|crowd| mode::crowd_column(crowd, tally::after_save(crowd, unloaded)));
         let left = end.saturating_since(self.now.lease);
+
+        let is_new = matches!(before, Slot::Absent);
         let mut statement = self.sql.prepare_cached(if is_new { INSERT } else { UPDATE })?;
         let values = params![
             kind_column(record.kind),
@@ -151,8 +185,6 @@ impl Transaction<'_> {
         // An update omits `sweep_at_us`, so its index is not touched.
         let values = if is_new { values } else { &values[..values.len() - 1] };
         statement.execute(values)?;
-        share::save(self, name, known, handed, record.crowd.as_ref())?;
-        self.made.set(self.made.get() + usize::from(is_new));
         Ok(())
     }
 

@@ -17,6 +17,7 @@ pub(crate) fn mode_column(mode: &Mode) -> Option<Vec<u8>> {
         bytes.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         bytes
     };
+
     match mode {
         Mode::Shared => Some(vec![SHARED]),
         Mode::Owned(owner) => Some([&[OWNED], owner.as_bytes()].concat()),
@@ -36,6 +37,7 @@ pub(crate) fn mode(column: Option<&[u8]>) -> Option<Mode> {
         let bytes = rest.get(4 * index..4 * index + 4)?;
         Some(u32::from_be_bytes(bytes.try_into().ok()?))
     };
+
     match tag {
         ALONE => Some(Mode::Exclusive),
         SHARED => Some(Mode::Shared),
@@ -58,15 +60,17 @@ const MEETING: u8 = 6;
 
 /// Encodes the `crowd` column: the limit, owner, tally and spent tokens, but not the shares.
 pub(crate) fn crowd_column(crowd: &SharedHolders, tally: Tally) -> Vec<u8> {
-    let owner = crowd.owner.as_ref().map_or(&[][..], Owner::as_bytes);
+    let owner = crowd.owner.as_ref().map(Owner::as_bytes).unwrap_or_default();
     let mut bytes = crowd.limit.unwrap_or(0).to_be_bytes().to_vec();
     bytes.push(u8::try_from(owner.len()).unwrap_or(0));
     bytes.push(u8::try_from(crowd.spent.len()).unwrap_or(0));
     bytes.extend_from_slice(owner);
+
     if bytes.len() <= TALLY_FROM {
         bytes.resize(TALLY_FROM, 0);
         bytes.extend_from_slice(tally.encode().as_flattened());
     }
+
     bytes.resize(SPENT_FROM, 0);
     bytes.extend(crowd.spent.iter().flat_map(|token| *token.as_bytes()));
     bytes.resize(CROWD_BYTES, 0);
@@ -78,20 +82,31 @@ pub(crate) fn crowd(column: &[u8]) -> Option<(SharedHolders, Option<Tally>)> {
     let column: &[u8; CROWD_BYTES] = column.try_into().ok()?;
     let (limit, rest) = column.split_first_chunk::<4>()?;
     let [owner_length, spent_length, ..] = *rest else { return None };
-    let owner = column.get(6..SPENT_FROM)?.get(..usize::from(owner_length))?;
+    let owner = column.get(OWNER_FROM..SPENT_FROM)?.get(..usize::from(owner_length))?;
     let (spent, _) = column.get(SPENT_FROM..)?.as_chunks::<{ Token::BYTES }>();
     let spent = spent.get(..usize::from(spent_length))?;
-    let limit = Some(u32::from_be_bytes(*limit)).filter(|&limit| limit > 0);
+
+    let limit = match u32::from_be_bytes(*limit) {
+        0 => None,
+        limit => Some(limit),
+    };
     let mut crowd = SharedHolders { limit, ..SharedHolders::default() };
     if !owner.is_empty() {
         crowd.owner = Some(Owner::new(owner).ok()?);
     }
     crowd.spent = spent.iter().map(|bytes| Token::from_bytes(*bytes)).collect();
-    let tally = column[TALLY_FROM..].first_chunk().filter(|_| 6 + owner.len() <= TALLY_FROM);
-    Some((crowd, tally.and_then(Tally::decode)))
+
+    let has_room_for_tally = OWNER_FROM + owner.len() <= TALLY_FROM;
+    let tally = if has_room_for_tally {
+        column[TALLY_FROM..].first_chunk().and_then(Tally::decode)
+    } else {
+        None
+    };
+    Some((crowd, tally))
 }
 
-const SPENT_FROM: usize = 6 + Owner::MAX_BYTES;
+const OWNER_FROM: usize = 6;
+const SPENT_FROM: usize = OWNER_FROM + Owner::MAX_BYTES;
 const TALLY_FROM: usize = SPENT_FROM - Tally::BYTES;
 const CROWD_BYTES: usize = SPENT_FROM + SharedHolders::MAX_SPENT * Token::BYTES;
 

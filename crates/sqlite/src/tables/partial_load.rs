@@ -41,11 +41,13 @@ impl Transaction<'_> {
         purpose: Purpose<'_>,
     ) -> Result<Slot> {
         let mut slot = self.load_row(name)?;
-        if let Slot::Present(lock) = &mut slot
-            && self.load_sample(name, lock, token, purpose)?
-        {
-            return Ok(slot);
+        if let Slot::Present(lock) = &mut slot {
+            let is_enough = self.load_sample(name, lock, token, purpose)?;
+            if is_enough {
+                return Ok(slot);
+            }
         }
+
         self.complete(name, slot)
     }
 
@@ -59,19 +61,20 @@ impl Transaction<'_> {
     ) -> Result<bool> {
         let (Some(crowd), Some(tally)) = (&lock.record.crowd, lock.tally) else { return Ok(false) };
         // The steps of a latch share one expiry, so an operation changes them all.
-        if !matches!(lock.record.kind, Kind::Lock | Kind::Semaphore)
-            || tally.shares <= share::MAX_SAMPLE
-        {
+        let has_separate_leases = matches!(lock.record.kind, Kind::Lock | Kind::Semaphore);
+        if !has_separate_leases || tally.shares <= share::MAX_SAMPLE {
             return Ok(false);
         }
+
         // A file with a size limit gets no index, because renewals must not need space.
-        if matches!(purpose, Purpose::Acquire(_)) && tally.shares >= INDEXED_FROM && !self.is_capped
-        {
+        let needs_indexes = tally.shares >= INDEXED_FROM && !self.is_capped;
+        if needs_indexes && matches!(purpose, Purpose::Acquire(_)) {
             share::create_indexes(self)?;
         }
         if !matches!(purpose, Purpose::Renew) && may_reach_max_shares(crowd, tally, lock.waiting) {
             return Ok(false);
         }
+
         let Some(mut shares) = share::sample(self, name, token)? else { return Ok(false) };
         let others = shares.iter().filter(|share| share.token != token);
         let Some(last_end) = others.map(|share| share.end).max() else { return Ok(false) };
@@ -79,13 +82,15 @@ impl Transaction<'_> {
         if shares.iter().any(|share| share.end <= self.now.lease) {
             return Ok(false);
         }
-        if let Purpose::Acquire(request) = purpose
-            && shares.iter().all(|share| share.token != token)
-            && !(lock.waiting == 0 && has_room(crowd, tally, &request.mode))
-            && !self.waits_behind_another(name, lock, request)?
-        {
-            return Ok(false);
+
+        if let Purpose::Acquire(request) = purpose {
+            let is_holder = shares.iter().any(|share| share.token == token);
+            let enters_at_once = lock.waiting == 0 && has_room(crowd, tally, &request.mode);
+            if !is_holder && !enters_at_once && !self.waits_behind_another(name, lock, request)? {
+                return Ok(false);
+            }
         }
+
         let unloaded = Unloaded { stand_in: rt::fresh_token(), tally: rest, end: lock.record.end };
         shares.push(unloaded.to_share(last_end));
         lock.unloaded = Some(unloaded);
@@ -102,6 +107,7 @@ impl Transaction<'_> {
         if lock.waiting == 0 || request.place.is_none() {
             return Ok(false);
         }
+
         let head = queue_entry::first(self, name)?.and_then(|stored| stored.place);
         Ok(head.is_some_and(|head| head.token != request.token && !head.is_expired(self.now.lease)))
     }
@@ -109,10 +115,12 @@ impl Transaction<'_> {
 
 /// Corrects the number of holders in a reply, in which the stand-in counts as one.
 pub(crate) fn count_unloaded(answer: &mut Acquired, slots: &[(&LockName, Slot)]) {
-    if let Acquired::Busy(busy) | Acquired::Queued(Queued { busy, .. }) = answer
-        && let Some(sharing) = &mut busy.holder.sharing
-        && let Some((_, Slot::Present(LockRow { unloaded: Some(unloaded), .. }))) =
-            slots.iter().find(|(name, _)| **name == busy.name)
+    let (Acquired::Busy(busy) | Acquired::Queued(Queued { busy, .. })) = answer else { return };
+    let Some(sharing) = &mut busy.holder.sharing else { return };
+    let Some((_, slot)) = slots.iter().find(|(name, _)| **name == busy.name) else { return };
+
+    if let Slot::Present(lock) = slot
+        && let Some(unloaded) = &lock.unloaded
     {
         sharing.holders = (sharing.holders + unloaded.tally.shares).saturating_sub(1);
     }

@@ -60,7 +60,10 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
 
     /// Returns the saved SQLite error, if any.
     pub(crate) fn check(&mut self) -> Result<()> {
-        self.failed.take().map_or(Ok(()), Err)
+        match self.failed.take() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Returns the current number of waiters.
@@ -70,9 +73,9 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
 
     /// Returns the binding of the lease handed to this token, or `None` if there was no hand-off.
     pub(crate) fn handed(&self, index: usize, to: Option<Token>) -> Option<Option<&Bound>> {
-        let handed = self.queues[index].handed.iter();
-        let mut to_it = handed.filter(|(token, _)| Some(*token) == to);
-        to_it.next_back().map(|(_, bound)| bound.as_ref())
+        let handed = &self.queues[index].handed;
+        let (_, bound) = handed.iter().rfind(|(token, _)| Some(*token) == to)?;
+        Some(bound.as_ref())
     }
 
     /// Returns all hand-offs of this transaction for one name.
@@ -85,6 +88,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         if self.failed.is_some() {
             return otherwise;
         }
+
         match step(self) {
             Ok(answer) => answer,
             Err(error) => {
@@ -106,10 +110,12 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
                 queue.head = Some((place.token, stored.bound));
                 return Ok(Some(place));
             }
+
             if self.gone == MAX_GONE {
                 break;
             }
             self.gone += 1;
+
             if let Some(listener) = stored.listener {
                 // This also removes its socket, unless other waiters share it.
                 let _ = self.transaction.folder.probe(listener);
@@ -123,13 +129,15 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
 
     fn read_all(&mut self, index: usize) -> Result<Vec<QueueEntry>> {
         let queue = &mut self.queues[index];
-        let (mut all, mut seen) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut seen = Vec::new();
         for stored in queue_entry::all(self.transaction, queue.name)? {
             if let Some(place) = stored.place {
                 seen.push((place.token, stored.bound));
                 all.push(place);
             }
         }
+
         queue.seen = seen;
         Ok(all)
     }
@@ -140,6 +148,7 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
         let Some(stored) = queue_entry::find(self.transaction, queue.name, token)? else {
             return Ok(false);
         };
+
         let position = queue_entry::position(self.transaction, queue.name, stored.number)?;
         queue.found = Some((token, Some((stored.number, position))));
         // An entry that looks dead counts as absent, but `write` reuses its row and position.
@@ -155,11 +164,13 @@ impl<'t, 'c> WaitQueues<'t, 'c> {
                 self.queues[index].found.take().and_then(|(_, known)| known)
             }
         };
+
         let queue = &mut self.queues[index];
         if let Some((number, position)) = known {
             queue_entry::write(self.transaction, queue.name, Some(number), place)?;
             return Ok(position);
         }
+
         if queue.waiting == 0 {
             queue_entry::clear(self.transaction, queue.name)?;
         }
@@ -203,11 +214,14 @@ impl QueueStorage for WaitQueues<'_, '_> {
         if self.queues[index].waiting == 0 {
             return false;
         }
+
         self.tried(false, |queues| {
             let queue = &mut queues.queues[index];
             let was_there = queue_entry::remove_token(queues.transaction, queue.name, token)?;
             queue.found = None;
-            queue.waiting -= u32::from(was_there);
+            if was_there {
+                queue.waiting -= 1;
+            }
             Ok(was_there)
         })
     }
@@ -216,15 +230,17 @@ impl QueueStorage for WaitQueues<'_, '_> {
         let queue = &mut self.queues[index];
         if let Some(listener) = place.listener {
             let offer = Some(PassOn::new(queue.name, place.token, place.retain));
-            if self.transaction.notify(Notification { listener, wakeup, offer }) == Delivery::Nobody
-            {
+            let delivery = self.transaction.notify(Notification { listener, wakeup, offer });
+            if delivery == Delivery::Nobody {
                 return Delivery::Nobody;
             }
         }
-        match queue.seen.iter().find(|(token, _)| *token == place.token) {
-            Some(seen) => queue.handed.push(seen.clone()),
-            None => queue.handed.extend(queue.head.clone().filter(|(t, _)| *t == place.token)),
+
+        let mut known = queue.seen.iter().chain(&queue.head);
+        if let Some(waiter) = known.find(|(token, _)| *token == place.token) {
+            queue.handed.push(waiter.clone());
         }
+
         // A waiter without a listener polls.
         Delivery::Perhaps
     }

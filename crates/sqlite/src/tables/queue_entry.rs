@@ -123,12 +123,14 @@ pub(crate) fn write(
     number: Option<i64>,
     place: &QueueEntry,
 ) -> rusqlite::Result<()> {
-    let (here, now) = (transaction.here, transaction.now);
+    let here = transaction.here;
+    let now = transaction.now;
     let bound = Bound::new(&place.binding, here);
     // `seen` is on this process's clock: it comes from this transaction, or `of` converted it.
     let ago = now.lease.saturating_since(place.seen);
     let wall_seen = minus(now.wall, ago);
     let millis = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+
     let mut statement =
         transaction.sql.prepare_cached(if number.is_some() { UPDATE } else { INSERT })?;
     let common = params![
@@ -150,6 +152,7 @@ pub(crate) fn write(
         bound.as_ref().and_then(|bound| bound.pid_namespace),
         mode_column(&place.mode),
     ];
+
     let name = name.as_bytes();
     let last: &dyn rusqlite::ToSql = match &number {
         Some(number) => number,
@@ -172,7 +175,8 @@ pub(crate) fn remove_token(
 ) -> rusqlite::Result<bool> {
     let mut delete =
         transaction.sql.prepare_cached("DELETE FROM place WHERE token = ?1 AND name = ?2")?;
-    Ok(delete.execute(params![token.as_bytes(), name.as_bytes()])? > 0)
+    let removed = delete.execute(params![token.as_bytes(), name.as_bytes()])?;
+    Ok(removed > 0)
 }
 
 /// Removes orphaned entries from a queue that the lock's row records as empty. They remain if
@@ -196,11 +200,13 @@ pub(crate) fn clear_queue(
         return Ok(true);
     }
     let Ok(name) = LockName::new(name) else { return Ok(false) };
+
     for _ in 0..CLEARED_AT_ONCE {
         let Some(stored) = first(transaction, &name)? else { return Ok(true) };
         if stored.place.is_some_and(|place| !place.is_expired(transaction.now.lease)) {
             break;
         }
+
         remove(transaction, stored.number)?;
         let mut count = transaction
             .sql
@@ -213,13 +219,14 @@ pub(crate) fn clear_queue(
 impl Stored {
     fn of(row: &SqlRow<'_>, transaction: &Transaction<'_>) -> rusqlite::Result<Self> {
         let number = row.get(17)?;
-        let (here, now) = (transaction.here, transaction.now);
-        let Some((place, bound)) = read(row, here, now) else {
+        let Some((place, bound)) = read(row, transaction.here, transaction.now) else {
             return Ok(Self { number, place: None, bound: None, listener: None });
         };
-        let is_gone = bound.as_ref().is_some_and(|bound| bound.is_gone(here));
+
+        let is_gone = bound.as_ref().is_some_and(|bound| bound.is_gone(transaction.here));
         let listener = place.listener;
-        Ok(Self { number, place: Some(place).filter(|_| !is_gone), bound, listener })
+        let place = if is_gone { None } else { Some(place) };
+        Ok(Self { number, place, bound, listener })
     }
 }
 
@@ -232,14 +239,21 @@ fn read(
     if blob(row, 6)?? != here.boot.as_slice() {
         return None;
     }
+
     let same_clock = integer(row, 7)?? == to_column(here.time_namespace);
     let seen = if same_clock {
         time(row, 4)?
     } else {
-        minus(now.lease, now.wall.saturating_since(time(row, 5)?))
+        let ago = now.wall.saturating_since(time(row, 5)?);
+        minus(now.lease, ago)
     };
-    // Process start times are relative to the reader's time namespace.
-    let bound = bound(row, 14, 15)?.filter(|_| same_clock);
+
+    let mut bound = bound(row, 14, 15)?;
+    if !same_clock {
+        // Process start times are relative to the reader's time namespace.
+        bound = None;
+    }
+
     let unsigned = |index| u64::try_from(integer(row, index)??).ok();
     let place = QueueEntry {
         token: Token::from_bytes(blob(row, 0)??.try_into().ok()?),

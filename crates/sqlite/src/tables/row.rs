@@ -26,6 +26,11 @@ pub(crate) fn kind_column(kind: Kind) -> &'static str {
     }
 }
 
+/// Decodes the output of [`kind_column`].
+fn parse_kind(column: &str) -> Option<Kind> {
+    Kind::ALL.into_iter().find(|&kind| kind_column(kind) == column)
+}
+
 /// The columns in the order of [`Stored::read`].
 macro_rules! columns {
     () => {
@@ -101,6 +106,7 @@ impl Bound {
         if processes.is_empty() {
             return None;
         }
+
         let mut bytes = Vec::with_capacity(processes.len() * PROCESS_BYTES);
         for process in processes {
             bytes.extend_from_slice(&process.pid.to_be_bytes());
@@ -119,13 +125,16 @@ impl Bound {
     pub(crate) fn is_gone(&self, here: &Surroundings) -> bool {
         let comparable =
             self.pid_namespace.is_some() && self.pid_namespace == here.pid_namespace.map(to_column);
+        if !comparable {
+            return false;
+        }
+
         let (processes, rest) = self.processes.as_chunks::<PROCESS_BYTES>();
-        comparable
-            && rest.is_empty()
-            && !processes.is_empty()
-            && processes
-                .iter()
-                .all(|process| here.presence(read_process(process)) == Presence::Gone)
+        if processes.is_empty() || !rest.is_empty() {
+            return false;
+        }
+
+        processes.iter().all(|process| here.presence(read_process(process)) == Presence::Gone)
     }
 }
 
@@ -140,14 +149,14 @@ impl Slot {
         let Some(stored) = Stored::read(row) else {
             return Self::Foreign(ForeignKind::Unreadable);
         };
-        let known = Kind::ALL.into_iter().any(|kind| kind_column(kind) == stored.kind);
-        let foreign = (!known).then(|| ForeignKind::Kind(stored.kind.into()));
+
+        let kind = stored.kind;
         let lock = stored.into_lock_row(here, now);
-        match foreign {
-            // A lock of an unknown kind blocks the name only until it expires.
-            Some(kind) if lock.record.is_live(now) => Self::Foreign(kind),
-            _ => Self::Present(lock),
+        // A lock of an unknown kind blocks the name only until it expires.
+        if parse_kind(kind).is_none() && lock.record.is_live(now) {
+            return Self::Foreign(ForeignKind::Kind(kind.into()));
         }
+        Self::Present(lock)
     }
 }
 
@@ -177,26 +186,38 @@ impl<'r> Stored<'r> {
         };
         let kind: &str = row.get_ref(0).ok()?.as_str().ok()?;
         let (crowd, tally) = match blob(row, 18)? {
-            None => None,
-            Some(bytes) => Some(mode::crowd(bytes)?),
-        }
-        .unzip();
-        let record = Record {
-            kind: Kind::ALL.into_iter().find(|k| kind_column(*k) == kind).unwrap_or_default(),
+            None => (None, None),
+            Some(bytes) => {
+                let (crowd, tally) = mode::crowd(bytes)?;
+                (Some(crowd), tally)
+            }
+        };
+
+        let mut record = Record {
+            kind: parse_kind(kind).unwrap_or_default(),
             state,
             token,
             fencing_token: fencing_token(row, 3)?,
             fence_by_token: integer(row, 4)?? != 0,
-            first_fence: fencing_token(row, 13)?.filter(|_| state != RecordState::Free),
-            listener: listener(row, 14)?.filter(|_| state != RecordState::Free),
+            first_fence: fencing_token(row, 13)?,
+            listener: listener(row, 14)?,
             revoked: integer(row, 15)?? != 0,
             unattended: integer(row, 16)?? != 0,
             end: time(row, 5)?,
             forget_at: time(row, 9)?,
             metadata: Metadata::new(blob(row, 10)??).ok()?,
-            // A version without shared locks leaves a stale `crowd` when it writes its own lease.
-            crowd: crowd.filter(|_| !matches!(state, RecordState::Held | RecordState::Reserved)),
+            crowd,
         };
+        match state {
+            RecordState::Free => {
+                record.first_fence = None;
+                record.listener = None;
+            }
+            // A version without shared locks leaves a stale `crowd` when it writes its own lease.
+            RecordState::Held | RecordState::Reserved => record.crowd = None,
+            RecordState::Shared => {}
+        }
+
         Some(Self {
             kind,
             record,
@@ -205,7 +226,7 @@ impl<'r> Stored<'r> {
             time_namespace: integer(row, 8)??,
             bound: bound(row, 11, 12)?,
             waiting: u32::try_from(integer(row, 17)??).ok()?,
-            tally: tally.flatten(),
+            tally,
         })
     }
 
@@ -213,16 +234,21 @@ impl<'r> Stored<'r> {
         let Self { mut record, bound, waiting, tally, .. } = self;
         let written_here = self.boot == here.boot.as_slice()
             && self.time_namespace == to_column(here.time_namespace);
+
         if written_here {
             // Process start times are relative to the reader's time namespace, so they are
             // comparable only in this case.
-            let gone = |bound: &Bound| record.is_live(now) && bound.is_gone(here);
-            if bound.as_ref().is_some_and(gone) {
+            if let Some(bound) = &bound
+                && record.is_live(now)
+                && bound.is_gone(here)
+            {
                 record.end = record.end.min(now.lease);
             }
         } else {
-            record.end = now.lease.saturating_add(self.wall_end.saturating_since(now.wall));
+            let left = self.wall_end.saturating_since(now.wall);
+            record.end = now.lease.saturating_add(left);
         }
+
         LockRow { record, bound, written_here, waiting, shares: Vec::new(), tally, unloaded: None }
     }
 }
@@ -255,10 +281,10 @@ pub(crate) fn bound(
 
 /// Reads a nullable fencing token.
 pub(crate) fn fencing_token(row: &SqlRow<'_>, index: usize) -> Option<Option<FencingToken>> {
-    match integer(row, index)? {
-        None => Some(None),
-        Some(number) => Some(Some(FencingToken::new(u64::try_from(number).ok()?).ok()?)),
-    }
+    let Some(number) = integer(row, index)? else { return Some(None) };
+    let number = u64::try_from(number).ok()?;
+    let token = FencingToken::new(number).ok()?;
+    Some(Some(token))
 }
 
 /// Reads a nullable listener ID, reinterpreting the signed column as unsigned.

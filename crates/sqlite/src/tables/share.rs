@@ -87,7 +87,10 @@ pub(crate) fn sample(
 
 /// Creates the indexes that keep [`sample`] from scanning, unless they exist.
 pub(crate) fn create_indexes(transaction: &Transaction<'_>) -> rusqlite::Result<()> {
-    INDEXES.iter().try_for_each(|sql| transaction.sql.prepare_cached(sql)?.execute([]).map(|_| ()))
+    for index in INDEXES {
+        transaction.sql.prepare_cached(index)?.execute([])?;
+    }
+    Ok(())
 }
 
 fn select(
@@ -96,11 +99,13 @@ fn select(
     values: impl Params,
 ) -> rusqlite::Result<Option<Vec<Share>>> {
     let mut select = transaction.sql.prepare_cached(query)?;
+
     // Check each process once: it may hold many shares, and a check costs more than a row.
     let mut gone: HashMap<Bound, bool> = HashMap::new();
     let mut is_gone = |bound: &Bound| {
         *gone.entry(bound.clone()).or_insert_with(|| bound.is_gone(transaction.here))
     };
+
     let rows = select
         .query_map(values, |row| Ok(read(row, transaction.here, transaction.now, &mut is_gone)))?;
     rows.collect()
@@ -115,8 +120,10 @@ pub(crate) fn remove_missing(
 ) -> rusqlite::Result<()> {
     let kept: HashSet<_> =
         crowd.iter().flat_map(|crowd| &crowd.shares).map(|share| share.token).collect();
-    for old in known.iter().filter(|old| !kept.contains(&old.token)) {
-        remove(transaction, name, old.token)?;
+    for old in known {
+        if !kept.contains(&old.token) {
+            remove(transaction, name, old.token)?;
+        }
     }
     Ok(())
 }
@@ -130,9 +137,10 @@ pub(crate) fn save(
     handed: &[(Token, Option<Bound>)],
     crowd: Option<&SharedHolders>,
 ) -> rusqlite::Result<()> {
-    let shares = crowd.map_or(&[][..], |crowd| &crowd.shares);
+    let Some(crowd) = crowd else { return Ok(()) };
     let known: HashMap<_, _> = known.iter().map(|share| (share.token, share)).collect();
-    for share in shares {
+
+    for share in &crowd.shares {
         let before = known.get(&share.token).copied();
         if before == Some(share) {
             continue;
@@ -141,6 +149,7 @@ pub(crate) fn save(
             update(transaction, name, share)?;
             continue;
         }
+
         let bound = match handed.iter().rfind(|(token, _)| *token == share.token) {
             Some((_, bound)) if share.binding != Binding::Unbound => bound.clone(),
             _ => Bound::new(&share.binding, transaction.here),
@@ -167,23 +176,23 @@ fn remove(transaction: &Transaction<'_>, name: &LockName, token: Token) -> rusql
 fn update(transaction: &Transaction<'_>, name: &LockName, share: &Share) -> rusqlite::Result<()> {
     let now = transaction.now;
     let wall_end = now.wall.saturating_add(share.end.saturating_since(now.lease));
+
     let mut statement = transaction.sql.prepare_cached(UPDATE)?;
-    statement
-        .execute(params![
-            share.fencing_token.map(|token| to_column(token.as_u64())),
-            share.weight,
-            to_column(share.end.as_micros()),
-            to_column(wall_end.as_micros()),
-            transaction.here.boot.as_slice(),
-            to_column(transaction.here.time_namespace),
-            share.listener.map(listener_column),
-            share.revoked,
-            share.unattended,
-            share.metadata.as_bytes(),
-            name.as_bytes(),
-            share.token.as_bytes(),
-        ])
-        .map(|_| ())
+    statement.execute(params![
+        share.fencing_token.map(|token| to_column(token.as_u64())),
+        share.weight,
+        to_column(share.end.as_micros()),
+        to_column(wall_end.as_micros()),
+        transaction.here.boot.as_slice(),
+        to_column(transaction.here.time_namespace),
+        share.listener.map(listener_column),
+        share.revoked,
+        share.unattended,
+        share.metadata.as_bytes(),
+        name.as_bytes(),
+        share.token.as_bytes(),
+    ])?;
+    Ok(())
 }
 
 fn write(
@@ -192,27 +201,28 @@ fn write(
     share: &Share,
     bound: Option<&Bound>,
 ) -> rusqlite::Result<()> {
-    let (here, now) = (transaction.here, transaction.now);
+    let here = transaction.here;
+    let now = transaction.now;
     let wall_end = now.wall.saturating_add(share.end.saturating_since(now.lease));
+
     let mut statement = transaction.sql.prepare_cached(WRITE)?;
-    statement
-        .execute(params![
-            share.token.as_bytes(),
-            share.fencing_token.map(|token| to_column(token.as_u64())),
-            share.weight,
-            to_column(share.end.as_micros()),
-            to_column(wall_end.as_micros()),
-            here.boot.as_slice(),
-            to_column(here.time_namespace),
-            share.listener.map(listener_column),
-            share.revoked,
-            share.unattended,
-            share.metadata.as_bytes(),
-            bound.map(|bound| bound.processes.as_slice()),
-            bound.and_then(|bound| bound.pid_namespace),
-            name.as_bytes(),
-        ])
-        .map(|_| ())
+    statement.execute(params![
+        share.token.as_bytes(),
+        share.fencing_token.map(|token| to_column(token.as_u64())),
+        share.weight,
+        to_column(share.end.as_micros()),
+        to_column(wall_end.as_micros()),
+        here.boot.as_slice(),
+        to_column(here.time_namespace),
+        share.listener.map(listener_column),
+        share.revoked,
+        share.unattended,
+        share.metadata.as_bytes(),
+        bound.map(|bound| bound.processes.as_slice()),
+        bound.and_then(|bound| bound.pid_namespace),
+        name.as_bytes(),
+    ])?;
+    Ok(())
 }
 
 fn read(
@@ -229,11 +239,16 @@ fn read(
     } else {
         now.lease.saturating_add(wall_end.saturating_since(now.wall))
     };
-    // Process IDs from another boot or time namespace are not valid here.
-    let bound = bound(row, 11, 12)?.filter(|_| written_here);
+
+    let mut bound = bound(row, 11, 12)?;
+    if !written_here {
+        // Process IDs from another boot or time namespace are not valid here.
+        bound = None;
+    }
     if end > now.lease && bound.as_ref().is_some_and(is_gone) {
         end = now.lease;
     }
+
     Some(Share {
         token: Token::from_bytes(blob(row, 0)??.try_into().ok()?),
         fencing_token: fencing_token(row, 1)?,

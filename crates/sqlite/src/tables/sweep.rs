@@ -35,40 +35,51 @@ pub(crate) fn next_look(forget_at: StoreTime, now: StoreNow) -> i64 {
 
 /// Sweeps a few rows that are due.
 pub(crate) fn after_grant(transaction: &Transaction<'_>) -> rusqlite::Result<()> {
-    let now = transaction.now;
     // If no row was inserted, sweep only occasionally, to remove older rows.
-    let limit = match transaction.made.get() {
-        0 if !rt::chance().is_multiple_of(ONE_GRANT_IN) => return Ok(()),
-        made => made.max(1).saturating_mul(ROWS_EACH),
-    };
-    let due = due(transaction, limit)?;
-    for (name, slot) in due {
-        match slot {
-            // Never delete a lock that has waiters.
-            Slot::Present(lock)
-                if lock.record.is_forgotten(now)
-                    && queue_entry::clear_queue(transaction, &name, lock.waiting)? =>
-            {
-                let mut delete =
-                    transaction.sql.prepare_cached("DELETE FROM lock WHERE name = ?1")?;
-                delete.execute([&name])?;
-                if lock.record.crowd.is_some() {
-                    share::clear(transaction, &name)?;
-                }
-            }
-            other => {
-                let forget_at = match other {
-                    Slot::Present(lock) => lock.record.forget_at,
-                    // Foreign rows are never deleted.
-                    Slot::Foreign(_) | Slot::Absent => StoreTime::from_micros(u64::MAX),
-                };
-                let mut later = transaction
-                    .sql
-                    .prepare_cached("UPDATE lock SET sweep_at_us = ?1 WHERE name = ?2")?;
-                later.execute(params![next_look(forget_at, now), name])?;
-            }
-        }
+    let made = transaction.made.get();
+    if made == 0 && !rt::chance().is_multiple_of(ONE_GRANT_IN) {
+        return Ok(());
     }
+
+    let limit = made.max(1).saturating_mul(ROWS_EACH);
+    for (name, slot) in due(transaction, limit)? {
+        sweep_row(transaction, &name, &slot)?;
+    }
+    Ok(())
+}
+
+/// Deletes a row that is due, or schedules its next check.
+fn sweep_row(transaction: &Transaction<'_>, name: &[u8], slot: &Slot) -> rusqlite::Result<()> {
+    let Slot::Present(lock) = slot else {
+        // Foreign rows are never deleted.
+        return postpone(transaction, name, StoreTime::from_micros(u64::MAX));
+    };
+    if !lock.record.is_forgotten(transaction.now) {
+        return postpone(transaction, name, lock.record.forget_at);
+    }
+
+    // Never delete a lock that has waiters.
+    let is_queue_empty = queue_entry::clear_queue(transaction, name, lock.waiting)?;
+    if !is_queue_empty {
+        return postpone(transaction, name, lock.record.forget_at);
+    }
+
+    let mut delete = transaction.sql.prepare_cached("DELETE FROM lock WHERE name = ?1")?;
+    delete.execute([name])?;
+    if lock.record.crowd.is_some() {
+        share::clear(transaction, name)?;
+    }
+    Ok(())
+}
+
+fn postpone(
+    transaction: &Transaction<'_>,
+    name: &[u8],
+    forget_at: StoreTime,
+) -> rusqlite::Result<()> {
+    let mut update =
+        transaction.sql.prepare_cached("UPDATE lock SET sweep_at_us = ?1 WHERE name = ?2")?;
+    update.execute(params![next_look(forget_at, transaction.now), name])?;
     Ok(())
 }
 
@@ -80,6 +91,7 @@ fn due(transaction: &Transaction<'_>, limit: usize) -> rusqlite::Result<Vec<(Vec
     ))?;
     let wall = to_column(transaction.now.wall.as_micros());
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+
     let rows = select.query_map([wall, limit], |row| {
         Ok((row.get(NAME)?, Slot::of(row, transaction.here, transaction.now)))
     })?;

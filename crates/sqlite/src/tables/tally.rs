@@ -17,23 +17,29 @@ pub(crate) struct Tally {
 impl Tally {
     pub(crate) const BYTES: usize = 16;
 
-    pub(crate) fn plus(self, share: &Share) -> Self {
-        Self {
-            shares: self.shares.saturating_add(1),
-            weight: self.weight.saturating_add(share.weight),
-            revoked: self.revoked.saturating_add(share.revoked.into()),
-            attended: self.attended.saturating_add((!share.unattended).into()),
+    pub(crate) fn plus(mut self, share: &Share) -> Self {
+        self.shares = self.shares.saturating_add(1);
+        self.weight = self.weight.saturating_add(share.weight);
+        if share.revoked {
+            self.revoked = self.revoked.saturating_add(1);
         }
+        if !share.unattended {
+            self.attended = self.attended.saturating_add(1);
+        }
+        self
     }
 
     /// Returns `None` if the tally cannot include this share.
-    pub(crate) fn minus(self, share: &Share) -> Option<Self> {
-        Some(Self {
-            shares: self.shares.checked_sub(1)?,
-            weight: self.weight.checked_sub(share.weight)?,
-            revoked: self.revoked.checked_sub(share.revoked.into())?,
-            attended: self.attended.checked_sub((!share.unattended).into())?,
-        })
+    pub(crate) fn minus(mut self, share: &Share) -> Option<Self> {
+        self.shares = self.shares.checked_sub(1)?;
+        self.weight = self.weight.checked_sub(share.weight)?;
+        if share.revoked {
+            self.revoked = self.revoked.checked_sub(1)?;
+        }
+        if !share.unattended {
+            self.attended = self.attended.checked_sub(1)?;
+        }
+        Some(self)
     }
 
     pub(crate) fn encode(self) -> [[u8; 4]; 4] {
@@ -44,7 +50,10 @@ impl Tally {
     pub(crate) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
         let fields: [[u8; 4]; 4] = bytes.as_chunks().0.try_into().ok()?;
         let [shares, weight, revoked, attended] = fields.map(u32::from_be_bytes);
-        (shares > 0).then_some(Self { shares, weight, revoked, attended })
+        if shares == 0 {
+            return None;
+        }
+        Some(Self { shares, weight, revoked, attended })
     }
 }
 
@@ -77,7 +86,12 @@ impl Unloaded {
 
 /// Totals the share rows that a name has once `crowd` is saved.
 pub(crate) fn after_save(crowd: &SharedHolders, unloaded: Option<Unloaded>) -> Tally {
-    let (stand_in, rest) = unloaded.map(|it| (it.stand_in, it.tally)).unzip();
-    let loaded = crowd.shares.iter().filter(|share| Some(share.token) != stand_in);
-    loaded.fold(rest.unwrap_or_default(), Tally::plus)
+    let stand_in = unloaded.map(|unloaded| unloaded.stand_in);
+    let mut tally = unloaded.map(|unloaded| unloaded.tally).unwrap_or_default();
+    for share in &crowd.shares {
+        if Some(share.token) != stand_in {
+            tally = tally.plus(share);
+        }
+    }
+    tally
 }
