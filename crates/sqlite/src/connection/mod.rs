@@ -82,6 +82,7 @@ impl Connection {
         if path::inspect(path)? == Present::Nothing {
             schema::create(path)?;
         }
+
         match Self::open_existing(path, options) {
             // The file was removed concurrently.
             Err(_) if path::inspect(path)? == Present::Nothing => Err(Failure::Busy),
@@ -100,6 +101,7 @@ impl Connection {
     pub(crate) fn open_existing(path: &Path, options: &Options) -> Result<Self, Failure> {
         let Present::File(file) = path::inspect(path)? else { return Err(Failure::NotOpen) };
         schema::remove_second_name(path, file);
+
         let here = match &options.surroundings {
             Some(given) => given.clone(),
             None => Surroundings::current().map_err(|error| {
@@ -107,28 +109,24 @@ impl Connection {
                 path::config(message).with_source(error)
             })?,
         };
+
         let log = LogGuard::new(path, file)?;
         let handle = Handle::open(path)?;
         let mut sql = handle.lock()?;
         sql.busy_timeout(Duration::ZERO)?;
-        // After a change of journal mode, SQLite opens the log only at the next read.
-        let opened = schema::claim(&sql, path).and_then(|()| {
-            settle(&sql, options)?;
-            Ok(sql.query_row("PRAGMA schema_version", [], |_| Ok(()))?)
-        });
-        // A log that was removed meanwhile makes a sound file look damaged.
-        opened.map_err(|failure| if log.was_replaced() { Failure::Busy } else { failure })?;
-        let log_frames = Arc::new(AtomicU32::new(0));
-        let counter = Arc::clone(&log_frames);
-        sql.wal_hook(Some(move |_: &mut Wal, frames| {
-            counter.store(u32::try_from(frames).unwrap_or(0), Ordering::Relaxed);
-            Ok(())
-        }))?;
+
+        if let Err(failure) = prepare(&sql, path, options) {
+            // A log that was removed meanwhile makes a sound file look damaged.
+            return Err(if log.was_replaced() { Failure::Busy } else { failure });
+        }
+        let log_frames = count_log_frames(&mut sql)?;
         drop(sql);
+
         // The file may have been replaced between the `stat` and the open.
         if !path::is_still(path, file) {
             return Err(Failure::Busy);
         }
+
         let log_in_use = Arc::new(log.engage()?);
         let incarnation = Incarnation::new(&file.incarnation(path));
         Ok(Self {
@@ -165,8 +163,10 @@ impl Connection {
         if self.handle.is_inherited() || !self.log.needs_recovery()? {
             return Ok(self.log_in_use.has_wal());
         }
+
         // Truncating also empties the index, which may outlive this log.
-        if self.move_log("TRUNCATE")?.all { Ok(true) } else { Err(Failure::Busy) }
+        let moved = self.move_log("TRUNCATE")?;
+        if moved.all { Ok(true) } else { Err(Failure::Busy) }
     }
 
     /// Returns the log's length in frames after this connection's last commit, and resets the
@@ -199,7 +199,9 @@ impl Connection {
     fn move_log(&self, mode: &str) -> rusqlite::Result<Moved> {
         let pragma = format!("PRAGMA wal_checkpoint({mode})");
         self.handle.lock()?.query_row(&pragma, [], |row| {
-            let (busy, frames, moved): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
+            let busy: i64 = row.get(0)?;
+            let frames: i64 = row.get(1)?;
+            let moved: i64 = row.get(2)?;
             Ok(Moved { blocked: busy != 0, all: busy == 0 && frames == moved })
         })
     }
@@ -215,6 +217,7 @@ impl Connection {
         if !first.as_ref().is_err_and(Failure::is_full) {
             return first;
         }
+
         // A restarted log reuses its space. Unlike PASSIVE, RESTART reports a reader that
         // prevents the restart.
         let Ok(moved) = self.move_log("RESTART") else { return first };
@@ -242,12 +245,12 @@ impl Connection {
             folder: &self.folder,
             outbox: RefCell::default(),
         };
-        let result = step(&transaction).map_err(Failure::from).and_then(|answer| {
-            match Self::run(&sql, "COMMIT") {
-                Ok(()) => Ok(answer),
-                Err(error) => Err(Failure::sql(error, Phase::Committing)),
-            }
-        });
+
+        let result = match step(&transaction) {
+            Ok(answer) => Self::commit(&sql).map(|()| answer),
+            Err(error) => Err(Failure::from(error)),
+        };
+
         if let Err(failure) = &result
             && !sql.is_autocommit()
         {
@@ -255,7 +258,9 @@ impl Connection {
             let phase = failure.phase();
             Self::run(&sql, "ROLLBACK").map_err(|error| Failure::Sql { error, phase })?;
         }
-        let (answer, outbox) = (result?, transaction.outbox.take());
+
+        let answer = result?;
+        let outbox = transaction.outbox.take();
         Ok(Done { answer, now, incarnation: self.incarnation.clone(), outbox })
     }
 
@@ -274,7 +279,12 @@ impl Connection {
                 }
             }
         }
+
         Ok(store_now(clock))
+    }
+
+    fn commit(sql: &Sql) -> Result<(), Failure> {
+        Self::run(sql, "COMMIT").map_err(|error| Failure::sql(error, Phase::Committing))
     }
 
     fn run(sql: &Sql, statement: &str) -> rusqlite::Result<()> {
@@ -285,10 +295,15 @@ impl Connection {
 impl Drop for Connection {
     /// Saves the commits of a removed `-wal` file, which disappear with its last descriptor.
     fn drop(&mut self) {
-        if !self.handle.is_inherited() && !matches!(self.log.needs_recovery(), Ok(false)) {
-            let recovered = self.insist().is_ok() && matches!(self.preserve_commits(), Ok(true));
-            tracing::warn!(recovered, "the -wal file of the SQLite store was removed while in use");
+        if self.handle.is_inherited() || matches!(self.log.needs_recovery(), Ok(false)) {
+            return;
         }
+
+        let recovered = match self.insist() {
+            Ok(()) => self.preserve_commits().unwrap_or(false),
+            Err(_) => false,
+        };
+        tracing::warn!(recovered, "the -wal file of the SQLite store was removed while in use");
     }
 }
 
@@ -300,6 +315,27 @@ struct Moved {
     all: bool,
 }
 
+/// Checks the file's layout, configures the connection and opens the log.
+fn prepare(sql: &Sql, path: &Path, options: &Options) -> Result<(), Failure> {
+    schema::claim(sql, path)?;
+    settle(sql, options)?;
+
+    // After a change of journal mode, SQLite opens the log only at the next read.
+    sql.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+    Ok(())
+}
+
+/// Returns a counter that each commit sets to the log's length in frames.
+fn count_log_frames(sql: &mut Sql) -> rusqlite::Result<Arc<AtomicU32>> {
+    let log_frames = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&log_frames);
+    sql.wal_hook(Some(move |_: &mut Wal, frames| {
+        counter.store(u32::try_from(frames).unwrap_or(0), Ordering::Relaxed);
+        Ok(())
+    }))?;
+    Ok(log_frames)
+}
+
 /// Configures a new connection.
 fn settle(sql: &Sql, options: &Options) -> rusqlite::Result<()> {
     // A short-lived command must not checkpoint the whole log when it exits.
@@ -307,6 +343,7 @@ fn settle(sql: &Sql, options: &Options) -> rusqlite::Result<()> {
     // Otherwise SQLite parses and plans a range query again each time its parameters are bound.
     sql.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     sql.set_prepared_statement_cache_capacity(48);
+
     // On macOS, only a full sync flushes the disk's cache. Every checkpoint needs one, because it
     // may move the commits of a client that has asked for `Power`.
     let durability = match options.durability {
@@ -316,6 +353,7 @@ fn settle(sql: &Sql, options: &Options) -> rusqlite::Result<()> {
     sql.execute_batch(&format!(
         "{durability}; PRAGMA temp_store = MEMORY; PRAGMA trusted_schema = OFF"
     ))?;
+
     if let Some(pages) = options.pages_max {
         sql.query_row(&format!("PRAGMA max_page_count = {pages}"), [], |_| Ok(()))?;
     }

@@ -23,14 +23,17 @@ impl Backoff {
             _ if call.is_from_holder() => (8, Duration::from_millis(2)),
             _ => (4, Duration::from_millis(5)),
         };
+
         self.tries = self.tries.saturating_add(1);
         if !self.tries.is_multiple_of(burst) {
-            return std::thread::yield_now();
+            std::thread::yield_now();
+            return;
         }
+
         let step = self.tries / burst - 1;
         let span = Self::SHORTEST.saturating_mul(1 << step.min(6)).min(longest);
         // Sleep for 50 to 100% of the delay, so that contenders spread out.
-        let jittered = span / 2 + (span / 2).mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX));
+        let jittered = span / 2 + rt::jitter(span / 2);
         rt::sleep(jittered).await;
     }
 }

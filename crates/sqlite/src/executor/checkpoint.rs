@@ -59,18 +59,25 @@ impl Checkpointer {
     pub(crate) fn after_commit(&self, frames: u32, path: &Path, options: &Options) {
         let state = &self.state;
         state.length.store(frames, Ordering::Relaxed);
+
         if frames < START_FRAMES {
             state.next.store(START_FRAMES, Ordering::Relaxed);
             return;
         }
-        if frames < state.next.load(Ordering::Relaxed) || state.running.swap(true, Ordering::AcqRel)
-        {
+        if frames < state.next.load(Ordering::Relaxed) {
+            return;
+        }
+
+        let was_running = state.running.swap(true, Ordering::AcqRel);
+        if was_running {
             return;
         }
         state.next.store(frames.saturating_add(START_FRAMES), Ordering::Relaxed);
         state.is_long.store(frames >= LONG_FRAMES, Ordering::Relaxed);
+
         let running = Running(Arc::clone(state));
-        let (path, options) = (path.to_owned(), options.clone());
+        let path = path.to_owned();
+        let options = options.clone();
         rt::try_spawn_blocking(move || {
             let _running = running;
             // Use a separate connection, to keep the store's free for requests.
@@ -105,10 +112,12 @@ impl Checkpointer {
 fn shorten(connection: &mut Connection, frames: u32) -> rusqlite::Result<()> {
     // Ignore the result, which does not account for frames written during the checkpoint.
     let _ = connection.checkpoint("PASSIVE")?;
+
     if frames >= FULL_FRAMES {
         connection.insist()?;
         for _ in 0..FULL_TRIES {
-            if connection.checkpoint("FULL")? {
+            let is_complete = connection.checkpoint("FULL")?;
+            if is_complete {
                 break;
             }
         }
@@ -119,7 +128,8 @@ fn shorten(connection: &mut Connection, frames: u32) -> rusqlite::Result<()> {
 /// Truncates the log if no other transaction is open. The passive checkpoint does the disk I/O
 /// without blocking other processes. Unless one writes in between, only the truncation blocks them.
 fn empty(connection: &Connection) -> rusqlite::Result<()> {
-    if connection.checkpoint("PASSIVE")? {
+    let is_complete = connection.checkpoint("PASSIVE")?;
+    if is_complete {
         let _ = connection.checkpoint("TRUNCATE")?;
     }
     Ok(())

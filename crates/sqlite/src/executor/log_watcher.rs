@@ -31,7 +31,11 @@ fn watch(log: &Weak<LogInUse>, reconnect: impl Fn() -> Result<(), Failure>) {
             break;
         }
     }
-    while reconnect().is_err_and(|failure| is_transient(&failure)) {
+
+    while let Err(failure) = reconnect() {
+        if !is_transient(&failure) {
+            return;
+        }
         thread::park_timeout(INTERVAL);
     }
 }

@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use fencelock_core::{Moment, Rules};
+use fencelock_core::{Moment, ReleaseRequest, Rules};
 use fencelock_store::{
     BoxFuture, Outcome, Reply, StoreError, StoreErrorKind, StoreResult, fork, rt,
     transactional::Call,
@@ -87,9 +87,11 @@ impl Executor {
             if !matches!(path::inspect(&self.path), Ok(Present::Nothing)) {
                 return self.run(call, by, request, step).await;
             }
+
             self.check(by)?;
             path::check_file_system(&self.path)?;
-            Ok(Reply::new(empty).at(store_now(&self.options.clock).lease).once(true))
+            let now = store_now(&self.options.clock);
+            Ok(Reply::new(empty).at(now.lease).once(true))
         })
     }
 
@@ -112,12 +114,14 @@ impl Executor {
                     format!("sqlite:{} was used outside a tokio runtime", self.path.display());
                 return Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
             };
+
             if !self.scheduler.has_queue(runtime) {
                 match self.execute(&call, &|transaction| step(transaction, self.rules, request)) {
                     Err(failure) if failure.delay().is_some() => {}
                     result => return result.map_err(|failure| self.fail(failure)),
                 }
             }
+
             scheduler::submit(self, runtime, call, by, request, step).await
         })
     }
@@ -138,6 +142,7 @@ impl Executor {
             }
             other => other?,
         };
+
         self.deliver(done.outbox);
         Ok(Reply::new(done.answer)
             .at(done.now.lease)
@@ -155,37 +160,42 @@ impl Executor {
             let Some(request) = dead.pop() else { return };
             let step = |transaction: &Transaction<'_>| transaction.release(self.rules, &request);
             match self.attempt(&Call::Release(request.token), &step) {
-                Ok(done) => dead.extend(done.outbox.send(&self.path, &self.backlog)),
+                Ok(done) => {
+                    let also_dead = done.outbox.send(&self.path, &self.backlog);
+                    dead.extend(also_dead);
+                }
                 Err(_) => {
                     dead.push(request);
                     break;
                 }
             }
         }
-        if dead.is_empty() {
-            return;
+
+        if !dead.is_empty() {
+            self.release_in_background(dead);
         }
-        let inner = Arc::clone(self);
+    }
+
+    /// Releases the leases of dead waiters. Each release in turn notifies the next waiter.
+    fn release_in_background(self: &Arc<Self>, dead: Vec<ReleaseRequest>) {
+        let executor = Arc::clone(self);
         rt::try_spawn(async move {
-            let by = inner.options.clock.now().saturating_add(PASSED_ON_WITHIN);
+            let by = executor.options.clock.now().saturating_add(PASSED_ON_WITHIN);
             for request in dead {
-                // This in turn notifies the next waiter.
-                let _ = inner
-                    .run(
-                        Call::Release(request.token),
-                        by,
-                        &request,
-                        |transaction, rules, request| transaction.release(rules, request),
-                    )
-                    .await;
+                let call = Call::Release(request.token);
+                let release = executor.run(call, by, &request, |transaction, rules, request| {
+                    transaction.release(rules, request)
+                });
+                let _ = release.await;
             }
         });
     }
 
     /// Creates or recovers the file on a blocking thread.
     pub(crate) async fn open_in_background(self: &Arc<Self>) -> Result<(), Failure> {
-        let inner = Arc::clone(self);
-        rt::blocking(move || inner.open()).await.ok_or_else(shutting_down)?
+        let executor = Arc::clone(self);
+        let opened = rt::blocking(move || executor.open()).await;
+        opened.ok_or_else(shutting_down)?
     }
 
     pub(crate) fn close(&self) -> BoxFuture<'_, ()> {
@@ -203,6 +213,7 @@ impl Executor {
                 }
                 rt::sleep(Backoff::SHORTEST).await;
             }
+
             for _ in 0..CHECKPOINT_POLLS {
                 if !self.checkpointer.is_needed() {
                     return;
@@ -222,6 +233,7 @@ impl Executor {
 
     fn check(&self, by: Moment) -> Result<(), StoreError> {
         self.check_open()?;
+
         if self.options.clock.now() >= by {
             return Err(StoreError::unavailable(format!(
                 "sqlite:{}: the deadline passed before the request could start",
@@ -261,7 +273,9 @@ impl Executor {
         if call.grants() && stat.is_some_and(|stat| stat.st_nlink > 1) {
             hard_links::check(&self.path, Search::Folder)?;
         }
-        let (file, access) = (stat.as_ref().map(FileId::of), Access::of(call));
+        let file = stat.as_ref().map(FileId::of);
+        let access = Access::of(call);
+
         // Waiting for a fork with the mutex held would leave it locked in the child.
         let _delay = fork::delay_for_sqlite();
         let mut guard = self
@@ -272,20 +286,19 @@ impl Executor {
         if self.closed.load(Ordering::Acquire) {
             return Err(Failure::NotOpen);
         }
-        let connection = match guard.as_ref() {
-            Some(connection) if connection.is_usable_for(file) => connection,
-            Some(connection) => {
-                if let Err(failure @ (Failure::Busy | Failure::LogMissing)) =
-                    connection.preserve_commits()
-                {
-                    return Err(failure);
-                }
-                // The file or its log was replaced, or this is a forked child.
-                *guard = None;
-                return Err(Failure::NotOpen);
+
+        let Some(connection) = guard.as_ref() else { return Err(Failure::NotOpen) };
+        if !connection.is_usable_for(file) {
+            if let Err(failure @ (Failure::Busy | Failure::LogMissing)) =
+                connection.preserve_commits()
+            {
+                return Err(failure);
             }
-            None => return Err(Failure::NotOpen),
-        };
+            // The file or its log was replaced, or this is a forked child.
+            *guard = None;
+            return Err(Failure::NotOpen);
+        }
+
         let result = connection.attempt(access, &self.options.clock, step);
         match &result {
             Ok(_) if access != Access::Read => {
@@ -303,7 +316,8 @@ impl Executor {
     fn open(self: &Arc<Self>) -> Result<(), Failure> {
         let Some(mut guard) = self.try_connection() else { return Err(Failure::InUse) };
         if guard.is_none() && !self.closed.load(Ordering::Acquire) {
-            *guard = Some(self.watched(Connection::open(&self.path, &self.options)?));
+            let connection = Connection::open(&self.path, &self.options)?;
+            *guard = Some(self.watched(connection));
         }
         Ok(())
     }
@@ -312,24 +326,33 @@ impl Executor {
     /// connection must keep other clients out until a request tells the holders of their loss.
     fn replace_log(self: &Arc<Self>) -> Result<(), Failure> {
         let Some(mut guard) = self.try_connection() else { return Err(Failure::Busy) };
-        if let Some(connection) = guard.as_ref()
-            && (connection.is_usable(&self.path) || !connection.preserve_commits()?)
-        {
-            return Ok(());
+        if let Some(connection) = guard.as_ref() {
+            if connection.is_usable(&self.path) {
+                return Ok(());
+            }
+            let is_safe_to_close = connection.preserve_commits()?;
+            if !is_safe_to_close {
+                return Ok(());
+            }
         }
+
         *guard = None;
         if !self.closed.load(Ordering::Acquire) {
             // Only an open connection protects against the next removal. The first attempt fails if
             // it had to create the log.
             let open = || Connection::open_existing(&self.path, &self.options);
-            *guard = Some(self.watched(open().or_else(|_| open())?));
+            let connection = open().or_else(|_| open())?;
+            *guard = Some(self.watched(connection));
         }
         Ok(())
     }
 
     fn watched(self: &Arc<Self>, connection: Connection) -> Connection {
         let executor = Arc::downgrade(self);
-        let reconnect = move || executor.upgrade().map_or(Ok(()), |it| it.replace_log());
+        let reconnect = move || match executor.upgrade() {
+            Some(executor) => executor.replace_log(),
+            None => Ok(()),
+        };
         log_watcher::start(connection.log_in_use(), reconnect);
         connection
     }

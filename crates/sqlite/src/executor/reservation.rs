@@ -4,12 +4,15 @@
 //! reserves it. The reservation expires, because the holder's runtime may be blocked.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{rt::RuntimeId, transactional::Call};
+use fencelock_store::{
+    rt::{IgnorePoison, RuntimeId},
+    transactional::Call,
+};
 
 /// Covers a holder's longest pause between attempts.
 const LIFETIME: Duration = Duration::from_millis(8);
@@ -32,6 +35,7 @@ impl Reservation {
         if is_taken && !matches!(call, Call::Renew(_)) {
             return None;
         }
+
         let guard = try_lock();
         match guard {
             Some(_) if !is_taken => *reserved = None,
@@ -44,7 +48,7 @@ impl Reservation {
     }
 
     fn state(&self) -> MutexGuard<'_, Option<(Option<RuntimeId>, Moment)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }
 

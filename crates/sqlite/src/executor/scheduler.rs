@@ -9,14 +9,14 @@ use std::{
     borrow::Borrow,
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::{Moment, Rules};
 use fencelock_store::{
     StoreError, StoreResult,
-    rt::{self, RuntimeId, sync::oneshot},
+    rt::{self, IgnorePoison, RuntimeId, sync::oneshot},
     transactional::{Call, Number, RequestQueue},
 };
 
@@ -60,7 +60,7 @@ impl Scheduler {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }
 
@@ -80,6 +80,7 @@ where
     let (sender, mut reply) = oneshot::channel();
     let job = Box::new(TypedJob { request: request.to_owned(), step, reply: Some(sender) });
     let entry = Entry::push(executor, runtime, Waiting { call: Arc::new(call), by, job });
+
     let result = match executor.options.clock.timeout_at(by, &mut reply).await {
         Some(result) => result,
         None => match entry.withdraw() {
@@ -101,16 +102,21 @@ struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     fn push(executor: &'a Arc<Executor>, runtime: RuntimeId, request: Waiting) -> Self {
-        let (scheduler, call) = (&executor.scheduler, Arc::clone(&request.call));
+        let scheduler = &executor.scheduler;
+        let call = Arc::clone(&request.call);
+
         let mut state = scheduler.state();
         state.last_number += 1;
-        let (number, has_task) = (state.last_number, state.queues.contains_key(&runtime));
+        let number = state.last_number;
+        let has_task = state.queues.contains_key(&runtime);
         let queue = state.queues.entry(runtime).or_default();
         queue.push(number, &call, Some(request));
         // A runtime that is shutting down drops the task at once, which locks the state.
         drop(state);
+
         if !has_task {
-            rt::try_spawn(Task { executor: Arc::clone(executor), runtime, is_done: false }.run());
+            let task = Task { executor: Arc::clone(executor), runtime, is_done: false };
+            rt::try_spawn(task.run());
         }
         Self { scheduler, runtime, number, call }
     }
@@ -119,7 +125,11 @@ impl<'a> Entry<'a> {
     fn withdraw(&self) -> Option<Delay> {
         let mut state = self.scheduler.state();
         let queue = state.queues.get_mut(&self.runtime)?;
-        queue.get_mut(self.number)?.as_ref()?;
+        let is_being_attempted = queue.get_mut(self.number)?.is_none();
+        if is_being_attempted {
+            return None;
+        }
+
         queue.remove(self.number);
         Some(state.delay)
     }
@@ -145,6 +155,7 @@ impl Task {
         let executor = Arc::clone(&self.executor);
         let mut backoff = Backoff::default();
         let mut slice_start = rt::monotonic_now();
+
         while let Some((number, mut request)) = self.take_first() {
             match request.attempt(&executor) {
                 Ok(()) => {
@@ -171,6 +182,7 @@ impl Task {
                     }
                 },
             }
+
             if rt::monotonic_now().saturating_since(slice_start) > TIME_SLICE {
                 rt::yield_now().await;
                 slice_start = rt::monotonic_now();
@@ -197,22 +209,26 @@ impl Task {
             self.is_done = true;
             return None;
         };
-        Some((number, queue.get_mut(number)?.take()?))
+
+        let request = queue.get_mut(number)?.take()?;
+        Some((number, request))
     }
 
     /// Returns a request to its position, or fails it if its deadline has passed.
     fn put_back(&self, number: Number, mut request: Waiting, delay: Delay) {
         let mut state = self.executor.scheduler.state();
         state.note(delay);
+
         // The clock is read under the lock, so a caller that failed to withdraw gets a reply now.
         if self.executor.options.clock.now() < request.by
             && !request.job.is_abandoned(&request.call)
-            && let Some(slot) =
-                state.queues.get_mut(&self.runtime).and_then(|it| it.get_mut(number))
+            && let Some(queue) = state.queues.get_mut(&self.runtime)
+            && let Some(slot) = queue.get_mut(number)
         {
             *slot = Some(request);
             return;
         }
+
         let delay = state.delay;
         drop(state);
         self.remove(number);
@@ -220,7 +236,9 @@ impl Task {
     }
 
     fn remove(&self, number: Number) -> Option<Waiting> {
-        self.executor.scheduler.state().queues.get_mut(&self.runtime)?.remove(number)?
+        let mut state = self.executor.scheduler.state();
+        let queue = state.queues.get_mut(&self.runtime)?;
+        queue.remove(number).flatten()
     }
 }
 
@@ -279,10 +297,16 @@ impl<R: ToOwned<Owned: Send> + ?Sized, A: Send> Job for TypedJob<R, A> {
         let mut reply = executor.execute(call, &|transaction| {
             // Checked inside the transaction: the clean-up of a cancelled acquire may come from
             // another runtime, and must not be followed by the grant.
-            let step = || (self.step)(transaction, executor.rules, self.request.borrow());
-            (!self.is_abandoned(call)).then(step).transpose()
+            if self.is_abandoned(call) {
+                return Ok(None);
+            }
+            let answer = (self.step)(transaction, executor.rules, self.request.borrow())?;
+            Ok(Some(answer))
         })?;
-        if let Some((answer, sender)) = reply.answer.take().zip(self.reply.take()) {
+
+        let answer = reply.answer.take();
+        let sender = self.reply.take();
+        if let (Some(answer), Some(sender)) = (answer, sender) {
             let _ = sender.send(Ok(reply.map(|_| answer)));
         }
         Ok(())
