@@ -11,12 +11,12 @@
 use std::{
     ops::{Deref, DerefMut},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use fencelock_store::{
     fork::{self, SqliteDelay},
-    rt,
+    rt::{self, IgnorePoison},
 };
 use rusqlite::{Connection, OpenFlags, config::DbConfig, ffi};
 
@@ -36,7 +36,7 @@ impl Slot {
     /// the shared index.
     fn is_interrupted(&self) -> bool {
         self.process != rt::process_id()
-            && lock(&self.connection).as_ref().is_some_and(|it| !it.is_autocommit())
+            && lock(&self.connection).as_ref().is_some_and(|sql| !sql.is_autocommit())
     }
 }
 
@@ -55,6 +55,7 @@ impl Handle {
                 path.display()
             ))));
         }
+
         let process = rt::process_id();
         for inherited in lock(&CONNECTIONS).extract_if(.., |slot| slot.process != process) {
             if let Some(connection) = lock(&inherited.connection).take() {
@@ -62,11 +63,12 @@ impl Handle {
                 connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
             }
         }
+
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_NO_MUTEX
             | OpenFlags::SQLITE_OPEN_EXRESCODE;
-        let connection = Mutex::new(Some(Connection::open_with_flags(path, flags)?));
-        let slot = Arc::new(Slot { process, connection });
+        let connection = Connection::open_with_flags(path, flags)?;
+        let slot = Arc::new(Slot { process, connection: Mutex::new(Some(connection)) });
         lock(&CONNECTIONS).push(Arc::clone(&slot));
         Ok(Self(slot))
     }
@@ -82,6 +84,7 @@ impl Handle {
             let misuse = ffi::Error::new(ffi::SQLITE_MISUSE);
             return Err(rusqlite::Error::SqliteFailure(misuse, Some(why)));
         }
+
         let _delay = fork::delay_for_sqlite();
         Ok(Locked { connection: lock(&self.0.connection), _delay })
     }
@@ -120,5 +123,5 @@ impl DerefMut for Locked<'_> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().ignore_poison()
 }

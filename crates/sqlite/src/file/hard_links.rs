@@ -48,13 +48,15 @@ pub(crate) fn record_original(database: &Path) {
 pub(crate) fn is_original(database: &Path) -> bool {
     let Some(name) = identify(database) else { return false };
     let mut recorded = vec![0_u8; name.len()];
-    getxattr(database, ORIGINAL, &mut recorded[..]) == Ok(name.len()) && recorded == name
+    let length = getxattr(database, ORIGINAL, &mut recorded[..]);
+    length == Ok(name.len()) && recorded == name
 }
 
 /// Uses the folder's inode, because containers mount one folder at different paths.
 fn identify(database: &Path) -> Option<Vec<u8>> {
     let folder = FileId::at(path::folder(database))?.inode;
-    Some([format!("{folder}/").as_bytes(), database.file_name()?.as_bytes()].concat())
+    let name = database.file_name()?;
+    Some([format!("{folder}/").as_bytes(), name.as_bytes()].concat())
 }
 
 /// Fails if the database was written through another link. Without links, this costs one `stat`.
@@ -70,28 +72,34 @@ pub(crate) fn check(path: &Path, search: Search) -> Result<(), StoreError> {
 
 /// Returns whether leases must count as lost, because another link may have granted them again.
 pub(crate) fn void_leases(path: &Path, search: Search) -> bool {
-    let warn = |error: &StoreError| {
-        tracing::warn!(target: "fencelock_sqlite::hard_links", "{error}");
-    };
-    check(path, search).inspect_err(warn).is_err()
+    let Err(error) = check(path, search) else { return false };
+    tracing::warn!(target: "fencelock_sqlite::hard_links", "{error}");
+    true
 }
 
 fn written_link(path: &Path, search: Search) -> Option<PathBuf> {
     if !exist(path) {
         return None;
     }
-    let (own, file) = (fs::canonicalize(path).ok()?, FileId::at(path)?);
+
+    let own = fs::canonicalize(path).ok()?;
+    let file = FileId::at(path)?;
     let siblings = fs::read_dir(path::folder(&own)).into_iter().flatten().flatten();
     let open = match search {
         Search::Folder => Vec::new(),
         Search::Processes => platform().files_of_lockers(file.inode),
     };
-    siblings.map(|entry| entry.path()).chain(open).find_map(|wal| {
-        let link = Path::new(OsStr::from_bytes(wal.as_os_str().as_bytes().strip_suffix(b"-wal")?));
+
+    for wal in siblings.map(|entry| entry.path()).chain(open) {
+        let Some(link) = wal.as_os_str().as_bytes().strip_suffix(b"-wal") else { continue };
+        let link = Path::new(OsStr::from_bytes(link));
         let is_written = path::is_still(link, file)
             && !link.is_symlink()
             && FileId::at(&wal) != FileId::at(&path::beside(&own, "-wal"))
             && wal.metadata().is_ok_and(|wal| wal.len() > 0);
-        is_written.then(|| link.to_owned())
-    })
+        if is_written {
+            return Some(link.to_owned());
+        }
+    }
+    None
 }

@@ -55,7 +55,8 @@ impl LogPaths {
     pub(crate) fn of(path: &Path) -> Result<Self, Failure> {
         let database = fs::canonicalize(path)
             .map_err(|error| path::io_failure(path, "cannot resolve the path", error))?;
-        let (wal, shm) = (path::beside(&database, "-wal"), path::beside(&database, "-shm"));
+        let wal = path::beside(&database, "-wal");
+        let shm = path::beside(&database, "-shm");
         Ok(Self { database, wal, shm })
     }
 
@@ -69,23 +70,30 @@ impl LogPaths {
     /// The log outlives its users, so the hard link that has one is the original name. If another
     /// program has removed the log, the recorded name decides.
     pub(crate) fn refuse_alias(&self) -> Result<(), Failure> {
-        let is_mounted = |path: &Path| platform().is_mounted_file(path);
-        let is_original = || self.wal.exists() || hard_links::is_original(&self.database);
-        let (cause, fix) =
-            if is_mounted(&self.database) && !(is_mounted(&self.wal) && is_mounted(&self.shm)) {
-                ("is mounted without its folder", "mount the whole folder")
-            } else if hard_links::exist(&self.database) && !is_original() {
-                (
-                    "has another hard link",
-                    "if this is the original path, replace the other link with a copy",
-                )
-            } else {
-                return Ok(());
-            };
+        let (cause, fix) = if self.is_mounted_without_log() {
+            ("is mounted without its folder", "mount the whole folder")
+        } else if hard_links::exist(&self.database) && !self.is_original() {
+            (
+                "has another hard link",
+                "if this is the original path, replace the other link with a copy",
+            )
+        } else {
+            return Ok(());
+        };
+
         Err(Failure::Store(path::config(format!(
             "sqlite:{}: the file {cause}, so locks taken through its other path would not be \
              seen: {fix}",
             self.database.display()
         ))))
+    }
+
+    fn is_mounted_without_log(&self) -> bool {
+        let is_mounted = |path: &Path| platform().is_mounted_file(path);
+        is_mounted(&self.database) && !(is_mounted(&self.wal) && is_mounted(&self.shm))
+    }
+
+    fn is_original(&self) -> bool {
+        self.wal.exists() || hard_links::is_original(&self.database)
     }
 }

@@ -17,13 +17,13 @@ use std::{
     ops::Range,
     os::unix::fs::{FileExt as _, MetadataExt as _},
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use fencelock_store::{
     StoreError,
     fork::{CloseOnFork, PerProcess},
-    rt,
+    rt::{self, IgnorePoison},
 };
 
 use crate::{
@@ -66,12 +66,15 @@ impl LogGuard {
     pub(crate) fn new(path: &Path, file: FileId) -> Result<Self, Failure> {
         let paths = LogPaths::of(path)?;
         paths.refuse_alias()?;
+
         match descriptors().entry(file) {
             Entry::Occupied(mut entry) => entry.get_mut().guards += 1,
             Entry::Vacant(entry) => {
-                entry.insert(Descriptors { log: None, database: open(path, file)?, guards: 1 });
+                let database = open(path, file)?;
+                entry.insert(Descriptors { log: None, database, guards: 1 });
             }
         }
+
         let mut guard = Self { paths, file, log: None, process: rt::process_id() };
         guard.log = guard.agreed_log()?;
         Ok(guard)
@@ -80,14 +83,17 @@ impl LogGuard {
     fn agreed_log(&self) -> Result<Option<LogId>, Failure> {
         let all = descriptors();
         let own = &all[&self.file];
+
         // Read the locks first: a log exists before its marker is locked.
         let marked = self.find_lock(&own.database, MARKERS)?;
         let log = self.paths.current();
-        if marked.is_some_and(|byte| Some(byte) != log.map(|log| marker(log).into()))
-            || own.log.as_ref().is_some_and(|(used, _)| Some(*used) != log)
-        {
+        let expected = log.map(|log| libc::off_t::from(marker(log)));
+        let others_differ = marked.is_some() && marked != expected;
+        let own_differs = own.log.as_ref().is_some_and(|(used, _)| Some(*used) != log);
+        if others_differ || own_differs {
             return Err(self.conflict());
         }
+
         if log.is_none() && self.find_lock(&own.database, SQLITE_SHARED)?.is_some() {
             return Err(if has_wal_mode(&own.database) {
                 Failure::LogMissing
@@ -101,29 +107,37 @@ impl LogGuard {
     /// Announces the log that SQLite has opened. Call this before the first transaction.
     pub(crate) fn engage(&self) -> Result<LogInUse, Failure> {
         // SQLite's files are known only if they were in place both before and after it opened them.
-        let log = self.log.filter(|_| self.is_current()).ok_or(Failure::Busy)?;
+        let Some(log) = self.log else { return Err(Failure::Busy) };
+        if !self.is_current() {
+            return Err(Failure::Busy);
+        }
+
         let mut all = descriptors();
         let own = all.get_mut(&self.file).expect("the entry outlives its guards");
         let (used, shm) = match &mut own.log {
             Some(log) => log,
-            none => none.insert((log, open(&self.paths.shm, log.shm)?)),
+            None => {
+                let shm = open(&self.paths.shm, log.shm)?;
+                own.log.insert((log, shm))
+            }
         };
         if *used != log {
             return Err(self.conflict());
         }
-        let (database, byte) = (&own.database, marker(log));
-        for (file, bytes) in
-            [(database, SQLITE_SHARED), (&*shm, SQLITE_SHM_IN_USE), (database, byte..byte + 1)]
-        {
-            let locked = platform().range_locks().lock_shared(file, bytes);
-            locked.map_err(|error| self.lock_failure(error))?;
-        }
+
+        let database = &own.database;
+        let byte = marker(log);
+        self.lock_shared(database, SQLITE_SHARED)?;
+        self.lock_shared(shm, SQLITE_SHM_IN_USE)?;
+        self.lock_shared(database, byte..byte + 1)?;
+
         // Each process locks before it checks, so two simultaneous openers cannot both pass.
         for others in [MARKERS.start..byte, byte + 1..MARKERS.end] {
             if !others.is_empty() && self.find_lock(database, others)?.is_some() {
                 return Err(self.conflict());
             }
         }
+
         hard_links::record_original(&self.paths.database);
         Ok(LogInUse { paths: self.paths.clone(), id: log })
     }
@@ -151,14 +165,18 @@ impl LogGuard {
         {
             return Ok(false);
         }
+
         let shares_index = path::is_still(&self.paths.shm, log.shm);
         if let Ok(wal) = self.paths.wal.metadata() {
             // A log is also empty after it was copied into the database.
             let is_new = wal.created().is_ok_and(|born| wal.modified().is_ok_and(|at| at == born));
-            if wal.ino() == log.wal.inode || wal.len() > 0 || !(shares_index || is_new) {
+            let is_ours = wal.ino() == log.wal.inode;
+            let is_unused = wal.len() == 0 && (shares_index || is_new);
+            if is_ours || !is_unused {
                 return Ok(false);
             }
         }
+
         // A connection with another index would not notice the copy, and would keep stale pages.
         if !shares_index
             && let Ok(shm) = File::open(&self.paths.shm)
@@ -167,6 +185,10 @@ impl LogGuard {
             return Err(Failure::LogMissing);
         }
         Ok(true)
+    }
+
+    fn lock_shared(&self, file: &File, bytes: Range<i32>) -> Result<(), Failure> {
+        platform().range_locks().lock_shared(file, bytes).map_err(|error| self.lock_failure(error))
     }
 
     fn find_lock(&self, file: &File, bytes: Range<i32>) -> Result<Option<libc::off_t>, Failure> {
@@ -207,7 +229,7 @@ impl Drop for LogGuard {
 }
 
 fn descriptors() -> MutexGuard<'static, BTreeMap<FileId, Descriptors>> {
-    OPEN.get().lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN.get().lock().ignore_poison()
 }
 
 fn open(path: &Path, expected: FileId) -> Result<CloseOnFork<File>, Failure> {
@@ -216,6 +238,7 @@ fn open(path: &Path, expected: FileId) -> Result<CloseOnFork<File>, Failure> {
         io::ErrorKind::PermissionDenied => path::denied(path, PERMISSION_DENIED).into(),
         _ => path::io_failure(path, "cannot open the file", error).into(),
     })?;
+
     let is_expected = rustix::fs::fstat(&*file).is_ok_and(|stat| FileId::of(&stat) == expected);
     if is_expected { Ok(file) } else { Err(Failure::Busy) }
 }
@@ -224,8 +247,10 @@ fn open(path: &Path, expected: FileId) -> Result<CloseOnFork<File>, Failure> {
 fn has_wal_mode(database: &File) -> bool {
     const WRITE_VERSION_OFFSET: u64 = 18;
     const WAL: u8 = 2;
+
     let mut version = [0];
-    database.read_exact_at(&mut version, WRITE_VERSION_OFFSET).is_ok() && version == [WAL]
+    let read = database.read_exact_at(&mut version, WRITE_VERSION_OFFSET);
+    read.is_ok() && version == [WAL]
 }
 
 /// Hashes a log to a byte in [`MARKERS`]. Every version that shares a file must agree on the result.

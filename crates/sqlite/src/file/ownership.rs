@@ -25,12 +25,14 @@ pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
     }
+
     let parent = path::folder(folder);
     create_folder(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(folder) {
         Err(_) if folder.is_dir() => return Ok(()),
         other => other?,
     }
+
     if is_root() {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let created = File::from(rustix::fs::open(folder, flags, Mode::empty())?);
@@ -48,19 +50,23 @@ pub(crate) fn create_file(path: &Path, folder: &Metadata) -> io::Result<()> {
     if is_root() {
         inherit_owner(&file, folder);
     }
+
     let created = file.metadata()?;
     // Root's own folder is writable by another group only on purpose.
     let is_delegated = folder.uid() == 0 && folder.gid() != 0;
-    let is_shared = is_group_writable(folder)
-        && created.gid() == folder.gid()
-        && (folder.mode() & SETGID != 0 || created.uid() != folder.uid() || is_delegated);
-    file.set_permissions(fs::Permissions::from_mode(if is_shared { 0o660 } else { 0o600 }))
+    let is_deliberate =
+        folder.mode() & SETGID != 0 || created.uid() != folder.uid() || is_delegated;
+    let is_shared = is_group_writable(folder) && created.gid() == folder.gid() && is_deliberate;
+
+    let mode = if is_shared { 0o660 } else { 0o600 };
+    file.set_permissions(fs::Permissions::from_mode(mode))
 }
 
 /// Returns whether creating the file would give root a path that any other user could have used.
 pub(crate) fn would_exclude_others(file: &Path) -> bool {
     let nearest = path::folder(file).ancestors().find_map(|folder| folder.metadata().ok());
-    is_root() && nearest.is_some_and(|it| it.uid() == 0 && it.mode() & OTHERS_WRITE != 0)
+    is_root()
+        && nearest.is_some_and(|folder| folder.uid() == 0 && folder.mode() & OTHERS_WRITE != 0)
 }
 
 fn inherit_owner(created: &File, folder: &Metadata) {

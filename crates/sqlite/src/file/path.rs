@@ -20,6 +20,7 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     let bytes = path.as_os_str().as_encoded_bytes();
     let wrong =
         |why: &str| Err(config(format!("invalid lock file path {:?}: {why}", path.display())));
+
     if bytes.is_empty() {
         return wrong("it is empty");
     }
@@ -34,10 +35,12 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
     if bytes.ends_with(b"/") || path.file_name().is_none() {
         return wrong("it refers to a folder");
     }
+
     if let Some((part, cause)) = find_stray(path) {
         if !part.exists() {
             // Such a prefix turns an absolute path into a relative one, which is never intended.
-            let is_prefix = |it: char| is_quote(it) || is_invisible(it) || it.is_whitespace();
+            let is_prefix =
+                |first: char| is_quote(first) || is_invisible(first) || first.is_whitespace();
             if path.to_string_lossy().starts_with(is_prefix) {
                 return wrong(&format!("{cause}; remove it"));
             }
@@ -49,6 +52,7 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
             path.display()
         );
     }
+
     // Expanding this would part new clients from released ones, which use the folder `~`.
     if bytes.starts_with(b"~") {
         tracing::warn!(
@@ -58,6 +62,7 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
             path.display()
         );
     }
+
     // The process may change its working directory later.
     std::path::absolute(path)
         .map_err(|error| config("cannot determine the current directory").with_source(error))
@@ -67,31 +72,49 @@ pub(crate) fn parse(path: &Path) -> Result<PathBuf, StoreError> {
 /// component, a quote around the path, or a comment. Returns the path up to its component, and a
 /// description.
 pub(crate) fn find_stray(path: &Path) -> Option<(&Path, String)> {
-    let ends = |text: &str| [text.chars().next(), text.chars().next_back()].into_iter().flatten();
-    let describe = |it: char| format!("it has a stray {it:?}, as left by a CRLF or quoted setting");
-    if let Some(quote) = ends(&path.to_string_lossy()).find(|it| is_quote(*it)) {
-        return Some((path, describe(quote)));
+    if let Some(quote) = find_at_ends(&path.to_string_lossy(), is_quote) {
+        return Some((path, describe_stray(quote)));
     }
-    path.ancestors().find_map(|part| {
-        let name = part.file_name()?.to_string_lossy();
+
+    for part in path.ancestors() {
+        let Some(name) = part.file_name() else { continue };
+        let name = name.to_string_lossy();
+
         if let Some(comment) = find_comment(&name) {
-            return Some((
-                part,
-                format!("it has a stray {comment:?}, as left by an inline comment"),
-            ));
+            let cause = format!("it has a stray {comment:?}, as left by an inline comment");
+            return Some((part, cause));
         }
-        let space = ends(&name).find(|it| it.is_whitespace());
-        Some((part, describe(space.or_else(|| name.chars().find(|it| is_invisible(*it)))?)))
-    })
+        if let Some(space) = find_at_ends(&name, char::is_whitespace) {
+            return Some((part, describe_stray(space)));
+        }
+        if let Some(invisible) = name.chars().find(|&character| is_invisible(character)) {
+            return Some((part, describe_stray(invisible)));
+        }
+    }
+    None
+}
+
+/// Returns the first or last character of `text`, if one of them is stray.
+fn find_at_ends(text: &str, is_stray: fn(char) -> bool) -> Option<char> {
+    let first = text.chars().next()?;
+    let last = text.chars().next_back()?;
+    [first, last].into_iter().find(|&character| is_stray(character))
+}
+
+fn describe_stray(character: char) -> String {
+    format!("it has a stray {character:?}, as left by a CRLF or quoted setting")
 }
 
 /// Finds a `#` after white space, and returns the text from there. A name like `Disk #2` has none.
 fn find_comment(name: &str) -> Option<&str> {
-    name.match_indices('#').find_map(|(at, _)| {
+    for (at, _) in name.match_indices('#') {
         let (before, comment) = name.split_at(at);
-        let is_number = comment[1..].starts_with(|it: char| it.is_ascii_digit());
-        (before.ends_with(char::is_whitespace) && !is_number).then_some(comment)
-    })
+        let is_number = comment[1..].starts_with(|next: char| next.is_ascii_digit());
+        if before.ends_with(char::is_whitespace) && !is_number {
+            return Some(comment);
+        }
+    }
+    None
 }
 
 fn is_quote(character: char) -> bool {
@@ -176,6 +199,7 @@ pub(crate) fn check_file_system(path: &Path) -> Result<(), StoreError> {
     let untrusted = platform()
         .untrusted_file_system(nearest)
         .map_err(|error| io_failure(path, "cannot determine the file system", error))?;
+
     let Some(name) = untrusted else { return Ok(()) };
     Err(config(format!(
         "sqlite:{}: a {name} may not support file locks and shared memory between processes; put \
@@ -212,6 +236,7 @@ pub(crate) fn io_failure(path: &Path, what: &str, error: io::Error) -> StoreErro
         | io::ErrorKind::IsADirectory => StoreErrorKind::Config,
         _ => StoreErrorKind::Unavailable,
     };
+
     let message = format!("sqlite:{}: {what}: {}", path.display(), reason(&error));
     StoreError::new(kind, Outcome::NotDone, message).with_source(error)
 }

@@ -132,6 +132,7 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
         move |error: io::Error| Failure::Store(path::io_failure(at, what, error))
     };
     ownership::create_folder(path::folder(at)).map_err(failed("cannot create the folder"))?;
+
     // A forked child would share the folder's lock.
     let _delay = fork::delay_for_sqlite();
     // Serialise creators. The lock is released when the descriptor closes, including on exit.
@@ -144,6 +145,7 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
     if path::inspect(at)? != Present::Nothing {
         return Ok(());
     }
+
     let new = path::beside(at, NEW);
     let cannot_create = failed("cannot create the file");
     for suffix in ["", "-wal", "-shm", "-journal"] {
@@ -151,11 +153,13 @@ pub(crate) fn create(at: &Path) -> Result<(), Failure> {
         // A deleted file's log would be replayed into the new file.
         remove(&path::beside(at, suffix)).map_err(&cannot_create)?;
     }
+
     // Create the log too: SQLite would expose it to other users before setting its permissions.
     let parent = folder.metadata().map_err(&cannot_create)?;
     for file in [&new, &path::beside(at, "-wal"), &path::beside(at, "-shm")] {
         ownership::create_file(file, &parent).map_err(&cannot_create)?;
     }
+
     let made = initialise_new(&new);
     if made.is_ok() {
         match fs::hard_link(&new, at) {
@@ -199,8 +203,8 @@ fn remove(path: &Path) -> io::Result<()> {
 /// Creates the schema in an empty database, unless another process has already done so.
 fn initialise(sql: &Connection) -> Result<(), Failure> {
     sql.execute_batch(&format!("PRAGMA page_size = {PAGE_BYTES}; PRAGMA journal_mode = WAL"))?;
-    sql.execute_batch("BEGIN IMMEDIATE")?;
-    let done = (|| {
+
+    write_atomically(sql, || {
         if Identity::read(sql)?.is_empty() {
             sql.execute_batch(LOCKS)?;
             sql.execute_batch(PLACES)?;
@@ -209,15 +213,13 @@ fn initialise(sql: &Connection) -> Result<(), Failure> {
                 "PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {LAYOUT}"
             ))?;
         }
-        sql.execute_batch("COMMIT")
-    })();
-    finish(sql, done)
+        Ok(())
+    })
 }
 
 /// Migrates a file to the current layout, unless another process has already done so.
 fn migrate(sql: &Connection) -> Result<(), Failure> {
-    sql.execute_batch("BEGIN IMMEDIATE")?;
-    let done = (|| {
+    write_atomically(sql, || {
         let layout = Identity::read(sql)?.layout;
         if layout == WITHOUT_LINES {
             sql.execute_batch(ADDED_TO_LOCKS)?;
@@ -231,12 +233,22 @@ fn migrate(sql: &Connection) -> Result<(), Failure> {
             sql.execute_batch(SHARES)?;
             sql.execute_batch(&format!("PRAGMA user_version = {LAYOUT}"))?;
         }
-        sql.execute_batch("COMMIT")
-    })();
-    finish(sql, done)
+        Ok(())
+    })
 }
 
-fn finish(sql: &Connection, done: rusqlite::Result<()>) -> Result<(), Failure> {
+/// Runs `write` in a transaction, and rolls back if it or the commit fails.
+fn write_atomically(
+    sql: &Connection,
+    write: impl FnOnce() -> rusqlite::Result<()>,
+) -> Result<(), Failure> {
+    sql.execute_batch("BEGIN IMMEDIATE")?;
+
+    let mut done = write();
+    if done.is_ok() {
+        done = sql.execute_batch("COMMIT");
+    }
+
     if done.is_err() && !sql.is_autocommit() {
         sql.execute_batch("ROLLBACK")?;
     }
@@ -258,6 +270,7 @@ pub(crate) fn claim(sql: &Connection, path: &Path) -> Result<(), Failure> {
         migrate(sql)?;
         identity = Identity::read_at_once(sql)?;
     }
+
     let path = path.display();
     if identity.application != APPLICATION_ID {
         return Err(Failure::Store(path::config(format!(
@@ -272,6 +285,7 @@ pub(crate) fn claim(sql: &Connection, path: &Path) -> Result<(), Failure> {
             identity.layout
         ))));
     }
+
     let mode: String = sql.query_row("PRAGMA journal_mode", [], |row| row.get(0))?;
     if mode != "wal" {
         sql.execute_batch("PRAGMA journal_mode = WAL")?;

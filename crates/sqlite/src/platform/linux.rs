@@ -70,14 +70,18 @@ impl Platform for Linux {
     fn files_of_lockers(&self, inode: u64) -> Vec<PathBuf> {
         let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
         let suffix = format!(":{inode}");
-        let pids = locks.lines().filter_map(|line| {
-            // A line ends with `PID MAJOR:MINOR:INODE START END`.
-            let mut fields = line.split_ascii_whitespace().rev().skip(2);
-            fields.next().filter(|file| file.ends_with(&suffix))?;
-            fields.next()?.parse::<u32>().ok()
-        });
-        let descriptors = pids.flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten();
-        descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok()).collect()
+
+        let mut files = Vec::new();
+        for line in locks.lines() {
+            let Some(pid) = locker(line, &suffix) else { continue };
+            let Ok(descriptors) = fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
+            for descriptor in descriptors.flatten() {
+                if let Ok(file) = fs::read_link(descriptor.path()) {
+                    files.push(file);
+                }
+            }
+        }
+        files
     }
 
     fn range_locks(&self) -> RangeLocks {
@@ -125,10 +129,20 @@ fn untrusted(magic: u32) -> Option<String> {
     if TRUSTED.contains(&magic) {
         return None;
     }
+
     Some(match REFUSED.iter().find(|(refused, _)| *refused == magic) {
         Some((_, name)) => format!("{name} file system"),
         None => format!("file system of unknown type {magic:#x}"),
     })
+}
+
+/// Returns the process in a line of `/proc/locks`, if the locked file ends with `inode_suffix`.
+fn locker(line: &str, inode_suffix: &str) -> Option<u32> {
+    // A line ends with `PID MAJOR:MINOR:INODE START END`.
+    let mut fields = line.split_ascii_whitespace().rev().skip(2);
+    let file = fields.next()?;
+    let pid = fields.next()?;
+    if file.ends_with(inode_suffix) { pid.parse().ok() } else { None }
 }
 
 fn is_missing(error: &io::Error) -> bool {
@@ -151,11 +165,13 @@ impl Stat {
         // The command name is in parentheses and may hold anything, parentheses too.
         let after = stat.iter().rposition(|&byte| byte == b')')? + 1;
         let rest = std::str::from_utf8(&stat[after..]).ok()?;
+
         let mut fields = rest.split_ascii_whitespace();
         let state = fields.next()?;
         // Counted from field 3, the state.
         let threads: u64 = fields.nth(16)?.parse().ok()?;
         let started = fields.nth(1)?.parse().ok()?;
+
         // An exited main thread is also a zombie while the process's other threads still run.
         let ended = matches!(state, "X" | "x") || (state == "Z" && threads <= 1);
         Some(Self { ended, started })

@@ -54,7 +54,11 @@ impl Platform for Portable {
         let name = rustix::fs::statfs(path)?.f_fstypename.map(|byte| byte.to_ne_bytes()[0]);
         let name = std::ffi::CStr::from_bytes_until_nul(&name).map_err(io::Error::other)?;
         let name = name.to_string_lossy();
-        Ok((!matches!(&*name, "apfs" | "hfs" | "tmpfs")).then(|| format!("{name} file system")))
+
+        if matches!(&*name, "apfs" | "hfs" | "tmpfs") {
+            return Ok(None);
+        }
+        Ok(Some(format!("{name} file system")))
     }
 
     fn is_mounted_file(&self, _: &Path) -> bool {

@@ -37,8 +37,12 @@ impl RangeLocks {
             #[cfg(target_os = "linux")]
             Self::Description => libc::F_OFD_GETLK,
         };
+
         let lock = fcntl(file, command, libc::F_WRLCK, bytes)?;
-        Ok((i64::from(lock.l_type) != i64::from(libc::F_UNLCK)).then_some(lock.l_start))
+        if i64::from(lock.l_type) == i64::from(libc::F_UNLCK) {
+            return Ok(None);
+        }
+        Ok(Some(lock.l_start))
     }
 }
 
@@ -53,6 +57,7 @@ fn fcntl(
     lock.l_type = kind.into().try_into().map_err(io::Error::other)?;
     lock.l_start = bytes.start.into();
     lock.l_len = (bytes.end - bytes.start).into();
+
     // SAFETY: the descriptor is open, and every locking command takes a pointer to one `flock`.
     check(unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) })?;
     Ok(lock)
