@@ -4,16 +4,10 @@
 //! listener gets one task and one descriptor. Messages beyond the limits are dropped, and their
 //! waiters retry on a timer.
 
-use std::{
-    collections::HashMap,
-    io,
-    os::unix::net::UnixDatagram,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, io, os::unix::net::UnixDatagram, sync::Mutex, time::Duration};
 
 use fencelock_core::{ListenerId, SharedHolders};
-use fencelock_store::rt::{self, sync::mpsc};
+use fencelock_store::rt::{self, IgnorePoison, sync::mpsc};
 
 const MAX_SOCKETS: usize = 32;
 /// Enough for a release that admits the maximum number of readers, all in one process.
@@ -36,13 +30,14 @@ impl Backlog {
     /// Sends `message` in the background. `socket` must be connected to `listener`.
     pub(crate) fn push(&self, listener: ListenerId, socket: &UnixDatagram, mut message: Vec<u8>) {
         let key = (rt::runtime_id(), listener);
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock().ignore_poison();
         if let Some(queue) = queues.get(&key) {
             match queue.try_send(message) {
                 Err(mpsc::error::TrySendError::Closed(returned)) => message = returned,
                 _ => return,
             }
         }
+
         queues.retain(|_, queue| !queue.is_closed());
         if queues.len() < MAX_SOCKETS
             && let Ok(socket) = socket.try_clone()
@@ -60,6 +55,7 @@ async fn drain(socket: UnixDatagram, mut messages: mpsc::Receiver<Vec<u8>>) {
     while let Some(message) = messages.recv().await {
         let sent = rt::timeout(SEND_TIMEOUT, retry_while_full(|| socket.send(&message))).await;
         let Some(Ok(_)) = sent else { return };
+
         if messages.is_empty() {
             // A message that was pushed in the meantime is still received.
             messages.close();

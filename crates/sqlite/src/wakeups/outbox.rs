@@ -67,6 +67,7 @@ impl Outbox {
                 self.sockets.insert(notification.listener, socket);
             }
         }
+
         self.notifications.push(notification);
         Delivery::Perhaps
     }
@@ -74,18 +75,21 @@ impl Outbox {
     /// Sends the notifications after the commit, and returns a release for each dead waiter.
     pub(crate) fn send(self, database: &Path, backlog: &Backlog) -> Vec<ReleaseRequest> {
         let mut folder = None;
-        let send = |notification: Notification| {
-            if let Some(socket) = self.sockets.get(&notification.listener) {
-                return notification.send(socket, backlog);
+        let mut releases = Vec::new();
+
+        for notification in self.notifications {
+            let undelivered = if let Some(socket) = self.sockets.get(&notification.listener) {
+                notification.send(socket, backlog)
+            } else {
+                let folder = folder.get_or_insert_with(|| WakeFolder::new(database));
+                notification.connect_and_send(folder, backlog)
+            };
+
+            if let Some(offer) = undelivered {
+                releases.push(offer.request());
             }
-            let folder = folder.get_or_insert_with(|| WakeFolder::new(database));
-            match folder.probe(notification.listener) {
-                ListenerState::Connected(socket) => notification.send(&socket, backlog),
-                ListenerState::Gone => notification.offer,
-                ListenerState::Unknown => None,
-            }
-        };
-        self.notifications.into_iter().filter_map(send).map(PassOn::request).collect()
+        }
+        releases
     }
 }
 
@@ -103,6 +107,15 @@ impl Notification {
             Err(error) if error.kind() == io::ErrorKind::NotConnected => self.offer,
             Err(error) if is_listener_gone(&error) => self.offer,
             _ => None,
+        }
+    }
+
+    /// Like [`send`](Self::send), for a listener whose socket was not kept open.
+    fn connect_and_send(self, folder: &WakeFolder, backlog: &Backlog) -> Option<PassOn> {
+        match folder.probe(self.listener) {
+            ListenerState::Connected(socket) => self.send(&socket, backlog),
+            ListenerState::Gone => self.offer,
+            ListenerState::Unknown => None,
         }
     }
 }

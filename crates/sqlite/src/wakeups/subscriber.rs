@@ -38,6 +38,7 @@ pub(crate) fn listen(
     let socket = socket.try_map(rt::datagram).map_err(failed)?;
     let watch = Watch::of(&socket_file);
     let listener = socket_file.listener;
+
     let state = Arc::new(State {
         over: AtomicBool::new(false),
         ended: rt::sync::Notify::new(),
@@ -46,7 +47,9 @@ pub(crate) fn listen(
     });
     let subscriber = Subscriber { sink, state: Arc::clone(&state) };
     let end = End(state);
-    if !rt::try_spawn(async move { subscriber.read(watch).await }) {
+
+    let is_spawned = rt::try_spawn(async move { subscriber.read(watch).await });
+    if !is_spawned {
         return Err(StoreError::unavailable("the runtime is shutting down"));
     }
     Ok(Subscription::new(listener, end))
@@ -93,10 +96,12 @@ impl Subscriber {
     async fn read(self, watch: Option<Watch>) {
         let state = &self.state;
         let mut buffer = [0; BUFFER_BYTES];
+
         // The folder may have vanished before it was watched.
         if !state.socket_file.is_there() {
             return;
         }
+
         loop {
             // Avoid `recv`, which spins without yielding after a shutdown: the socket is then
             // always ready but has no data (https://github.com/tokio-rs/tokio/issues/1679).
@@ -114,6 +119,7 @@ impl Subscriber {
             if ready.is_err() || state.over.load(Ordering::Acquire) {
                 return;
             }
+
             let length = match state.socket.try_recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
@@ -128,7 +134,8 @@ impl Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        if self.state.end() {
+        let was_active = self.state.end();
+        if was_active {
             self.sink.broken();
         }
     }
@@ -139,11 +146,14 @@ struct Watch(CloseOnFork<rt::net::AsyncFd<OwnedFd>>);
 
 impl Watch {
     fn of(socket_file: &SocketFile) -> Option<Self> {
-        CloseOnFork::open(|| platform().watch_removal(&socket_file.paths()))
-            .and_then(|watch| watch.try_map(rt::watched))
-            .inspect_err(|error| tracing::debug!(%error, "cannot watch the wakeup folder"))
-            .ok()
-            .map(Self)
+        let events = CloseOnFork::open(|| platform().watch_removal(&socket_file.paths()));
+        match events.and_then(|events| events.try_map(rt::watched)) {
+            Ok(events) => Some(Self(events)),
+            Err(error) => {
+                tracing::debug!(%error, "cannot watch the wakeup folder");
+                None
+            }
+        }
     }
 
     /// Waits for any file system event.
@@ -164,8 +174,10 @@ impl Watch {
 
 /// Waits until the socket may have been removed. Without a watch, that is once a second.
 async fn changed(watch: Option<&Watch>) {
-    match watch {
-        Some(watch) if watch.notice().await.is_ok() => {}
-        _ => rt::sleep(Duration::from_secs(1)).await,
+    if let Some(watch) = watch
+        && watch.notice().await.is_ok()
+    {
+        return;
     }
+    rt::sleep(Duration::from_secs(1)).await;
 }

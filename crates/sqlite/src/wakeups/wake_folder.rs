@@ -72,6 +72,7 @@ impl WakeFolder {
             Err(error) if is_listener_gone(&error) => return ListenerState::Gone,
             Err(_) => return ListenerState::Unknown,
         };
+
         match connect(&address(&folder, listener)) {
             Ok(socket) => ListenerState::Connected(socket),
             Err(error) if is_listener_gone(&error) => {
@@ -84,7 +85,8 @@ impl WakeFolder {
 
     fn path(&self) -> Option<&Path> {
         if self.path.get().is_none() {
-            let _ = self.path.set(locate(&self.database).ok()?);
+            let path = locate(&self.database).ok()?;
+            let _ = self.path.set(path);
         }
         self.path.get().map(PathBuf::as_path)
     }
@@ -138,20 +140,25 @@ fn take(database: &Path) -> io::Result<(SocketFile, CloseOnFork<UnixDatagram>)> 
     let wanted = locate(database)?;
     let owner = fs::metadata(database)?;
     let is_new = match fs::DirBuilder::new().mode(0o700).create(&wanted) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        other => other.is_ok(),
+        Ok(()) => true,
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+        Err(error) => return Err(error),
     };
     let folder = open(&wanted)?;
+
     let is_shared = owner.mode() & 0o060 == 0o060;
     // Files that root creates belong to the database's owner.
-    let user = (rustix::process::geteuid().is_root() && owner.uid() != 0).then(|| owner.uid());
+    let acts_for_owner = rustix::process::geteuid().is_root() && owner.uid() != 0;
+    let user = if acts_for_owner { Some(owner.uid()) } else { None };
     if is_new {
         let has_group = fchown(&folder.fd, user, Some(owner.gid())).is_ok();
         let mode = if is_shared && has_group { 0o2770 } else { 0o700 };
         rustix::fs::fchmod(&folder.fd, Mode::from_raw_mode(mode))?;
     }
+
     check_access(&folder, &owner, is_shared)?;
     remove_stale_sockets(&folder, &wanted);
+
     let listener = rt::fresh_listener();
     let socket = CloseOnFork::open(|| UnixDatagram::bind(address(&folder, listener)))?;
     let stat = rustix::fs::stat(address(&folder, listener))?;
@@ -161,6 +168,7 @@ fn take(database: &Path) -> io::Result<(SocketFile, CloseOnFork<UnixDatagram>)> 
         file: FileId::of(&stat),
         owner: rt::process_id(),
     };
+
     if is_shared {
         chmod_no_follow(&folder.fd, &listener.to_string(), 0o660)?;
     }
@@ -180,6 +188,7 @@ fn check_access(folder: &OpenFolder, database: &fs::Metadata, is_shared: bool) -
         let owners = [rustix::process::geteuid().as_raw(), database.uid()];
         owners.contains(&stat.st_uid) && stat.st_mode & 0o077 == 0
     };
+
     if !is_safe {
         let why = "the folder belongs to another user, or other users have access to it";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
@@ -199,11 +208,16 @@ fn remove_stale_sockets(folder: &OpenFolder, path: &Path) {
         let listener = ListenerId::from_hex(entry.file_name().as_encoded_bytes());
         let modified = entry.metadata().and_then(|metadata| metadata.modified());
         let age = modified.ok().and_then(rt::wall_age);
-        let Some(listener) = listener.filter(|_| age.is_some_and(|age| age > MIN_STALE_AGE)) else {
+        let (Some(listener), Some(age)) = (listener, age) else { continue };
+        if age <= MIN_STALE_AGE {
             continue;
-        };
-        if connect(&address(folder, listener)).is_err_and(|error| is_listener_gone(&error)) {
-            let _ = fs::remove_file(address(folder, listener));
+        }
+
+        let address = address(folder, listener);
+        if let Err(error) = connect(&address)
+            && is_listener_gone(&error)
+        {
+            let _ = fs::remove_file(address);
         }
     }
 }
@@ -247,6 +261,7 @@ fn failure(database: &Path, error: io::Error) -> StoreError {
         | io::ErrorKind::Unsupported => StoreErrorKind::Unsupported,
         _ => StoreErrorKind::Unavailable,
     };
+
     let message = format!(
         "sqlite:{}: cannot create a wakeup socket in the {SUFFIX} folder next to the file, so \
          waiters will poll",
