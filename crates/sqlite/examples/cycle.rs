@@ -20,50 +20,59 @@ use fencelock_store::{Store, WakeupSink, rt};
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let folder = tempfile::tempdir()?;
-    let file = arguments.next().map_or_else(|| folder.path().join("locks.db"), Into::into);
-    let cycles: usize = arguments.next().map_or(Ok(20_000), |text| text.parse())?;
+    let file = match arguments.next() {
+        Some(path) => path.into(),
+        None => folder.path().join("locks.db"),
+    };
+    let cycles: usize = match arguments.next() {
+        Some(text) => text.parse()?,
+        None => 20_000,
+    };
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sql = bare(&folder.path().join("bare.db"))?;
-    let (mut durations, mut bare, first) = runtime.block_on(async {
+    let (durations, bare, first) = runtime.block_on(async {
         let name = LockName::new("cycle")?;
         let _ = SqliteStore::open(&file)?.connect(Moment::NEVER).await?;
+
         let store = SqliteStore::open(&file)?;
         let start = Instant::now();
         let _ = store.connect(Moment::NEVER).await?;
         let first = start.elapsed();
+
         let mut durations = Vec::with_capacity(cycles);
         let mut bare = Vec::with_capacity(cycles);
         for _ in 0..cycles {
             let token = rt::fresh_token();
             let acquire = AcquireRequest::new(name.clone(), token, Ttl::from_millis(10_000)?);
             let release = ReleaseRequest::new(name.clone(), token);
+
             let start = Instant::now();
             let _ = store.acquire(&acquire, Moment::NEVER).await?;
             let _ = store.release(&release, Moment::NEVER).await?;
             durations.push(start.elapsed());
+
             let start = Instant::now();
             commit_twice(&sql)?;
             bare.push(start.elapsed());
         }
         Ok::<_, Box<dyn Error>>((durations, bare, first))
     })?;
-    durations.sort();
-    bare.sort();
-    println!(
-        "acquire + release: median {:?}, p99 {:?}",
-        durations[cycles / 2],
-        durations[cycles * 99 / 100]
-    );
-    println!("two bare commits:  median {:?}, p99 {:?}", bare[cycles / 2], bare[cycles * 99 / 100]);
+
+    println!("acquire + release: {}", summary(durations));
+    println!("two bare commits:  {}", summary(bare));
     println!("first call:        {first:?}");
-    let mut durations = time_hand_offs(&file, cycles.min(5_000))?;
-    durations.sort();
-    println!(
-        "release -> told:   median {:?}, p99 {:?}",
-        durations[durations.len() / 2],
-        durations[durations.len() * 99 / 100]
-    );
+
+    let hand_offs = time_hand_offs(&file, cycles.min(5_000))?;
+    println!("release -> told:   {}", summary(hand_offs));
     Ok(())
+}
+
+fn summary(mut durations: Vec<Duration>) -> String {
+    durations.sort();
+    let median = durations[durations.len() / 2];
+    let p99 = durations[durations.len() * 99 / 100];
+    format!("median {median:?}, p99 {p99:?}")
 }
 
 /// Reports the time at which each grant arrives.
@@ -85,6 +94,7 @@ fn time_hand_offs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Er
     let (listener, address) = mpsc::channel();
     let listening = SqliteStore::open(file)?;
     let (stop, stopped) = rt::sync::oneshot::channel::<()>();
+
     let waiter_thread = std::thread::spawn(move || {
         rt::block_on(async {
             let subscription = listening.listen(Arc::new(GrantTimer(sender)), Moment::NEVER).await;
@@ -94,29 +104,35 @@ fn time_hand_offs(file: &Path, count: usize) -> Result<Vec<Duration>, Box<dyn Er
         });
     });
     let listener = address.recv()?;
+
     let name = LockName::new("hand-over")?;
     let ttl = Ttl::from_millis(10_000)?;
     let durations = rt::block_on(async {
         let store = SqliteStore::open(file)?;
         let mut holder = rt::fresh_token();
-        let _ =
-            store.acquire(&AcquireRequest::new(name.clone(), holder, ttl), Moment::NEVER).await?;
+        let acquire = AcquireRequest::new(name.clone(), holder, ttl);
+        let _ = store.acquire(&acquire, Moment::NEVER).await?;
+
         let mut durations = Vec::with_capacity(count);
         for _ in 0..count {
             let mut waiter = AcquireRequest::new(name.clone(), rt::fresh_token(), ttl);
             waiter.listener = Some(listener);
             waiter.place = Some(EnqueueRequest::new(ttl, EnqueueRequest::LIVE));
             let _ = store.acquire(&waiter, Moment::NEVER).await?;
+
             // The other thread goes to sleep.
             rt::sleep(Duration::from_millis(1)).await;
+
             let release = ReleaseRequest::new(name.clone(), holder);
             let start = Instant::now();
             let _ = store.release(&release, Moment::NEVER).await?;
-            durations.push(granted_at.recv()?.duration_since(start));
+            let granted = granted_at.recv()?;
+            durations.push(granted.duration_since(start));
             holder = waiter.token;
         }
         Ok::<_, Box<dyn Error>>(durations)
     })?;
+
     let _ = stop.send(());
     let _ = waiter_thread.join();
     Ok(durations)

@@ -41,11 +41,12 @@ impl Surroundings {
             Some(own) if own == process && own.pid == rt::process_id() => Presence::PerhapsAlive,
             _ => process::presence(process),
         };
+
         Ok(Self {
             boot: boot_id()?,
             // Kernels before 5.6 have no time namespaces: then all processes share one clock.
             time_namespace: platform().namespace("time").unwrap_or(0),
-            pid_namespace: own.and_then(|_| platform().namespace("pid")),
+            pid_namespace: if own.is_some() { platform().namespace("pid") } else { None },
             processes: Arc::new(processes),
         })
     }
@@ -123,7 +124,11 @@ fn parse_boot_id(text: &str) -> Option<[u8; 16]> {
         let low = digits.next()?.to_digit(16)?;
         *byte = u8::try_from(high << 4 | low).ok()?;
     }
-    digits.next().is_none().then_some(id)
+
+    if digits.next().is_some() {
+        return None;
+    }
+    Some(id)
 }
 
 #[cfg(test)]

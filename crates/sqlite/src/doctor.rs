@@ -24,6 +24,7 @@ const CONDITION: &str = "among this machine's processes that use this file, unle
 
 pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diagnosis {
     let mut checks = vec![location(file)];
+
     let is_new = matches!(path::inspect(file), Ok(Present::Nothing));
     if is_new && ownership::would_exclude_others(file) {
         checks.push(Check::unknown(
@@ -33,11 +34,13 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
         ));
         return Diagnosis::new(checks, CONDITION);
     }
+
     let opened = store.connect(by).await;
     // SQLite keeps its log beside the target of a symbolic link.
     let file = &file.canonicalize().unwrap_or_else(|_| file.to_owned());
     checks.extend(links(file));
     checks.push(permissions(file, is_new));
+
     match opened {
         Ok(_) => {
             checks.push(Check::ok(Check::CONNECTION, "the file is a lock database"));
@@ -48,6 +51,7 @@ pub(crate) async fn diagnose(store: &dyn Store, file: &Path, by: Moment) -> Diag
             checks.push(Check::fail(Check::CONNECTION, error.to_string(), fix));
         }
     }
+
     Diagnosis::new(checks, CONDITION)
 }
 
@@ -59,6 +63,7 @@ fn location(file: &Path) -> Check {
             return Check::fail("location", error.to_string(), "use a file on a local disk");
         }
     };
+
     if let Some((_, cause)) = path::find_stray(file) {
         return Check::warn(
             "location",
@@ -66,11 +71,17 @@ fn location(file: &Path) -> Check {
             "correct the path on all clients together, because each spelling has its own locks",
         );
     }
+
     Check::ok("location", format!("{} {state} on a local file system", file.display()))
 }
 
 fn links(file: &Path) -> Option<Check> {
-    Some(match file.metadata().ok().filter(|metadata| metadata.is_file())?.nlink() {
+    let metadata = file.metadata().ok()?;
+    if !metadata.is_file() {
+        return None;
+    }
+
+    Some(match metadata.nlink() {
         1 => Check::ok("links", format!("{} has no other hard link", file.display())),
         count => Check::warn(
             "links",
@@ -85,34 +96,42 @@ fn permissions(file: &Path, is_new: bool) -> Check {
     const WORLD_WRITABLE: u32 = 0o002;
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
-    let folder = path::folder(file).ancestors().find(|it| it.exists()).unwrap_or(file);
+
+    let folder = path::folder(file).ancestors().find(|ancestor| ancestor.exists()).unwrap_or(file);
     let files = ["", "-wal", "-shm", ".wake"].map(|suffix| path::beside(file, suffix));
     let paths = [folder, &files[0], &files[1], &files[2]];
-    if let Some(path) = paths.into_iter().find(|it| is_denied(it)) {
+
+    if let Some(path) = paths.into_iter().find(|path| is_denied(path)) {
         let user = rustix::process::geteuid().as_raw();
         let detail = format!("this user cannot write to {}; run the fix as root", path.display());
         let fix = if folder == path::folder(file) {
-            let folder = is_denied(folder).then_some(folder);
-            transfer(user, folder, files.iter().filter(|it| is_denied(it)))
+            let denied_folder = if is_denied(folder) { Some(folder) } else { None };
+            let denied_files = files.iter().filter(|path| is_denied(path));
+            transfer(user, denied_folder, denied_files)
         } else {
             format!("install -d -o {user} -m 700 {}", quoted(path::folder(file)))
         };
         return Check::fail(NAME, detail, fix);
     }
+
     for path in paths {
-        if path.metadata().is_ok_and(|it| it.mode() & (WORLD_WRITABLE | STICKY) == WORLD_WRITABLE) {
+        let Ok(metadata) = path.metadata() else { continue };
+        if metadata.mode() & (WORLD_WRITABLE | STICKY) == WORLD_WRITABLE {
             let detail = format!("any user can write to {} and remove locks", path.display());
             return Check::warn(NAME, detail, format!("chmod o-w {}", quoted(path)));
         }
     }
-    let is_roots_alone =
-        file.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & GROUP_WRITE == 0);
-    let folder_owner = folder.metadata().map_or(0, |it| it.uid());
+
+    let is_roots_alone = file
+        .metadata()
+        .is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & GROUP_WRITE == 0);
+    let folder_owner = folder.metadata().map_or(0, |metadata| metadata.uid());
     if is_roots_alone && folder_owner != 0 {
         let detail = format!("only root can use the file, but its folder is user {folder_owner}'s");
-        let fix = transfer(folder_owner, None, files.iter().filter(|it| it.exists()));
+        let fix = transfer(folder_owner, None, files.iter().filter(|path| path.exists()));
         return Check::warn(NAME, detail, fix);
     }
+
     if is_roots_alone && is_new {
         // Removing the file would be unsafe, because a client may have opened it already.
         return Check::ok(
@@ -124,6 +143,7 @@ fn permissions(file: &Path, is_new: bool) -> Check {
             ),
         );
     }
+
     Check::ok(NAME, "the files are writable by this user, but not by everyone")
 }
 
@@ -139,11 +159,18 @@ fn transfer<'a>(
     folder: Option<&Path>,
     files: impl Iterator<Item = &'a PathBuf>,
 ) -> String {
-    let files = files.map(|it| quoted(it)).collect::<Vec<_>>().join(" ");
-    let folder = folder.map(|it| format!("chown {user} {0}; chmod u+rwx {0}", quoted(it)));
-    let files =
-        (!files.is_empty()).then(|| format!("chown -fhR {user} {files}; chmod -f u+rwX {files}"));
-    folder.into_iter().chain(files).collect::<Vec<_>>().join("; ")
+    let mut commands = Vec::new();
+    if let Some(folder) = folder {
+        let folder = quoted(folder);
+        commands.push(format!("chown {user} {folder}; chmod u+rwx {folder}"));
+    }
+
+    let files = files.map(|file| quoted(file)).collect::<Vec<_>>().join(" ");
+    if !files.is_empty() {
+        commands.push(format!("chown -fhR {user} {files}; chmod -f u+rwX {files}"));
+    }
+
+    commands.join("; ")
 }
 
 async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {
@@ -152,6 +179,7 @@ async fn wakeups(store: &dyn Store, file: &Path, by: Moment) -> Check {
         fn wake(&self, _: Wakeup) {}
         fn broken(&self) {}
     }
+
     match store.listen(Arc::new(Discard), by).await {
         Ok(_) => Check::ok("wakeups", "waiters can be notified"),
         Err(error) => Check::warn(

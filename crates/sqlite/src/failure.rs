@@ -179,6 +179,7 @@ fn describe(error: &rusqlite::Error) -> (StoreErrorKind, &'static str) {
         }
         _ => {}
     }
+
     match primary(error) {
         ffi::SQLITE_BUSY | ffi::SQLITE_LOCKED | ffi::SQLITE_PROTOCOL => {
             (StoreErrorKind::Unavailable, "the file is busy")

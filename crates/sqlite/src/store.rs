@@ -108,8 +108,9 @@ impl Store for SqliteStore {
         if let Err(error) = check_binding(&request.binding) {
             return Box::pin(async { Err(error) });
         }
+
         let call = Call::Acquire(request.token);
-        self.inner.run(call, by, request, |it, rules, request| it.acquire(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.acquire(rules, request))
     }
 
     fn renew<'a>(
@@ -122,16 +123,19 @@ impl Store for SqliteStore {
                 Err(StoreError::unsupported("too many leases in one renewal batch"))
             });
         }
+
         if hard_links::void_leases(self.path(), Search::Processes) {
             return self.inner.run(Call::Read, by, batch, |_, _, batch| {
                 Ok(vec![Renewed::NotHeld(NotHeld::Absent); batch.len()])
             });
         }
+
         if batch.iter().any(|request| request.unattended) {
             self.inner.checkpointer.require_on_close();
         }
+
         let call = Call::Renew(batch.iter().map(|request| request.token).collect());
-        self.inner.run(call, by, batch, |it, rules, batch| it.renew(rules, batch))
+        self.inner.run(call, by, batch, |tx, rules, batch| tx.renew(rules, batch))
     }
 
     fn shorten<'a>(
@@ -140,7 +144,7 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Shortened>> {
         let call = Call::Update(request.token);
-        self.inner.run(call, by, request, |it, rules, request| it.shorten(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.shorten(rules, request))
     }
 
     fn release<'a>(
@@ -149,11 +153,11 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
         Box::pin(async move {
+            let call = Call::Release(request.token);
             let release =
-                self.inner.run(Call::Release(request.token), by, request, |it, rules, request| {
-                    it.release(rules, request)
-                });
+                self.inner.run(call, by, request, |tx, rules, request| tx.release(rules, request));
             let mut reply = release.await?;
+
             if reply.answer == Released::Held
                 && hard_links::void_leases(self.path(), Search::Folder)
             {
@@ -171,8 +175,9 @@ impl Store for SqliteStore {
         if let Err(error) = check_binding(&request.binding) {
             return Box::pin(async { Err(error) });
         }
+
         let call = Call::Exchange([request.from, request.to]);
-        self.inner.run(call, by, request, |it, rules, request| it.exchange(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.exchange(rules, request))
     }
 
     fn downgrade<'a>(
@@ -181,7 +186,7 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Downgraded>> {
         let call = Call::Update(request.token);
-        self.inner.run(call, by, request, |it, rules, request| it.downgrade(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.downgrade(rules, request))
     }
 
     fn set_limit<'a>(
@@ -189,7 +194,7 @@ impl Store for SqliteStore {
         request: &'a SetLimitRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<LimitSet>> {
-        self.inner.run(Call::Admin, by, request, |it, rules, request| it.set_limit(rules, request))
+        self.inner.run(Call::Admin, by, request, |tx, rules, request| tx.set_limit(rules, request))
     }
 
     fn raise_fence<'a>(
@@ -198,7 +203,7 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Raised>> {
         let call = Call::Update(request.token);
-        self.inner.run(call, by, request, |it, rules, request| it.raise(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.raise(rules, request))
     }
 
     fn heal<'a>(
@@ -207,7 +212,7 @@ impl Store for SqliteStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
         let call = Call::Update(request.token);
-        self.inner.run(call, by, request, |it, rules, request| it.heal(rules, request))
+        self.inner.run(call, by, request, |tx, rules, request| tx.heal(rules, request))
     }
 
     fn inspect<'a>(
@@ -217,7 +222,7 @@ impl Store for SqliteStore {
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
         let free = Inspection::Free { fencing_token: None };
         self.inner
-            .run_or(free, Call::Read, by, request, |it, rules, request| it.inspect(rules, request))
+            .run_or(free, Call::Read, by, request, |tx, rules, request| tx.inspect(rules, request))
     }
 
     fn list<'a>(
@@ -225,13 +230,9 @@ impl Store for SqliteStore {
         request: &'a ListRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Page>> {
-        self.inner.run_or(
-            Page::new(Vec::new(), None),
-            Call::Read,
-            by,
-            request,
-            |it, rules, request| it.list(rules, request),
-        )
+        let empty = Page::new(Vec::new(), None);
+        self.inner
+            .run_or(empty, Call::Read, by, request, |tx, rules, request| tx.list(rules, request))
     }
 
     fn force_release<'a>(
@@ -239,8 +240,8 @@ impl Store for SqliteStore {
         request: &'a ForceReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Forced>> {
-        self.inner.run_or(Forced::WasFree, Call::Admin, by, request, |it, rules, request| {
-            it.force(rules, request)
+        self.inner.run_or(Forced::WasFree, Call::Admin, by, request, |tx, rules, request| {
+            tx.force(rules, request)
         })
     }
 
@@ -249,8 +250,8 @@ impl Store for SqliteStore {
         request: &'a RevokeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Revoked>> {
-        self.inner.run_or(Revoked::WasFree, Call::Admin, by, request, |it, rules, request| {
-            it.revoke(rules, request)
+        self.inner.run_or(Revoked::WasFree, Call::Admin, by, request, |tx, rules, request| {
+            tx.revoke(rules, request)
         })
     }
 
@@ -259,7 +260,7 @@ impl Store for SqliteStore {
         request: &'a ConditionalRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Conditional>> {
-        self.inner.run(Call::Admin, by, request, |it, rules, request| it.if_held(rules, request))
+        self.inner.run(Call::Admin, by, request, |tx, rules, request| tx.if_held(rules, request))
     }
 
     fn details<'a>(
@@ -269,7 +270,7 @@ impl Store for SqliteStore {
     ) -> BoxFuture<'a, StoreResult<Details>> {
         let free = Inspection::Free { fencing_token: None }.into();
         self.inner
-            .run_or(free, Call::Read, by, request, |it, rules, request| it.details(rules, request))
+            .run_or(free, Call::Read, by, request, |tx, rules, request| tx.details(rules, request))
     }
 
     fn if_shared<'a>(
@@ -282,7 +283,7 @@ impl Store for SqliteStore {
             Call::Admin,
             by,
             request,
-            |it, rules, request| it.if_shared(rules, request),
+            |tx, rules, request| tx.if_shared(rules, request),
         )
     }
 
@@ -298,6 +299,7 @@ impl Store for SqliteStore {
         Box::pin(async move {
             // Open the file, creating it if necessary.
             let _ = self.connect(by).await?;
+
             let path = self.inner.path.clone();
             let taking = rt::blocking(move || SocketFile::take(&path));
             match self.inner.options.clock.timeout_at(by, taking).await {
