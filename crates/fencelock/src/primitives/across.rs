@@ -259,7 +259,7 @@ async fn raise(
         let timeouts = context.timeouts();
         let cutoff = match end {
             Moment::START => Moment::NEVER,
-            end => end.max(timeouts.now).saturating_add(timeouts.overrun()),
+            end => end.max(timeouts.now()).saturating_add(timeouts.overrun()),
         };
         let by = timeouts.repeatable(guard.deadline().min(cutoff));
         let response = context.call(context.store.raise_fence(&request, by)).await;

@@ -61,6 +61,10 @@ impl RequestTimeouts {
         }
     }
 
+    pub(crate) const fn now(&self) -> Moment {
+        self.now
+    }
+
     /// Returns the deadline of a request that is sent once.
     pub(crate) fn single(&self, limit: Moment) -> Moment {
         let timeout = self.expected_reply().clamp(self.configured, self.configured * MAX_STRETCH);

@@ -12,7 +12,7 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use fencelock_core::{Mode, Moment, Names, ReleaseRequest, Released, Token};
-use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult};
+use fencelock_store::{Reply, StoreError, StoreErrorKind, StoreResult, rt::jitter};
 
 use super::precedence::{Kind, PendingReleases, Precedence};
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
         window::{Traffic, WindowSlot},
     },
     lease::{Copies, LeaseCell},
-    types::{Error, jitter},
+    types::Error,
 };
 
 pub(crate) struct Job {
