@@ -3,8 +3,9 @@
 //! Managed clusters often announce IP addresses but present a certificate for a host name. Every
 //! alias comes from the URL or from a node that was already verified.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
+use fencelock_store::rt::IgnorePoison;
 use rustls::{
     CertificateError::{NotValidForName, NotValidForNameContext},
     DigitallySignedStruct, Error, SignatureScheme,
@@ -20,7 +21,7 @@ impl Aliases {
     /// Replaces the names, skipping those that no certificate could contain.
     pub(crate) fn set<'h>(&self, hosts: impl Iterator<Item = &'h str>) {
         let names = hosts.filter_map(|host| host.to_owned().try_into().ok()).collect();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = names;
+        *self.0.write().ignore_poison() = names;
     }
 
     /// Wraps a verifier so that it also accepts these names.
@@ -29,7 +30,7 @@ impl Aliases {
     }
 
     fn get(&self) -> Vec<ServerName<'static>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().ignore_poison().clone()
     }
 }
 
@@ -59,12 +60,13 @@ impl ServerCertVerifier for Verifier {
         let verify = |name: &ServerName<'_>| {
             self.inner.verify_server_cert(certificate, chain, name, ocsp, now)
         };
-        verify(name).or_else(|error| match error {
-            Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
-                self.aliases.iter().find_map(|alias| verify(alias).ok()).ok_or(error)
-            }
-            _ => Err(error),
-        })
+
+        match verify(name) {
+            Err(
+                error @ Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }),
+            ) => self.aliases.iter().find_map(|alias| verify(alias).ok()).ok_or(error),
+            result => result,
+        }
     }
 
     fn verify_tls12_signature(

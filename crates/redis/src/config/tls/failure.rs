@@ -31,6 +31,7 @@ pub(crate) fn explain(
         None => "it may require a client certificate, which you can set with ?cert=/path&key=/path",
         Some(_) => "it may have rejected the client certificate given in ?cert=/path",
     };
+
     match tls_error(error) {
         Some(why) => {
             let (kind, description) = classify(why, host, tls.ca.is_some(), client_cert_hint);
@@ -54,32 +55,16 @@ pub(crate) fn explain(
 fn classify(
     why: &TlsError,
     host: &str,
-    own: bool,
+    has_ca_file: bool,
     client_cert_hint: &str,
 ) -> (StoreErrorKind, String) {
     use StoreErrorKind::{Config, Denied};
-    let of_server = |description: &str| (Config, format!("presented a certificate {description}"));
+
     match why {
-        TlsError::InvalidCertificate(reason) => match reason {
-            _ if is_untrusted(reason) || *reason == CertificateError::BadSignature => of_server(if own {
-                "from an authority that is not in the CA file; set ?ca=/path to the issuer's \
-                 certificate"
-            } else {
-                "from an authority that this system does not trust; set ?ca=/path to the issuer's \
-                 certificate"
-            }),
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                of_server("that has expired; renew it, or correct this machine's clock")
-            }
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                of_server("that is not valid yet; check the clocks on both machines")
-            }
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-                of_server(&format!("that is not valid for {host}; connect with a host name listed in the \
-                     certificate's subjectAltName, or reissue it with that name"))
-            }
-            _ => of_server("that failed verification"),
-        },
+        TlsError::InvalidCertificate(reason) => {
+            let problem = certificate_problem(reason, host, has_ca_file);
+            (Config, format!("presented a certificate {problem}"))
+        }
         TlsError::InvalidMessage(InvalidMessage::InvalidContentType) => (
             Config,
             "does not use TLS on this port; use redis:// or the server's TLS port".to_owned(),
@@ -101,9 +86,37 @@ fn classify(
     }
 }
 
+/// Completes the sentence "The server presented a certificate".
+fn certificate_problem(reason: &CertificateError, host: &str, has_ca_file: bool) -> String {
+    if is_untrusted(reason) || *reason == CertificateError::BadSignature {
+        let why = if has_ca_file { "is not in the CA file" } else { "this system does not trust" };
+        return format!("from an authority that {why}; set ?ca=/path to the issuer's certificate");
+    }
+
+    match reason {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "that has expired; renew it, or correct this machine's clock".to_owned()
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "that is not valid yet; check the clocks on both machines".to_owned()
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            format!(
+                "that is not valid for {host}; connect with a host name listed in the \
+                 certificate's subjectAltName, or reissue it with that name"
+            )
+        }
+        _ => "that failed verification".to_owned(),
+    }
+}
+
 /// A server that expects TLS closes a plaintext connection, usually without a reply.
 fn missing_tls(error: &RedisError, at: &str) -> Option<Failure> {
-    was_cut_off(error).then(|| Failure {
+    if !was_cut_off(error) {
+        return None;
+    }
+
+    Some(Failure {
         kind: StoreErrorKind::Unavailable,
         cause: error.to_string(),
         ..unusable(format!(
@@ -134,6 +147,7 @@ fn tls_error(error: &RedisError) -> Option<&TlsError> {
         if let Some(found) = this.downcast_ref::<TlsError>() {
             return Some(found);
         }
+
         let shared = this.downcast_ref::<Arc<dyn Error + Send + Sync>>();
         let this: &(dyn Error + 'static) = match shared {
             Some(shared) => &**shared,
@@ -142,6 +156,7 @@ fn tls_error(error: &RedisError) -> Option<&TlsError> {
         if let Some(found) = this.downcast_ref::<TlsError>() {
             return Some(found);
         }
+
         let inner = this.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         cause = match inner {
             Some(inner) => Some(inner),

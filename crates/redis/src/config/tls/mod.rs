@@ -69,6 +69,7 @@ impl Tls {
             (None, None) => None,
             _ => return Err(config("the Redis URL must set both cert and key, or neither")),
         };
+
         let accepts_any = match setting(Self::DANGER) {
             None => false,
             Some("true") => true,
@@ -80,6 +81,7 @@ impl Tls {
             }
         };
         let accepts_any = redis_py_accepts_any(&setting, accepts_any)?;
+
         Ok(Self { ca: path("ca")?, identity, accepts_any, ..Self::default() })
     }
 
@@ -99,6 +101,7 @@ impl Tls {
 
     fn read(&self) -> Result<ClientConfig, String> {
         let provider = provider()?;
+
         let authorities = match &self.ca {
             Some(pem) => pem.read(certificates_in)?,
             None => system()?,
@@ -108,6 +111,7 @@ impl Tls {
         // An unusable certificate does not invalidate the others.
         roots.add_parsable_certificates(authorities);
         let roots = Arc::new(roots);
+
         let settings = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| format!("no supported protocol version is available: {error}"))?
@@ -122,6 +126,7 @@ impl Tls {
                 })?
             }
         };
+
         if self.accepts_any {
             // The server name would not be verified.
             settings.enable_sni = false;
@@ -134,6 +139,7 @@ impl Tls {
             let verifier = Arc::new(pinned::PinVerifier { pins, standard: verifier });
             settings.dangerous().set_certificate_verifier(self.aliases.around(verifier));
         }
+
         Ok(settings)
     }
 }
@@ -144,7 +150,7 @@ fn redis_py_accepts_any<'u>(
     danger: bool,
 ) -> Result<bool, StoreError> {
     let required = setting("ssl_cert_reqs").map(str::to_ascii_lowercase);
-    let accepts_any = match required.as_deref().map(|it| it.trim_start_matches("cert_")) {
+    let accepts_any = match required.as_deref().map(|level| level.trim_start_matches("cert_")) {
         None => danger,
         Some("none") => true,
         // A server always presents a certificate, so these two are the same for a client.
@@ -156,13 +162,16 @@ fn redis_py_accepts_any<'u>(
             ));
         }
     };
-    match setting("ssl_check_hostname").map(boolean) {
-        Some(checks) if checks != Some(!accepts_any) => Err(config(
+
+    if let Some(checks_host) = setting("ssl_check_hostname")
+        && boolean(checks_host) != Some(!accepts_any)
+    {
+        return Err(config(
             "the host name is verified together with the certificate; remove ssl_check_hostname, \
              or disable both with danger_accept_invalid_certificates=true",
-        )),
-        _ => Ok(accepts_any),
+        ));
     }
+    Ok(accepts_any)
 }
 
 type Chain = Vec<CertificateDer<'static>>;
@@ -174,10 +183,11 @@ impl Identity {
             let key = PrivateKeyDer::from_pem_slice(pem);
             key.map_err(|_| "no private key (passphrase-protected keys are not supported)")
         })?;
+
         if CertifiedKey::from_der(chain.clone(), key.clone_key(), provider).is_ok() {
             return Ok((chain, key));
         }
-        let (key, certificate) = (&self.key, &self.certificate);
+        let Self { certificate, key } = self;
         Err(format!("the key in {key} does not match the certificate in {certificate}"))
     }
 }

@@ -27,6 +27,7 @@ impl Pem {
                 parse(&pem)
             }
         };
+
         parsed.map_err(|found| format!("expected PEM data in {self}, but found {found}"))
     }
 }

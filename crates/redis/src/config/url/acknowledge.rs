@@ -71,12 +71,15 @@ pub(super) fn read(query: &Query) -> Result<AckSettings, StoreError> {
         (Some("yes"), replicas) => Acknowledge::Disk { replicas },
         (Some(_), _) => return Err(config("fsync in the Redis URL must be yes or no")),
     };
+
     let within = query.get("acknowledge_within").map(duration).transpose()?;
-    if query.get("replicas").or(query.get("fsync")).is_none() && within.is_some() {
+    let has_level = query.get("replicas").is_some() || query.get("fsync").is_some();
+    if within.is_some() && !has_level {
         return Err(config(
             "acknowledge_within in the Redis URL also needs replicas=N or fsync=yes",
         ));
     }
+
     Ok(AckSettings { level, within })
 }
 

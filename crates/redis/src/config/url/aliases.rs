@@ -12,18 +12,26 @@ pub(super) fn with_standard_scheme(text: &str) -> String {
 /// Moves the credentials of redis-py's `unix://user:password@/path` into the query, because a URL
 /// without a host cannot have any.
 pub(super) fn with_socket_credentials_in_query(text: &str) -> String {
-    let moved = || {
-        let rest = text.trim_start_matches("redis+").strip_prefix("unix://")?;
-        let (authority, path) = rest.split_at(rest.find(['/', '?', '#'])?);
-        let credentials = authority.strip_suffix('@')?.replace('&', "%26");
-        let (user, password) = credentials.split_once(':').unwrap_or((&credentials, ""));
-        let mut url = format!("unix://{path}{}", if path.contains('?') { "" } else { "?" });
-        for (key, value) in [("user", user), ("pass", password)] {
-            url.extend((!value.is_empty()).then(|| format!("&{key}={value}")));
+    move_socket_credentials(text).unwrap_or_else(|| text.to_owned())
+}
+
+/// Returns `None` unless `text` is a socket URL with credentials before its path.
+fn move_socket_credentials(text: &str) -> Option<String> {
+    let rest = text.trim_start_matches("redis+").strip_prefix("unix://")?;
+    let (authority, path) = rest.split_at(rest.find(['/', '?', '#'])?);
+    let credentials = authority.strip_suffix('@')?.replace('&', "%26");
+    let (user, password) = credentials.split_once(':').unwrap_or((&credentials, ""));
+
+    let mut url = format!("unix://{path}");
+    if !path.contains('?') {
+        url.push('?');
+    }
+    for (key, value) in [("user", user), ("pass", password)] {
+        if !value.is_empty() {
+            url += &format!("&{key}={value}");
         }
-        Some(url)
-    };
-    moved().unwrap_or_else(|| text.to_owned())
+    }
+    Some(url)
 }
 
 /// Returns this crate's name for a parameter.

@@ -12,12 +12,17 @@ use super::{Endpoint, Query, RedisUrl, config, database, hosts};
 pub(super) fn read(text: &str) -> Result<RedisUrl, StoreError> {
     let (servers, url) = hosts::split(text, RedisUrl::DEFAULT_PORT)?;
     let query = Query::of(&url, &["db"])?;
-    let path = Some(url.path().trim_start_matches('/')).filter(|path| !path.is_empty());
-    for number in [path, query.get("db")].into_iter().flatten() {
+
+    let from_path = match url.path().trim_start_matches('/') {
+        "" => None,
+        number => Some(number),
+    };
+    for number in [from_path, query.get("db")].into_iter().flatten() {
         if database(number)? != 0 {
             return Err(config("a Redis cluster supports only database 0"));
         }
     }
+
     Ok(RedisUrl {
         tls: query.tls(text)?,
         ..RedisUrl::new(Endpoint::Cluster(servers), 0, &url, &query)?

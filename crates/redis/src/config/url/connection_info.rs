@@ -21,7 +21,7 @@ pub fn url_from_connection_info(info: &ConnectionInfo) -> Result<String, StoreEr
             let danger = if *insecure { "danger_accept_invalid_certificates=true&" } else { "" };
             format!("rediss://{}?{danger}", hosts::write_one(host, *port))
         }
-        ConnectionAddr::Unix(path) => match path.to_str().and_then(|it| it.strip_prefix('/')) {
+        ConnectionAddr::Unix(path) => match path.to_str().and_then(|path| path.strip_prefix('/')) {
             Some(path) => format!("redis+unix:///{}?", encode(path)),
             None => return Err(config("the socket path must be absolute and valid UTF-8")),
         },
@@ -32,10 +32,13 @@ pub fn url_from_connection_info(info: &ConnectionInfo) -> Result<String, StoreEr
             ));
         }
     };
+
     let settings = info.redis_settings();
     url += &format!("db={}", settings.db());
     for (key, value) in [("user", settings.username()), ("pass", settings.password())] {
-        url.extend(value.map(|value| format!("&{key}={}", encode(value))));
+        if let Some(value) = value {
+            url += &format!("&{key}={}", encode(value));
+        }
     }
     Ok(url)
 }

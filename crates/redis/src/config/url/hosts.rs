@@ -12,40 +12,47 @@ const HOSTS_MAX: usize = 64;
 ///
 /// Errors never quote the text, which may be part of a password.
 pub(super) fn split(text: &str, port: u16) -> Result<(Vec<(String, u16)>, Url), StoreError> {
-    let after = text.find("://").map_or(text.len(), |at| at + 3);
-    let rest = &text[after..];
+    let rest = text.split_once("://").map_or("", |(_, rest)| rest);
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, tail) = rest.split_at(end);
     let (credentials, hosts) = match authority.rsplit_once('@') {
         Some((credentials, hosts)) => (format!("{credentials}@"), hosts),
         None => (String::new(), authority),
     };
-    let misread = || {
-        config(
-            "invalid hosts in the Redis URL; use host:port,host:port and percent-encode any / ? # \
-             @ % : in the password",
-        )
-    };
-    let read = |host: &str| {
-        let url = Url::parse(&format!("redis://{host}")).map_err(|_| misread())?;
-        let name = match url.host() {
-            Some(Host::Domain(name)) if !name.is_empty() => super::decode(name, "host")?,
-            Some(Host::Ipv4(address)) => address.to_string(),
-            Some(Host::Ipv6(address)) => address.to_string(),
-            _ => return Err(misread()),
-        };
-        Ok((name, url.port().unwrap_or(port)))
-    };
+
     // A later @ ends a password that contains an unescaped / or ?.
-    if tail.split(['?', '#']).next().is_some_and(|path| path.contains('@')) {
-        return Err(misread());
+    let path = tail.split(['?', '#']).next().unwrap_or_default();
+    if path.contains('@') {
+        return Err(invalid_hosts());
     }
-    let hosts = hosts.split(',').map(read).collect::<Result<Vec<_>, _>>()?;
+
+    let hosts = hosts.split(',').map(|host| read_one(host, port)).collect::<Result<Vec<_>, _>>()?;
     if hosts.len() > HOSTS_MAX {
         return Err(config(format!("the Redis URL lists more than {HOSTS_MAX} hosts")));
     }
-    let url = Url::parse(&format!("redis://{credentials}several{tail}")).map_err(|_| misread())?;
+
+    let single_host = format!("redis://{credentials}several{tail}");
+    let url = Url::parse(&single_host).map_err(|_| invalid_hosts())?;
     Ok((hosts, url))
+}
+
+/// Parses `host[:port]`.
+fn read_one(host: &str, default_port: u16) -> Result<(String, u16), StoreError> {
+    let url = Url::parse(&format!("redis://{host}")).map_err(|_| invalid_hosts())?;
+    let name = match url.host() {
+        Some(Host::Domain(name)) if !name.is_empty() => super::decode(name, "host")?,
+        Some(Host::Ipv4(address)) => address.to_string(),
+        Some(Host::Ipv6(address)) => address.to_string(),
+        _ => return Err(invalid_hosts()),
+    };
+    Ok((name, url.port().unwrap_or(default_port)))
+}
+
+fn invalid_hosts() -> StoreError {
+    config(
+        "invalid hosts in the Redis URL; use host:port,host:port and percent-encode any / ? # \
+         @ % : in the password",
+    )
 }
 
 /// Formats a host list for a URL.

@@ -31,6 +31,7 @@ pub(super) fn accepts(key: &str, value: &str) -> Result<bool, StoreError> {
         }
         _ => return Ok(false),
     };
+
     if !is_harmless {
         return Err(config(format!(
             "this value of {key} is not supported in a Redis URL; {advice}"

@@ -151,21 +151,15 @@ impl RedisUrl {
         url: &Url,
         query: &Query,
     ) -> Result<Self, StoreError> {
-        let credential = |inline: Option<&str>, key, part| match (
-            inline.map(|text| decode(text, part)).transpose()?,
-            query.get(key),
-        ) {
-            (Some(one), Some(other)) if one != other => {
-                Err(config(format!("the Redis URL specifies two different {part}s")))
-            }
-            (one, other) => Ok(one.or(other.map(str::to_owned))),
-        };
-        let user = Some(url.username()).filter(|user| !user.is_empty());
+        let inline_user = Some(url.username()).filter(|user| !user.is_empty());
+        let user = one_credential(inline_user, query.get("user"), "user")?;
+        let password = one_credential(url.password(), query.get("pass"), "password")?;
+
         Ok(Self {
             endpoint,
             database,
-            user: credential(user, "user", "user")?.filter(|user| !user.is_empty()),
-            password: credential(url.password(), "pass", "password")?.map(Password::new),
+            user: user.filter(|user| !user.is_empty()),
+            password: password.map(Password::new),
             provider: None,
             network: network::read(query)?,
             acknowledge: acknowledge::read(query)?,
@@ -187,6 +181,7 @@ impl FromStr for RedisUrl {
         if text.ends_with("#insecure") {
             return Err(config("replace #insecure with ?danger_accept_invalid_certificates=true"));
         }
+
         // A host list is not valid URL syntax.
         if let Some(read) = multi_host_parser(text) {
             if text.contains('#') {
@@ -196,21 +191,13 @@ impl FromStr for RedisUrl {
             }
             return read(text);
         }
-        let url =
-            Url::parse(&aliases::with_socket_credentials_in_query(text)).map_err(|error| {
-                if text.trim_start_matches("redis+").starts_with("unix:") {
-                    return config(
-                        "invalid socket URL; use redis+unix:///PATH?user=USER&password=PASSWORD",
-                    );
-                }
-                config(format!(
-                    "invalid Redis URL: {error}; the characters / ? # @ % : in a password must be \
-                 percent-encoded"
-                ))
-            })?;
+
+        let url = Url::parse(&aliases::with_socket_credentials_in_query(text))
+            .map_err(|error| invalid_syntax(text, error))?;
         if url.fragment().is_some() {
             return Err(config("a Redis URL must not contain #; in a password, write it as %23"));
         }
+
         match url.scheme() {
             "redis" | "rediss" => {
                 let query = Query::of(&url, &["db"])?;
@@ -224,6 +211,16 @@ impl FromStr for RedisUrl {
             )),
         }
     }
+}
+
+fn invalid_syntax(text: &str, error: url::ParseError) -> StoreError {
+    if text.trim_start_matches("redis+").starts_with("unix:") {
+        return config("invalid socket URL; use redis+unix:///PATH?user=USER&password=PASSWORD");
+    }
+    config(format!(
+        "invalid Redis URL: {error}; the characters / ? # @ % : in a password must be \
+         percent-encoded"
+    ))
 }
 
 /// Reads a whole URL.
@@ -246,18 +243,16 @@ fn tcp(url: &Url, query: &Query) -> Result<RedisUrl, StoreError> {
         Some(Host::Ipv6(address)) => address.to_string(),
         _ => return Err(config("the Redis URL has no host; use a URL such as redis://127.0.0.1/")),
     };
+
     let from_path = match url.path().trim_matches('/') {
         "" => None,
         number => Some(database(number)?),
     };
     let from_query = query.get("db").map(database).transpose()?;
     let database = one_database(from_path, from_query)?;
-    RedisUrl::new(
-        Endpoint::Tcp(host, url.port().unwrap_or(RedisUrl::DEFAULT_PORT)),
-        database,
-        url,
-        query,
-    )
+
+    let port = url.port().unwrap_or(RedisUrl::DEFAULT_PORT);
+    RedisUrl::new(Endpoint::Tcp(host, port), database, url, query)
 }
 
 fn unix(url: &Url) -> Result<RedisUrl, StoreError> {
@@ -268,6 +263,7 @@ fn unix(url: &Url) -> Result<RedisUrl, StoreError> {
              redis+unix:///run/redis.sock",
         ));
     }
+
     let query = Query::read(url, &["db"])?;
     let database = query.get("db").map(database).transpose()?.unwrap_or(0);
     RedisUrl::new(Endpoint::Unix(PathBuf::from(path)), database, url, &query)
@@ -289,16 +285,26 @@ impl Query {
 
     /// Returns the TLS settings if the scheme or the `ssl` parameter enables TLS.
     fn tls(&self, text: &str) -> Result<Option<Tls>, StoreError> {
-        match (has_tls(text), self.get("ssl").map(boolean)) {
-            (_, Some(None)) => Err(config("ssl in the Redis URL must be true or false")),
-            (true, Some(Some(false))) => {
-                Err(config("ssl=false contradicts the TLS scheme; remove it, or use redis://"))
+        let mut is_enabled = has_tls(text);
+        if let Some(ssl) = self.get("ssl") {
+            let Some(ssl) = boolean(ssl) else {
+                return Err(config("ssl in the Redis URL must be true or false"));
+            };
+            if is_enabled && !ssl {
+                return Err(config(
+                    "ssl=false contradicts the TLS scheme; remove it, or use redis://",
+                ));
             }
-            (true, _) | (_, Some(Some(true))) => Tls::named(|key| self.get(key)).map(Some),
-            (false, _) => match self.0.iter().find(|(key, _)| is_for_tls(key)) {
-                Some((key, _)) => Err(requires_tls(key)),
-                None => Ok(None),
-            },
+            is_enabled = ssl;
+        }
+
+        if is_enabled {
+            return Tls::named(|key| self.get(key)).map(Some);
+        }
+
+        match self.0.iter().find(|(key, _)| is_for_tls(key)) {
+            Some((key, _)) => Err(requires_tls(key)),
+            None => Ok(None),
         }
     }
 
@@ -306,18 +312,24 @@ impl Query {
     fn read(url: &Url, valid: &[&str]) -> Result<Self, StoreError> {
         let common = [Self::FENCE_KEY, "user", "pass"];
         let valid = &[valid, &acknowledge::SETTINGS, &network::SETTINGS, &common].concat();
+
+        let query = url.query().unwrap_or_default();
         let mut pairs: Vec<(String, String)> = Vec::new();
-        for pair in url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let key = aliases::standard_key(key);
+
             let is_in_scheme = !is_for_tls(key) || valid.contains(&"ssl");
-            if !(valid.contains(&key) || is_in_scheme && ignored::accepts(key, value)?) {
-                let is_setting = secrets::is_option(pair, url.query().unwrap_or_default());
-                return Err(unknown_key(Some(key).filter(|_| is_setting), valid));
+            let is_accepted =
+                valid.contains(&key) || (is_in_scheme && ignored::accepts(key, value)?);
+            if !is_accepted {
+                let quotable_key = if secrets::is_option(pair, query) { Some(key) } else { None };
+                return Err(unknown_key(quotable_key, valid));
             }
             if pairs.iter().any(|(known, _)| known == key) {
                 return Err(config(format!("the Redis URL sets {key} twice")));
             }
+
             pairs.push((key.to_owned(), decode(value, key)?));
         }
         Ok(Self(pairs))
@@ -351,12 +363,14 @@ fn unknown_key(key: Option<&str>, valid: &[&str]) -> StoreError {
             valid.join(", ")
         ));
     };
+
     if Tls::SETTINGS.contains(&key) {
         return requires_tls(key);
     }
     if let Some(advice) = aliases::advice(key) {
         return config(format!("{key} in the Redis URL is not supported; {advice}"));
     }
+
     let edits = |known: &str| strsim::damerau_levenshtein(known, key);
     let typos = valid.iter().filter(|known| edits(known) <= (known.len() / 2).min(2));
     let hint = match typos.min_by_key(|known| edits(known)) {
@@ -366,9 +380,26 @@ fn unknown_key(key: Option<&str>, valid: &[&str]) -> StoreError {
     config(format!("the Redis URL has an unknown setting '{}'; {hint}", key.escape_debug()))
 }
 
+/// Returns the user or password, which the part before the host and the query must agree on.
+fn one_credential(
+    inline: Option<&str>,
+    from_query: Option<&str>,
+    part: &str,
+) -> Result<Option<String>, StoreError> {
+    let Some(inline) = inline else { return Ok(from_query.map(str::to_owned)) };
+
+    let inline = decode(inline, part)?;
+    if from_query.is_some_and(|other| other != inline) {
+        return Err(config(format!("the Redis URL specifies two different {part}s")));
+    }
+    Ok(Some(inline))
+}
+
 /// Returns the database, which the path and the query must agree on.
 fn one_database(from_path: Option<u32>, from_query: Option<u32>) -> Result<u32, StoreError> {
-    if from_path.zip(from_query).is_some_and(|(path, query)| path != query) {
+    if let (Some(path), Some(query)) = (from_path, from_query)
+        && path != query
+    {
         return Err(config(
             "the Redis URL specifies two different databases, in its path and in ?db=",
         ));
@@ -377,15 +408,19 @@ fn one_database(from_path: Option<u32>, from_query: Option<u32>) -> Result<u32, 
 }
 
 fn database(text: &str) -> Result<u32, StoreError> {
-    let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = if plain { text.parse().ok() } else { None };
+    let has_only_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    if has_only_digits
+        && let Ok(number) = text.parse::<u32>()
+        && number <= i32::MAX as u32
+    {
+        return Ok(number);
+    }
+
     // The text is not shown: it may be the end of a password with a slash in it.
-    number.filter(|&number| number <= i32::MAX as u32).ok_or_else(|| {
-        config(
-            "the database in the Redis URL is not a number; a / in a password must be \
-             percent-encoded",
-        )
-    })
+    Err(config(
+        "the database in the Redis URL is not a number; a / in a password must be \
+         percent-encoded",
+    ))
 }
 
 fn decode(text: &str, part: &str) -> Result<String, StoreError> {
@@ -405,6 +440,7 @@ impl fmt::Display for RedisUrl {
         let credentials =
             self.user.as_ref().map(|user| format!("{}@", encode(user))).unwrap_or_default();
         let database = self.database;
+
         match &self.endpoint {
             Endpoint::Tcp(host, port) => {
                 write!(f, "{redis}://{credentials}{}/{database}", hosts::write_one(host, *port))

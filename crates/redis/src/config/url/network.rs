@@ -38,7 +38,11 @@ pub(crate) enum Family {
 
 impl Family {
     pub(crate) fn allows(self, address: IpAddr) -> bool {
-        self == Self::Any || (self == Self::V4) == address.is_ipv4()
+        match self {
+            Self::Any => true,
+            Self::V4 => address.is_ipv4(),
+            Self::V6 => address.is_ipv6(),
+        }
     }
 }
 
@@ -49,6 +53,7 @@ pub(super) fn read(query: &Query) -> Result<Network, StoreError> {
         Some("0") => None,
         _ => limit("health_check_interval")?,
     };
+
     Ok(Network {
         dial_timeout: limit("dial_timeout")?,
         request_timeout: limit("request_timeout")?,
@@ -70,10 +75,11 @@ fn duration(key: &str, text: &str) -> Result<Duration, StoreError> {
         Some(number) => number.parse().map(|millis: f64| millis / 1e3),
         None => text.strip_suffix('s').unwrap_or(text).parse(),
     };
-    let seconds = seconds.ok().filter(|seconds| (0.001..=3600.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or_else(|| {
-        config(format!(
+
+    match seconds {
+        Ok(seconds) if (0.001..=3600.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err(config(format!(
             "{key} in the Redis URL must be a duration from 1ms to 3600s, or be omitted"
-        ))
-    })
+        ))),
+    }
 }

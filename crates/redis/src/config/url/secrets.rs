@@ -12,13 +12,13 @@ pub(super) fn reject_connection_string(text: &str) -> Result<(), StoreError> {
     let rest = rest.split('?').next().unwrap_or_default().to_ascii_lowercase();
     let (authority, path) = rest.split_once('/').unwrap_or((&rest, ""));
     let hosts = authority.rsplit('@').next().unwrap_or_default();
+
     let has_option = |text: &str, name: &str| {
         text.split([',', ';', '&', ' ']).skip(1).any(|option| option.starts_with(name))
     };
-    if hosts.contains('=')
-        || has_option(&rest, "password=")
-        || ["pass=", "pwd=", "auth=", "sentinel_pass="].iter().any(|name| has_option(path, name))
-    {
+    let path_has_password =
+        ["pass=", "pwd=", "auth=", "sentinel_pass="].iter().any(|name| has_option(path, name));
+    if hosts.contains('=') || has_option(&rest, "password=") || path_has_password {
         return Err(config(
             "the Redis URL has options before `?`; use redis://USER:PASSWORD@HOST:PORT/DB?OPTIONS \
              (rediss:// for ssl=True) and percent-encode the password",
@@ -31,11 +31,14 @@ pub(super) fn reject_connection_string(text: &str) -> Result<(), StoreError> {
 /// Otherwise it may be the rest of a password with an unescaped `?` or `&`.
 pub(super) fn is_option(pair: &str, query: &str) -> bool {
     let Some((name, value)) = pair.split_once('=') else { return false };
+
+    let is_plain_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let has_value = !value.trim_matches('=').is_empty();
     let mut earlier = query.split('&').take_while(|other| *other != pair);
-    name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
-        && !value.trim_matches('=').is_empty()
-        && !query.contains('@')
-        && !earlier.any(|other| other.contains("pass=") || other.contains("password="))
+    let follows_password =
+        earlier.any(|other| other.contains("pass=") || other.contains("password="));
+
+    is_plain_name && has_value && !query.contains('@') && !follows_password
 }
 
 #[cfg(test)]

@@ -28,9 +28,11 @@ const SETTINGS: [&str; 4] = ["db", "sentinel_timeout", "sentinel_user", "sentine
 pub(super) fn read(text: &str) -> Result<RedisUrl, StoreError> {
     let (sentinels, url) = hosts::split(text, DEFAULT_PORT)?;
     let query = Query::of(&url, &SETTINGS)?;
+
     let (name, path_database) = path(&url)?;
     let query_database = query.get("db").map(database).transpose()?;
     let chosen = super::one_database(path_database, query_database)?;
+
     let service = Service {
         sentinels,
         name,
@@ -51,6 +53,7 @@ fn path(url: &Url) -> Result<(String, Option<u32>), StoreError> {
         Some((name, number)) => (name, Some(database(number)?)),
         None => (path, None),
     };
+
     if name.is_empty() {
         return Err(config(
             "a redis+sentinel URL needs the Sentinel service name after the hosts, as in \
