@@ -18,26 +18,14 @@ use crate::{config::url::Acknowledge, dialects::Dialect};
 const NO_SUCH_COMMAND: &str = "Invalid command";
 
 pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Vec<Check> {
+    if let Some(error) = &server.script_error {
+        return without_scripts(setup, server, error);
+    }
+
     let unknown = |name| {
         let detail = "the server cannot run redis.acl_check_cmd";
         Check::unknown(name, detail, server.advice.command("ACL LIST"))
     };
-    if let Some(error) = &server.script_error {
-        let fix = match error.starts_with("NOPERM") && error.contains(" key") {
-            true => allow_keys(server, &keys::required(setup), &[]),
-            false => server.advice.remedy(error, "+eval +evalsha"),
-        };
-        let detail = format!("EVAL failed: {error}");
-        // The script needed a key, and another node serves that key.
-        let scripts = match ["MOVED", "ASK"].iter().any(|code| error.starts_with(code)) {
-            true => Check::unknown("scripts", detail, "rely on the lock check"),
-            false => Check::fail("scripts", detail, fix),
-        };
-        // The permission checks are scripts too.
-        let fix = scripts.fix.clone().unwrap_or_default();
-        let skipped = |name| Check::unknown(name, "not checked without scripts", &fix);
-        return vec![scripts, skipped("permissions"), skipped("pubsub")];
-    }
     vec![
         Check::ok("scripts", "Lua scripts run"),
         permissions(setup, server).await.unwrap_or_else(|| unknown("permissions")),
@@ -45,27 +33,44 @@ pub(super) async fn check(setup: &Setup<'_>, server: &Server) -> Vec<Check> {
     ]
 }
 
+/// Returns the checks for a server that answered a script with `error`.
+fn without_scripts(setup: &Setup<'_>, server: &Server, error: &str) -> Vec<Check> {
+    let fix = if error.starts_with("NOPERM") && error.contains(" key") {
+        allow_keys(server, &keys::required(setup), &[])
+    } else {
+        server.advice.remedy(error, "+eval +evalsha")
+    };
+
+    let detail = format!("EVAL failed: {error}");
+    let scripts = if error.starts_with("MOVED") || error.starts_with("ASK") {
+        // The script needed a key, and another node serves that key.
+        Check::unknown("scripts", detail, "rely on the lock check")
+    } else {
+        Check::fail("scripts", detail, fix)
+    };
+
+    // The permission checks are scripts too.
+    let fix = scripts.fix.clone().unwrap_or_default();
+    let skipped = |name| Check::unknown(name, "not checked without scripts", &fix);
+    vec![scripts, skipped("permissions"), skipped("pubsub")]
+}
+
 /// Suggests how to make these keys accessible, along with these commands.
 fn allow_keys(server: &Server, keys: &[Key], commands: &[&str]) -> String {
     if keys.iter().any(|key| key.pattern == "*") {
         return "pass the prefix of your lock names: fencelock doctor PREFIX".to_owned();
     }
+
     let patterns: Vec<_> = keys.iter().map(|key| quoted(&format!("~{}", key.pattern))).collect();
     server.advice.grant(format!("{} {}", patterns.join(" "), rules(commands)).trim_end())
 }
 
 async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "permissions";
+
     let key = setup.scratch_key();
     let own = required(setup.dialect);
-    let extra = match setup.url.acknowledge.level {
-        _ if setup.is_cluster() => "asking",
-        Acknowledge::None | Acknowledge::Replicas(0) => "",
-        Acknowledge::Replicas(_) => "wait pexpiretime pexpireat info",
-        // The acknowledgement check reports a server that predates `WAITAOF`.
-        Acknowledge::Disk { .. } if server.version().is_some_and(|it| it < (7, 2)) => "",
-        Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
-    };
+
     let mut missing = denied(server, own, &key).await?;
     let mut barred = Vec::new();
     for key in keys::required(setup) {
@@ -78,22 +83,40 @@ async fn permissions(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         let detail = format!("the user cannot access the key {}", first.name);
         return Some(Check::fail(NAME, detail, allow_keys(server, &barred, &missing)));
     }
+
+    let extra = required_by_deployment(setup, server);
     missing.extend(denied(server, extra, &key).await?);
     if !missing.is_empty() {
         let detail = format!("required commands are denied or renamed: {}", missing.join(" "));
         return Some(Check::fail(NAME, detail, restore(server, &missing, &key).await));
     }
+
     let optional = match setup.dialect {
         Dialect::Native => "evalsha scan info mget setrange type",
         _ => "evalsha scan info",
     };
     let missing = denied(server, optional, &key).await?;
-    Some(if missing.is_empty() {
-        Check::ok(NAME, format!("the user may run the commands of the {} dialect", setup.dialect))
-    } else {
+    if !missing.is_empty() {
         let detail = format!("optional commands are denied or renamed: {}", missing.join(" "));
-        Check::warn(NAME, detail, restore(server, &missing, &key).await)
-    })
+        return Some(Check::warn(NAME, detail, restore(server, &missing, &key).await));
+    }
+
+    Some(Check::ok(NAME, format!("the user may run the commands of the {} dialect", setup.dialect)))
+}
+
+/// Returns the commands that a cluster or acknowledged grants need, whatever the dialect.
+fn required_by_deployment(setup: &Setup<'_>, server: &Server) -> &'static str {
+    if setup.is_cluster() {
+        return "asking";
+    }
+
+    match setup.url.acknowledge.level {
+        Acknowledge::None | Acknowledge::Replicas(0) => "",
+        Acknowledge::Replicas(_) => "wait pexpiretime pexpireat info",
+        // The acknowledgement check reports a server that predates `WAITAOF`.
+        Acknowledge::Disk { .. } if server.version().is_some_and(|version| version < (7, 2)) => "",
+        Acknowledge::Disk { .. } => "waitaof pexpiretime pexpireat info",
+    }
 }
 
 async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
@@ -101,11 +124,14 @@ async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     let Some(prefix) = channel_prefix(setup) else {
         return Some(Check::ok(NAME, "not used by this dialect"));
     };
-    let commands = match (setup.dialect, setup.is_cluster()) {
-        (Dialect::Native, false) => "publish subscribe unsubscribe pubsub|numsub",
-        (Dialect::Native, true) => "spublish ssubscribe sunsubscribe pubsub|shardnumsub",
-        (_, false) => "publish subscribe unsubscribe",
-        (_, true) => "publish subscribe unsubscribe spublish ssubscribe sunsubscribe",
+
+    let commands = match setup.dialect {
+        Dialect::Native if setup.is_cluster() => {
+            "spublish ssubscribe sunsubscribe pubsub|shardnumsub"
+        }
+        Dialect::Native => "publish subscribe unsubscribe pubsub|numsub",
+        _ if setup.is_cluster() => "publish subscribe unsubscribe spublish ssubscribe sunsubscribe",
+        _ => "publish subscribe unsubscribe",
     };
     let channel = format!("{prefix}{{{}}}", setup.request.scratch);
     let missing = denied(server, commands, &channel).await?;
@@ -114,6 +140,7 @@ async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         let fix = format!("{} {}", quoted(&format!("&{prefix}*")), rules(&missing));
         return Some(Check::warn(NAME, detail, server.advice.grant(&fix)));
     }
+
     // A proxy may reject what the ACL allows.
     if !setup.is_cluster()
         && let Err(error) = server.probe.call(&["SUBSCRIBE", &channel]).await
@@ -121,6 +148,7 @@ async fn pubsub(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         let detail = format!("waiters must poll, because SUBSCRIBE failed: {error}");
         return Some(Check::warn(NAME, detail, "connect to the server directly"));
     }
+
     Some(Check::ok(NAME, "waiters can be notified"))
 }
 
@@ -132,6 +160,7 @@ async fn denied(
 ) -> Option<Vec<&'static str>> {
     let checks = commands.split_whitespace().map(|command| may_run(server, command, subject));
     let replies = join_all(checks).await;
+
     let mut denied = Vec::new();
     for (command, reply) in commands.split_whitespace().zip(replies) {
         match reply {
@@ -154,7 +183,8 @@ async fn may_run(server: &Server, command: &str, subject: &str) -> Result<Value,
 /// Suggests how to make commands available. No ACL rule helps if the server lacks one.
 async fn restore(server: &Server, commands: &[&str], key: &str) -> String {
     for command in commands {
-        if may_run(server, command, key).await.is_err_and(|it| it.contains(NO_SUCH_COMMAND)) {
+        let reply = may_run(server, command, key).await;
+        if reply.is_err_and(|error| error.contains(NO_SUCH_COMMAND)) {
             return format!("{command}: {ENABLE}");
         }
     }

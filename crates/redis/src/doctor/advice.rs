@@ -45,9 +45,16 @@ impl Advice {
             Endpoint::Unix(path) => format!("redis-cli -s {}", quoted(&path.to_string_lossy())),
             _ => "redis-cli".to_owned(),
         };
-        cli.extend(url.tls.as_ref().map(tls_flags));
+        if let Some(tls) = &url.tls {
+            cli += &tls_flags(tls);
+        }
+
         // A user name without a password is never sent, and may be a misplaced password.
-        let user = url.user.as_deref().filter(|_| url.has_password()).unwrap_or("default");
+        let user = match url.user.as_deref() {
+            Some(user) if url.has_password() => user,
+            _ => "default",
+        };
+
         Self {
             cli,
             user: quoted(user),
@@ -76,7 +83,8 @@ impl Advice {
 
     /// Formats the steps that add ACL rules to the client's user and save them.
     pub(super) fn grant(&self, rules: &str) -> String {
-        self.saved(&self.command(&format!("ACL SETUSER {} {rules}", self.user)), self.users)
+        let change = self.command(&format!("ACL SETUSER {} {rules}", self.user));
+        self.saved(&change, self.users)
     }
 
     /// Follows a command with the step that saves its effect. The result is valid in a shell.
@@ -129,12 +137,16 @@ impl Advice {
 }
 
 fn tls_flags(tls: &Tls) -> String {
-    let mut flags = if tls.accepts_any { " --tls --insecure" } else { " --tls" }.to_owned();
+    let mut flags = " --tls".to_owned();
+    if tls.accepts_any {
+        flags += " --insecure";
+    }
+
     let identity = tls.identity.as_ref();
     for (flag, pem) in [
         ("--cacert", tls.ca.as_ref()),
-        ("--cert", identity.map(|it| &it.certificate)),
-        ("--key", identity.map(|it| &it.key)),
+        ("--cert", identity.map(|identity| &identity.certificate)),
+        ("--key", identity.map(|identity| &identity.key)),
     ] {
         if let Some(Pem::File(path)) = pem {
             flags += &format!(" {flag} {}", quoted(&path.to_string_lossy()));
@@ -145,8 +157,9 @@ fn tls_flags(tls: &Tls) -> String {
 
 /// Quotes a word for a shell, if necessary.
 pub(super) fn quoted(word: &str) -> String {
-    match word.chars().all(|it| it.is_ascii_alphanumeric() || "+-_./:".contains(it)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
+    let is_safe = word.chars().all(|c| c.is_ascii_alphanumeric() || "+-_./:".contains(c));
+    if is_safe {
+        return word.to_owned();
     }
+    format!("'{}'", word.replace('\'', "'\\''"))
 }

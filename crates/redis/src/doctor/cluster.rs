@@ -21,18 +21,21 @@ pub(super) async fn discover(
     cluster: &Cluster,
     seeds: &[(String, u16)],
 ) -> Members {
+    if let Ok(members) = members(setup, cluster).await {
+        return members;
+    }
+
+    let seeds = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
+    let Some(seed) = seeds.iter().flatten().next() else {
+        let checks = seeds.into_iter().filter_map(Result::err).collect();
+        return Members { checks, ..Members::default() };
+    };
+
+    // The store's first connection may only have been slow to open.
     match members(setup, cluster).await {
         Ok(members) => members,
-        Err(_) => {
-            let seeds = join_all(seeds.iter().map(|seed| query(setup, seed))).await;
-            let checks = match seeds.iter().flatten().next() {
-                None => seeds.into_iter().filter_map(Result::err).collect(),
-                // The store's first connection may only have been slow to open.
-                Some(seed) => match members(setup, cluster).await {
-                    Ok(members) => return members,
-                    Err(error) => vec![Check::fail(NAME, error.to_string(), repair(seed, "fix"))],
-                },
-            };
+        Err(error) => {
+            let checks = vec![Check::fail(NAME, error.to_string(), repair(seed, "fix"))];
             Members { checks, ..Members::default() }
         }
     }
@@ -53,6 +56,7 @@ async fn query(setup: &Setup<'_>, (host, port): &(String, u16)) -> Result<Server
     let url = RedisUrl { endpoint: Endpoint::Tcp(host.clone(), *port), ..setup.url.clone() };
     let seed = Server::connect(&url, setup.by).await?;
     let Err(error) = seed.probe.call(&["CLUSTER", "SLOTS"]).await else { return Ok(seed) };
+
     let scheme = setup.scheme();
     let fix = if error.contains("cluster support disabled") {
         format!("for a standalone server, use {scheme}://{}", seed.address)
@@ -66,16 +70,17 @@ async fn query(setup: &Setup<'_>, (host, port): &(String, u16)) -> Result<Server
 
 pub(super) fn slots(assigned: usize, node: &Server) -> Check {
     let detail = format!("{assigned} of {SLOTS} slots are assigned");
-    match assigned == usize::from(SLOTS) {
-        true => Check::ok(NAME, detail),
-        false => Check::fail(NAME, detail, repair(node, "fix")),
+    if assigned == usize::from(SLOTS) {
+        Check::ok(NAME, detail)
+    } else {
+        Check::fail(NAME, detail, repair(node, "fix"))
     }
 }
 
 /// Checks one primary's view of the cluster.
 pub(super) async fn state(server: &Server) -> Check {
     match server.probe.call(&["CLUSTER", "INFO"]).await {
-        Ok(info) if text(&info).is_some_and(|it| it.contains("cluster_state:ok")) => {
+        Ok(info) if text(&info).is_some_and(|info| info.contains("cluster_state:ok")) => {
             Check::ok(NAME, "the cluster is up")
         }
         Ok(_) => Check::fail(NAME, "the cluster is down", repair(server, "check")),
@@ -85,14 +90,17 @@ pub(super) async fn state(server: &Server) -> Check {
 
 /// Warns if neither this replica nor another of its shard can be promoted.
 pub(super) fn promotion(replica: &Server, replicas: &[Server]) -> Option<Check> {
-    let is_barred = |it: &Server| it.config("cluster-replica-no-failover") == Some("yes");
-    let is_sibling = |it: &&Server| {
-        ["master_host", "master_port"].iter().all(|name| it.info(name) == replica.info(name))
-    };
-    replicas.iter().filter(is_sibling).all(is_barred).then(|| {
-        let detail = "cluster-replica-no-failover leaves its shard with no replica to promote";
-        Check::warn("failover", detail, replica.advice.configure("cluster-replica-no-failover no"))
-    })
+    for other in replicas {
+        let is_in_shard = other.info("master_host") == replica.info("master_host")
+            && other.info("master_port") == replica.info("master_port");
+        if is_in_shard && other.config("cluster-replica-no-failover") != Some("yes") {
+            return None;
+        }
+    }
+
+    let detail = "cluster-replica-no-failover leaves its shard with no replica to promote";
+    let fix = replica.advice.configure("cluster-replica-no-failover no");
+    Some(Check::warn("failover", detail, fix))
 }
 
 fn repair(node: &Server, action: &str) -> String {

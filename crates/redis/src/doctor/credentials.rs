@@ -12,7 +12,9 @@ use crate::config::url::RedisUrl;
 /// Explains a failed connection to a replica. `primary` is one that accepted the connection.
 pub(super) fn replica_failure(mut check: Check, url: &RedisUrl, primary: Option<&Server>) -> Check {
     check.detail = format!("replica {}: {}", address(url), check.detail);
-    if let Some(primary) = primary.filter(|_| check.fix.as_deref() == Some(CREDENTIALS)) {
+    if let Some(primary) = primary
+        && check.fix.as_deref() == Some(CREDENTIALS)
+    {
         check.detail += "; all locks stop if it is promoted";
         check.fix = Some(format!(
             "users are not replicated, so create this user on that replica with the same password \
@@ -28,19 +30,27 @@ pub(super) async fn rejoin(primary: &Server, replicas: &[Server]) -> Option<Chec
     if !setting(primary, "masterauth").await?.is_empty() {
         return None;
     }
-    let signs =
-        replicas.iter().flat_map(|it| [setting(it, "requirepass"), setting(it, "masterauth")]);
-    let signs: Vec<_> = signs.chain([setting(primary, "requirepass")]).collect();
-    if join_all(signs).await.iter().flatten().all(String::is_empty) {
+
+    let mut passwords = Vec::new();
+    for replica in replicas {
+        passwords.push(setting(replica, "requirepass"));
+        passwords.push(setting(replica, "masterauth"));
+    }
+    passwords.push(setting(primary, "requirepass"));
+    let has_no_password = join_all(passwords).await.iter().flatten().all(String::is_empty);
+    if has_no_password {
         return None;
     }
+
     // The report must not contain a password. The shell stops if the variable is unset.
     let mut settings = r#"masterauth "${REPLICATION_PASSWORD:?}""#.to_owned();
     if let Some(replica) = replicas.first()
-        && let Some(user) = setting(replica, "masteruser").await.filter(|it| !it.is_empty())
+        && let Some(user) = setting(replica, "masteruser").await
+        && !user.is_empty()
     {
         settings += &format!(" masteruser {}", quoted(&user));
     }
+
     let detail = format!(
         "{}: without masterauth, it cannot rejoin as a replica after a failover",
         primary.address

@@ -10,6 +10,7 @@ const MAX_LAG_SECONDS: u64 = 3;
 
 pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "persistence";
+
     let disk = "free disk space or correct the permissions of the server's data directory";
     if server.refuses("MISCONF") || server.info("aof_last_write_status") == Some("err") {
         let check =
@@ -17,6 +18,7 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         // A quorum counts the node as unable to vote.
         return Some(if setup.request.in_quorum { check.tolerated() } else { check });
     }
+
     let has_aof = has_aof(server)?;
     if server.info("rdb_last_bgsave_status") == Some("err") {
         return Some(Check::warn(NAME, "the last snapshot failed, which can stop writes", disk));
@@ -24,11 +26,13 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     if has_aof && server.info("aof_last_bgrewrite_status") == Some("err") {
         return Some(Check::warn(NAME, "the last AOF rewrite failed", disk));
     }
+
     let guard = setup.executor.connections.guard().map(|guard| guard.form);
     let awaits_disk = matches!(setup.url.acknowledge.level, Acknowledge::Disk { .. });
     if !awaits_disk && guard.is_some_and(|form| form != Form::Durable) {
         return Some(Check::ok(NAME, "the restart guard covers leases lost in a restart"));
     }
+
     let suspends_sync = server.config("no-appendfsync-on-rewrite") == Some("yes");
     let risk = match server.config("appendfsync") {
         _ if !has_aof => "AOF is off, so a restart forgets held locks".to_owned(),
@@ -55,16 +59,17 @@ pub(super) fn persistence(setup: &Setup<'_>, server: &Server) -> Option<Check> {
             return Some(Check::unknown(NAME, detail, format!("as an administrator: {read}")));
         }
     };
-    let fix = server.advice.configure(match suspends_sync {
-        true => "appendonly yes appendfsync always no-appendfsync-on-rewrite no",
-        false => "appendonly yes appendfsync always",
-    });
-    Some(match guard {
-        Some(Form::Durable) => {
-            Check::fail(NAME, format!("the store is declared durable, but {risk}"), fix)
-        }
-        _ => Check::warn(NAME, risk, fix),
-    })
+
+    let settings = if suspends_sync {
+        "appendonly yes appendfsync always no-appendfsync-on-rewrite no"
+    } else {
+        "appendonly yes appendfsync always"
+    };
+    let fix = server.advice.configure(settings);
+    if guard == Some(Form::Durable) {
+        return Some(Check::fail(NAME, format!("the store is declared durable, but {risk}"), fix));
+    }
+    Some(Check::warn(NAME, risk, fix))
 }
 
 fn has_aof(server: &Server) -> Option<bool> {
@@ -78,22 +83,32 @@ pub(super) fn writable_replica(setup: &Setup<'_>, server: &Server) -> Option<Che
         || server.config("replica-read-only") == Some("no");
     let is_replicated = setup.has_sentinels() || server.number("connected_slaves") > Some(0);
     // A cluster's replicas redirect every write.
-    (is_writable && is_replicated && !setup.is_cluster()).then(|| {
-        let detail = "with replica-read-only no, it can still grant locks after it is demoted";
-        Check::warn("replication", detail, server.advice.configure("replica-read-only yes"))
-    })
+    if !is_writable || !is_replicated || setup.is_cluster() {
+        return None;
+    }
+
+    let detail = "with replica-read-only no, it can still grant locks after it is demoted";
+    Some(Check::warn("replication", detail, server.advice.configure("replica-read-only yes")))
 }
 
 /// Returns the lag in seconds of each replica that has finished its initial sync.
 fn lags(server: &Server) -> Option<Vec<u64>> {
-    let replicas = (0..server.number("connected_slaves")?)
-        .map_while(|index| server.info(&format!("slave{index}")));
-    let lag = |line: &str| line.split(',').find_map(|it| it.strip_prefix("lag=")?.parse().ok());
-    Some(replicas.filter(|line| line.contains("state=online")).filter_map(lag).collect())
+    let mut lags = Vec::new();
+    for index in 0..server.number("connected_slaves")? {
+        let Some(line) = server.info(&format!("slave{index}")) else { break };
+        let lag = line.split(',').find_map(|field| field.strip_prefix("lag=")?.parse().ok());
+        if line.contains("state=online")
+            && let Some(lag) = lag
+        {
+            lags.push(lag);
+        }
+    }
+    Some(lags)
 }
 
 pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "replication";
+
     let state = server.advice.command("INFO replication");
     let fix = format!("start or repair the replicas; see {state}");
     if server.refuses("NOREPLICAS") {
@@ -101,10 +116,13 @@ pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
             "min-replicas-to-write blocks all writes, because too few replicas are healthy";
         return Some(Check::fail(NAME, detail, fix));
     }
+
     let lags = lags(server)?;
-    let (online, connected) = (lags.len() as u64, server.number("connected_slaves")?);
+    let online = lags.len() as u64;
+    let connected = server.number("connected_slaves")?;
     let lag = lags.into_iter().max().unwrap_or(0);
     let detail = format!("{online} of {connected} replicas online, lag {lag}s");
+
     Some(match connected {
         0 if setup.has_sentinels() => Check::warn(NAME, "Sentinel has no replica to promote", fix),
         0 => Check::ok(NAME, "no replicas"),
@@ -115,8 +133,8 @@ pub(super) fn replication(setup: &Setup<'_>, server: &Server) -> Option<Check> {
 
 pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     const NAME: &str = "acknowledgement";
-    let level = setup.url.acknowledge.level;
-    let required = usize::from(match level {
+
+    let required = match setup.url.acknowledge.level {
         Acknowledge::None => 0,
         Acknowledge::Disk { .. } if server.version()? < (7, 2) => {
             let fix = "upgrade, or remove fsync= from the URL";
@@ -126,11 +144,14 @@ pub(super) fn acknowledgement(setup: &Setup<'_>, server: &Server) -> Option<Chec
             let fix = server.advice.configure("appendonly yes appendfsync always");
             return Some(Check::fail(NAME, "fsync=yes needs AOF", fix));
         }
-        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas,
-    });
+        Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => usize::from(replicas),
+    };
+
     let online = lags(server)?.len();
-    let is_guarded = setup.executor.connections.guard().is_some_and(|it| it.form == Form::Scripts);
+    let guard = setup.executor.connections.guard();
+    let is_guarded = guard.is_some_and(|guard| guard.form == Form::Scripts);
     let detail = format!("grants wait for {required} of {online} replicas");
+
     Some(if required > online {
         Check::fail(NAME, detail, "start the missing replicas, or lower replicas= in the URL")
     } else if online == 0 {

@@ -15,6 +15,7 @@ const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
 pub(super) fn version(server: &Server) -> Option<Check> {
     const NAME: &str = "version";
     const SUPPORTED: &str = "keep locks on Redis 7.0 or Valkey 7.2, or newer";
+
     if let Some(version) = server.reported("garnet_version") {
         // Garnet does not report whether `--lua-transaction-mode` is set.
         let detail = format!(
@@ -23,24 +24,30 @@ pub(super) fn version(server: &Server) -> Option<Check> {
         );
         return Some(Check::fail(NAME, detail, SUPPORTED));
     }
+
     let (product, version) = server.product()?;
     let is_too_old = server.version()? < (7, 0);
     let imitation = [("Dragonfly", "dragonfly_version"), ("Kvrocks", "kvrocks_version")]
         .iter()
         .find_map(|(name, field)| Some(format!("{name} {}", server.reported(field)?)));
-    Some(match (imitation, is_too_old) {
-        (None, false) => Check::ok(NAME, format!("{product} {version}")),
-        (None, true) => Check::fail(NAME, format!("{product} {version} is too old"), SUPPORTED),
-        (Some(name), false) => Check::warn(NAME, format!("{name} is not supported"), SUPPORTED),
-        (Some(name), true) => {
+
+    Some(match imitation {
+        None if is_too_old => {
+            Check::fail(NAME, format!("{product} {version} is too old"), SUPPORTED)
+        }
+        None => Check::ok(NAME, format!("{product} {version}")),
+        Some(name) if is_too_old => {
             let detail = format!("{name} imitates {product} {version}, which is too old");
             Check::fail(NAME, detail, SUPPORTED)
         }
+        Some(name) => Check::warn(NAME, format!("{name} is not supported"), SUPPORTED),
     })
 }
 
 pub(super) fn role(setup: &Setup<'_>, server: &Server) -> Option<Check> {
-    let (scheme, address) = (setup.scheme(), &server.address);
+    let scheme = setup.scheme();
+    let address = &server.address;
+
     let (role, instead) = match server.mode() {
         Some("sentinel") => ("a Sentinel", format!("{scheme}+sentinel://{address}/SERVICE")),
         Some("cluster") if !setup.is_cluster() => {
@@ -62,11 +69,13 @@ fn memory_setting<'s>(server: &'s Server, field: &str) -> Option<&'s str> {
 
 pub(super) fn eviction(server: &Server) -> Option<Check> {
     const NAME: &str = "eviction";
+
     let fix = server.advice.configure("maxmemory-policy noeviction");
     if let Some(policy) = eviction::policy(|field| memory_setting(server, field)) {
         let detail = format!("{policy} can evict a held lock and admit a second holder");
         return Some(Check::fail(NAME, detail, fix));
     }
+
     Some(match memory_setting(server, "maxmemory_policy") {
         Some("noeviction") => Check::ok(NAME, "the policy is noeviction"),
         Some(policy) => Check::ok(NAME, format!("{policy} has no effect until maxmemory is set")),
@@ -81,10 +90,12 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
     if server.refuses("OOM") && server.info("maxmemory").is_none() {
         return Some(Check::fail("memory", "full: writes are refused", "raise maxmemory"));
     }
+
     let exempt = server.number("mem_not_counted_for_evict").unwrap_or(0);
     let used = server.number("used_memory")?.saturating_sub(exempt);
     let limit: u64 = memory_setting(server, "maxmemory")?.parse().ok()?;
     let free = limit.saturating_sub(used);
+
     let mut detail = match limit {
         0 => format!("{} used, no limit", size(used)),
         _ => format!("{} of {} free, for {} names", size(free), size(limit), free / RECORD_BYTES),
@@ -93,6 +104,7 @@ pub(super) fn memory(setup: &Setup<'_>, server: &Server) -> Option<Check> {
         let retain = setup.request.retain.as_duration();
         detail += &format!("; a name keeps about {RECORD_BYTES} bytes for {retain:?} after use");
     }
+
     // Twice the current use, in whole MiB.
     let fix = server.advice.configure(&format!("maxmemory {}mb", used.div_ceil(1 << 20) * 2));
     Some(if limit > 0 && free == 0 {
@@ -110,11 +122,14 @@ fn size(bytes: u64) -> String {
 
 pub(super) fn clock(server: &Server) -> Option<Check> {
     let time = StoreTime::from_micros(server.number("server_time_usec")?);
+
     // Only the part of the offset that the round trip cannot explain counts.
-    let (offset, direction) = match time > server.sampled.end {
-        true => (time.saturating_since(server.sampled.end), "ahead of"),
-        false => (server.sampled.start.saturating_since(time), "behind"),
+    let (offset, direction) = if time > server.sampled.end {
+        (time.saturating_since(server.sampled.end), "ahead of")
+    } else {
+        (server.sampled.start.saturating_since(time), "behind")
     };
+
     let detail = format!("{offset:.1?} {direction} this machine");
     Some(if offset.is_zero() {
         Check::ok("clock", "matches this machine to within a round trip")

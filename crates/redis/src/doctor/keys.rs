@@ -21,64 +21,91 @@ impl Key {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         Self { name: text(name), pattern: text(pattern) }
     }
+
+    /// Returns a Redisson key that starts with this one.
+    fn suffixed(&self) -> Self {
+        Self {
+            name: self.tagged(&self.name) + ":fencelock",
+            pattern: self.tagged(&self.pattern) + ":*",
+        }
+    }
+
+    /// Returns the Redisson key that has `word` before this one.
+    fn prefixed(&self, word: &str) -> Self {
+        Self { name: format!("{word}:{}", self.tagged(&self.name)), pattern: format!("{word}:*") }
+    }
+
+    /// Makes `text` a hash tag if this key has none, as Redisson does.
+    fn tagged(&self, text: &str) -> String {
+        if self.name.contains('{') { text.to_owned() } else { format!("{{{text}}}") }
+    }
 }
 
 /// Returns the lock's own key, followed by the dialect's auxiliary keys.
 pub(super) fn required(setup: &Setup<'_>) -> Vec<Key> {
-    let (executor, scratch) = (setup.executor, &setup.request.scratch);
+    let executor = setup.executor;
     // The native dialect also keeps internal keys under its key prefix.
     let names = if setup.dialect == Dialect::Native { &[] } else { name_prefix(setup) };
-    let (key, pattern) = (executor.key(scratch), executor.keys.pattern(names));
+    let key = executor.key(&setup.request.scratch);
+    let pattern = executor.keys.pattern(names);
     let lock = Key::new(&key, &pattern);
-    // Redisson adds a hash tag to a key that has none.
-    let tagged = |text: &str| match lock.name.contains('{') {
-        true => text.to_owned(),
-        false => format!("{{{text}}}"),
-    };
-    let suffixed =
-        || Key { name: tagged(&lock.name) + ":fencelock", pattern: tagged(&lock.pattern) + ":*" };
-    let prefixed =
-        |word| Key { name: format!("{word}:{}", tagged(&lock.name)), pattern: format!("{word}:*") };
-    let mut keys = match setup.dialect {
+
+    let mut keys = auxiliary(setup, &lock);
+    if let Some(fence_key) = &executor.fence_key {
+        keys.push(Key::new(&fence_key.of(&key), &fence_key.of(&pattern)));
+    }
+    keys.insert(0, lock);
+    keys
+}
+
+/// Returns the keys that the dialect derives from the lock's own.
+fn auxiliary(setup: &Setup<'_>, lock: &Key) -> Vec<Key> {
+    match setup.dialect {
         Dialect::Redisson
         | Dialect::RedissonSpin
         | Dialect::RedissonRw
         | Dialect::RedissonPermits
         | Dialect::RedissonSemaphore
-        | Dialect::RedissonLatch => vec![suffixed()],
-        Dialect::RedissonFenced => vec![suffixed(), prefixed("redisson_lock_token")],
-        Dialect::RedissonFair => {
-            vec![suffixed(), prefixed("redisson_lock_queue"), prefixed("redisson_lock_timeout")]
-        }
+        | Dialect::RedissonLatch => vec![lock.suffixed()],
+        Dialect::RedissonFenced => vec![lock.suffixed(), lock.prefixed("redisson_lock_token")],
+        Dialect::RedissonFair => vec![
+            lock.suffixed(),
+            lock.prefixed("redisson_lock_queue"),
+            lock.prefixed("redisson_lock_timeout"),
+        ],
         Dialect::PythonRedisLock => {
             const SIGNAL: &[u8] = b"lock-signal:";
-            let pattern = KeyMapping::After(SIGNAL.to_vec()).pattern(names);
-            vec![Key::new(&[SIGNAL, scratch.as_bytes()].concat(), &pattern)]
+            let name = [SIGNAL, setup.request.scratch.as_bytes()].concat();
+            let pattern = KeyMapping::After(SIGNAL.to_vec()).pattern(name_prefix(setup));
+            vec![Key::new(&name, &pattern)]
         }
         _ => Vec::new(),
-    };
-    keys.extend(executor.fence_key.as_ref().map(|it| Key::new(&it.of(&key), &it.of(&pattern))));
-    keys.insert(0, lock);
-    keys
+    }
 }
 
 /// Returns the prefix that the caller put before the scratch name.
 fn name_prefix<'a>(setup: &Setup<'a>) -> &'a [u8] {
     const STEM: &[u8] = b"fencelock-doctor";
     let name = setup.request.scratch.as_bytes();
-    &name[..name.windows(STEM.len()).rposition(|it| it == STEM).unwrap_or(0)]
+    let end = name.windows(STEM.len()).rposition(|window| window == STEM).unwrap_or(0);
+    &name[..end]
 }
 
 /// Warns about settings that look like a mistake and select other keys.
 pub(super) fn stray_characters(setup: &Setup<'_>) -> Vec<Check> {
-    let check = |text: Option<&str>, warning| {
-        let text = text.filter(|it| has_stray_characters(it))?;
-        let fix = format!("unless {text:?} is intended, correct it on all clients together");
-        Some(Check::warn("keys", warning, fix))
-    };
-    let prefix = check(setup.prefix, notice::STRAY_PREFIX);
-    prefix
-        .into_iter()
-        .chain(check(setup.url.fence_key.as_deref(), notice::STRAY_FENCE_KEY))
-        .collect()
+    let settings = [
+        (setup.prefix, notice::STRAY_PREFIX),
+        (setup.url.fence_key.as_deref(), notice::STRAY_FENCE_KEY),
+    ];
+
+    let mut checks = Vec::new();
+    for (setting, warning) in settings {
+        if let Some(text) = setting
+            && has_stray_characters(text)
+        {
+            let fix = format!("unless {text:?} is intended, correct it on all clients together");
+            checks.push(Check::warn("keys", warning, fix));
+        }
+    }
+    checks
 }

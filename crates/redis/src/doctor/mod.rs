@@ -54,28 +54,35 @@ impl Setup<'_> {
             }
             _ => Members { primaries: vec![(self.url.clone(), None)], ..Members::default() },
         };
+
         let (primaries, replicas) = join(
             join_all(members.primaries.iter().map(|(url, slot)| self.connect(url, *slot))),
             join_all(members.replicas.iter().map(|url| self.connect(url, None))),
         )
         .await;
+
         let mut checks = keys::stray_characters(self);
         checks.extend(members.checks);
-        let primaries = reachable(primaries, |failure| checks.push(failure));
+        let primaries = reachable(primaries, &mut checks);
         let replicas = replicas.into_iter().zip(&members.replicas).map(|(result, url)| {
             result.map_err(|check| credentials::replica_failure(check, url, primaries.first()))
         });
-        let replicas = reachable(replicas.collect(), |failure| checks.push(failure));
+        let replicas = reachable(replicas.collect(), &mut checks);
+
         if let (Some(assigned), Some(node)) = (members.assigned_slots, primaries.first()) {
             checks.push(cluster::slots(assigned, node));
         }
-        checks.extend(join_all(primaries.iter().map(|it| self.primary(it))).await.concat());
+        let current = primaries.iter().map(|primary| self.primary(primary));
+        checks.extend(join_all(current).await.concat());
+
         if !members.replicas.is_empty() {
-            let demoted = primaries.iter().map(|it| credentials::rejoin(it, &replicas));
+            let demoted = primaries.iter().map(|primary| credentials::rejoin(primary, &replicas));
             checks.extend(join_all(demoted).await.into_iter().flatten());
         }
-        let promoted = replicas.iter().map(|it| self.replica(it, &replicas));
+
+        let promoted = replicas.iter().map(|replica| self.replica(replica, &replicas));
         checks.extend(join_all(promoted).await.concat());
+
         let condition = self.condition(&checks, !members.replicas.is_empty());
         Diagnosis::new(checks, condition)
     }
@@ -89,6 +96,7 @@ impl Setup<'_> {
             // The remaining checks apply only to data servers.
             return checks;
         }
+
         if self.is_cluster() {
             checks.push(cluster::state(server).await);
         }
@@ -99,6 +107,7 @@ impl Setup<'_> {
         ]);
         checks.extend(durability::writable_replica(self, server));
         checks.extend(access::check(self, server).await);
+
         if self.request.in_quorum || self.is_cluster() || self.has_sentinels() {
             for check in &mut checks {
                 check.detail = format!("{}: {}", server.address, check.detail);
@@ -112,11 +121,13 @@ impl Setup<'_> {
         let mut checks = access::check(self, server).await;
         checks.extend(health::version(server));
         checks.retain(|check| check.status >= Status::Warn);
+
         checks.extend(self.storage(server));
         checks.extend(durability::writable_replica(self, server));
         if self.is_cluster() {
             checks.extend(cluster::promotion(server, replicas));
         }
+
         let label = |mut check: Check| {
             check.detail = format!("replica {}: {}", server.address, check.detail);
             check.tolerated()
@@ -159,26 +170,40 @@ impl Setup<'_> {
     }
 
     fn condition(&self, checks: &[Check], has_replicas: bool) -> String {
-        let is_open = |name| checks.iter().any(|it| it.name == name && it.status != Status::Ok);
-        let mut risks = vec![match is_open("persistence") {
-            true => "a server restarts or loses data",
-            false => "a server loses data",
-        }];
+        let is_open =
+            |name| checks.iter().any(|check| check.name == name && check.status != Status::Ok);
+        let awaits_replicas = matches!(
+            self.url.acknowledge.level,
+            Acknowledge::Replicas(1..) | Acknowledge::Disk { replicas: 1.. }
+        );
+
+        let mut risks = Vec::new();
+        if is_open("persistence") {
+            risks.push("a server restarts or loses data");
+        } else {
+            risks.push("a server loses data");
+        }
         if is_open("eviction") {
             risks.push("a key is evicted");
         }
-        if let Acknowledge::Replicas(1..) | Acknowledge::Disk { replicas: 1.. } =
-            self.url.acknowledge.level
-        {
+        if awaits_replicas {
             risks.push("a replica that did not acknowledge is promoted");
         } else if has_replicas || is_open("acknowledgement") {
             risks.push("a failover drops the latest grants");
         }
+
         format!("unless {} or a clock jumps", risks.join(", "))
     }
 }
 
-/// Returns the connected servers, and reports the failures of the others.
-fn reachable(results: Vec<Result<Server, Check>>, mut report: impl FnMut(Check)) -> Vec<Server> {
-    results.into_iter().filter_map(|result| result.map_err(&mut report).ok()).collect()
+/// Returns the connected servers, and adds the failures of the others to `checks`.
+fn reachable(results: Vec<Result<Server, Check>>, checks: &mut Vec<Check>) -> Vec<Server> {
+    let mut servers = Vec::new();
+    for result in results {
+        match result {
+            Ok(server) => servers.push(server),
+            Err(failure) => checks.push(failure),
+        }
+    }
+    servers
 }

@@ -28,50 +28,37 @@ struct Vote {
 }
 
 pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
-    let (mut members, mut votes) = (Members::default(), Vec::new());
-    let results = join_all(service.sentinels.iter().map(|it| vote(setup, service, it))).await;
+    let mut members = Members::default();
+    let mut votes = Vec::new();
+
+    let results = join_all(service.sentinels.iter().map(|at| vote(setup, service, at))).await;
     let is_usable = results.iter().any(Result::is_ok);
     for result in results {
         match result {
             Ok(vote) => votes.push(vote),
-            Err(check) => members.checks.push(if is_usable { check.tolerated() } else { check }),
+            Err(check) if is_usable => members.checks.push(check.tolerated()),
+            Err(check) => members.checks.push(check),
         }
     }
-    let support = |vote: &Vote| votes.iter().filter(|it| it.primary == vote.primary).count();
+
+    let support = |vote: &Vote| votes.iter().filter(|other| other.primary == vote.primary).count();
     let Some(leading) = votes.iter().max_by_key(|vote| support(vote)) else { return members };
-    let (host, port) = &leading.primary;
-    members.checks.push(match votes.iter().find(|vote| vote.primary != leading.primary) {
-        None => {
-            let (count, all) = (votes.len(), service.sentinels.len());
-            Check::ok(NAME, format!("{count} of {all} Sentinels name the primary {host}:{port}"))
-        }
-        Some(Vote { sentinel, primary }) => Check::fail(
-            NAME,
-            format!(
-                "the Sentinels disagree: {} names {host}:{port}, but {} names {}:{}",
-                leading.sentinel.address, sentinel.address, primary.0, primary.1
-            ),
-            "unless a failover is running, use SENTINEL REMOVE and MONITOR on the wrong one",
-        ),
-    });
-    members.checks.extend(join_all(votes.iter().map(|it| failover(&it.sentinel, service))).await);
+    members.checks.push(agreement(service, leading, &votes));
+
+    let failovers = votes.iter().map(|vote| failover(&vote.sentinel, service));
+    members.checks.extend(join_all(failovers).await);
     members.checks.extend(peers(setup, service, &leading.sentinel, &votes).await);
     if let [(only, _)] = &service.sentinels[..] {
-        let detail = "the URL lists one Sentinel, so new clients fail while that address is down";
-        let fix = "list all Sentinels, unless this address leads to several";
-        // A host name may stand for several Sentinels.
-        members.checks.push(match only == "localhost" || only.parse::<IpAddr>().is_ok() {
-            true => Check::warn(NAME, detail, fix),
-            false => Check::unknown(NAME, detail, fix),
-        });
+        members.checks.push(lone_sentinel(only));
     }
+
     members.primaries.push((data_url(setup, leading.primary.clone()), None));
     match instances(&leading.sentinel, "REPLICAS", service).await {
         Ok(replicas) => {
             members.checks.push(promotion(setup, service, &leading.sentinel, &replicas).await);
-            members
-                .replicas
-                .extend(replicas.iter().filter_map(address).map(|it| data_url(setup, it)));
+            for replica in replicas.iter().filter_map(address) {
+                members.replicas.push(data_url(setup, replica));
+            }
         }
         Err(error) => {
             let fix = leading.sentinel.advice.remedy(&error, "'+sentinel|replicas'");
@@ -80,6 +67,38 @@ pub(super) async fn discover(setup: &Setup<'_>, service: &Service) -> Members {
         }
     }
     members
+}
+
+/// Checks that every vote is for the same primary as the leading one.
+fn agreement(service: &Service, leading: &Vote, votes: &[Vote]) -> Check {
+    let (host, port) = &leading.primary;
+
+    let dissent = votes.iter().find(|vote| vote.primary != leading.primary);
+    if let Some(Vote { sentinel, primary }) = dissent {
+        let detail = format!(
+            "the Sentinels disagree: {} names {host}:{port}, but {} names {}:{}",
+            leading.sentinel.address, sentinel.address, primary.0, primary.1
+        );
+        let fix = "unless a failover is running, use SENTINEL REMOVE and MONITOR on the wrong one";
+        return Check::fail(NAME, detail, fix);
+    }
+
+    let count = votes.len();
+    let all = service.sentinels.len();
+    Check::ok(NAME, format!("{count} of {all} Sentinels name the primary {host}:{port}"))
+}
+
+/// Reports that the URL lists only this host.
+fn lone_sentinel(host: &str) -> Check {
+    let detail = "the URL lists one Sentinel, so new clients fail while that address is down";
+    let fix = "list all Sentinels, unless this address leads to several";
+
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
+        Check::warn(NAME, detail, fix)
+    } else {
+        // A host name may stand for several Sentinels.
+        Check::unknown(NAME, detail, fix)
+    }
 }
 
 fn data_url(setup: &Setup<'_>, (host, port): (String, u16)) -> RedisUrl {
@@ -93,7 +112,9 @@ async fn instances(sentinel: &Server, kind: &str, service: &Service) -> Result<V
 }
 
 fn address(instance: &Value) -> Option<(String, u16)> {
-    Some((field(instance, "ip")?.to_owned(), field(instance, "port")?.parse().ok()?))
+    let host = field(instance, "ip")?;
+    let port = field(instance, "port")?.parse().ok()?;
+    Some((host.to_owned(), port))
 }
 
 fn number(instance: &Value, name: &str) -> Option<i64> {
@@ -105,13 +126,30 @@ fn is_down(instance: &Value) -> bool {
     flags.any(|flag| matches!(flag, "s_down" | "disconnected"))
 }
 
+/// Returns whether a replica lost its primary more than ten detection periods ago, so that Sentinel
+/// skips it.
+fn is_stale(replica: &Value, primary: &Value) -> bool {
+    let Some(period) = number(primary, "down-after-milliseconds") else { return false };
+    let Some(down_time) = number(replica, "master-link-down-time") else { return false };
+    down_time > period.saturating_mul(10)
+}
+
+fn priority(replica: &Value) -> Option<i64> {
+    number(replica, "slave-priority")
+}
+
 /// Checks the Sentinels that the URL omits. The store watches them too, since any of them can lead
 /// a failover.
 async fn peers(setup: &Setup<'_>, service: &Service, asked: &Server, votes: &[Vote]) -> Vec<Check> {
     let peers = instances(asked, "SENTINELS", service).await.unwrap_or_default();
+
     let has_voted = |id| votes.iter().any(|vote| vote.sentinel.info("run_id") == id);
-    let omitted = peers.iter().filter(|peer| !is_down(peer) && !has_voted(field(peer, "runid")));
-    let omitted = omitted.filter_map(address).filter(|peer| !service.sentinels.contains(peer));
+    let omitted = peers
+        .iter()
+        .filter(|peer| !is_down(peer) && !has_voted(field(peer, "runid")))
+        .filter_map(address)
+        .filter(|peer| !service.sentinels.contains(peer));
+
     let check = async |peer| match vote(setup, service, &peer).await {
         Ok(vote) => failover(&vote.sentinel, service).await,
         Err(check) => check.tolerated(),
@@ -129,18 +167,19 @@ async fn promotion(
     let state = sentinel.probe.call(&["SENTINEL", "MASTER", &service.name]).await;
     let state = state.unwrap_or_default();
     let list = sentinel.advice.command(&format!("SENTINEL REPLICAS {}", quoted(&service.name)));
-    // Sentinel skips a replica that lost its primary more than ten detection periods ago.
-    let cutoff = number(&state, "down-after-milliseconds").map(|ms| ms.saturating_mul(10));
-    let is_stale = |it| cutoff.is_some() && number(it, "master-link-down-time") > cutoff;
-    let healthy: Vec<_> = replicas.iter().filter(|it| !is_down(it) && !is_stale(*it)).collect();
-    let priority = |replica: &Value| number(replica, "slave-priority");
-    let promotable = healthy.iter().filter(|it| priority(it) != Some(0)).count();
+
+    let healthy: Vec<_> =
+        replicas.iter().filter(|replica| !is_down(replica) && !is_stale(replica, &state)).collect();
+    let promotable = healthy.iter().filter(|replica| priority(replica) != Some(0)).count();
+
     if promotable == 0 {
-        if number(&state, "num-slaves") > i64::try_from(replicas.len()).ok() {
+        let has_hidden_replicas = number(&state, "num-slaves") > i64::try_from(replicas.len()).ok();
+        if has_hidden_replicas {
             let detail = "some replicas are hidden from clients, so they were not checked";
             return Check::unknown(FAILOVER, detail, "set replica-announced yes on them");
         }
-        let Some(barred) = healthy.first().and_then(|it| address(it)) else {
+
+        let Some(barred) = healthy.first().and_then(|replica| address(replica)) else {
             let fix = format!("start or repair a replica; see {list}");
             return Check::warn(FAILOVER, "Sentinel knows no healthy replica to promote", fix);
         };
@@ -148,18 +187,20 @@ async fn promotion(
         let detail = "no replica can be promoted, because the healthy ones have replica-priority 0";
         return Check::warn(FAILOVER, detail, fix);
     }
+
     let required = match setup.url.acknowledge.level {
         Acknowledge::None => 0,
         Acknowledge::Replicas(replicas) | Acknowledge::Disk { replicas } => replicas.into(),
     };
+    let awaits_only_some = (1..healthy.len()).contains(&required);
+    let priorities_differ = healthy.iter().any(|replica| priority(replica) != priority(healthy[0]));
     // Sentinel compares priorities before it compares replication offsets.
-    if (1..healthy.len()).contains(&required)
-        && healthy.iter().any(|it| priority(it) != priority(healthy[0]))
-    {
+    if awaits_only_some && priorities_differ {
         let detail = "unequal replica-priority can promote a replica without the latest grants";
         let fix = format!("use replicas={} in the URL, or equal priorities", healthy.len());
         return Check::warn(FAILOVER, detail, fix);
     }
+
     Check::ok(FAILOVER, format!("{promotable} of {} replicas can be promoted", replicas.len()))
 }
 
@@ -167,40 +208,51 @@ async fn vote(setup: &Setup<'_>, service: &Service, at: &(String, u16)) -> Resul
     let sentinel = Server::connect(&service.url(setup.url, at), setup.by).await?;
     if let Some(mode @ ("standalone" | "cluster")) = sentinel.mode() {
         let address = &sentinel.address;
-        let scheme = setup.scheme().to_owned() + if mode == "cluster" { "+cluster" } else { "" };
+        let suffix = if mode == "cluster" { "+cluster" } else { "" };
+        let scheme = format!("{}{suffix}", setup.scheme());
         let fix =
             format!("list the Sentinels (usually on port 26379), or use {scheme}://{address}");
         return Err(Check::fail(NAME, format!("{address} is a data server, not a Sentinel"), fix));
     }
+
     let named = sentinel.probe.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &service.name]).await;
-    let parse = |value: &Value| match reply::list(value).ok()? {
-        [host, port] => Some((text(host)?.to_owned(), text(port)?.parse().ok()?)),
-        _ => None,
+    let error = match named {
+        Ok(reply) => match named_primary(&reply) {
+            Some(primary) => return Ok(Vote { sentinel, primary }),
+            None => format!("does not monitor {:?}", service.name),
+        },
+        Err(error) => error,
     };
-    match named.and_then(|it| parse(&it).ok_or(format!("does not monitor {:?}", service.name))) {
-        Ok(primary) => Ok(Vote { sentinel, primary }),
-        Err(error) => Err(Check::fail(
-            NAME,
-            format!("{}: {error}", sentinel.address),
-            format!("compare the URL with {}", sentinel.advice.command("SENTINEL MASTERS")),
-        )),
-    }
+
+    let detail = format!("{}: {error}", sentinel.address);
+    let fix = format!("compare the URL with {}", sentinel.advice.command("SENTINEL MASTERS"));
+    Err(Check::fail(NAME, detail, fix))
+}
+
+/// Decodes the reply to `GET-MASTER-ADDR-BY-NAME`.
+fn named_primary(value: &Value) -> Option<(String, u16)> {
+    let Ok([host, port]) = reply::list(value) else { return None };
+    let host = text(host)?;
+    let port = text(port)?.parse().ok()?;
+    Some((host.to_owned(), port))
 }
 
 /// Checks that a Sentinel can lead a failover and announce it to this client.
 async fn failover(sentinel: &Server, service: &Service) -> Check {
-    let (probe, address) = (&sentinel.probe, &sentinel.address);
+    let Server { probe, address, .. } = sentinel;
     if sentinel.number("sentinel_tilt") == Some(1) {
         let detail = format!("{address}: in TILT mode, so it takes no part in failovers");
         let fix = "wait 30 seconds; if it recurs, look for clock steps or pauses on that host";
         return Check::warn(FAILOVER, detail, fix);
     }
+
     let state = probe.call(&["SENTINEL", "MASTER", &service.name]).await.unwrap_or_default();
     let quorum = probe.call(&["SENTINEL", "CKQUORUM", &service.name]).await;
     if let Err(error) = probe.call(&["SUBSCRIBE", "+elected-leader"]).await {
         let detail = format!("{address}: failovers are noticed late: {error}");
         return Check::warn(FAILOVER, detail, sentinel.advice.grant("+subscribe allchannels"));
     }
+
     let peers = sentinel.advice.command(&format!("SENTINEL SENTINELS {}", quoted(&service.name)));
     let fix = format!("run at least three connected Sentinels; see {peers}");
     match quorum {

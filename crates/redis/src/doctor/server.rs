@@ -50,12 +50,14 @@ impl Server {
         let advice = Advice::new(url);
         let probe = Probe::open(url, by).await.map_err(|failure| {
             let fix = advice.reconnect(&failure);
-            let detail = match failure.cause.is_empty() {
-                true => failure.message,
-                false => format!("{} ({})", failure.message, failure.cause),
+            let detail = if failure.cause.is_empty() {
+                failure.message
+            } else {
+                format!("{} ({})", failure.message, failure.cause)
             };
             Check::fail(Check::CONNECTION, detail, fix)
         })?;
+
         let info = async {
             let sent = rt::wall_now();
             let info = probe.call(&["INFO"]).await;
@@ -65,6 +67,7 @@ impl Server {
         let get = async |name| probe.call(&["CONFIG", "GET", name]).await;
         let ((info, sampled), hello, settings) =
             join3(info, probe.call(&["HELLO", "3"]), join_all(SETTINGS.map(get))).await;
+
         let mut server = Self {
             probe,
             address,
@@ -77,27 +80,35 @@ impl Server {
             script_error: None,
             refusal: None,
         };
-        (server.advice.settings, server.advice.users) = server.storage();
+        server.advice.settings = server.settings_storage();
+        server.advice.users = server.users_storage();
         Ok(server)
     }
 
-    /// Returns where the server keeps its settings and its users.
-    fn storage(&self) -> (Storage, Storage) {
-        let is_missing = |error: &String| error.starts_with("ERR");
-        let settings = match self.info("config_file") {
-            _ if self.settings.iter().all(|it| it.as_ref().is_err_and(is_missing)) => {
-                Storage::Provider
-            }
+    /// Returns where the server keeps its settings.
+    fn settings_storage(&self) -> Storage {
+        let lacks_config = self
+            .settings
+            .iter()
+            .all(|reply| matches!(reply, Err(error) if error.starts_with("ERR")));
+        if lacks_config {
+            return Storage::Provider;
+        }
+
+        match self.info("config_file") {
             None => Storage::Unknown,
             Some("") => Storage::CommandLine,
             Some(_) => Storage::ConfigFile,
-        };
-        let users = match self.config("aclfile") {
+        }
+    }
+
+    /// Returns where the server keeps its users.
+    fn users_storage(&self) -> Storage {
+        match self.config("aclfile") {
             None => Storage::Unknown,
-            Some("") => settings,
+            Some("") => self.settings_storage(),
             Some(_) => Storage::AclFile,
-        };
-        (settings, users)
+        }
     }
 
     /// Tests whether the server runs scripts and accepts writes. `key` is one that it serves.
@@ -108,6 +119,7 @@ impl Server {
             self.script_key = Some(key);
             self.script_error = self.eval("return 1", &[]).await.err();
         }
+
         // A server checks that it accepts writes before it runs a script with a shebang.
         self.refusal = self.eval("#!lua\nreturn 1", &[]).await.err();
     }
@@ -133,9 +145,8 @@ impl Server {
 
     /// Returns a field of `INFO`.
     pub(super) fn info(&self, name: &str) -> Option<&str> {
-        text(self.info.as_ref().ok()?)?
-            .lines()
-            .find_map(|it| it.strip_prefix(name)?.strip_prefix(':'))
+        let info = self.info.as_ref().ok()?;
+        text(info)?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -149,23 +160,31 @@ impl Server {
 
     /// Returns `Redis` or `Valkey` and its version, or those that another server imitates.
     pub(super) fn product(&self) -> Option<(&'static str, &str)> {
-        let hello = || {
-            let is_valkey = field(&self.hello, "server") == Some("valkey");
-            Some((if is_valkey { "Valkey" } else { "Redis" }, field(&self.hello, "version")?))
-        };
-        let info = |product, name| Some((product, self.info(name)?));
-        info("Valkey", "valkey_version").or_else(|| info("Redis", "redis_version")).or_else(hello)
+        if let Some(version) = self.info("valkey_version") {
+            return Some(("Valkey", version));
+        }
+        if let Some(version) = self.info("redis_version") {
+            return Some(("Redis", version));
+        }
+
+        let is_valkey = field(&self.hello, "server") == Some("valkey");
+        let product = if is_valkey { "Valkey" } else { "Redis" };
+        Some((product, field(&self.hello, "version")?))
     }
 
     /// Returns the product's major and minor number.
     pub(super) fn version(&self) -> Option<(u32, u32)> {
-        let mut parts = self.product()?.1.split('.');
-        Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+        let (_, version) = self.product()?;
+        let mut parts = version.split('.');
+        let major = parts.next()?.parse().ok()?;
+        let minor = parts.next()?.parse().ok()?;
+        Some((major, minor))
     }
 
     /// Returns whether `WAITAOF` replies before the sync under `appendfsync everysec`.
     pub(super) fn confirms_before_sync(&self) -> bool {
-        self.info.iter().filter_map(ServerInfo::read).any(|info| info.confirms_before_sync)
+        let Ok(info) = &self.info else { return false };
+        ServerInfo::read(info).is_some_and(|info| info.confirms_before_sync)
     }
 
     /// Returns one of [`SETTINGS`], or `None` if the server withholds it.
@@ -176,13 +195,17 @@ impl Server {
 
     /// Substitutes `unknown` for a check that lacked its `INFO` fields.
     pub(super) fn or_unknown(&self, name: &'static str, check: Option<Check>) -> Check {
-        check.unwrap_or_else(|| match &self.info {
+        if let Some(check) = check {
+            return check;
+        }
+
+        match &self.info {
             Ok(_) => Check::unknown(name, "INFO does not report this", "ask the server's provider"),
             Err(error) => {
                 let fix = self.advice.remedy(error, "+info");
                 Check::unknown(name, format!("INFO failed: {error}"), fix)
             }
-        })
+        }
     }
 }
 
@@ -199,5 +222,6 @@ pub(super) fn text(value: &Value) -> Option<&str> {
 }
 
 pub(super) fn field<'v>(map: &'v Value, name: &str) -> Option<&'v str> {
-    text(map.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?.1)
+    let (_, value) = map.as_map_iter()?.find(|(key, _)| text(key) == Some(name))?;
+    text(value)
 }
