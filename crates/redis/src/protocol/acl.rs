@@ -71,15 +71,18 @@ pub(crate) fn request(failure: &Failure, script: &str, key: Option<&[u8]>) -> Op
     if !failure.permission_unknown {
         return None;
     }
-    let mut request = Request::script(&SCRIPT, usize::from(key.is_some()), (32, 256))
-        .resend(Resend::Never)
-        .order(Order::Any);
+
+    let key_count = if key.is_some() { 1 } else { 0 };
+    let mut request =
+        Request::script(&SCRIPT, key_count, (32, 256)).resend(Resend::Never).order(Order::Any);
     if let Some(key) = key {
         request.arg(key);
     }
+
     let quoted: Vec<_> = script.split('\'').collect();
     for (command, words) in COMMANDS {
-        if quoted.contains(command) && (key.is_some() || words.is_empty()) {
+        let can_check = key.is_some() || words.is_empty();
+        if can_check && quoted.contains(command) {
             request.arg(command.as_bytes()).arg(words.len().to_string().as_bytes());
             for word in *words {
                 request.arg(word.as_bytes());
@@ -92,7 +95,9 @@ pub(crate) fn request(failure: &Failure, script: &str, key: Option<&[u8]>) -> Op
 /// Names the denied commands in the failure. An unexpected reply leaves it unchanged.
 pub(crate) fn named(mut failure: Failure, response: &Value, at: &str) -> Failure {
     let Value::Array(denied) = response else { return failure };
-    let (mut names, mut permissions) = (String::new(), String::new());
+
+    let mut names = String::new();
+    let mut permissions = String::new();
     for command in denied {
         let Value::BulkString(command) = command else { return failure };
         let command = String::from_utf8_lossy(command).to_ascii_lowercase();
@@ -102,11 +107,13 @@ pub(crate) fn named(mut failure: Failure, response: &Value, at: &str) -> Failure
     if names.is_empty() {
         return failure;
     }
+
     let mut message = format!("{at} does not allow this user to run{names}; grant{permissions}");
     if names.split(' ').any(|name| name == "time") {
         let _ = write!(message, " or {WITHOUT_TIME}");
         // Scripts read the clock before they write.
-        (failure.kind, failure.outcome) = (StoreErrorKind::Denied, Outcome::NotDone);
+        failure.kind = StoreErrorKind::Denied;
+        failure.outcome = Outcome::NotDone;
     }
     Failure { message, permission_unknown: false, ..failure }
 }

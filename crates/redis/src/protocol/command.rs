@@ -69,8 +69,9 @@ impl Command {
 
     /// Returns a copy with the first two words replaced.
     pub(crate) fn with_head(&self, head: [&str; 2]) -> Self {
-        let behind = first(&self.bytes).and_then(|(_, rest)| first(rest));
-        let rest = behind.map_or(&[][..], |(_, rest)| rest);
+        let second = first(&self.bytes).and_then(|(_, rest)| first(rest));
+        let (_, rest) = second.unwrap_or_default();
+
         let mut command = Self::with_capacity(2, head[0].len() + head[1].len() + rest.len());
         command.arg(head[0]).arg(head[1]);
         command.bytes.extend_from_slice(rest);
@@ -81,7 +82,8 @@ impl Command {
 
     /// Returns the current end position, or `None` if the command is too long for a bundle.
     pub(crate) fn mark(&self) -> Option<Mark> {
-        let (words, bytes) = (self.words.try_into().ok()?, self.bytes.len().try_into().ok()?);
+        let words = self.words.try_into().ok()?;
+        let bytes = self.bytes.len().try_into().ok()?;
         Some(Mark { words, bytes })
     }
 
@@ -103,7 +105,9 @@ impl Command {
 
     /// Appends the command to `out`, and returns the offset of its first word.
     pub(crate) fn write(&self, out: &mut Vec<u8>) -> usize {
-        head(out, self.words + usize::from(self.tag.is_some()));
+        let words = if self.tag.is_some() { self.words + 1 } else { self.words };
+        head(out, words);
+
         let start = out.len();
         out.extend_from_slice(&self.bytes);
         if let Some(tag) = &self.tag {
@@ -115,10 +119,12 @@ impl Command {
     /// Appends the command to `out` and returns the ranges that a bundle needs.
     pub(crate) fn write_parts(&self, entry: &BatchEntry, out: &mut Vec<u8>) -> Parts {
         let start = self.write(out);
-        let (from, until) = (usize::from(entry.from.bytes), usize::from(entry.until.bytes));
-        let behind = start + from + self.word_at(entry.from).len();
+
+        let key_start = start + usize::from(entry.from.bytes);
+        let key_end = key_start + self.word_at(entry.from).len();
+        let arguments_end = start + usize::from(entry.until.bytes);
         let count = usize::from(entry.until.words - entry.from.words) - 1;
-        Parts { key: start + from..behind, arguments: behind..start + until, count }
+        Parts { key: key_start..key_end, arguments: key_end..arguments_end, count }
     }
 }
 
@@ -136,9 +142,12 @@ pub(crate) fn word(out: &mut Vec<u8>, word: &[u8]) {
 
 /// Splits off the first word.
 fn first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let end = bytes.iter().position(|byte| *byte == b'\r')?;
-    let length = bytes[1..end].iter().fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
-    let (start, end) = (end + 2, end + 2 + length);
+    let header_end = bytes.iter().position(|byte| *byte == b'\r')?;
+    let digits = &bytes[1..header_end];
+    let length = digits.iter().fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
+
+    let start = header_end + 2;
+    let end = start + length;
     Some((bytes.get(start..end)?, bytes.get(end + 2..)?))
 }
 
@@ -153,6 +162,7 @@ fn line(out: &mut Vec<u8>, kind: u8, count: usize) {
         out.extend_from_slice(&[kind, b'0' + count / 10, b'0' + count % 10, b'\r', b'\n']);
         return;
     }
+
     out.push(kind);
     out.extend_from_slice(Digits::default().of(count as u64));
     out.extend_from_slice(b"\r\n");

@@ -15,8 +15,10 @@ use redis::Value;
 
 /// Wraps the body of a script, keeping a shebang on the first line.
 pub(crate) fn wrap(script: &str) -> String {
-    let shebang = script.split_inclusive('\n').next().filter(|line| line.starts_with("#!"));
-    let (shebang, body) = script.split_at(shebang.map_or(0, str::len));
+    let first_line = script.split_inclusive('\n').next().unwrap_or_default();
+    let shebang = if first_line.starts_with("#!") { first_line } else { "" };
+    let body = &script[shebang.len()..];
+
     format!(
         "{shebang}local wrote local function main() {body}\nend\n{}",
         include_str!("../scripts/envelope.lua")

@@ -37,8 +37,8 @@ pub(crate) fn number(value: &Value) -> Result<i64, DecodeError> {
         }
         Value::Attribute { data, .. } => number(data),
         other => {
-            let text =
-                std::str::from_utf8(bytes(other).map_err(|_| INVALID)?).map_err(|_| INVALID)?;
+            let digits = bytes(other).map_err(|_| INVALID)?;
+            let text = std::str::from_utf8(digits).map_err(|_| INVALID)?;
             text.parse().map_err(|_| INVALID)
         }
     }
@@ -58,9 +58,11 @@ pub(crate) fn time_left(value: &Value) -> Result<Option<Duration>, DecodeError> 
     match number(value)? {
         -1 => Ok(None),
         -2 => Ok(Some(Duration::ZERO)),
-        millis => u64::try_from(millis)
-            .map(|millis| Some(Duration::from_millis(millis)))
-            .map_err(|_| DecodeError("a negative remaining TTL")),
+        millis => {
+            let millis =
+                u64::try_from(millis).map_err(|_| DecodeError("a negative remaining TTL"))?;
+            Ok(Some(Duration::from_millis(millis)))
+        }
     }
 }
 
@@ -74,11 +76,12 @@ pub(crate) fn foreign_type(word: &[u8]) -> ForeignKind {
 
 /// Returns the name of a record's kind, or its code if the kind is unknown.
 fn kind_word(letter: &[u8]) -> Arc<str> {
-    let known = match letter {
-        [letter] => Kind::from_letter(char::from(*letter)),
-        _ => None,
-    };
-    known.map_or_else(|| Arc::from(String::from_utf8_lossy(letter)), |kind| kind.as_str().into())
+    if let [code] = letter
+        && let Some(kind) = Kind::from_letter(char::from(*code))
+    {
+        return kind.as_str().into();
+    }
+    Arc::from(String::from_utf8_lossy(letter))
 }
 
 /// Reads the fixed-width fields of a native script's reply.
@@ -130,11 +133,15 @@ impl<'a> Fields<'a> {
     }
 
     fn digits(&mut self, length: usize) -> Result<u64, DecodeError> {
-        // At most 16 digits, so that this can't overflow.
-        self.take(length)?.iter().try_fold(0, |number, &digit| match digit {
-            b'0'..=b'9' => Ok(number * 10 + u64::from(digit - b'0')),
-            _ => Err(DecodeError("a number with an invalid digit")),
-        })
+        let mut number = 0;
+        for &digit in self.take(length)? {
+            if !digit.is_ascii_digit() {
+                return Err(DecodeError("a number with an invalid digit"));
+            }
+            // At most 16 digits, so that this can't overflow.
+            number = number * 10 + u64::from(digit - b'0');
+        }
+        Ok(number)
     }
 
     pub(crate) fn time(&mut self) -> Result<StoreTime, DecodeError> {
@@ -213,11 +220,12 @@ impl<'a> Fields<'a> {
         let last_fence = self.fencing_token()?;
         let first_fence = self.fencing_token()?;
         let lease = self.lease()?;
-        let mut holder = Holder::new(Some(lease.remaining(at)));
         let marks = self.letter()?;
         if !(b'0'..=b'8').contains(&marks) {
             return Err(DecodeError("unknown lease flags"));
         }
+
+        let mut holder = Holder::new(Some(lease.remaining(at)));
         holder.waiting = waiting;
         if lease == LeaseFields::NONE {
             holder.remaining = None;
@@ -226,16 +234,22 @@ impl<'a> Fields<'a> {
             holder.remaining = None;
             return Ok(holder);
         }
-        holder.fencing_token = first_fence.filter(|_| is_own).or(last_fence);
-        holder.last_fence = last_fence;
-        holder.reserved = !is_own && marks & 4 == 0;
+
+        let is_shared = marks & 4 != 0;
+        holder.reserved = !is_own && !is_shared;
         holder.fence_inherited = holder.reserved && last_fence.is_some();
         holder.revoked = marks & 1 != 0;
         holder.unattended = marks & 2 != 0;
-        if marks & 4 != 0 {
-            (holder.fencing_token, holder.last_fence) = (last_fence, None);
+
+        if is_shared {
+            holder.fencing_token = last_fence;
+            holder.last_fence = None;
             self.sharing(&mut holder, at)?;
+        } else {
+            holder.fencing_token = if is_own { first_fence.or(last_fence) } else { last_fence };
+            holder.last_fence = last_fence;
         }
+
         holder.metadata = self.metadata()?;
         Ok(holder)
     }
@@ -244,31 +258,45 @@ impl<'a> Fields<'a> {
     fn sharing(&mut self, holder: &mut Holder, at: StoreTime) -> Result<(), DecodeError> {
         let kind = Kind::from_letter(char::from(self.letter()?));
         holder.kind = kind.ok_or(DecodeError("an unknown kind of lock"))?;
+
         let mut sharing = Sharing::default();
         sharing.holders = self.waiting()?;
         sharing.used = self.amount()?;
         let limit = self.amount()?;
-        sharing.limit = (holder.kind != Kind::Lock).then_some(limit);
+        sharing.limit = if holder.kind == Kind::Lock { None } else { Some(limit) };
+
         let length = self.length(2)?;
         if length > 0 {
             let owner = Owner::new(self.take(length)?);
             sharing.owner = Some(owner.map_err(|_| DecodeError("an owner name that is too long"))?);
         }
-        for _ in 0..self.length(2)? {
-            let proof = Proof::new(self.take(Token::HEX_CHARACTERS)?);
-            let end = self.time()?;
-            let mut other = Holder::new(Some(end.saturating_since(at)));
-            other.kind = holder.kind;
-            other.proof = Some(proof);
-            other.fencing_token = self.fencing_token()?;
-            let marks = self.letter()?;
-            (other.revoked, other.unattended) = (marks & 1 != 0, marks & 2 != 0);
-            let length = self.count()?;
-            other.metadata = Self::of(self.take(length)?).metadata()?;
+
+        let others = self.length(2)?;
+        for _ in 0..others {
+            let other = self.other_holder(holder.kind, at)?;
             sharing.others.push(other);
         }
+
         holder.sharing = Some(sharing);
         Ok(())
+    }
+
+    /// Reads one of the further holders of a shared lock.
+    fn other_holder(&mut self, kind: Kind, at: StoreTime) -> Result<Holder, DecodeError> {
+        let proof = Proof::new(self.take(Token::HEX_CHARACTERS)?);
+        let end = self.time()?;
+        let mut other = Holder::new(Some(end.saturating_since(at)));
+        other.kind = kind;
+        other.proof = Some(proof);
+        other.fencing_token = self.fencing_token()?;
+
+        let marks = self.letter()?;
+        other.revoked = marks & 1 != 0;
+        other.unattended = marks & 2 != 0;
+
+        let length = self.count()?;
+        other.metadata = Self::of(self.take(length)?).metadata()?;
+        Ok(other)
     }
 
     /// Reads a length with this many digits.
@@ -286,7 +314,9 @@ impl<'a> Fields<'a> {
         let fence = self.fence()?;
         let last_fence = self.fencing_token()?.filter(|last| Some(*last) != fence.token());
         let waiting = self.waiting()?;
-        let mut grant = Grant::new(fence, self.lease()?.remaining(at), Novelty::Repeated);
+        let remaining = self.lease()?.remaining(at);
+
+        let mut grant = Grant::new(fence, remaining, Novelty::Repeated);
         grant.last_fence = last_fence;
         grant.waiting = waiting;
         Ok(grant)

@@ -97,9 +97,12 @@ impl Request {
     /// come.
     pub(crate) fn script(script: &'static Script, keys: usize, sizes: (usize, usize)) -> Self {
         const HEAD_BYTES: usize = 64;
-        let mut command = Command::with_capacity(sizes.0 + 3, sizes.1 + HEAD_BYTES);
+
+        let (words, bytes) = sizes;
+        let mut command = Command::with_capacity(words + 3, bytes + HEAD_BYTES);
         command.arg("EVALSHA").arg(script.hash()).arg(keys);
         command.tag = Some(Tag::new());
+
         let first = if keys == 1 { command.mark() } else { None };
         let request = Self::command(command, Resend::Idempotent, Order::Any);
         Self { script: Some(script), first, ..request }
@@ -118,18 +121,16 @@ impl Request {
         operation: Option<u8>,
         until: Option<Mark>,
     ) {
-        if let (Route::Any, Some(from), Some(until)) = (&self.route, self.first, until) {
-            // A cancelled acquire must not be resent, because it could arrive after its own
-            // release.
-            let survives_cancel = self.order == Order::Behind;
-            self.command.set_batching(Batching::Shared(BatchEntry {
-                script,
-                operation,
-                survives_cancel,
-                from,
-                until,
-            }));
+        if !matches!(self.route, Route::Any) {
+            return;
         }
+        let Some(from) = self.first else { return };
+        let Some(until) = until else { return };
+
+        // A cancelled acquire must not be resent, because it could arrive after its own release.
+        let survives_cancel = self.order == Order::Behind;
+        let entry = BatchEntry { script, operation, survives_cancel, from, until };
+        self.command.set_batching(Batching::Shared(entry));
     }
 
     /// Omits the check that the server is still a primary, which costs about as much as a short script.
@@ -170,7 +171,11 @@ impl Request {
 
     /// Returns the keys of a script call.
     pub(crate) fn keys(&self) -> Vec<&[u8]> {
-        let mut words = self.command.words().skip(2).filter(|_| self.is_script());
+        if !self.is_script() {
+            return Vec::new();
+        }
+
+        let mut words = self.command.words().skip(2);
         let count = words.next().and_then(|count| std::str::from_utf8(count).ok()?.parse().ok());
         words.take(count.unwrap_or(0)).collect()
     }
@@ -187,7 +192,35 @@ impl Request {
         allowed: &EvalSupport,
         form: Form,
     ) -> (Cow<'_, Command>, bool) {
-        let by_text = |script| match form {
+        let mut command = Cow::Borrowed(&self.command);
+        let mut by_text = false;
+        if let Some(script) = self.script {
+            if self.is_uncounted(script, allowed, form) {
+                let text = script.text().replace(COUNTS, COUNTS_NOT);
+                command = Cow::Owned(self.with_text(&text));
+                by_text = true;
+            } else if self.chooses_text(script, known, allowed, form) {
+                command = Cow::Owned(self.with_text(script.text()));
+                by_text = true;
+            }
+        }
+
+        if let Some(run_id) = &self.run_id {
+            // Append to a copy, because a resend may reach another incarnation.
+            command.to_mut().arg(run_id.as_str()).set_batching(Batching::None);
+        }
+        (command, by_text)
+    }
+
+    /// Decides whether to send the script's text. A first use records the script in `known`.
+    fn chooses_text(
+        &self,
+        script: &Script,
+        known: &LoadedScripts,
+        allowed: &EvalSupport,
+        form: Form,
+    ) -> bool {
+        match form {
             Form::Text => true,
             Form::Hash => false,
             Form::Usual => match allowed.get() {
@@ -195,22 +228,12 @@ impl Request {
                 EvalSupport::HASH_ONLY => false,
                 // After `ASKING` the text may be modified, so do not record the script as loaded.
                 _ if self.asking => !known.has(script),
-                _ => !known.add(script),
+                _ => {
+                    let was_loaded = known.add(script);
+                    !was_loaded
+                }
             },
-        };
-        let (mut command, by_text) = match self.script {
-            Some(script) if self.is_uncounted(script, allowed, form) => {
-                let text = script.text().replace(COUNTS, COUNTS_NOT);
-                (Cow::Owned(self.with_text(&text)), true)
-            }
-            Some(script) if by_text(script) => (Cow::Owned(self.with_text(script.text())), true),
-            _ => (Cow::Borrowed(&self.command), false),
-        };
-        if let Some(run_id) = &self.run_id {
-            // Append to a copy, because a resend may reach another incarnation.
-            command.to_mut().arg(run_id.as_str()).set_batching(Batching::None);
         }
-        (command, by_text)
     }
 
     /// Updates the set of loaded scripts from a reply.
@@ -220,7 +243,9 @@ impl Request {
             Value::ServerError(refused) if refused.code() == "NOSCRIPT" => known.clear(),
             // The server may have rejected the call before loading the script.
             Value::ServerError(_) if by_text => known.remove(script),
-            _ if by_text && !self.asking => drop(known.add(script)),
+            _ if by_text && !self.asking => {
+                known.add(script);
+            }
             _ => {}
         }
     }
@@ -228,17 +253,21 @@ impl Request {
     /// Builds the request that identifies a missing permission, if the failure does not name it.
     pub(crate) fn permission_check(&self, failure: &Failure) -> Option<Request> {
         const KEY: usize = 3;
-        let key = self.command.words().nth(KEY);
-        let no_keys = self.command.words().nth(KEY - 1) == Some(b"0");
-        let request = acl::request(failure, self.script?.body, key.filter(|_| !no_keys))?;
+        let has_keys = self.command.words().nth(KEY - 1) != Some(b"0");
+        let key = if has_keys { self.command.words().nth(KEY) } else { None };
+
+        let request = acl::request(failure, self.script?.body, key)?;
         Some(Request { route: self.route.clone(), asking: self.asking, ..request })
     }
 
     /// Returns whether the script must be modified because the subscribers are on another node.
     fn is_uncounted(&self, script: &Script, allowed: &EvalSupport, form: Form) -> bool {
-        let may =
-            form == Form::Text || form == Form::Usual && allowed.get() != EvalSupport::HASH_ONLY;
-        self.asking && may && script.text().contains(COUNTS)
+        let may_send_text = match form {
+            Form::Text => true,
+            Form::Hash => false,
+            Form::Usual => allowed.get() != EvalSupport::HASH_ONLY,
+        };
+        self.asking && may_send_text && script.text().contains(COUNTS)
     }
 
     /// Returns this call as `EVAL` with the given text.

@@ -38,7 +38,8 @@ impl Decoder {
     /// After `None`, the next call must pass the same bytes followed by any new ones.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Result<Option<(Value, usize)>, Malformed> {
         let Some(length) = self.measure(bytes)? else { return Ok(None) };
-        Ok(Some((build(&mut &bytes[..length])?, length)))
+        let value = build(&mut &bytes[..length])?;
+        Ok(Some((value, length)))
     }
 
     /// Validates the framing of the first reply and returns its length once it is complete.
@@ -52,12 +53,16 @@ impl Decoder {
                 self.open.push(children);
                 continue;
             }
+
             while self.open.last() == Some(&1) {
                 self.open.pop();
             }
             let Some(missing) = self.open.last_mut() else {
-                (self.searched, self.elements) = (0, 0);
-                return Ok(Some(std::mem::take(&mut self.start)));
+                let length = self.start;
+                self.start = 0;
+                self.searched = 0;
+                self.elements = 0;
+                return Ok(Some(length));
             };
             *missing -= 1;
         }
@@ -70,6 +75,7 @@ impl Decoder {
         if self.searched - self.start > LINE_BYTES_MAX {
             return Err(Malformed);
         }
+
         let Some(mut end) = after_crlf(bytes, self.searched)? else { return Ok(None) };
         let (kind, line) = bytes[self.start..self.searched].split_first().ok_or(Malformed)?;
         let children = match kind {
@@ -89,7 +95,9 @@ impl Decoder {
             b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => 0,
             _ => return Err(Malformed),
         };
-        (self.start, self.searched) = (end, end);
+
+        self.start = end;
+        self.searched = end;
         Ok(Some(children))
     }
 }
@@ -102,23 +110,29 @@ fn build(rest: &mut &[u8]) -> Result<Value, Malformed> {
     let end = line_length(bytes);
     let line = &bytes[1..end];
     *rest = &bytes[end + 2..];
+
     Ok(match bytes[0] {
         b'+' if line == b"OK" => Value::Okay,
         b'+' => Value::SimpleString(String::from_utf8_lossy(line).into_owned()),
         b':' => Value::Int(number(line)?),
         b'_' => Value::Nil,
-        b'$' => length(line)?.map_or(Value::Nil, |length| {
-            let string = rest[..length].to_vec();
-            *rest = &rest[length + 2..];
-            Value::BulkString(string)
-        }),
+        b'$' => match length(line)? {
+            Some(length) => {
+                let string = rest[..length].to_vec();
+                *rest = &rest[length + 2..];
+                Value::BulkString(string)
+            }
+            None => Value::Nil,
+        },
         b'*' => match length(line)? {
             Some(count) => Value::Array(build_many(rest, count)?),
             None => Value::Nil,
         },
         b'>' => {
             let count = length(line)?.and_then(|count| count.checked_sub(1)).ok_or(Malformed)?;
-            Value::Push { kind: push_kind(build(rest)?)?, data: build_many(rest, count)? }
+            let kind = push_kind(build(rest)?)?;
+            let data = build_many(rest, count)?;
+            Value::Push { kind, data }
         }
         _ => {
             let length = Decoder::default().measure(bytes)?.ok_or(Malformed)?;
@@ -142,6 +156,7 @@ fn push_kind(name: Value) -> Result<PushKind, Malformed> {
         Value::SimpleString(name) => name.into_bytes(),
         _ => return Err(Malformed),
     };
+
     Ok(match &name[..] {
         b"message" => PushKind::Message,
         b"smessage" => PushKind::SMessage,
@@ -159,8 +174,11 @@ fn line_length(bytes: &[u8]) -> usize {
 
 /// Requires a line break at `at` and returns the position after it, or `None` if bytes are missing.
 fn after_crlf(bytes: &[u8], at: usize) -> Result<Option<usize>, Malformed> {
+    if at > REPLY_BYTES_MAX {
+        return Err(Malformed);
+    }
+
     match bytes.get(at..at + 2) {
-        _ if at > REPLY_BYTES_MAX => Err(Malformed),
         None => Ok(None),
         Some(b"\r\n") => Ok(Some(at + 2)),
         Some(_) => Err(Malformed),
@@ -168,8 +186,11 @@ fn after_crlf(bytes: &[u8], at: usize) -> Result<Option<usize>, Malformed> {
 }
 
 fn number(line: &[u8]) -> Result<i64, Malformed> {
-    let text = std::str::from_utf8(line).ok().filter(|text| text.len() <= DIGITS_MAX);
-    text.and_then(|text| text.parse().ok()).ok_or(Malformed)
+    if line.len() > DIGITS_MAX {
+        return Err(Malformed);
+    }
+    let text = std::str::from_utf8(line).map_err(|_| Malformed)?;
+    text.parse().map_err(|_| Malformed)
 }
 
 /// Parses a length. Returns `None` for -1, which stands for null.

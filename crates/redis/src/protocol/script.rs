@@ -11,10 +11,12 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicU8, AtomicUsize, Ordering},
     },
 };
+
+use fencelock_store::rt::IgnorePoison;
 
 use super::envelope;
 
@@ -35,7 +37,8 @@ impl Script {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let text = envelope::wrap(body);
         let hash = redis::Script::new(&text).get_hash().to_owned();
-        Self { body, text, hash, id: NEXT.fetch_add(1, Ordering::Relaxed) }
+        let id = NEXT.fetch_add(1, Ordering::Relaxed);
+        Self { body, text, hash, id }
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -82,7 +85,7 @@ impl LoadedScripts {
     }
 
     fn ids(&self) -> MutexGuard<'_, BTreeSet<usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }
 
