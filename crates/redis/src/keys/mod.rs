@@ -42,16 +42,19 @@ pub(crate) fn has_stray_characters(text: &str) -> bool {
 impl KeyMapping {
     /// Creates a native mapping. Returns `None` if the prefix violates [`PREFIX_LIMITS`].
     pub(crate) fn prefixed(prefix: &str) -> Option<Self> {
-        let without_tag = match prefix
-            .split_once('{')
-            .map(|(front, rest)| (front, rest.split_once('}')))
-        {
+        let without_tag = match prefix.split_once('{') {
             None => prefix.to_owned(),
-            Some((front, Some((tag, back)))) if !tag.is_empty() => format!("{front}{tag}{back}"),
-            Some(_) => return None,
+            Some((front, rest)) => {
+                let (tag, back) = rest.split_once('}')?;
+                if tag.is_empty() {
+                    return None;
+                }
+                format!("{front}{tag}{back}")
+            }
         };
-        let bad = |byte: u8| matches!(byte, b'{' | b'}') || byte.is_ascii_control();
-        if prefix.len() > PREFIX_BYTES_MAX || without_tag.bytes().any(bad) {
+
+        let is_forbidden = |byte: u8| matches!(byte, b'{' | b'}') || byte.is_ascii_control();
+        if prefix.len() > PREFIX_BYTES_MAX || without_tag.bytes().any(is_forbidden) {
             return None;
         }
         Some(Self::Prefixed(prefix.as_bytes().to_vec()))
@@ -59,7 +62,10 @@ impl KeyMapping {
 
     /// Creates a mapping for another library. Returns `None` if the prefix is too long.
     pub(crate) fn after(prefix: &str) -> Option<Self> {
-        (prefix.len() <= PREFIX_BYTES_MAX).then(|| Self::After(prefix.as_bytes().to_vec()))
+        if prefix.len() > PREFIX_BYTES_MAX {
+            return None;
+        }
+        Some(Self::After(prefix.as_bytes().to_vec()))
     }
 
     /// Replaces the contents of `key` with the name's key.
@@ -77,7 +83,10 @@ impl KeyMapping {
     /// Returns the name that maps to this key, if there is one.
     pub(crate) fn name(&self, key: &[u8]) -> Option<LockName> {
         match self {
-            Self::Prefixed(prefix) => LockName::new(decode(key.strip_prefix(&prefix[..])?)?).ok(),
+            Self::Prefixed(prefix) => {
+                let encoded = key.strip_prefix(&prefix[..])?;
+                LockName::new(decode(encoded)?).ok()
+            }
             Self::After(prefix) => LockName::new(key.strip_prefix(&prefix[..])?).ok(),
         }
     }
@@ -87,6 +96,7 @@ impl KeyMapping {
     pub(crate) fn channels(&self, slot: Option<u16>) -> Vec<u8> {
         const AROUND_BYTES: usize = 16;
         let (Self::Prefixed(prefix) | Self::After(prefix)) = self;
+
         let mut channels = Vec::with_capacity(prefix.len() + AROUND_BYTES);
         channels.push(if slot.is_some() { b'2' } else { b'1' });
         channels.extend_from_slice(prefix);
@@ -123,6 +133,7 @@ impl KeyMapping {
             }
             Self::After(own) => [own, prefix].concat(),
         };
+
         let mut pattern = Vec::with_capacity(literal.len() + 8);
         for byte in literal {
             if matches!(byte, b'*' | b'?' | b'[' | b']' | b'\\' | b'^') {
@@ -138,16 +149,19 @@ impl KeyMapping {
 fn encode(prefix: &[u8], name: &[u8], key: &mut Vec<u8>) {
     key.reserve(prefix.len() + name.len() + 8);
     key.extend_from_slice(prefix);
+
     // Most names need no escaping.
     if !name.starts_with(b"!") && !name.iter().any(|&byte| is_encoded(byte, 1)) {
         key.extend_from_slice(name);
         return;
     }
+
     for (index, &byte) in name.iter().enumerate() {
         if is_encoded(byte, index) {
             const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
             let high = DIGITS[usize::from(byte >> 4)];
-            key.extend_from_slice(&[b'%', high, DIGITS[usize::from(byte & 15)]]);
+            let low = DIGITS[usize::from(byte & 15)];
+            key.extend_from_slice(&[b'%', high, low]);
         } else {
             key.push(byte);
         }
@@ -163,13 +177,20 @@ fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     let mut name = Vec::with_capacity(encoded.len());
     let mut rest = encoded.iter();
     while let Some(&byte) = rest.next() {
-        let index = name.len();
-        if byte == b'%' {
-            let decoded = digit(*rest.next()?)? << 4 | digit(*rest.next()?)?;
-            name.push(is_encoded(decoded, index).then_some(decoded)?);
+        let is_escape = byte == b'%';
+        let decoded = if is_escape {
+            let high = digit(*rest.next()?)?;
+            let low = digit(*rest.next()?)?;
+            high << 4 | low
         } else {
-            name.push((!is_encoded(byte, index)).then_some(byte)?);
+            byte
+        };
+
+        let needs_escape = is_encoded(decoded, name.len());
+        if is_escape != needs_escape {
+            return None;
         }
+        name.push(decoded);
     }
     Some(name)
 }

@@ -1,8 +1,8 @@
 //! Computes a key's hash slot, and a short hash tag for each of the 16,384 slots.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use fencelock_store::fork::PerProcess;
+use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
 
 /// Returns a key's slot. Only the hash tag is hashed if the key has one: a non-empty string between
 /// the first `{` and the next `}`.
@@ -27,7 +27,7 @@ fn hashed(key: &[u8]) -> &[u8] {
 /// All clients compute the same tag. The lock's name cannot be used, because names such as `{}job`
 /// and `job:{1` are not valid tags.
 pub(crate) fn tag_of(slot: u16) -> u32 {
-    FOUND.get().lock().unwrap_or_else(PoisonError::into_inner).tag(slot)
+    FOUND.get().lock().ignore_poison().tag(slot)
 }
 
 /// The tags found so far by an incremental search. One lock needs about ten thousand tries, which
@@ -48,10 +48,12 @@ impl Found {
     fn tag(&mut self, slot: u16) -> u32 {
         self.tags.resize(usize::from(SLOTS), None);
         let slot = usize::from(slot % SLOTS);
+
         while self.next < Self::TRIED_MAX {
             if let Some(tag) = self.tags[slot] {
                 return tag;
             }
+
             let mut digits = [0; 7];
             let found = slot_of(decimal(self.next, &mut digits));
             self.tags[usize::from(found)].get_or_insert(self.next);
@@ -98,7 +100,7 @@ mod tests {
             let channel = format!("fencelock:!wake:{{{}}}0123", tag_of(slot));
             assert_eq!(slot_of(channel.as_bytes()), slot, "{channel}");
         }
-        let found = FOUND.get().lock().unwrap_or_else(PoisonError::into_inner);
+        let found = FOUND.get().lock().ignore_poison();
         assert!(found.next <= 109_758, "{}", found.next);
     }
 }
