@@ -16,14 +16,20 @@ use crate::{
 
 /// Decodes a stream that arrives `chunk` bytes at a time, up to its first error.
 fn decode(stream: &[u8], chunk: usize) -> Vec<Result<(Value, usize), Malformed>> {
-    let (mut decoder, mut replies) = (Decoder::default(), Vec::new());
-    let (mut start, mut end) = (0, 0);
+    let mut decoder = Decoder::default();
+    let mut replies = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+
     while end < stream.len() {
         end = stream.len().min(end + chunk);
         while let Some(reply) = decoder.read(&stream[start..end]).transpose() {
-            replies.push(reply);
-            let Some(Ok((_, length))) = replies.last() else { return replies };
+            let Ok((_, length)) = reply else {
+                replies.push(reply);
+                return replies;
+            };
             start += length;
+            replies.push(reply);
         }
     }
     replies
@@ -53,6 +59,7 @@ pub fn resp(stream: &[u8]) {
     for (value, length) in whole.iter().flatten() {
         assert!(capacity(value) <= 2 * length, "{value:?}");
     }
+
     // Compare the text, because NaN differs from itself.
     let whole = format!("{whole:?}");
     for chunk in [1, 7] {
@@ -70,16 +77,21 @@ pub fn foreign_value(input: &[u8]) {
             None => assert_eq!(format.proof(input).reveal(), input),
         }
     }
+
     let keys = KeyMapping::prefixed("fencelock:").expect("a prefix");
     if let Some(name) = keys.name(input) {
         let mut key = Vec::new();
         keys.write(&name, &mut key);
         assert_eq!(key, input);
     }
+
     let bulk = |bytes: &[u8]| Value::BulkString(bytes.to_vec());
     let string = Value::Array(vec![bulk(b"string"), Value::Int(0), bulk(input)]);
-    let (text, value) = (replies::description(string), String::from_utf8_lossy(input));
-    assert!(value.len() < 20 || value.contains(' ') || !text.contains(&*value), "{text}");
+    let text = replies::description(string);
+    let value = String::from_utf8_lossy(input);
+    let may_match_by_chance = value.len() < 20 || value.contains(' ');
+    assert!(may_match_by_chance || !text.contains(&*value), "{text}");
+
     for text in values(input).into_iter().take(4).map(replies::description) {
         // A replacement character takes three bytes.
         assert!(text.len() <= 100 + 3 * input.len(), "{text}");
@@ -104,9 +116,11 @@ fn encode(wakeup: &Wakeup) -> String {
         Wakeup::Granted(HandOff {
             seen, at, claim, fencing_token, last_fence, waiting, ..
         }) => {
-            let (seen, at, claim) = (seen.as_micros(), at.as_micros(), claim.as_millis());
-            let [first, last] =
-                [fencing_token, last_fence].map(|it| it.map_or(0, FencingToken::as_u64));
+            let seen = seen.as_micros();
+            let at = at.as_micros();
+            let claim = claim.as_millis();
+            let first = fencing_token.map_or(0, FencingToken::as_u64);
+            let last = last_fence.map_or(0, FencingToken::as_u64);
             format!("g{token}{seen:016}{at:016}{claim:08}{first:016}{last:016}{waiting:08}")
         }
         Wakeup::Next(_, left) => format!("n{token}{:016}", left.as_micros()),

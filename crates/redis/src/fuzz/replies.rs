@@ -18,15 +18,21 @@ pub fn script_reply(stream: &[u8]) {
     let mut replies = super::values(stream);
     // An operation sends only a few requests.
     replies.truncate(4);
-    if !replies.is_empty() {
-        Dialect::ALL.iter().for_each(|dialect| operations(&store(*dialect), &replies));
+    if replies.is_empty() {
+        return;
+    }
+
+    for dialect in Dialect::ALL {
+        operations(&store(*dialect), &replies);
     }
 }
 
 /// Returns the description of a foreign value for which the sampling script returns `sample`.
 pub(super) fn description(sample: Value) -> String {
     let foreign = ["1700000000000000", "ftzset"].map(|part| Value::BulkString(part.into()));
-    let (store, request) = (store(Dialect::Native), InspectRequest::new(name()));
+    let store = store(Dialect::Native);
+    let request = InspectRequest::new(name());
+
     match run(&[Value::Array(foreign.into()), sample], store.inspect(&request, Moment::NEVER)) {
         Some(Inspection::Foreign(kind)) => kind.to_string(),
         other => panic!("a foreign value became {other:?}"),
@@ -56,7 +62,8 @@ fn run<A>(replies: &[Value], call: impl Future<Output = StoreResult<A>>) -> Opti
 
 fn operations(store: &RedisStore, replies: &[Value]) {
     let by = Moment::NEVER;
-    let [token, next] = [1, 2].map(|byte| Token::from_bytes([byte; Token::BYTES]));
+    let token = Token::from_bytes([1; Token::BYTES]);
+    let next = Token::from_bytes([2; Token::BYTES]);
     let ttl = Ttl::from_millis(1_000).expect("a TTL");
 
     for mode in [
@@ -72,15 +79,17 @@ fn operations(store: &RedisStore, replies: &[Value]) {
             Some(Acquired::Busy(busy)) => assert_eq!(busy.name, name()),
             Some(Acquired::Foreign(foreign)) => assert_eq!(foreign.name, name()),
             Some(Acquired::Granted(_)) => {
-                assert!(replies.iter().any(|it| !matches!(it, Value::ServerError(_))));
+                assert!(replies.iter().any(|reply| !matches!(reply, Value::ServerError(_))));
             }
             _ => {}
         }
     }
+
     let batch = [token, next].map(|token| RenewRequest::new(name(), token, ttl));
     if let Some(results) = run(replies, store.renew(&batch, by)) {
         assert_eq!(results.len(), batch.len());
     }
+
     run(replies, store.release(&ReleaseRequest::new(name(), token), by));
     run(replies, store.shorten(&ShortenRequest::new(name(), token, ttl), by));
     run(replies, store.exchange_token(&ExchangeRequest::new(name(), token, next, ttl), by));
