@@ -33,9 +33,9 @@ impl Failure {
     /// does if no lease has a result, or if the results were only read from a server that is not
     /// the primary.
     pub(crate) fn voids(&self, answers: &[Renewed]) -> bool {
-        let is_extended = |response: &Renewed| matches!(response, Renewed::Extended { .. });
-        answers.iter().all(|response| *response == Renewed::Unknown)
-            || self.retire && !answers.iter().any(is_extended)
+        let all_unknown = answers.iter().all(|answer| *answer == Renewed::Unknown);
+        let any_extended = answers.iter().any(|answer| matches!(answer, Renewed::Extended { .. }));
+        all_unknown || (self.retire && !any_extended)
     }
 }
 
@@ -54,6 +54,7 @@ impl From<Failure> for StoreError {
         if error.is_transient() && failure.cause.starts_with("WRONGPASS") {
             error = error.login_rejected();
         }
+
         if failure.cause.is_empty() { error } else { error.with_source(Cause(failure.cause)) }
     }
 }
@@ -76,9 +77,11 @@ impl std::error::Error for Cause {}
 /// fails atomically. Any other error has an unknown outcome.
 pub(crate) fn from_server(code: &str, text: &str, at: &str) -> Failure {
     use StoreErrorKind::{Config, Denied, Full, Protocol, Unavailable};
-    // A command's error arrives inside a script error on older servers, or if the script rethrew it.
+
     let missing = MissingPermission::read(code, text);
+    // A command's error arrives inside a script error on older servers, or if the script rethrew it.
     let wrapped = |inner: &str| code == inner || (code == "ERR" && text.contains(inner));
+
     let (kind, description) = match code {
         "LOADING" => (Unavailable, format!("{at} is still loading its data; try again")),
         "MASTERDOWN" => (Unavailable, format!("{at} is a replica that has lost its primary")),
@@ -141,9 +144,16 @@ pub(crate) fn from_server(code: &str, text: &str, at: &str) -> Failure {
         ),
         _ => (Protocol, format!("{at} returned an unrecognised error")),
     };
+
     let outcome = if kind == Protocol { Outcome::Unknown } else { Outcome::NotDone };
     // These errors mean that the server is not the primary.
     let retire = wrapped("READONLY") || matches!(code, "MASTERDOWN" | "UNBLOCKED");
+    let permission_unknown = match kind {
+        Denied => missing == MissingPermission::Unnamed,
+        Protocol => text.contains("from script"),
+        _ => false,
+    };
+
     Failure {
         kind,
         outcome,
@@ -153,8 +163,7 @@ pub(crate) fn from_server(code: &str, text: &str, at: &str) -> Failure {
         is_too_soon: code == "LOADING",
         is_answered: true,
         init_advice: None,
-        permission_unknown: kind == Denied && missing == MissingPermission::Unnamed
-            || kind == Protocol && text.contains("from script"),
+        permission_unknown,
     }
 }
 
@@ -199,6 +208,7 @@ impl<'a> MissingPermission<'a> {
         if code != "NOPERM" && !in_a_script {
             return Self::None;
         }
+
         if text.contains("access database") {
             return Self::Database;
         }
@@ -210,6 +220,7 @@ impl<'a> MissingPermission<'a> {
         if text.contains(" keys") || text.contains("a key") {
             return Self::Key;
         }
+
         match text.split('\'').nth(1) {
             // The text of a script's error names no command, but has an apostrophe in "can't".
             Some(command) if !text.contains("executing the script") => Self::Command(command),
@@ -249,9 +260,14 @@ impl<'a> MissingPermission<'a> {
 /// Shortens a server error, leaving out arguments and the position in a script.
 pub(crate) fn cut(code: &str, text: &str) -> String {
     const LENGTH_MAX: usize = 200;
-    let text = text.split(", with args beginning with").next().unwrap_or_default();
-    let position = text.rsplit_once(" script: ").filter(|(_, rest)| rest.contains("@user_script"));
-    let text = position.map_or(text, |(text, _)| text);
+
+    let mut text = text.split(", with args beginning with").next().unwrap_or_default();
+    if let Some((message, position)) = text.rsplit_once(" script: ")
+        && position.contains("@user_script")
+    {
+        text = message;
+    }
+
     let Some((end, _)) = text.char_indices().nth(LENGTH_MAX) else {
         return format!("{code} {text}").trim_end().to_owned();
     };
@@ -288,6 +304,7 @@ pub(crate) fn from_connect(error: &redis::RedisError, at: &str, given: Credentia
             },
         },
     };
+
     // Only the handshake was sent.
     failure.outcome = Outcome::NotDone;
     failure
@@ -362,6 +379,7 @@ pub(crate) fn from_transport(broken: &Broken, at: &str) -> Failure {
     if *broken == Broken::Malformed {
         return Failure { retire: true, ..decode_error(at, "data that is not valid RESP") };
     }
+
     Failure {
         kind: StoreErrorKind::Unavailable,
         outcome: Outcome::Unknown,

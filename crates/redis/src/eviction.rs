@@ -10,7 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// its memory limit is assumed to have one, as Redis Cloud does.
 pub(crate) fn policy<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
     let policy = field("maxmemory_policy")?;
-    (field("maxmemory") != Some("0") && policy != "noeviction").then(|| policy.to_owned())
+    let has_limit = field("maxmemory") != Some("0");
+    if !has_limit || policy == "noeviction" {
+        return None;
+    }
+    Some(policy.to_owned())
 }
 
 /// Emits the warning at most once for a store, however many connections it opens.
@@ -19,7 +23,8 @@ pub(crate) struct Warning(AtomicBool);
 
 impl Warning {
     pub(crate) fn emit(&self, store: &str, policy: &str) {
-        if !self.0.swap(true, Ordering::Relaxed) {
+        let was_emitted = self.0.swap(true, Ordering::Relaxed);
+        if !was_emitted {
             tracing::warn!(
                 store,
                 "maxmemory-policy {policy} can evict a held lock and admit a second holder; set \

@@ -2,23 +2,17 @@
 //!
 //! The command line selects these `tracing` events by this module's target.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use fencelock_store::fork::PerProcess;
+use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
 
 /// Logs a warning about the store `at`, unless it was already logged.
 pub(crate) fn once(at: &str, notice: &'static str) {
-    static LOGGED: PerProcess<Mutex<Vec<(String, &'static str)>>> = PerProcess::new();
-    {
-        // No critical section can panic and leave the state inconsistent.
-        let mut logged = LOGGED.get().lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() >= STORES_MAX
-            || logged.iter().any(|(a, n)| (a.as_str(), *n) == (at, notice))
-        {
-            return;
-        }
-        logged.push((at.to_owned(), notice));
+    let is_new = record(at, notice);
+    if !is_new {
+        return;
     }
+
     // The command line shows the named targets by default.
     match notice {
         UNVERIFIED => tracing::warn!(target: "fencelock_redis::tls", store = at, "{notice}"),
@@ -28,6 +22,23 @@ pub(crate) fn once(at: &str, notice: &'static str) {
         }
         _ => tracing::warn!(store = at, "{notice}"),
     }
+}
+
+/// Remembers a warning. Returns `false` if it was already logged, or too many were.
+fn record(at: &str, notice: &'static str) -> bool {
+    static LOGGED: PerProcess<Mutex<Vec<(String, &'static str)>>> = PerProcess::new();
+
+    // No critical section can panic and leave the state inconsistent.
+    let mut logged = LOGGED.get().lock().ignore_poison();
+    if logged.len() >= STORES_MAX {
+        return false;
+    }
+    if logged.iter().any(|(store, text)| store == at && *text == notice) {
+        return false;
+    }
+
+    logged.push((at.to_owned(), notice));
+    true
 }
 
 /// The most warnings that a process logs.
