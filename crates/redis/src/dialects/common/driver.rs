@@ -45,17 +45,19 @@ async fn renew_chunk(
     decode: RenewalDecoder,
 ) -> StoreResult<Vec<Renewed>> {
     let response = executor.execute(&mut call, by).await?;
+
     let mut refused = None;
     let reply: Reply<Vec<_>> = tagged::read(executor, &response, |value| {
         let results = part.iter().zip(tagged::list_of(value, part.len())?);
         results.map(|(request, value)| decode(request, value, &mut refused)).collect()
     })?;
-    match refused {
-        Some(text) if executor.embedded_error(&text).voids(&reply.answer) => {
-            Err(Box::pin(executor.explain_embedded_error(&call, &text, by)).await)
-        }
-        _ => Ok(reply),
+
+    if let Some(text) = refused
+        && executor.embedded_error(&text).voids(&reply.answer)
+    {
+        return Err(Box::pin(executor.explain_embedded_error(&call, &text, by)).await);
     }
+    Ok(reply)
 }
 
 pub(crate) async fn shorten(
@@ -65,11 +67,16 @@ pub(crate) async fn shorten(
     by: Moment,
 ) -> StoreResult<Shortened> {
     let response = executor.execute(&mut call, by).await?;
+
     // Dialects that shorten with their renewal script return a batch of one.
-    let value = tagged::list_of(&response.value, 1).map_or(&response.value, |batch| &batch[0]);
+    let value = match list(&response.value) {
+        Ok([only]) => only,
+        _ => &response.value,
+    };
     if let Some(refused) = bytes(value).ok().and_then(server_error) {
         return Err(Box::pin(executor.explain_embedded_error(&call, &refused, by)).await);
     }
+
     tagged::read(executor, &response, |_| {
         if number(value).is_ok() {
             let remaining = time_left(value)?.unwrap_or(request.ttl.as_duration());
@@ -88,6 +95,7 @@ pub(crate) async fn exchange_token(
     fence: impl Fn(&[Value]) -> Result<Fence, DecodeError>,
 ) -> StoreResult<Exchanged> {
     let response = execute_as_holder(executor, call, by).await?;
+
     let granted = |left: &Value, rest: &[Value], novelty| {
         let left = time_left(left)?.unwrap_or(request.ttl.as_duration());
         Ok(Exchanged::Granted(Grant::new(fence(rest)?, left, novelty)))
@@ -139,7 +147,8 @@ pub(crate) async fn release(
     by: Moment,
 ) -> StoreResult<Released> {
     let response = executor.execute(&mut call.order(Order::Behind), by).await?;
-    executor.settle_release(tagged::read(executor, &response, tagged::released)?, response.resent)
+    let reply = tagged::read(executor, &response, tagged::released)?;
+    executor.settle_release(reply, response.resent)
 }
 
 /// Sends a forced release. `decode` reads the state that the lock had before.
@@ -151,6 +160,7 @@ pub(crate) async fn force_release(
 ) -> StoreResult<Forced> {
     // A resent copy could remove the next holder.
     let response = executor.execute(&mut call.resend(Resend::Never), by).await?;
+
     tagged::read(executor, &response, |value| match decode(list(value)?)? {
         Inspection::Held(holder) => Ok(Forced::Removed(holder)),
         Inspection::Free { .. } => Ok(Forced::WasFree),

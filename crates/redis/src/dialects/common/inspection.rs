@@ -52,9 +52,12 @@ pub(crate) async fn list(
     let mut found = scan(executor, request, by).await?;
     found.names.retain(|name| !dialect.is_auxiliary(executor, name));
     let reply = inspect_all(dialect, executor, &found.names, by).await?;
-    let held = |(_, state): &(_, Inspection)| !matches!(state, Inspection::Free { .. });
-    Ok(reply
-        .map(|all| Page::new(found.names.into_iter().zip(all).filter(held).collect(), found.next)))
+
+    Ok(reply.map(|states| {
+        let locks = found.names.into_iter().zip(states);
+        let in_use = locks.filter(|(_, state)| !matches!(state, Inspection::Free { .. }));
+        Page::new(in_use.collect(), found.next)
+    }))
 }
 
 /// Checks that the server, or every primary of a cluster, is reachable and allows scripts.
@@ -69,6 +72,7 @@ pub(crate) async fn connect(
         call.route = Route::Server(server);
         last = Some(execute(dialect, executor, call, 0, by).await?);
     }
+
     let reply = match last {
         Some(reply) => reply,
         None => inspect_slot(dialect, executor, Vec::new(), by).await?,
@@ -84,18 +88,16 @@ async fn inspect_all(
 ) -> StoreResult<Vec<Inspection>> {
     if !executor.is_sharded() || names.is_empty() {
         match inspect_slot(dialect, executor, names.iter().collect(), by).await {
+            // A proxy shards the keys, so each slot needs its own call.
             Err(error) if error.kind() == StoreErrorKind::CrossSlot && names.len() > 1 => {}
             result => return result,
         }
     }
+
     let groups = executor.by_slot(names.iter()).unwrap_or_default();
     fan_out::gather(&groups, None, |number| {
-        inspect_slot(
-            dialect,
-            executor,
-            groups[number].iter().map(|index| &names[*index]).collect(),
-            by,
-        )
+        let group = groups[number].iter().map(|index| &names[*index]).collect();
+        inspect_slot(dialect, executor, group, by)
     })
     .await
 }
@@ -120,6 +122,7 @@ async fn execute(
     // ElastiCache Serverless rejects scripts without keys, which still shows that it is reachable.
     let needs_keys =
         |cause: &(dyn Error + 'static)| cause.to_string().contains("without any input keys");
+
     match executor.execute(&mut call, by).await {
         Err(error) if count == 0 && error.source().is_some_and(needs_keys) => {
             Ok(Reply::new(Vec::new()))

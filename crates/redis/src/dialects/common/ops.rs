@@ -41,15 +41,12 @@ pub(crate) trait DialectOps: Inspect + fmt::Debug + Send {
     /// Parses the key pattern for fencing counters. Dialects without a configurable counter reject
     /// a pattern and otherwise return `None`.
     fn fence_key(&self, pattern: Option<&str>) -> Result<Option<FenceKey>, String> {
-        match pattern {
-            None => Ok(None),
-            Some(_) => {
-                let name = self.capabilities().dialect;
-                Err(format!(
-                    "fence_key applies only to the redislock-fenced dialect, not to {name}"
-                ))
-            }
+        if pattern.is_none() {
+            return Ok(None);
         }
+
+        let name = self.capabilities().dialect;
+        Err(format!("fence_key applies only to the redislock-fenced dialect, not to {name}"))
     }
 
     /// Returns whether the dialect supports the restart guard.
@@ -179,10 +176,12 @@ pub(crate) trait DialectOps: Inspect + fmt::Debug + Send {
         sink: Arc<dyn WakeupSink>,
         by: Moment,
     ) -> BoxFuture<'a, Result<Subscription, StoreError>> {
-        Box::pin(std::future::ready(match self.capabilities().wakeups {
-            true => notifications::listen(executor, sink, by),
-            false => Err(self.refuse(executor, "wakeups")),
-        }))
+        let subscription = if self.capabilities().wakeups {
+            notifications::listen(executor, sink, by)
+        } else {
+            Err(self.refuse(executor, "wakeups"))
+        };
+        Box::pin(std::future::ready(subscription))
     }
 
     /// Builds the error for an unsupported feature, unless the store is closed.
@@ -197,10 +196,12 @@ pub(crate) trait DialectOps: Inspect + fmt::Debug + Send {
     /// Fails if the store is closed, or with the first unsupported feature whose flag is set.
     fn check(&self, executor: &Executor, asked: &[(bool, &str)]) -> Result<(), StoreError> {
         executor.connections.check_open()?;
-        match asked.iter().find(|(is_asked, _)| *is_asked) {
-            None => Ok(()),
-            Some((_, what)) => Err(self.refuse(executor, what)),
+        for &(is_asked, what) in asked {
+            if is_asked {
+                return Err(self.refuse(executor, what));
+            }
         }
+        Ok(())
     }
 }
 

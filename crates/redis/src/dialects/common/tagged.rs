@@ -39,17 +39,17 @@ pub(crate) fn name<'n>(index: &Value, names: &'n Names) -> Result<&'n LockName, 
 }
 
 pub(crate) fn busy(rest: &[Value], names: &Names) -> Result<Busy, DecodeError> {
-    match rest {
-        [index, left] => Ok(Busy::new(name(index, names)?.clone(), Holder::new(time_left(left)?))),
-        _ => Err(UNKNOWN_CODE),
-    }
+    let [index, left] = rest else { return Err(UNKNOWN_CODE) };
+    let name = name(index, names)?.clone();
+    let holder = Holder::new(time_left(left)?);
+    Ok(Busy::new(name, holder))
 }
 
 pub(crate) fn foreign(rest: &[Value], names: &Names) -> Result<Foreign, DecodeError> {
-    match rest {
-        [index, word] => Ok(Foreign::new(name(index, names)?.clone(), foreign_type(bytes(word)?))),
-        _ => Err(UNKNOWN_CODE),
-    }
+    let [index, word] = rest else { return Err(UNKNOWN_CODE) };
+    let name = name(index, names)?.clone();
+    let kind = foreign_type(bytes(word)?);
+    Ok(Foreign::new(name, kind))
 }
 
 /// Decodes the reason returned by `held.lua`.
@@ -73,9 +73,11 @@ pub(crate) const UNKNOWN_CODE: DecodeError = DecodeError("an unknown result code
 
 /// Returns the elements of a list that must have this length.
 pub(crate) fn list_of(value: &Value, length: usize) -> Result<&[Value], DecodeError> {
-    Some(reply::list(value)?)
-        .filter(|all| all.len() == length)
-        .ok_or(DecodeError("a list of the wrong length"))
+    let elements = reply::list(value)?;
+    if elements.len() != length {
+        return Err(DecodeError("a list of the wrong length"));
+    }
+    Ok(elements)
 }
 
 /// Decodes a flat list of `count` inspections with `width` fields each.
@@ -93,7 +95,7 @@ pub(crate) fn inspections(
 
 /// Decodes the trailing fields of a grant in a dialect without fencing tokens.
 pub(crate) fn no_fence(rest: &[Value]) -> Result<Fence, DecodeError> {
-    rest.is_empty().then_some(Fence::None).ok_or(UNKNOWN_CODE)
+    if rest.is_empty() { Ok(Fence::None) } else { Err(UNKNOWN_CODE) }
 }
 
 /// Decodes the result of an acquire without a fencing token.
@@ -120,6 +122,7 @@ pub(crate) fn renewed(
         let remaining = time_left(value)?.unwrap_or(request.ttl.as_duration());
         return Ok(Renewed::extended(remaining));
     }
+
     let why = bytes(value)?;
     match server_error(why) {
         Some(text) => {
@@ -142,15 +145,18 @@ pub(crate) fn released(value: &Value) -> Result<Released, DecodeError> {
 
 /// Decodes a fencing counter. Returns `None` if no token has been issued.
 pub(crate) fn fencing_token(value: &Value) -> Result<Option<FencingToken>, DecodeError> {
-    let text = std::str::from_utf8(bytes(value)?).ok();
-    let number = text.and_then(|text| text.parse().ok());
-    Ok(number.and_then(|number| FencingToken::new(number).ok()))
+    let Ok(text) = std::str::from_utf8(bytes(value)?) else { return Ok(None) };
+    let Ok(number) = text.parse() else { return Ok(None) };
+    Ok(FencingToken::new(number).ok())
 }
 
 /// Returns 1 if a lease may have been a read lock, so that other readers have not taken its name.
 /// An unknown mode counts as one, as it does on stores that remember tokens.
 pub(crate) fn reader_argument(mode: Option<&Mode>) -> u64 {
-    u64::from(mode.is_none_or(|mode| *mode == Mode::Shared))
+    match mode {
+        None | Some(Mode::Shared) => 1,
+        Some(_) => 0,
+    }
 }
 
 /// Encodes the floor for a fencing token. The argument is empty if there is none.

@@ -56,12 +56,16 @@ impl TokenFormat {
                 Token::from_hex(&hex).ok()?
             }
         };
-        (self.write(&token) == value).then_some(token)
+
+        if self.write(&token) == value { Some(token) } else { None }
     }
 
     /// Returns the proof of ownership: the decoded token if possible, otherwise the whole value.
     pub(crate) fn proof(self, value: &[u8]) -> Proof {
-        self.read(value).map_or_else(|| Proof::new(value), Proof::from)
+        match self.read(value) {
+            Some(token) => Proof::from(token),
+            None => Proof::new(value),
+        }
     }
 }
 
@@ -76,7 +80,7 @@ fn base64(bytes: &[u8], last: &[u8; 2]) -> Vec<u8> {
         let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
         let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
         for index in 0..=chunk.len() {
-            let sextet = bits >> (18 - 6 * index) & 63;
+            let sextet = (bits >> (18 - 6 * index)) & 63;
             text.push(alphabet[sextet as usize]);
         }
     }
@@ -89,12 +93,16 @@ fn unbase64(text: &[u8], last: &[u8; 2]) -> Option<Token> {
     if text.len() != CHARACTERS {
         return None;
     }
+
     let alphabet = [&ALPHABET[..], last].concat();
     let mut bits = Vec::with_capacity(CHARACTERS * 6);
     for character in text {
         let sextet = alphabet.iter().position(|known| known == character)?;
-        bits.extend((0..6).rev().map(|bit| sextet >> bit & 1 == 1));
+        for shift in (0..6).rev() {
+            bits.push((sextet >> shift) & 1 == 1);
+        }
     }
+
     let mut bytes = [0; Token::BYTES];
     for (byte, bits) in bytes.iter_mut().zip(bits.chunks(8)) {
         *byte = bits.iter().fold(0, |byte, &bit| byte << 1 | u8::from(bit));
