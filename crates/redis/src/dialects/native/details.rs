@@ -24,6 +24,7 @@ pub(crate) async fn details(
 ) -> StoreResult<Details> {
     let mut call = executor.script_on(&SCRIPT, std::iter::once(&request.name), 1, 16);
     call.arg(Details::MAX_WAITERS.to_string().as_bytes());
+
     let response = executor.execute(&mut call, by).await?;
     let (details, at) = decode(&response.value).map_err(|error| executor.decode_error(error))?;
     Ok(response.reply(details).at(at))
@@ -33,9 +34,12 @@ fn decode(reply: &Value) -> Result<(Details, StoreTime), DecodeError> {
     let [time, state, rest @ ..] = list(reply)? else {
         return Err(DecodeError("a list of the wrong length"));
     };
+
     let at = Fields::new(time)?.time()?;
     let mut state = Fields::new(state)?;
-    let mut details = Details::from(inspect::decode(state.letter()?, state, at)?);
+    let letter = state.letter()?;
+    let mut details = Details::from(inspect::decode(letter, state, at)?);
+
     let mut kind = Kind::Lock;
     for element in rest {
         let mut fields = Fields::new(element)?;
@@ -44,7 +48,7 @@ fn decode(reply: &Value) -> Result<(Details, StoreTime), DecodeError> {
                 details.waiting = fields.waiting()?;
                 kind = Kind::from_letter(char::from(fields.letter()?)).ok_or(UNKNOWN_CODE)?;
                 let limit = fields.amount()?;
-                details.limit = (limit > 0).then_some((kind, limit));
+                details.limit = if limit > 0 { Some((kind, limit)) } else { None };
             }
             b's' => details.shares.push(share(fields, kind, at)?),
             b'w' => details.waiters.push(waiter(fields, at)?),
@@ -55,11 +59,15 @@ fn decode(reply: &Value) -> Result<(Details, StoreTime), DecodeError> {
 }
 
 fn share(mut fields: Fields<'_>, kind: Kind, at: StoreTime) -> Result<Holder, DecodeError> {
-    let mut share = Holder::new(Some(fields.time()?.saturating_since(at)));
+    let end = fields.time()?;
+    let mut share = Holder::new(Some(end.saturating_since(at)));
     share.kind = kind;
     share.fencing_token = fields.fencing_token()?;
+
     let marks = fields.letter()?;
-    (share.revoked, share.unattended) = (marks & 1 != 0, marks & 2 != 0);
+    share.revoked = marks & 1 != 0;
+    share.unattended = marks & 2 != 0;
+
     share.metadata = fields.metadata()?;
     Ok(share)
 }
@@ -67,9 +75,12 @@ fn share(mut fields: Fields<'_>, kind: Kind, at: StoreTime) -> Result<Holder, De
 fn waiter(mut fields: Fields<'_>, at: StoreTime) -> Result<Waiter, DecodeError> {
     let last_seen = at.saturating_since(fields.time()?);
     let is_set = fields.flag()?;
-    let (letter, permits, limit) = (fields.letter()?, fields.amount()?, fields.amount()?);
+    let letter = fields.letter()?;
+    let permits = fields.amount()?;
+    let limit = fields.amount()?;
     let owner_length = fields.length(2)?;
     let owner = fields.take(owner_length)?;
+
     let mode = match letter {
         b'x' => Mode::Exclusive,
         b's' => Mode::Shared,
@@ -80,6 +91,7 @@ fn waiter(mut fields: Fields<'_>, at: StoreTime) -> Result<Waiter, DecodeError> 
         b'm' => Mode::Meeting { parties: limit },
         _ => return Err(UNKNOWN_CODE),
     };
+
     let mut waiter = Waiter::new(mode, fields.metadata()?, last_seen);
     waiter.is_set = is_set;
     Ok(waiter)

@@ -22,6 +22,7 @@ pub(crate) async fn downgrade(
     call.arg(&request.token.to_hex());
     call.arg(&executor.channels(&request.name));
     calls::finish(executor, &mut call);
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'k' => Ok(Downgraded::Shared { remaining: fields.lease()?.remaining(at) }),

@@ -24,6 +24,7 @@ pub(crate) async fn exchange_token(
     by: Moment,
 ) -> StoreResult<Exchanged> {
     calls::check_ttl(executor, request.ttl)?;
+
     let metadata = request.metadata.as_bytes();
     let mut call = executor.script(&SCRIPT, &request.names, 9, metadata.len() + 192);
     call.arg(&request.from.to_hex());
@@ -35,6 +36,7 @@ pub(crate) async fn exchange_token(
     call.arg(&fence_digits(request.floor));
     call.arg(ahead_us().as_bytes());
     call.arg(&listener_digits(request.listener));
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'g' => {

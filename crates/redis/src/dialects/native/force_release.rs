@@ -20,12 +20,13 @@ pub(crate) async fn force_release(
     request: &ForceReleaseRequest,
     by: Moment,
 ) -> StoreResult<Forced> {
-    // A resent copy could remove the next holder.
     let names = std::iter::once(&request.name);
+    // A resent copy could remove the next holder.
     let mut call =
         calls::hand_off(executor, &SCRIPT, &STRICT, names, (1, 16)).resend(Resend::Never);
     call.arg(retain_ms(request.retain).as_bytes());
     calls::finish(executor, &mut call);
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, fields, at| match letter {
         b'r' => Ok(Forced::Removed(holder(fields, at)?)),

@@ -20,6 +20,7 @@ pub(crate) async fn heal(
     by: Moment,
 ) -> StoreResult<Healed> {
     calls::check_ttl(executor, request.ttl)?;
+
     let metadata = request.metadata.as_bytes();
     let mut call = executor.script(&SCRIPT, &request.names, 8, metadata.len() + 128);
     call.arg(&request.token.to_hex());
@@ -29,7 +30,11 @@ pub(crate) async fn heal(
     call.arg(&deadline_digits(request.deadline));
     call.arg(&fence_digits(request.fencing_token));
     call.arg(ahead_us().as_bytes());
-    call.arg(request.owner.as_ref().map_or(&[][..], |owner| owner.as_bytes()));
+    match &request.owner {
+        Some(owner) => call.arg(owner.as_bytes()),
+        None => call.arg(""),
+    };
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'k' => Ok(Healed::Healed),

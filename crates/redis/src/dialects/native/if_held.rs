@@ -41,6 +41,7 @@ pub(crate) async fn if_held(
             call
         }
     };
+
     send(executor, call, by).await
 }
 
@@ -57,6 +58,7 @@ pub(crate) async fn if_shared(
         Action::ForceRelease(retain) => call.arg(b"f").arg(retain_ms(retain).as_bytes()),
     };
     calls::finish(executor, &mut call);
+
     send(executor, call, by).await
 }
 

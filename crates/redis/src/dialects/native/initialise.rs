@@ -68,6 +68,7 @@ pub(crate) async fn initialise(
     // Fetch the run ID and uptime. This store's restart guard does not apply here.
     let server_info = fetch_server_info(executor, by).await?;
     let left = server_info.uptime.map(|uptime| restart_guard::left(max_ttl, uptime));
+
     let mut call = Request::script(&SCRIPT, 1, (5, 256)).admission(Admission::Any);
     call.arg(&executor.keys.own(restart_guard::MARKER));
     call.arg(&ttl_digits(max_ttl));
@@ -77,7 +78,9 @@ pub(crate) async fn initialise(
         IfUsed::Look => b"?",
     });
     // If the server has restarted since, the marker harmlessly names the old incarnation.
-    call.arg(server_info.incarnation.as_ref().map_or("", |id| id.as_str()).as_bytes());
+    let run_id = server_info.incarnation.as_ref().map_or("", |id| id.as_str());
+    call.arg(run_id);
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'w' => Ok(Initialised::Written { max_ttl: fields.millis()? }),
@@ -101,10 +104,11 @@ pub(crate) async fn restart_state(
     executor: &Executor,
     by: Moment,
 ) -> StoreResult<Option<RestartState>> {
-    let Some(guard) = executor.connections.guard().filter(|guard| guard.form != Form::Durable)
-    else {
-        return Ok(Reply::new(None));
+    let guard = match executor.connections.guard() {
+        Some(guard) if guard.form != Form::Durable => guard,
+        _ => return Ok(Reply::new(None)),
     };
+
     let mut request = Request::command(guard.get_marker(), Resend::Idempotent, Order::Any);
     match executor.execute(&mut request, by).await {
         Ok(response) => Ok(restart_guard::restart_state(&response.server_info, &response.value)),
@@ -122,6 +126,7 @@ async fn fetch_server_info(executor: &Executor, by: Moment) -> Result<ServerInfo
     let mut info = Command::with_capacity(2, 16);
     info.arg("INFO").arg("server");
     let mut request = Request::command(info, Resend::Idempotent, Order::Any);
+
     let response = executor.execute(&mut request, by).await?;
     match ServerInfo::read(&response.value) {
         Some(server_info) if server_info.incarnation.is_some() => Ok(server_info),

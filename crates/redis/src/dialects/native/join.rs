@@ -27,10 +27,14 @@ pub(super) async fn join(
     by: Moment,
 ) -> StoreResult<Acquired> {
     const BYTES: usize = 256;
+
     calls::check_ttl(executor, request.ttl)?;
-    let mode = mode(&request.mode).ok_or_else(|| {
-        StoreError::unsupported("this version does not support the requested lock mode")
-    })?;
+    let Some(mode) = mode(&request.mode) else {
+        return Err(StoreError::unsupported(
+            "this version does not support the requested lock mode",
+        ));
+    };
+
     let sizes = (8, request.metadata.as_bytes().len() + BYTES);
     let mut call = calls::granting(executor, &SCRIPT, &STRICT, &request.names, sizes);
     call.listener = request.listener;
@@ -43,6 +47,7 @@ pub(super) async fn join(
     call.arg(&mode);
     call.arg(ahead_us().as_bytes());
     calls::finish(executor, &mut call);
+
     let response = executor.execute(&mut call, by).await?;
     if let Some(refusal) = calls::refusal(executor, &response) {
         return Err(refusal);
@@ -73,6 +78,7 @@ fn mode(mode: &Mode) -> Option<Vec<u8>> {
         Mode::Meeting { .. } => (b'm', &[]),
         _ => return None,
     };
+
     let mut text = vec![letter];
     text.extend_from_slice(&digits::<10>(u64::from(mode.weight())));
     text.extend_from_slice(&digits::<10>(u64::from(mode.limit().unwrap_or(0))));

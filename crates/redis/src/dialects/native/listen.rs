@@ -28,7 +28,11 @@ struct WakeupDecoder(Arc<dyn WakeupSink>);
 impl Subscriber for WakeupDecoder {
     fn on_message(&self, message: &[u8]) {
         match read(message) {
-            Ok(wakeups) => wakeups.into_iter().for_each(|wakeup| self.0.wake(wakeup)),
+            Ok(wakeups) => {
+                for wakeup in wakeups {
+                    self.0.wake(wakeup);
+                }
+            }
             // Any client can publish here, and a wakeup is only a hint.
             Err(invalid) => {
                 tracing::debug!(invalid = invalid.0, "ignoring an unrecognised wakeup message");
@@ -49,21 +53,26 @@ pub(crate) fn read(message: &[u8]) -> Result<Vec<Wakeup>, DecodeError> {
         let letter = fields.letter()?;
         let token = Token::from_hex(fields.take(Token::HEX_CHARACTERS)?)
             .map_err(|_| DecodeError("ignoring a wakeup message with an invalid token"))?;
-        wakeups.push(match letter {
+
+        let wakeup = match letter {
             b'g' => Wakeup::Granted(hand_off(token, &mut fields)?),
             b't' => Wakeup::Turn(token),
             b'n' => Wakeup::Next(token, Duration::from_micros(fields.time()?.as_micros())),
             b'w' => Wakeup::Waiting(token),
             b'r' => Wakeup::Revoked(token),
             _ => return Err(super::UNKNOWN_CODE),
-        });
+        };
+        wakeups.push(wakeup);
     }
     Ok(wakeups)
 }
 
 fn hand_off(token: Token, fields: &mut Fields<'_>) -> Result<HandOff, DecodeError> {
-    let (seen, at) = (fields.time()?, fields.time()?);
-    let mut hand_off = HandOff::new(token, seen, at, fields.millis()?);
+    let seen = fields.time()?;
+    let at = fields.time()?;
+    let claim = fields.millis()?;
+
+    let mut hand_off = HandOff::new(token, seen, at, claim);
     hand_off.fencing_token = fields.fencing_token()?;
     hand_off.last_fence =
         fields.fencing_token()?.filter(|last| Some(*last) != hand_off.fencing_token);

@@ -35,6 +35,7 @@ use fencelock_store::{
     BoxFuture, Capabilities, Conditional, ConditionalRequest, Modes, Reply, ShareRequest,
     StoreError, Subscription, WakeupSink, fork::Lazy,
 };
+use redis::Value;
 
 pub use self::initialise::{IfUsed, Initialised};
 use self::{
@@ -62,7 +63,7 @@ use crate::{
     keys::{self, KeyMapping},
     protocol::{
         command::digits,
-        reply::{DecodeError, Fields, bytes},
+        reply::{DecodeError, Fields, bytes, list},
         script::{Script, script},
     },
 };
@@ -74,7 +75,9 @@ pub(crate) struct Native;
 impl DialectOps for Native {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full("native");
-        (capabilities.queue, capabilities.revoke, capabilities.wakeups) = (true, true, true);
+        capabilities.queue = true;
+        capabilities.revoke = true;
+        capabilities.wakeups = true;
         capabilities.conditional = true;
         capabilities.modes = Modes::ALL;
         capabilities.chosen_tokens = true;
@@ -83,19 +86,22 @@ impl DialectOps for Native {
 
     fn keys(&self, prefix: Option<&str>) -> Result<KeyMapping, String> {
         let prefix = prefix.unwrap_or(keys::DEFAULT_PREFIX);
-        KeyMapping::prefixed(prefix).ok_or_else(|| {
-            match prefix.chars().find(char::is_ascii_control) {
-                Some('\r') => {
-                    "a key prefix must not contain a carriage return ('\\r'); check for CRLF \
-                     line endings"
-                        .into()
-                }
-                Some(control) => {
-                    format!("a key prefix must not contain the control character {control:?}")
-                }
-                None => keys::PREFIX_LIMITS.into(),
+        if let Some(keys) = KeyMapping::prefixed(prefix) {
+            return Ok(keys);
+        }
+
+        let problem = match prefix.chars().find(char::is_ascii_control) {
+            Some('\r') => {
+                "a key prefix must not contain a carriage return ('\\r'); check for CRLF \
+                 line endings"
+                    .into()
             }
-        })
+            Some(control) => {
+                format!("a key prefix must not contain the control character {control:?}")
+            }
+            None => keys::PREFIX_LIMITS.into(),
+        };
+        Err(problem)
     }
 
     fn has_marker(&self) -> bool {
@@ -103,9 +109,10 @@ impl DialectOps for Native {
     }
 
     fn large_scripts(&self, is_strict: bool) -> Vec<&'static Script> {
-        let guarded: [&Script; 3] = match is_strict {
-            true => [&acquire::STRICT, &join::STRICT, &release::STRICT],
-            false => [&acquire::SCRIPT, &join::SCRIPT, &release::SCRIPT],
+        let guarded: [&Script; 3] = if is_strict {
+            [&acquire::STRICT, &join::STRICT, &release::STRICT]
+        } else {
+            [&acquire::SCRIPT, &join::SCRIPT, &release::SCRIPT]
         };
         let others: [&Script; 3] = [&renew::SCRIPT, &inspect::SCRIPT, &raise_fence::SCRIPT];
         [guarded, others].concat()
@@ -179,7 +186,8 @@ fn listener_digits(listener: Option<ListenerId>) -> [u8; ListenerId::DIGITS] {
     let mut text = [b'0'; ListenerId::DIGITS];
     let mut bits = listener.map_or(0, ListenerId::as_u64);
     for digit in text.iter_mut().rev() {
-        *digit = b"0123456789abcdef"[usize::from(bits.to_le_bytes()[0] & 15)];
+        let nibble = bits.to_le_bytes()[0] & 15;
+        *digit = b"0123456789abcdef"[usize::from(nibble)];
         bits >>= 4;
     }
     text
@@ -206,12 +214,12 @@ fn read<A>(
     response: &Response,
     decode: impl FnOnce(u8, Fields<'_>, StoreTime) -> Result<A, DecodeError>,
 ) -> Result<Reply<A>, StoreError> {
-    let decoded = Fields::new(&response.value).and_then(|mut fields| {
-        let at = fields.time()?;
-        let letter = fields.letter()?;
-        Ok((decode(letter, fields, at)?, at))
-    });
-    let (decoded, at) = decoded.map_err(|invalid| executor.decode_error(invalid))?;
+    let invalid = |error| executor.decode_error(error);
+
+    let mut fields = Fields::new(&response.value).map_err(invalid)?;
+    let at = fields.time().map_err(invalid)?;
+    let letter = fields.letter().map_err(invalid)?;
+    let decoded = decode(letter, fields, at).map_err(invalid)?;
     Ok(response.reply(decoded).at(at))
 }
 
@@ -220,24 +228,31 @@ fn read_list<A>(
     executor: &Executor,
     response: &Response,
     count: usize,
-    mut decode: impl FnMut(u8, Fields<'_>, StoreTime) -> Result<A, DecodeError>,
+    decode: impl FnMut(u8, Fields<'_>, StoreTime) -> Result<A, DecodeError>,
 ) -> Result<Reply<Vec<A>>, StoreError> {
-    let decoded = crate::protocol::reply::list(&response.value).and_then(|replies| {
-        let (time, replies) = replies.split_first().ok_or(DecodeError("an empty list"))?;
-        bytes(time)?;
-        let at = Fields::new(time)?.time()?;
-        if replies.len() != count {
-            return Err(DecodeError("a list of the wrong length"));
-        }
-        let each = |value| {
-            let mut fields = Fields::new(value)?;
-            let letter = fields.letter()?;
-            decode(letter, fields, at)
-        };
-        Ok((replies.iter().map(each).collect::<Result<Vec<A>, DecodeError>>()?, at))
-    });
+    let decoded = decode_list(&response.value, count, decode);
     let (decoded, at) = decoded.map_err(|invalid| executor.decode_error(invalid))?;
     Ok(response.reply(decoded).at(at))
+}
+
+fn decode_list<A>(
+    value: &Value,
+    count: usize,
+    mut decode: impl FnMut(u8, Fields<'_>, StoreTime) -> Result<A, DecodeError>,
+) -> Result<(Vec<A>, StoreTime), DecodeError> {
+    let (time, replies) = list(value)?.split_first().ok_or(DecodeError("an empty list"))?;
+    let at = Fields::of(bytes(time)?).time()?;
+    if replies.len() != count {
+        return Err(DecodeError("a list of the wrong length"));
+    }
+
+    let mut decoded = Vec::with_capacity(count);
+    for reply in replies {
+        let mut fields = Fields::new(reply)?;
+        let letter = fields.letter()?;
+        decoded.push(decode(letter, fields, at)?);
+    }
+    Ok((decoded, at))
 }
 
 /// The error for a result code that no script returns.

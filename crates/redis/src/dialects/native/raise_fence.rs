@@ -24,6 +24,7 @@ pub(crate) async fn raise_fence(
     call.arg(&request.token.to_hex());
     call.arg(&fence_digits(Some(request.fencing_token)));
     call.arg(ahead_us().as_bytes());
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, _| match letter {
         b'k' => Ok(Raised::Raised),

@@ -26,10 +26,12 @@ pub(crate) async fn release(
     let names = request.names.iter();
     let mut call = calls::hand_off(executor, &SCRIPT, &STRICT, names, (3, 64)).order(Order::Behind);
     call.arg(&request.token.to_hex());
-    call.arg(match millis(request.retain.as_duration()) {
+    let record_ttl = match millis(request.retain.as_duration()) {
         0 => 0,
         retain => retain + ROUNDING_MS,
-    });
+    };
+    call.arg(record_ttl);
+
     if executor.queue_hints.is_probable(&request.names) {
         call.arg(b"1");
     } else {
@@ -37,6 +39,7 @@ pub(crate) async fn release(
         call.share(&BUNDLE, Some(b'r'), until);
     }
     calls::finish(executor, &mut call);
+
     let response = executor.execute(&mut call, by).await?;
     let resent = response.resent;
     let reply = super::read(executor, &response, |letter, _, _| decode(letter))?;

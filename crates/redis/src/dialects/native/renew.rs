@@ -5,7 +5,9 @@
 
 use std::collections::HashSet;
 
-use fencelock_core::{AcquireRequest, ListenerId, Moment, RenewRequest, Renewed, StoreTime, Token};
+use fencelock_core::{
+    AcquireRequest, ListenerId, Moment, RenewRequest, Renewed, Retain, StoreTime, Token, Ttl,
+};
 use fencelock_store::{StoreResult, fork::Lazy};
 
 use super::{UNKNOWN_CODE, ahead_us, calls, listener_digits, mark_unattended, retain_ms};
@@ -32,43 +34,62 @@ pub(crate) async fn renew(
         let batch = Batch::new(batch);
         return executor.renew_in_chunks(&batch, by, |part| step(executor, part, by)).await;
     };
+
     let within_max_ttl = Batch::new(&asked);
     let reply =
         executor.renew_in_chunks(&within_max_ttl, by, |part| step(executor, part, by)).await?;
-    Ok(reply.map(|answers| {
-        let mut answers = asked.iter().zip(answers).peekable();
-        let response = |request: &RenewRequest| {
-            let own = answers.next_if(|(asked, _)| asked.token == request.token);
-            own.map_or(Renewed::Unknown, |(_, response)| response)
-        };
-        batch.iter().map(response).collect()
-    }))
+
+    Ok(reply.map(|answers| with_unasked(batch, &asked, answers)))
+}
+
+/// Returns an answer for each request in `batch`, with `Unknown` for those missing from `asked`.
+fn with_unasked(
+    batch: &[RenewRequest],
+    asked: &[RenewRequest],
+    answers: Vec<Renewed>,
+) -> Vec<Renewed> {
+    let mut answers = asked.iter().zip(answers).peekable();
+    let mut all = Vec::with_capacity(batch.len());
+    for request in batch {
+        match answers.next_if(|(asked, _)| asked.token == request.token) {
+            Some((_, answer)) => all.push(answer),
+            None => all.push(Renewed::Unknown),
+        }
+    }
+    all
 }
 
 async fn step(executor: &Executor, part: &[RenewRequest], by: Moment) -> StoreResult<Vec<Renewed>> {
     let renewals = RenewalBatch::new(part);
     let mut call = renewals.build(executor);
     let response = executor.execute(&mut call, by).await?;
+
     let mut refused = None;
     let reply = renewals.read(executor, &response, &mut refused)?;
-    match refused {
-        Some(text) if executor.embedded_error(&text).voids(&reply.answer) => {
-            Err(Box::pin(executor.explain_embedded_error(&call, &text, by)).await)
-        }
-        _ => Ok(reply),
+
+    if let Some(text) = refused
+        && executor.embedded_error(&text).voids(&reply.answer)
+    {
+        return Err(Box::pin(executor.explain_embedded_error(&call, &text, by)).await);
     }
+    Ok(reply)
 }
 
 /// Returns whether a batch with mixed parameters repeats a token, and so must not be reordered.
 fn has_repeats(batch: &[RenewRequest]) -> bool {
-    let parameters =
-        |request: &RenewRequest| is_plain(request).then_some((request.ttl, request.retain));
-    let first = batch.first().and_then(parameters);
-    if first.is_some() && batch.iter().all(|request| parameters(request) == first) {
+    let first = batch.first().and_then(plain_parameters);
+    if first.is_some() && batch.iter().all(|request| plain_parameters(request) == first) {
         return false;
     }
+
     let mut seen = HashSet::with_capacity(batch.len());
-    !batch.iter().all(|request| seen.insert(request.token))
+    for request in batch {
+        let is_new = seen.insert(request.token);
+        if !is_new {
+            return true;
+        }
+    }
+    false
 }
 
 /// The leases of one script call, in the order in which they are sent.
@@ -92,10 +113,12 @@ impl<'a> RenewalBatch<'a> {
         if has_repeats(part) {
             return Self { leases, plain: 0 };
         }
+
         // Group equal parameters with a stable sort. The batch is usually sorted already.
         leases.sort_by_key(|Lease { request, .. }| {
-            let same = is_plain(request).then_some((request.ttl, request.retain));
-            (same.is_none(), same)
+            let parameters = plain_parameters(request);
+            let goes_last = parameters.is_none();
+            (goes_last, parameters)
         });
         let plain = leases.partition_point(|lease| is_plain(lease.request));
         Self { leases, plain }
@@ -105,6 +128,7 @@ impl<'a> RenewalBatch<'a> {
         /// The prefix of a held record; see `acquire.lua`.
         const HELD: &[u8] = b"fl2mh";
         const ARGUMENT_BYTES: usize = 48;
+
         let names = self.leases.iter().flat_map(|lease| lease.request.names.iter());
         let (plain, others) = self.leases.split_at(self.plain);
         let count = 5 + plain.len() + 5 * others.len();
@@ -112,14 +136,16 @@ impl<'a> RenewalBatch<'a> {
         // The keeper has a single listener.
         call.listener = others.iter().find_map(|lease| lease.request.listener);
         call.arg(ahead_us().as_bytes());
+
         let is_alike = |one: &Lease<'_>, next: &Lease<'_>| {
-            (one.request.ttl, one.request.retain) == (next.request.ttl, next.request.retain)
+            one.request.ttl == next.request.ttl && one.request.retain == next.request.retain
         };
         for group in plain.chunk_by(is_alike) {
             let Some(Lease { request, .. }) = group.first() else { continue };
             call.arg(group.len().to_string().as_bytes());
             call.arg(&ttl_digits(request.ttl));
             call.arg(retain_ms(request.retain).as_bytes());
+
             let mut start = [0; HELD.len() + Token::HEX_CHARACTERS];
             start[..HELD.len()].copy_from_slice(HELD);
             for Lease { request, .. } in group {
@@ -127,6 +153,7 @@ impl<'a> RenewalBatch<'a> {
                 call.arg(&start);
             }
         }
+
         call.arg(b"0");
         for Lease { request, .. } in others {
             call.arg(request.names.len().to_string().as_bytes());
@@ -156,27 +183,42 @@ impl<'a> RenewalBatch<'a> {
         refused: &mut Option<String>,
     ) -> Result<(Vec<Renewed>, StoreTime), DecodeError> {
         const INVALID: DecodeError = DecodeError("renewal results that do not match the request");
+
         let at = fields.time()?;
         if fields.count()? != self.leases.len() {
             return Err(INVALID);
         }
+
         let mut answers = vec![Renewed::Unknown; self.leases.len()];
         for Lease { request, index } in &self.leases[..self.plain] {
             answers[*index] = Renewed::extended(request.ttl.as_duration());
         }
-        let (mut before, mut others) = (0, self.leases.len() - self.plain);
+
+        // Results arrive in order, and every lease that is not plain must have one.
+        let mut previous = 0;
+        let mut unanswered = self.leases.len() - self.plain;
         while !fields.is_empty() {
             let number = fields.count()?;
             let length = fields.count()?;
             let mut result = Fields::of(fields.take(length)?);
-            let lease = number.checked_sub(1).and_then(|place| self.leases.get(place));
-            let lease = lease.filter(|_| number > before).ok_or(INVALID)?;
+
+            if number <= previous {
+                return Err(INVALID);
+            }
+            previous = number;
+
+            let lease = self.leases.get(number - 1).ok_or(INVALID)?;
             let letter = result.letter()?;
             answers[lease.index] = decode(letter, result, at, refused)?;
-            others -= usize::from(number > self.plain);
-            before = number;
+            if number > self.plain {
+                unanswered -= 1;
+            }
         }
-        if others > 0 { Err(INVALID) } else { Ok((answers, at)) }
+
+        if unanswered > 0 {
+            return Err(INVALID);
+        }
+        Ok((answers, at))
     }
 }
 
@@ -186,6 +228,11 @@ fn is_plain(request: &RenewRequest) -> bool {
         && request.listener.is_none()
         && request.reserve == 0
         && !request.unattended
+}
+
+/// Returns the parameters by which leases are grouped, if this one only needs extending.
+fn plain_parameters(request: &RenewRequest) -> Option<(Ttl, Retain)> {
+    if is_plain(request) { Some((request.ttl, request.retain)) } else { None }
 }
 
 /// Encodes the changes other than the new expiry.

@@ -19,6 +19,7 @@ pub(crate) async fn revoke(
     let names = std::iter::once(&request.name);
     let mut call = executor.script_on(&SCRIPT, names, 1, 64);
     call.arg(&executor.channels(&request.name));
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, fields, at| match letter {
         b'r' => Ok(Revoked::Requested(holder(fields, at)?)),

@@ -25,11 +25,16 @@ pub(crate) async fn set_limit(
     call.arg(&digits::<10>(u64::from(request.limit)));
     call.arg(retain_ms(request.retain).as_bytes());
     calls::finish(executor, &mut call);
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, _| match letter {
         b'k' => {
-            let before = Some(fields.amount()?).filter(|&before| before > 0);
-            Ok(LimitSet::Set { before, used: fields.amount()? })
+            let before = match fields.amount()? {
+                0 => None,
+                limit => Some(limit),
+            };
+            let used = fields.amount()?;
+            Ok(LimitSet::Set { before, used })
         }
         b'f' => Ok(LimitSet::Foreign(fields.foreign_kind()?)),
         _ => Err(UNKNOWN_CODE),

@@ -23,6 +23,7 @@ pub(crate) async fn shorten(
     call.arg(&request.token.to_hex());
     call.arg(&ttl_digits(request.ttl));
     call.arg(retain_ms(request.retain).as_bytes());
+
     let response = executor.execute(&mut call, by).await?;
     super::read(executor, &response, |letter, mut fields, at| match letter {
         b'k' => Ok(Shortened::Shortened { remaining: fields.lease()?.remaining(at) }),
