@@ -50,6 +50,7 @@ pub(crate) async fn acquire(
             Box::pin(notifications::acquire(executor, request, by, python_list, attempt)).await?
         }
     };
+
     detect::describe_acquire(executor, response, by).await
 }
 
@@ -72,6 +73,7 @@ async fn attempt(
             ),
         ],
     )?;
+
     if format.has_metadata && retake::is_needed(request) {
         return Box::pin(with_chosen_token(format, executor, request, by)).await;
     }
@@ -107,8 +109,10 @@ async fn by_script(
     if signals {
         call.arg("signal");
     }
+
     let response = executor.execute(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| decode(format, request, value))?;
+
     // Each name has its own signal list, so one grant proves nothing about another name.
     if !signals && matches!(reply.answer, Acquired::Granted(_)) {
         executor.acl_unchecked.store(false, Ordering::Relaxed);
@@ -143,13 +147,15 @@ fn set_command(format: &Format, executor: &Executor, request: &AcquireRequest) -
     let name = request.names.first();
     let key = executor.key(name);
     let value = format.whole(&request.token, &request.metadata);
+
     let mut command = Command::with_capacity(7, key.len() + value.len() + OVERHEAD_BYTES);
     command.arg("SET");
-    if let Some(key) = command.mark() {
-        command.set_batching(Batching::Ahead(key));
+    if let Some(key_start) = command.mark() {
+        command.set_batching(Batching::Ahead(key_start));
     }
     command.arg(&key[..]).arg(&value[..]).arg("NX").arg("PX");
     command.arg(request.ttl.as_millis()).arg("GET");
+
     let mut call = Request::command(command, Resend::Idempotent, Order::Any);
     call.route = executor.route(name);
     call
@@ -172,6 +178,7 @@ async fn one(
     if response.value == Value::Nil {
         return Ok(response.reply(fresh(request)));
     }
+
     let token = format.value(&request.token);
     let reply = tagged::read(executor, &response, |value| {
         bytes(value).map(|value| format.is(value, &token))
@@ -188,21 +195,25 @@ async fn held(
     was_ours: bool,
     by: Moment,
 ) -> StoreResult<Acquired> {
-    let (name, token) = (request.names.first(), Proof::from(request.token));
+    let name = request.names.first();
+    let token = Proof::from(request.token);
     let seen = inspection::inspect(format, executor, name, by).await?;
+
     let response = match seen.answer {
-        Inspection::Held(holder) => {
-            let ours = holder.proof.as_ref() == Some(&token);
-            match (was_ours, ours) {
-                (true, true) => repeated(request, holder.remaining),
-                (true, false) => Acquired::Refused(Refusal::TokenRetired),
-                (false, _) => Acquired::Busy(Busy::new(name.clone(), without_proof(holder))),
+        Inspection::Held(holder) if was_ours => {
+            let is_still_ours = holder.proof.as_ref() == Some(&token);
+            if is_still_ours {
+                repeated(request, holder.remaining)
+            } else {
+                Acquired::Refused(Refusal::TokenRetired)
             }
         }
+        Inspection::Held(holder) => Acquired::Busy(Busy::new(name.clone(), without_proof(holder))),
         Inspection::Foreign(kind) => Acquired::Foreign(Foreign::new(name.clone(), kind)),
         _ if was_ours => Acquired::Refused(Refusal::TokenRetired),
         _ => Acquired::Busy(Busy::new(name.clone(), Holder::new(Some(Duration::ZERO)))),
     };
+
     let mut reply = Reply::new(response).with_incarnation(seen.incarnation);
     reply.started = seen.started;
     Ok(reply)
@@ -216,7 +227,8 @@ pub(super) fn busy(
 ) -> Result<Busy, DecodeError> {
     let [which @ .., value] = rest else { return Err(UNKNOWN_CODE) };
     let mut busy = tagged::busy(which, &request.names)?;
-    busy.holder = without_proof(format.holder(bytes(value)?, busy.holder.remaining));
+    let holder = format.holder(bytes(value)?, busy.holder.remaining);
+    busy.holder = without_proof(holder);
     Ok(busy)
 }
 
@@ -238,6 +250,7 @@ async fn of_another_type(
     if !description.is_some_and(|description| description.starts_with("WRONGTYPE")) {
         return Err(error);
     }
+
     let name = request.names.first();
     let seen = inspection::inspect(format, executor, name, by).await?;
     let response = match seen.answer {
@@ -245,6 +258,7 @@ async fn of_another_type(
         // The value has since gone, but the lock was not free at the time of the request.
         _ => Acquired::Busy(Busy::new(name.clone(), Holder::new(Some(Duration::ZERO)))),
     };
+
     let mut reply = Reply::new(response).with_incarnation(seen.incarnation);
     reply.started = seen.started;
     Ok(reply)

@@ -50,7 +50,9 @@ impl Fenced {
         names: impl ExactSizeIterator<Item = &'n LockName> + Clone,
     ) -> Request {
         let keys: Vec<_> = names.clone().map(|name| executor.key(name)).collect();
-        let mut call = Request::script(script, 2 * keys.len(), (2 * keys.len() + 8, 256));
+        let count = 2 * keys.len();
+
+        let mut call = Request::script(script, count, (count + 8, 256));
         for key in &keys {
             call.arg(key);
         }
@@ -59,8 +61,9 @@ impl Fenced {
                 call.arg(&fence.of(key));
             }
         }
-        let first = names.clone().next();
-        for (name, first) in names.zip(first.into_iter().cycle()) {
+
+        let Some(first) = names.clone().next() else { return call };
+        for name in names {
             if let Some(slot) = executor.slot(name) {
                 call.route.with(first, name, slot);
             }
@@ -149,11 +152,10 @@ async fn acquire(
             ),
         ],
     )?;
+
     let mut call = if retake::is_needed(request) {
-        retake::with_arguments(
-            Fenced::call(executor, &retake::SCRIPT, request.names.iter()),
-            request,
-        )
+        let call = Fenced::call(executor, &retake::SCRIPT, request.names.iter());
+        retake::with_arguments(call, request)
     } else {
         let mut call = Fenced::call(executor, &ACQUIRE, request.names.iter());
         call.arg(&fenced.format.value(&request.token));
@@ -162,6 +164,7 @@ async fn acquire(
         call.arg(&tagged::floor_argument(request.floor));
         call
     };
+
     let response = executor.execute(&mut call, by).await?;
     let response =
         tagged::read(executor, &response, |value| decode(fenced.format, request, value))?;
@@ -177,6 +180,7 @@ fn decode(
     let grant = |fence, left: Option<Duration>, novelty| {
         Acquired::Granted(Grant::new(fence, left.unwrap_or(ttl), novelty))
     };
+
     match split_code(value)? {
         (b'g', [fence]) => Ok(grant(granted(fence)?, None, Novelty::Fresh)),
         (b'y', [left, fence]) => Ok(grant(granted(fence)?, time_left(left)?, Novelty::Repeated)),
@@ -207,12 +211,14 @@ async fn exchange_token(
             (request.names.len() > 1, "multi-name locks"),
         ],
     )?;
+
     let mut call = Fenced::call(executor, &EXCHANGE_TOKEN, request.names.iter());
     call.arg(&fenced.format.expected(&request.from, request.value.as_deref()));
     call.arg(&fenced.format.value(&request.to));
     call.arg(request.ttl.as_millis());
     call.arg(&fenced.format.whole(&request.to, &request.metadata));
     call.arg(&tagged::floor_argument(request.floor));
+
     driver::exchange_token(executor, call, request, by, |rest| match rest {
         [fence] => granted(fence),
         _ => Err(UNKNOWN_CODE),

@@ -47,18 +47,22 @@ impl Format {
 
     /// Returns whether a stored value belongs to this encoded token.
     pub(super) fn is(&self, value: &[u8], token: &[u8]) -> bool {
-        value == token || self.has_metadata && value.starts_with(token)
+        value == token || (self.has_metadata && value.starts_with(token))
     }
 
     /// Describes the holder that wrote `value`.
     pub(super) fn holder(&self, value: &[u8], remaining: Option<Duration>) -> Holder {
-        let mut holder = Holder::new(remaining);
         let (proof, metadata) = match self.split(value) {
             Some((token, metadata)) => (Proof::from(token), metadata),
             None => (self.token_format.proof(value), &[][..]),
         };
+
+        let mut holder = Holder::new(remaining);
         holder.proof = Some(proof);
-        holder.value = self.has_metadata.then(|| Arc::new(Proof::new(value)));
+        if self.has_metadata {
+            holder.value = Some(Arc::new(Proof::new(value)));
+        }
+
         // Another library may have written more metadata than we accept.
         let shown = &metadata[..metadata.len().min(Metadata::MAX_BYTES)];
         holder.metadata = Metadata::new(shown).unwrap_or_default();
@@ -73,6 +77,7 @@ impl Format {
         if let Some((_, token, metadata)) = ChosenToken::split(value) {
             return Some((token, metadata));
         }
+
         let (token, metadata) = value.split_at_checked(self.token_format.length())?;
         Some((self.token_format.read(token)?, metadata))
     }

@@ -84,11 +84,13 @@ pub(crate) async fn exchange_token(
         executor,
         &[(request.floor.is_some(), "fencing tokens"), (request.deadline.is_some(), NO_DEADLINES)],
     )?;
+
     let mut call = executor.script(&EXCHANGE_TOKEN, &request.names, 3, 96);
     call.arg(&format.expected(&request.from, request.value.as_deref()));
     call.arg(&format.value(&request.to));
     call.arg(request.ttl.as_millis());
     call.arg(&format.whole(&request.to, &request.metadata));
+
     driver::exchange_token(executor, call, request, by, tagged::no_fence).await
 }
 
@@ -107,9 +109,11 @@ pub(crate) async fn heal(
             (request.deadline.is_some(), NO_DEADLINES),
         ],
     )?;
+
     let mut call = executor.script(&HEAL, &request.names, 2, 64);
     call.arg(&format.value(&request.token));
     call.arg(request.ttl.as_millis());
     call.arg(&format.whole(&request.token, &request.metadata));
+
     driver::heal(executor, call, request, by).await
 }

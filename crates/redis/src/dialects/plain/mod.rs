@@ -44,11 +44,18 @@ impl DialectOps for Format {
         capabilities.metadata = self.has_metadata;
         capabilities.whole_values = self.has_metadata;
         capabilities.chosen_tokens = self.has_metadata;
+
         match self.wake {
             Wake::Nothing => {}
             // Spring's spin-lock registries publish nothing.
-            Wake::Channels => (capabilities.wakeups, capabilities.hints) = (true, Hints::Some),
-            Wake::List(_) => (capabilities.wakeups, capabilities.hints) = (true, Hints::All),
+            Wake::Channels => {
+                capabilities.wakeups = true;
+                capabilities.hints = Hints::Some;
+            }
+            Wake::List(_) => {
+                capabilities.wakeups = true;
+                capabilities.hints = Hints::All;
+            }
         }
         capabilities
     }
@@ -61,24 +68,14 @@ impl DialectOps for Format {
                 self.name
             ));
         };
-        let of_registry = format!("{prefix}:");
-        let prefix = match self.wake {
-            Wake::Channels if prefix.contains(['*', '?', '[', ']']) => {
-                let what = "a registry key must not contain * ? [ or ], because Spring would subscribe \
-                     to it as a pattern";
-                return Err(what.to_owned());
-            }
-            // The doubled colon would name a different key and not exclude Spring's clients.
-            Wake::Channels if prefix.ends_with(':') => {
-                let what =
-                    "omit the trailing colon from the registry key; it is added automatically";
-                return Err(what.to_owned());
-            }
-            Wake::Channels => &of_registry,
-            _ => prefix,
+
+        let keys = if self.wake == Wake::Channels {
+            check_registry_key(prefix)?;
+            KeyMapping::after(&format!("{prefix}:"))
+        } else {
+            KeyMapping::after(prefix)
         };
-        KeyMapping::after(prefix)
-            .ok_or_else(|| "a key prefix must be at most 128 bytes long".to_owned())
+        keys.ok_or_else(|| "a key prefix must be at most 128 bytes long".to_owned())
     }
 
     operations!(
@@ -91,6 +88,20 @@ impl DialectOps for Format {
         exchange_token(request: &ExchangeRequest) -> Exchanged;
         heal(request: &HealRequest) -> Healed;
     );
+}
+
+/// Rejects a registry key that would not work together with Spring's clients.
+fn check_registry_key(key: &str) -> Result<(), &'static str> {
+    if key.contains(['*', '?', '[', ']']) {
+        return Err("a registry key must not contain * ? [ or ], because Spring would subscribe \
+                    to it as a pattern");
+    }
+
+    // The doubled colon would name a different key and not exclude Spring's clients.
+    if key.ends_with(':') {
+        return Err("omit the trailing colon from the registry key; it is added automatically");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

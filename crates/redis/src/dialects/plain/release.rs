@@ -32,25 +32,36 @@ pub(crate) async fn release(
     by: Moment,
 ) -> StoreResult<Released> {
     let mut resent = false;
-    if request.names.len() == 1
-        && format.wake == Wake::Nothing
-        && !format.has_metadata
-        && let Some(compare_and_delete) = executor
-            .connections
-            .compare_and_delete()
-            .filter(|compare_and_delete| compare_and_delete.is_supported())
-        && let Some(command) = compare_and_delete
-            .delete(&executor.key(request.names.first()), &format.value(&request.token))
-    {
+    if let Some(command) = delete_command(format, executor, request) {
         match Box::pin(try_compare_and_delete(executor, command, by)).await? {
             Deletion::Deleted(reply) => return Ok(reply),
             Deletion::Not { was_resent } => resent = was_resent,
         }
     }
+
     let mut call = release_call(format, executor, request);
     let response = executor.execute(&mut call, by).await?;
     let reply = tagged::read(executor, &response, tagged::released)?;
     executor.settle_release(reply, response.resent || resent)
+}
+
+/// Builds a compare-and-delete command, if the server has one and the release needs nothing more.
+fn delete_command(
+    format: &Format,
+    executor: &Executor,
+    request: &ReleaseRequest,
+) -> Option<Command> {
+    if request.names.len() != 1 || format.wake != Wake::Nothing || format.has_metadata {
+        return None;
+    }
+
+    let compare_and_delete = executor.connections.compare_and_delete()?;
+    if !compare_and_delete.is_supported() {
+        return None;
+    }
+
+    let key = executor.key(request.names.first());
+    compare_and_delete.delete(&key, &format.value(&request.token))
 }
 
 fn release_call(format: &Format, executor: &Executor, request: &ReleaseRequest) -> Request {
@@ -64,6 +75,7 @@ fn release_call(format: &Format, executor: &Executor, request: &ReleaseRequest) 
             DELETING.call(format, executor, names, &[&value, count.as_bytes()])
         }
     };
+
     let mut call = call.order(Order::Behind);
     if format.wake == Wake::Nothing {
         let until = call.mark();

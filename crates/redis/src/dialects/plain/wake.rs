@@ -30,8 +30,14 @@ impl Wake {
     /// Returns whether a lock and its signal list are in different cluster slots.
     pub(super) fn is_cross_slot(self, executor: &Executor, names: &Names) -> bool {
         let Self::List(list) = self else { return false };
-        let signal = |name: &LockName| slot_of(&list_of(list, name));
-        names.iter().any(|name| executor.slot(name).is_some_and(|slot| slot != signal(name)))
+        for name in names.iter() {
+            if let Some(slot) = executor.slot(name)
+                && slot != slot_of(&list_of(list, name))
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Starts a script call whose keys are the names, followed by their signal lists if any.
@@ -44,6 +50,7 @@ impl Wake {
         let Self::List(list) = self else {
             return executor.script_on(script, names.iter(), 3, 128);
         };
+
         let count = 2 * names.len();
         let mut call = Request::script(script, count, (count, 128));
         for name in names {
@@ -80,6 +87,7 @@ impl Deleting {
             Wake::Channels => self.publishes,
             Wake::List(_) => self.signals,
         };
+
         let mut call = format.wake.call(executor, script, names);
         for argument in arguments {
             call.arg(*argument);
@@ -107,8 +115,9 @@ fn list_of(list: &str, name: &LockName) -> Vec<u8> {
 
 /// Returns python-redis-lock's signal list.
 pub(super) fn python_list(executor: &Executor, name: &LockName, _: &Token) -> WakeupSources {
-    let Wake::List(list) = PYTHON_REDIS_LOCK.wake else { return (executor.key(name), Vec::new()) };
-    (executor.key(name), vec![Source::by_list(list_of(list, name))])
+    let key = executor.key(name);
+    let Wake::List(list) = PYTHON_REDIS_LOCK.wake else { return (key, Vec::new()) };
+    (key, vec![Source::by_list(list_of(list, name))])
 }
 
 /// The registry key: the prefix without its colon.
