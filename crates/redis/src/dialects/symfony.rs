@@ -41,7 +41,8 @@ impl DialectOps for Symfony {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal("symfony");
         capabilities.modes = Modes::EXCLUSIVE;
-        (capabilities.modes.shared, capabilities.modes.downgrade) = (true, true);
+        capabilities.modes.shared = true;
+        capabilities.modes.downgrade = true;
         capabilities
     }
 
@@ -75,10 +76,12 @@ async fn acquire(
             (!Symfony.capabilities().modes.supports(&request.mode), "this lock mode"),
         ],
     )?;
+
     let mut call = executor.script(&ACQUIRE, &request.names, 3, 64);
     call.arg(&member(&request.token));
     call.arg(if request.mode.is_exclusive() { b"w" } else { b"r" });
     call.arg(request.ttl.as_millis());
+
     let response = executor.execute(&mut call, by).await?;
     let reply = tagged::read(executor, &response, |value| tagged::acquired(request, value))?;
     detect::describe_acquire(executor, reply, by).await
@@ -92,6 +95,7 @@ async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreRe
             (request.deadline.is_some(), NO_DEADLINES),
         ],
     )?;
+
     let mut call = executor.script(&HEAL, &request.names, 2, 64);
     call.arg(&member(&request.token));
     call.arg(request.ttl.as_millis());
@@ -142,6 +146,7 @@ async fn downgrade(
     let names = std::iter::once(&request.name);
     let mut call = executor.script_on(&DOWNGRADE, names, 1, 32);
     call.arg(&member(&request.token));
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b'd', [left]) => {
@@ -165,6 +170,7 @@ async fn exchange_token(
         executor,
         &[(request.floor.is_some(), "fencing tokens"), (request.deadline.is_some(), NO_DEADLINES)],
     )?;
+
     let mut call = executor.script(&EXCHANGE_TOKEN, &request.names, 3, 96);
     call.arg(&member(&request.from)).arg(&member(&request.to));
     call.arg(request.ttl.as_millis());

@@ -63,8 +63,10 @@ impl DialectOps for CountDown {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal("redisson-latch");
         capabilities.modes = Modes::NONE;
-        (capabilities.modes.latch, capabilities.modes.latch_set_up) = (true, true);
-        (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
+        capabilities.modes.latch = true;
+        capabilities.modes.latch_set_up = true;
+        capabilities.wakeups = true;
+        capabilities.hints = Hints::All;
         capabilities.max_names = 1;
         capabilities
     }
@@ -86,8 +88,8 @@ impl DialectOps for CountDown {
         _: &'a ReleaseRequest,
         _: Moment,
     ) -> Call<'a, Released> {
-        let open = executor.connections.check_open();
-        Box::pin(std::future::ready(open.map(|()| Reply::new(Released::Expired))))
+        let released = executor.connections.check_open().map(|()| Reply::new(Released::Expired));
+        Box::pin(std::future::ready(released))
     }
 
     operations!(
@@ -118,12 +120,11 @@ async fn acquire(
             (request.names.len() > 1, "multi-name locks"),
         ],
     )?;
+
     let response = match request.mode {
         Mode::Opening { .. } => {
-            notifications::acquire(executor, request, by, wakeup_sources, || {
-                opening(executor, request, by)
-            })
-            .await?
+            let attempt = || opening(executor, request, by);
+            notifications::acquire(executor, request, by, wakeup_sources, attempt).await?
         }
         _ => step(executor, request, by).await?,
     };
@@ -140,6 +141,7 @@ async fn step(executor: &Executor, request: &AcquireRequest, by: Moment) -> Stor
     call.arg(&request.token.to_hex()[..]);
     call.arg(request.ttl.as_millis());
     push_channel(&mut call, executor, name);
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b'g', []) => Ok(granted(request, Novelty::Fresh)),
@@ -174,10 +176,12 @@ async fn set_limit(
     let mut call = keys_of(executor, &request.name).call(&SET_UP);
     call.arg(request.limit.to_string().as_bytes());
     push_channel(&mut call, executor, &request.name);
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before]) => {
-            Ok(LimitSet::Set { before: u32::try_from(number(before)?).ok(), used: 0 })
+            let before = u32::try_from(number(before)?).ok();
+            Ok(LimitSet::Set { before, used: 0 })
         }
         (b'f', [_, word]) => Ok(LimitSet::Foreign(foreign_type(bytes(word)?))),
         _ => Err(UNKNOWN_CODE),

@@ -58,12 +58,15 @@ pub(super) fn script_call(script: &'static Lazy<Script>, sets: &[Keys<'_>]) -> R
     let keys = sets.iter().map(|set| set.keys.len()).sum();
     let bytes = sets.iter().flat_map(|set| &set.keys).map(|key| key.len() + 16).sum();
     let mut call = Request::script(script, keys, (keys + 8, bytes));
+
     let first = sets.first().and_then(|set| set.names.first().copied());
     for set in sets {
         for key in &set.keys {
             call.arg(key);
         }
-        if let Some(first) = first.filter(|_| set.executor.connections.is_cluster()) {
+        if let Some(first) = first
+            && set.executor.connections.is_cluster()
+        {
             for (name, slot) in set.slot() {
                 call.route.with(first, name, slot);
             }
@@ -74,17 +77,19 @@ pub(super) fn script_call(script: &'static Lazy<Script>, sets: &[Keys<'_>]) -> R
 
 /// Returns `what:{key}`, which shares the key's slot. A key with braces gets no extra ones.
 pub(super) fn prefixed(what: &str, key: &[u8]) -> Vec<u8> {
-    match key.contains(&b'{') {
-        true => [what.as_bytes(), b":", key].concat(),
-        false => [what.as_bytes(), b":{", key, b"}"].concat(),
+    if key.contains(&b'{') {
+        [what.as_bytes(), b":", key].concat()
+    } else {
+        [what.as_bytes(), b":{", key, b"}"].concat()
     }
 }
 
 /// `{key}:what`, in the slot of the key.
 pub(super) fn suffixed(key: &[u8], what: &str) -> Vec<u8> {
-    match key.contains(&b'{') {
-        true => [key, b":", what.as_bytes()].concat(),
-        false => [b"{", key, b"}:", what.as_bytes()].concat(),
+    if key.contains(&b'{') {
+        [key, b":", what.as_bytes()].concat()
+    } else {
+        [b"{", key, b"}:", what.as_bytes()].concat()
     }
 }
 

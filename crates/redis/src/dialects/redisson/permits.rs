@@ -79,8 +79,10 @@ impl DialectOps for Permits {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal(self.name);
         capabilities.modes = Modes::NONE;
-        (capabilities.modes.permits, capabilities.modes.set_limit) = (true, self.counts_all);
-        (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
+        capabilities.modes.permits = true;
+        capabilities.modes.set_limit = self.counts_all;
+        capabilities.wakeups = true;
+        capabilities.hints = Hints::All;
         capabilities.max_names = 1;
         capabilities
     }
@@ -117,10 +119,9 @@ async fn acquire(
             (request.names.len() > 1, "multi-name locks"),
         ],
     )?;
-    let response = notifications::acquire(executor, request, by, wakeup_sources, || {
-        attempt(permits, executor, request, by)
-    })
-    .await?;
+
+    let attempt = || attempt(permits, executor, request, by);
+    let response = notifications::acquire(executor, request, by, wakeup_sources, attempt).await?;
     detect::describe_acquire(executor, response, by).await
 }
 
@@ -135,12 +136,14 @@ async fn attempt(
         Mode::Permits { permits, limit } => (permits, limit),
         _ => (1, 1),
     };
+
     let mut call = permits.keys_of(executor, name).call(&ACQUIRE);
     call.arg(request.token.as_bytes());
     call.arg(wanted.to_string().as_bytes()).arg(limit.to_string().as_bytes());
     call.arg(request.ttl.as_millis());
     push_channel(&mut call, executor, name);
     call.arg(if permits.counts_all { b"a" } else { b"o" });
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(request, value))
 }
@@ -161,7 +164,9 @@ fn decode(request: &AcquireRequest, value: &Value) -> Result<Acquired, DecodeErr
 /// Describes the held permits. The format does not show which ones share a holder.
 fn held(used: u32, limit: u32) -> Sharing {
     let mut sharing = Sharing::default();
-    (sharing.holders, sharing.used, sharing.limit) = (used, used, Some(limit));
+    sharing.holders = used;
+    sharing.used = used;
+    sharing.limit = Some(limit);
     sharing
 }
 
@@ -176,9 +181,11 @@ async fn set_limit(
     by: Moment,
 ) -> StoreResult<LimitSet> {
     permits.check(executor, &[(!permits.counts_all, "changing the permit limit")])?;
+
     let mut call = permits.keys_of(executor, &request.name).call(&SET_LIMIT);
     call.arg(request.limit.to_string().as_bytes());
     push_channel(&mut call, executor, &request.name);
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| match split_code(value)? {
         (b's', [before, used]) => {

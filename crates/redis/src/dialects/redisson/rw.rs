@@ -71,8 +71,10 @@ impl DialectOps for Rw {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal("redisson-rw");
         capabilities.modes = Modes::EXCLUSIVE;
-        (capabilities.modes.shared, capabilities.modes.downgrade) = (true, true);
-        (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
+        capabilities.modes.shared = true;
+        capabilities.modes.downgrade = true;
+        capabilities.wakeups = true;
+        capabilities.hints = Hints::All;
         capabilities
     }
 
@@ -110,10 +112,9 @@ async fn acquire(
             (!Rw.capabilities().modes.supports(&request.mode), "this lock mode"),
         ],
     )?;
-    let response = notifications::acquire(executor, request, by, wakeup_sources, || {
-        attempt(executor, request, by)
-    })
-    .await?;
+
+    let attempt = || attempt(executor, request, by);
+    let response = notifications::acquire(executor, request, by, wakeup_sources, attempt).await?;
     detect::describe_acquire(executor, response, by).await
 }
 
@@ -131,6 +132,7 @@ async fn attempt(
     for name in request.names.iter() {
         call.arg(&suffixed(&executor.key(name), ""));
     }
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| tagged::acquired(request, value))
 }
@@ -145,6 +147,7 @@ async fn heal(executor: &Executor, request: &HealRequest, by: Moment) -> StoreRe
             (request.deadline.is_some(), NO_DEADLINES),
         ],
     )?;
+
     let keys = keys(executor, request.names.iter(), &request.token);
     let count = keys.names().to_string();
     let mut call = keys.call(&HEAL);
@@ -201,6 +204,7 @@ async fn exchange_token(
         executor,
         &[(request.floor.is_some(), "fencing tokens"), (request.deadline.is_some(), NO_DEADLINES)],
     )?;
+
     let keys = keys(executor, request.names.iter(), &request.from)
         .with_auxiliary(|key| lease(key, &request.to));
     let count = keys.names().to_string();
@@ -222,15 +226,18 @@ async fn downgrade(
     let mut call = keys(executor, [&request.name], &request.token).call(&DOWNGRADE);
     call.arg(&own_field(&request.token)).arg(publish_mode(executor));
     call.arg(&channel(&executor.key(&request.name)));
+
     let response = driver::execute_as_holder(executor, call, by).await?;
-    let endless = || StoreError::unknown("a held lease whose expiry was removed by another client");
     let reply = tagged::read(executor, &response, |value| match split_code(value)? {
         (b'd', [left]) => Ok(time_left(left)?.map(|remaining| Downgraded::Shared { remaining })),
         (b'n', [why]) => Ok(Some(Downgraded::NotHeld(not_held(bytes(why)?)?))),
         _ => Err(UNKNOWN_CODE),
     })?;
-    let response = reply.answer.clone().ok_or_else(endless)?;
-    Ok(reply.map(|_| response))
+
+    let Some(downgraded) = reply.answer.clone() else {
+        return Err(StoreError::unknown("a held lease whose expiry was removed by another client"));
+    };
+    Ok(reply.map(|_| downgraded))
 }
 
 static RELEASE: Lazy<Script> = script!(
@@ -254,6 +261,7 @@ async fn release(
         call.arg(&channel(&key)).arg(&suffixed(&key, ""));
     }
     call.arg(tagged::reader_argument(request.mode.as_ref()));
+
     driver::release(executor, call, by).await
 }
 
@@ -302,7 +310,11 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
             let field = bytes(what)?;
             let ours = token_of(field);
             let mut holder = Holder::new(time_left(left)?);
-            holder.proof = Some(ours.map_or_else(|| Proof::new(field), Proof::from));
+            holder.proof = match ours {
+                Some(token) => Some(Proof::from(token)),
+                None => Some(Proof::new(field)),
+            };
+
             let mut sharing = Sharing::default();
             if way == b"r" {
                 sharing.holders = u32::try_from(number(readers)?.max(1)).unwrap_or(u32::MAX);
@@ -311,7 +323,8 @@ fn decode_inspection(fields: &[Value]) -> Result<Inspection, DecodeError> {
             } else if ours.is_none() {
                 // Redisson's write lock is re-entrant.
                 sharing.holders = u32::try_from(number(holds)?.max(1)).unwrap_or(u32::MAX);
-                (sharing.used, sharing.owner) = (sharing.holders, Owner::new(field).ok());
+                sharing.used = sharing.holders;
+                sharing.owner = Owner::new(field).ok();
                 holder.sharing = Some(sharing);
             }
             Ok(Inspection::Held(holder))

@@ -49,16 +49,19 @@ pub(crate) async fn acquire(
             (lock.queues && request.names.len() > 1, "multi-name locks"),
         ],
     )?;
+
     if lock.queues {
         let attempt = || fair::acquire(lock, executor, request, by);
         let response =
             notifications::acquire(executor, request, by, fair::wakeup_sources, attempt).await?;
         return detect::describe_acquire(executor, response, by).await;
     }
+
     let attempt = || attempt(lock, executor, request, by);
-    let response = match lock.publishes {
-        true => notifications::acquire(executor, request, by, wakeup_sources, attempt).await?,
-        false => attempt().await?,
+    let response = if lock.publishes {
+        notifications::acquire(executor, request, by, wakeup_sources, attempt).await?
+    } else {
+        attempt().await?
     };
     detect::describe_acquire(executor, response, by).await
 }
@@ -74,11 +77,13 @@ async fn attempt(
         .with_auxiliary(hold_index)
         .with_auxiliary_if(lock.fences, Lock::counter);
     let count = keys.names().to_string();
+
     let mut call = keys.call(&SCRIPT);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     call.arg(field_of(&request.mode).unwrap_or_default());
     call.arg(request.ttl.as_millis());
     call.arg(&tagged::floor_argument(request.floor));
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(lock, request, value))
 }
@@ -92,6 +97,7 @@ pub(super) fn decode(
     let grant = |fence, left: Option<Duration>, novelty| {
         Acquired::Granted(Grant::new(fence, left.unwrap_or(ttl), novelty))
     };
+
     match split_code(value)? {
         (b'g', [fence]) => Ok(grant(lock.granted(fence)?, None, Novelty::Fresh)),
         (b'g', [fence, left]) => Ok(grant(lock.granted(fence)?, time_left(left)?, Novelty::Fresh)),

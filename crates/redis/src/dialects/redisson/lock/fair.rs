@@ -55,9 +55,11 @@ pub(super) fn wakeup_sources(executor: &Executor, name: &LockName, token: &Token
     let mut channel = Lock::channel(&executor.key(name));
     channel.push(b':');
     channel.extend_from_slice(&own_field(token));
+
     let kind =
         if executor.connections.is_cluster() { ChannelKind::Sharded } else { ChannelKind::Usual };
-    (channel.clone(), vec![Source { kind: SourceKind::Channel(kind), ..Source::on(channel) }])
+    let source = Source { kind: SourceKind::Channel(kind), ..Source::on(channel.clone()) };
+    (channel, vec![source])
 }
 
 pub(super) async fn acquire(
@@ -69,10 +71,12 @@ pub(super) async fn acquire(
     let mut call = keys(executor, request.names.first()).call(&ACQUIRE);
     call.arg(&own_field(&request.token));
     call.arg(request.ttl.as_millis());
+
     // Queue only a waiter that can be notified. Any other would hold up the queue.
     let queues = request.place.is_some() && request.listener.is_some();
     let wait = if queues { QUEUE_TIMEOUT.as_millis().to_string() } else { String::new() };
     call.arg(wait.as_bytes());
+
     let response = executor.execute(&mut call, by).await?;
     tagged::read(executor, &response, |value| decode(lock, request, value))
 }

@@ -70,10 +70,13 @@ fn held_by(field: &[u8], holds: i64) -> Holder {
         holder.proof = Some(Proof::from(token));
         return holder;
     }
+
     holder.proof = Some(Proof::new(field));
     let holders = u32::try_from(holds.max(1)).unwrap_or(u32::MAX);
     let mut sharing = Sharing::default();
-    (sharing.holders, sharing.used, sharing.owner) = (holders, holders, Owner::new(field).ok());
+    sharing.holders = holders;
+    sharing.used = holders;
+    sharing.owner = Owner::new(field).ok();
     holder.sharing = Some(sharing);
     holder
 }

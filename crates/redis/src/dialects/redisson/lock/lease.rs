@@ -59,6 +59,7 @@ pub(crate) async fn shorten(
         .with_auxiliary(|key| hold(key, &request.token))
         .with_auxiliary(hold_index);
     let count = keys.names().to_string();
+
     let mut call = keys.call(&SHORTEN);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     call.arg(request.ttl.as_millis());
@@ -81,17 +82,20 @@ pub(crate) async fn exchange_token(
             (request.deadline.is_some(), NO_DEADLINES),
         ],
     )?;
+
     let keys = Keys::new(executor, request.names.iter())
         .with_auxiliary(|key| hold(key, &request.from))
         .with_auxiliary(|key| hold(key, &request.to))
         .with_auxiliary(hold_index)
         .with_auxiliary_if(lock.fences, Lock::counter);
     let count = keys.names().to_string();
+
     let mut call = keys.call(&EXCHANGE_TOKEN);
     call.arg(count.as_bytes());
     call.arg(&own_field(&request.from)).arg(&own_field(&request.to));
     call.arg(request.ttl.as_millis());
     call.arg(&tagged::floor_argument(request.floor));
+
     driver::exchange_token(executor, call, request, by, |rest| match rest {
         [fence] => lock.granted(fence),
         _ => Err(UNKNOWN_CODE),
@@ -116,11 +120,14 @@ pub(crate) async fn heal(
             (request.deadline.is_some(), NO_DEADLINES),
         ],
     )?;
+
     if let Some(owner) = &request.owner {
         // Acquiring is idempotent for a token, so it restores the hold exactly once.
         let mut hold = AcquireRequest::new(request.names.clone(), request.token, request.ttl);
         hold.mode = Mode::Owned(owner.clone());
-        return Ok(lock.acquire(executor, &hold, by).await?.map(|reply| match reply {
+
+        let reply = lock.acquire(executor, &hold, by).await?;
+        return Ok(reply.map(|acquired| match acquired {
             Acquired::Granted(_) => Healed::Healed,
             Acquired::Busy(busy) => Healed::Busy(busy),
             Acquired::Foreign(foreign) => Healed::Foreign(foreign),
@@ -128,6 +135,7 @@ pub(crate) async fn heal(
             _ => Healed::Refused(Refusal::TokenRetired),
         }));
     }
+
     let mut call = Keys::new(executor, request.names.iter()).call(&HEAL);
     call.arg(&own_field(&request.token));
     call.arg(request.ttl.as_millis());

@@ -77,11 +77,15 @@ impl Lock {
         executor: &Executor,
         names: impl Iterator<Item = &'n LockName>,
     ) {
-        call.arg(match (self.publishes, executor.connections.is_cluster()) {
-            (false, _) => "",
-            (true, false) => "p",
-            (true, true) => "c",
-        });
+        let publish_mode = if !self.publishes {
+            ""
+        } else if executor.connections.is_cluster() {
+            "c"
+        } else {
+            "p"
+        };
+        call.arg(publish_mode);
+
         for name in names {
             call.arg(&Self::channel(&executor.key(name)));
         }
@@ -131,12 +135,15 @@ impl DialectOps for Lock {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::minimal(self.name);
         capabilities.fencing = self.fences;
-        (capabilities.modes.exclusive, capabilities.modes.owned) = (true, !self.queues);
+        capabilities.modes.exclusive = true;
+        capabilities.modes.owned = !self.queues;
+
         if self.queues {
             capabilities.max_names = 1;
         }
         if self.publishes {
-            (capabilities.wakeups, capabilities.hints) = (true, Hints::All);
+            capabilities.wakeups = true;
+            capabilities.hints = Hints::All;
         }
         capabilities
     }

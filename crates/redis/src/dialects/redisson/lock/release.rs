@@ -30,10 +30,12 @@ pub(crate) async fn release(
         lock.check(executor, &[(request.names.len() > 1, "multi-name locks")])?;
         return fair::release(lock, executor, request, by).await;
     }
+
     let keys = Keys::new(executor, request.names.iter())
         .with_auxiliary(|key| hold(key, &request.token))
         .with_auxiliary(hold_index);
     let count = keys.names().to_string();
+
     let mut call = keys.call(&SCRIPT);
     call.arg(count.as_bytes()).arg(&own_field(&request.token));
     lock.push_channel(&mut call, executor, request.names.iter());
@@ -58,6 +60,7 @@ pub(crate) async fn force_release(
     if lock.queues {
         return fair::force_release(lock, executor, request, by).await;
     }
+
     let keys = Keys::new(executor, [&request.name])
         .with_auxiliary(hold_index)
         .with_auxiliary_if(lock.fences, Lock::counter);
