@@ -53,35 +53,20 @@ impl Plan {
     fn checked(context: &Context, options: &LockOptions) -> Result<Self, Error> {
         let names = options.names.clone().map_err(Error::config)?;
         let can = context.store.capabilities();
-        if names.len() > can.max_names {
-            let what = match can.max_names {
-                1 => format!("the {} dialect takes only one name at a time", can.dialect),
-                most => format!("the {} dialect takes at most {most} names at once", can.dialect),
-            };
-            return Err(Error::new(ErrorKind::Unsupported, what));
-        }
+        check_names(&can, &names)?;
         let mode = options.mode.clone().map_err(Error::config)?;
         check_mode(&can, &mode, options)?;
-        if options.chosen_token.is_some() && !(can.chosen_tokens && mode.is_exclusive()) {
-            let what = "a chosen token needs an exclusive lock, either on a native store or in a \
-                        redislock dialect without a quorum";
-            return Err(Error::new(ErrorKind::Unsupported, what));
-        }
-        if !can.fencing && (options.require_fencing || options.floor.is_some()) {
-            let what = format!("the {} dialect has no fencing tokens", can.dialect);
-            return Err(Error::new(ErrorKind::Unsupported, what));
-        }
-        if !can.metadata && (!options.metadata.is_empty() || options.raw_metadata.is_some()) {
-            let what = format!("the {} dialect does not support metadata", can.dialect);
-            return Err(Error::new(ErrorKind::Unsupported, what));
-        }
+        check_features(&can, &mode, options)?;
+
         let policy = options.policy;
         check_hold(policy)?;
         let drift = context.settings.drift;
         let mut ttl = checked_ttl(context, options.ttl)?;
         if let Some(most) = policy.max_hold {
-            ttl = checked_ttl(context, policy::cut(ttl, drift, most).as_duration())?;
+            let shortened = policy::cut(ttl, drift, most);
+            ttl = checked_ttl(context, shortened.as_duration())?;
         }
+
         let mut request = AcquireRequest::new(names, Token::from_bytes([0; Token::BYTES]), ttl);
         request.metadata = encode_metadata(context, options, &can, &mode)?;
         request.chosen_token.clone_from(&options.chosen_token);
@@ -96,6 +81,7 @@ impl Plan {
         if can.binding && policy.min_hold.is_zero() {
             request.binding = options.binding.clone().unwrap_or_else(|| context.own_binding());
         }
+
         let is_raw = can.whole_values && options.raw_metadata.is_some();
         Ok(Self {
             request: Arc::new(request),
@@ -143,11 +129,16 @@ impl Plan {
     pub(crate) fn fits(&self, cell: &LeaseCell) -> bool {
         let Self { request, lease_options, .. } = self;
         let info = &cell.info;
+
+        // A manual lease must start with its full TTL; see `QueueEntry::extend_claim`.
+        let both_renew = lease_options.renewal == Renew::Auto && info.renewal == Renew::Auto;
+        // Hold limits apply to a single holder.
+        let no_limits = Policy::default();
+        let neither_has_limits = lease_options.policy == no_limits && info.policy == no_limits;
+
         request.ttl == cell.ttl()
-            // A manual lease must start with its full TTL; see `QueueEntry::extend_claim`.
-            && [lease_options.renewal, info.renewal] == [Renew::Auto; 2]
-            // Hold limits apply to a single holder.
-            && [lease_options.policy, info.policy] == [Policy::default(); 2]
+            && both_renew
+            && neither_has_limits
             && request.retain == info.retain
             && request.metadata == info.metadata
             // Otherwise the lease would end with processes unrelated to the next holder.
@@ -166,6 +157,7 @@ impl Plan {
                     .with_lock(self.names(), &guard.context().display));
             }
         }
+
         self.above_floor(guard)
     }
 
@@ -175,11 +167,13 @@ impl Plan {
         let (Some(floor), Some(token)) = (self.request.floor, guard.fencing_token()) else {
             return Ok(guard);
         };
+
         // The floor may come from the owner's own writes.
         let is_own = matches!(self.mode(), Mode::Owned(_)) && token == floor;
         if token > floor || is_own {
             return Ok(guard);
         }
+
         let what = format!(
             "the fencing token is {token}, but the resource has seen {floor}: another holder has \
              written since this lock was first acquired"
@@ -208,26 +202,64 @@ fn encode_metadata(
     mode: &Mode,
 ) -> Result<Metadata, Error> {
     let mut own = metadata::with_permits(&context.own_metadata, mode);
-    match options.raw_metadata.as_deref() {
-        raw if !can.whole_values => metadata::extend(&mut own, options.chosen_token.as_ref(), raw),
-        Some(raw) if options.metadata.is_empty() => return metadata::checked(raw),
-        Some(_) => {
+    let raw = options.raw_metadata.as_deref();
+    if !can.whole_values {
+        metadata::extend(&mut own, options.chosen_token.as_ref(), raw);
+    } else if let Some(raw) = raw {
+        if !options.metadata.is_empty() {
             let what = "the redislock dialects store raw metadata or key-value pairs, not both";
             return Err(Error::config(what));
         }
-        None => {}
+        return metadata::checked(raw);
     }
+
     let label = options.label.as_deref().or(context.settings.label.as_deref());
     metadata::write(&own, label, &options.metadata)
 }
 
+/// Checks that the store can lock this many names at once.
+fn check_names(can: &Capabilities, names: &Names) -> Result<(), Error> {
+    if names.len() <= can.max_names {
+        return Ok(());
+    }
+
+    let what = match can.max_names {
+        1 => format!("the {} dialect takes only one name at a time", can.dialect),
+        most => format!("the {} dialect takes at most {most} names at once", can.dialect),
+    };
+    Err(Error::new(ErrorKind::Unsupported, what))
+}
+
+/// Checks that the store supports the chosen token, fencing and metadata that `options` ask for.
+fn check_features(can: &Capabilities, mode: &Mode, options: &LockOptions) -> Result<(), Error> {
+    let can_choose_token = can.chosen_tokens && mode.is_exclusive();
+    if options.chosen_token.is_some() && !can_choose_token {
+        let what = "a chosen token needs an exclusive lock, either on a native store or in a \
+                    redislock dialect without a quorum";
+        return Err(Error::new(ErrorKind::Unsupported, what));
+    }
+
+    let needs_fencing = options.require_fencing || options.floor.is_some();
+    if needs_fencing && !can.fencing {
+        let what = format!("the {} dialect has no fencing tokens", can.dialect);
+        return Err(Error::new(ErrorKind::Unsupported, what));
+    }
+
+    let has_metadata = !options.metadata.is_empty() || options.raw_metadata.is_some();
+    if has_metadata && !can.metadata {
+        let what = format!("the {} dialect does not support metadata", can.dialect);
+        return Err(Error::new(ErrorKind::Unsupported, what));
+    }
+    Ok(())
+}
+
 /// Checks that the store supports `mode`.
 fn check_mode(can: &Capabilities, mode: &Mode, options: &LockOptions) -> Result<(), Error> {
-    if !can.modes.supports(mode)
-        || (mode.is_exclusive() && options.needs_sharing && !can.modes.shared)
-    {
+    let is_writer = mode.is_exclusive() && options.needs_sharing;
+    if !can.modes.supports(mode) || (is_writer && !can.modes.shared) {
         return Err(Error::new(ErrorKind::Unsupported, why_not(can, mode)));
     }
+
     if matches!(mode, Mode::Meeting { .. }) && !can.queue {
         let what = "a barrier needs a wait queue, which this store or dialect does not have";
         return Err(Error::new(ErrorKind::Unsupported, what));
@@ -243,7 +275,9 @@ fn why_not(can: &Capabilities, mode: &Mode) -> String {
     if !others.any_shared() {
         return format!("this store supports only mutexes, not shared locks (dialect: {dialect})");
     }
+
     let kind = match mode {
+        // Only a writer is refused in a mode that the store supports.
         _ if can.modes.supports(mode) => "read-write lock",
         Mode::Exclusive => "mutex",
         Mode::Shared => "read-write lock",
@@ -259,20 +293,23 @@ fn why_not(can: &Capabilities, mode: &Mode) -> String {
 /// Validates the hold limits.
 fn check_hold(policy: Policy) -> Result<(), Error> {
     let Policy { min_hold, max_hold, progress_within, .. } = policy;
-    let what = match max_hold {
-        _ if min_hold > Ttl::MAX.as_duration() => {
-            format!("min_hold must be at most 24h, not {min_hold:?}")
+    if min_hold > Ttl::MAX.as_duration() {
+        return Err(Error::config(format!("min_hold must be at most 24h, not {min_hold:?}")));
+    }
+
+    if let Some(max_hold) = max_hold {
+        if max_hold < Ttl::MIN.as_duration() {
+            return Err(Error::config(format!("max_hold must be at least 10ms, not {max_hold:?}")));
         }
-        Some(max_hold) if max_hold < Ttl::MIN.as_duration() => {
-            format!("max_hold must be at least 10ms, not {max_hold:?}")
+        if max_hold < min_hold {
+            let what =
+                format!("max_hold ({max_hold:?}) must not be shorter than min_hold ({min_hold:?})");
+            return Err(Error::config(what));
         }
-        Some(max_hold) if max_hold < min_hold => {
-            format!("max_hold ({max_hold:?}) must not be shorter than min_hold ({min_hold:?})")
-        }
-        _ if progress_within.is_some_and(|within| within.is_zero()) => {
-            "progress_within must be greater than zero".to_owned()
-        }
-        _ => return Ok(()),
-    };
-    Err(Error::config(what))
+    }
+
+    if progress_within == Some(Duration::ZERO) {
+        return Err(Error::config("progress_within must be greater than zero"));
+    }
+    Ok(())
 }
