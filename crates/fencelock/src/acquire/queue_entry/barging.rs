@@ -31,18 +31,20 @@ pub(super) fn note_grant(context: &Context, plan: &Plan, barged: bool, others_wa
 
 /// Returns `true` if a barging waiter should request a hand-off.
 pub(in crate::acquire) fn wants_hand_off(context: &Context, plan: &Plan) -> bool {
-    plan.is_barging()
-        && context
-            .hand_offs_until
-            .wanted(plan.names())
-            .is_some_and(|until| context.clock.now() < until)
+    if !plan.is_barging() {
+        return false;
+    }
+
+    let Some(until) = context.hand_offs_until.wanted(plan.names()) else { return false };
+    context.clock.now() < until
 }
 
 /// Returns `true` if only earlier waiters keep `mode` from joining the holders.
 pub(super) fn can_overtake(mode: &Mode, busy: &Busy) -> bool {
-    busy.holder.sharing.as_ref().is_some_and(|sharing| match mode {
+    let Some(sharing) = &busy.holder.sharing else { return false };
+    match mode {
         Mode::Shared => sharing.owner.is_none(),
         Mode::Permits { permits, limit } => sharing.used.saturating_add(*permits) <= *limit,
         _ => false,
-    })
+    }
 }

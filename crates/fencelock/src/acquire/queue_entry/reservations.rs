@@ -2,7 +2,8 @@
 //!
 //! Sets that kept nothing could pass their names to each other forever. A set therefore keeps its
 //! names briefly while another set's reservation blocks it. It gives them up at once for a holder,
-//! because it would otherwise block their users for a hold of unknown length.
+//! because it would otherwise block their users for a hold of unknown length. This is rule 1 of
+//! `docs/operating/load.md`.
 
 use std::time::Duration;
 
@@ -37,9 +38,12 @@ impl Reservations {
 
     /// Handles the reply to a request that kept the names.
     pub(super) fn on_kept(&mut self, names: &Names, busy: &Busy, now: Moment, keep_for: Duration) {
-        let last = self.waits_at.replace(busy.name.clone());
-        let missed_a_reply = std::mem::take(&mut self.unanswered) > 1;
-        let has_moved = missed_a_reply || last.is_some_and(|last| last != busy.name);
+        let missed_a_reply = self.unanswered > 1;
+        let is_at_another_name = self.waits_at.as_ref().is_some_and(|last| *last != busy.name);
+        let has_moved = missed_a_reply || is_at_another_name;
+        self.waits_at = Some(busy.name.clone());
+        self.unanswered = 0;
+
         if busy.name == *names.first() {
             self.until = None;
         } else if has_moved || self.until.is_some() {

@@ -58,42 +58,63 @@ impl Waiter<'_> {
     /// because each exclusive holder ahead of it takes a poll and a release.
     fn pace(&self) -> Duration {
         let ahead = if self.mode.is_exclusive() { self.place } else { 0 };
-        let until_first = FASTEST_POLL.max(self.reaction()).saturating_mul(ahead).min(self.claim);
-        self.within_ttl(SHORTEST_PACE.max(self.reaction()).max(until_first)).into()
+        let until_first = self.time_to_serve(ahead).min(self.claim);
+        let pace = SHORTEST_PACE.max(self.reaction()).max(until_first);
+        self.within_ttl(pace).into()
+    }
+
+    /// Returns the least time in which this many polling waiters can each take and release the lock.
+    fn time_to_serve(&self, waiters: u32) -> Duration {
+        let each = FASTEST_POLL.max(self.reaction());
+        each.saturating_mul(waiters)
     }
 
     /// Returns when the entry must expire, because the waiter would miss a later hand-off. Under
     /// overload the first waiter is always about to give up, so every hand-off would be wasted.
+    /// This is rule 5 of `docs/operating/load.md`.
     fn expiry(&self) -> Moment {
         if self.end == Moment::NEVER {
             return Moment::NEVER;
         }
-        let poll = FASTEST_POLL.min(self.end.saturating_since(self.start) / 2);
-        let poll = if self.is_subscribed { Duration::ZERO } else { poll };
-        self.end.saturating_sub(self.round_trip.max(poll))
+
+        let mut margin = self.round_trip;
+        if !self.is_subscribed {
+            let whole_wait = self.end.saturating_since(self.start);
+            let last_poll = FASTEST_POLL.min(whole_wait / 2);
+            margin = margin.max(last_poll);
+        }
+        self.end.saturating_sub(margin)
     }
 
     /// Returns the claim and the lifetime to ask for, unless the wait ends first.
     fn entry(&self) -> EnqueueRequest {
-        let claim = match self.mode {
-            // A party that misses its round would wait for the next one, so the claim must outlast
-            // the heartbeat. It blocks no other client.
-            Mode::Meeting { .. } => self.ttl.as_duration() / 2,
-            _ if self.is_subscribed => {
-                self.claim.max(self.reaction().saturating_add(self.keep_for))
-            }
+        EnqueueRequest::new(self.within_ttl(self.needed_claim()), self.lifetime())
+    }
+
+    fn needed_claim(&self) -> Duration {
+        // A party that misses its round would wait for the next one, so the claim must outlast the
+        // heartbeat. It blocks no other client.
+        if matches!(self.mode, Mode::Meeting { .. }) {
+            return self.ttl.as_duration() / 2;
+        }
+
+        let time_to_accept = if self.is_subscribed {
+            self.reaction()
+        } else {
             // Finding the grant and extending it take three more round trips than the interval.
-            _ => {
-                let least = self.pace().max(self.reaction().saturating_mul(2));
-                self.claim.max(least.saturating_add(self.keep_for))
-            }
+            self.pace().max(self.reaction().saturating_mul(2))
         };
-        let live = match (self.is_subscribed, self.is_barging) {
-            (true, false) => EnqueueRequest::LIVE,
-            (true, true) => BARGING_LIVE,
-            (false, _) => self.pace().max(SHORTEST_PACE).saturating_mul(2),
-        };
-        EnqueueRequest::new(self.within_ttl(claim), live)
+        self.claim.max(time_to_accept.saturating_add(self.keep_for))
+    }
+
+    fn lifetime(&self) -> Duration {
+        if !self.is_subscribed {
+            self.pace().max(SHORTEST_PACE).saturating_mul(2)
+        } else if self.is_barging {
+            BARGING_LIVE
+        } else {
+            EnqueueRequest::LIVE
+        }
     }
 }
 
@@ -140,20 +161,28 @@ impl Schedule {
 
     /// Returns what a request asks for at `now`. The lifetime is zero if it is too late to wait.
     pub(super) fn on_sending(&mut self, waiter: &Waiter<'_>, now: Moment) -> EnqueueRequest {
-        let (mut entry, left) = (waiter.entry(), waiter.expiry().saturating_since(now));
+        let mut entry = waiter.entry();
+        let mut left = waiter.expiry().saturating_since(now);
         // A poll is also the last if the estimate of the round trip has fallen since it was planned.
         let is_poll = !waiter.is_subscribed && self.position.is_some();
-        let left = if is_poll && left < waiter.round_trip / 2 { Duration::ZERO } else { left };
-        (self.was_woken, self.live, self.sent) = (false, entry.live, now);
-        self.expiry = (left < entry.live).then(|| now.saturating_add(left));
-        let millis = u64::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        entry.live = entry.live.min(Duration::from_millis(millis));
+        if is_poll && left < waiter.round_trip / 2 {
+            left = Duration::ZERO;
+        }
+
+        self.was_woken = false;
+        self.live = entry.live;
+        self.sent = now;
+        self.expiry = if left < entry.live { Some(now.saturating_add(left)) } else { None };
+
+        entry.live = entry.live.min(round_up_to_millis(left));
         entry
     }
 
     /// Repeats the request in good time, because the entry is needed beyond its shortened lifetime.
     pub(super) fn prolong(&mut self) {
-        self.resend_by(self.expiry.map_or(Moment::NEVER, |at| at.saturating_sub(SHORTEST_PACE)));
+        if let Some(expiry) = self.expiry {
+            self.resend_by(expiry.saturating_sub(SHORTEST_PACE));
+        }
     }
 
     pub(super) fn on_wakeup(&mut self) {
@@ -182,34 +211,56 @@ impl Schedule {
         now: Moment,
         jitter: impl Fn(Duration) -> Duration,
     ) {
-        let (place, holder) = (queued.position, &queued.busy.holder);
-        let since = self.position.filter(|(it, _)| it.place == place).map_or(now, |(_, at)| at);
+        let place = queued.position;
+        let holder = &queued.busy.holder;
+        let since = match self.position {
+            Some((last, since)) if last.place == place => since,
+            _ => now,
+        };
         self.position = Some((Position { place, waiting: holder.waiting }, since));
+
         let waiter = Waiter { place, ..*waiter };
+        let mut interval = self.heartbeat(&waiter, &jitter);
+        if place <= EXPIRY_POLLERS
+            && let Some(lease_left) = holder.remaining
+        {
+            let delay = POLL_SPACING * place + jitter(POLL_SPACING);
+            interval = interval.min(lease_left.saturating_add(delay));
+        }
+
+        self.due = if self.was_woken { Moment::START } else { now.saturating_add(interval) };
+        self.resend_before_expiry(&waiter);
+    }
+
+    /// Returns the usual interval between a queued waiter's requests.
+    fn heartbeat(&self, waiter: &Waiter<'_>, jitter: impl Fn(Duration) -> Duration) -> Duration {
         let mut interval = if waiter.is_subscribed {
             self.live / 3
         } else {
             (waiter.pace() / 2).min(self.live / 4)
         };
-        if place == 1 && waiter.checks_holder {
+        if waiter.place == 1 && waiter.checks_holder {
             interval = interval.min(LIVENESS_INTERVAL);
         }
-        interval = (interval - jitter(interval / 8)).min(waiter.longest_interval);
-        if let Some(left) = holder.remaining.filter(|_| place <= EXPIRY_POLLERS) {
-            interval =
-                interval.min(left.saturating_add(POLL_SPACING * place + jitter(POLL_SPACING)));
-        }
-        self.due = if self.was_woken { Moment::START } else { now.saturating_add(interval) };
-        if let Some(expiry) = self.expiry {
-            // Without wakeups, a last poll takes any hand-off. The expiry may also be too early, if
-            // the round trip was overestimated or another waiter has inherited the entry.
-            let needs_poll = !waiter.is_subscribed && self.sent < expiry;
-            let early = waiter.expiry().saturating_since(expiry);
-            if early > waiter.round_trip.max(FASTEST_POLL) {
-                self.prolong();
-            } else if needs_poll {
-                self.resend_by(expiry);
-            }
+
+        interval -= jitter(interval / 8);
+        interval.min(waiter.longest_interval)
+    }
+
+    /// Plans any request that an entry with a shortened lifetime still needs.
+    fn resend_before_expiry(&mut self, waiter: &Waiter<'_>) {
+        let Some(expiry) = self.expiry else { return };
+
+        // The round trip may have been overestimated, or another waiter has inherited the entry.
+        let early_by = waiter.expiry().saturating_since(expiry);
+        let is_too_early = early_by > waiter.round_trip.max(FASTEST_POLL);
+        // Without wakeups, a last poll takes any hand-off.
+        let needs_poll = !waiter.is_subscribed && self.sent < expiry;
+
+        if is_too_early {
+            self.prolong();
+        } else if needs_poll {
+            self.resend_by(expiry);
         }
     }
 
@@ -217,9 +268,16 @@ impl Schedule {
     /// front poll faster while the queue keeps moving.
     pub(super) fn on_unsubscribed(&mut self, waiter: &Waiter<'_>, now: Moment) {
         let Some((Position { place, .. }, since)) = self.position else { return };
-        let shortest = FASTEST_POLL.max(waiter.reaction()).saturating_mul(place);
-        self.resend_by(now.saturating_add(shortest.max(now.saturating_since(since) / 2)));
+
+        let time_in_place = now.saturating_since(since);
+        let interval = waiter.time_to_serve(place).max(time_in_place / 2);
+        self.resend_by(now.saturating_add(interval));
     }
+}
+
+fn round_up_to_millis(span: Duration) -> Duration {
+    let millis = span.as_nanos().div_ceil(1_000_000);
+    Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
