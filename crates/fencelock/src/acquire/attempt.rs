@@ -66,9 +66,12 @@ impl PendingAcquire {
     /// Creates an attempt with a fresh token.
     pub(crate) fn new(context: &Arc<Context>, plan: &Plan) -> Self {
         let request = plan.fresh_request();
+        let compares_values = context.store.capabilities().whole_values;
+        let value = if compares_values { Some(Arc::new(request.value())) } else { None };
+
         Self {
             context: Arc::clone(context),
-            value: context.store.capabilities().whole_values.then(|| Arc::new(request.value())),
+            value,
             request,
             lease_options: plan.lease_options,
             subscriber: None,
@@ -105,8 +108,10 @@ impl PendingAcquire {
             let claimed =
                 context.clock.timeout_at(limit, context.reused.claim(&self.request)).await;
             let (value, latest) = claimed.ok_or_else(|| StoreError::unknown(REQUEST_IN_FLIGHT))?;
-            (self.value, self.latest) = (Some(value), Some(latest));
+            self.value = Some(value);
+            self.latest = Some(latest);
         }
+
         self.request.replaces =
             predecessors::find(context, &self.request.names, chosen, limit).await?;
         Ok(())
@@ -122,7 +127,8 @@ impl PendingAcquire {
     /// Lets the keeper release this token if the task stalls.
     pub(super) fn offer(&mut self, offer: &TokenOffer, mailbox: &Arc<Mailbox>) {
         // One attempt is enough, because the entry expires and the task cleans up when it resumes.
-        offer.offer(Job::of_request(self.release_request(), Copies::None, Moment::START), mailbox);
+        let release = Job::of_request(self.release_request(), Copies::None, Moment::START);
+        offer.offer(release, mailbox);
         self.offer = Some(offer.clone());
     }
 
@@ -146,13 +152,18 @@ impl PendingAcquire {
     /// Returns `true` if the token may have a lease or a queue entry that must be undone. A latch
     /// step is never undone, because waiters may have proceeded.
     fn needs_clean_up(&self) -> bool {
-        (self.is_uncertain() || self.queued) && !matches!(self.request.mode, Mode::CountDown { .. })
+        let is_latch_step = matches!(self.request.mode, Mode::CountDown { .. });
+        (self.is_uncertain() || self.queued) && !is_latch_step
     }
 
     /// Tells `close` how to undo this attempt, and whether to wait for a reply first.
     fn report_to_close(&mut self, is_awaited: bool) {
+        if !self.needs_clean_up() {
+            self.outstanding = None;
+            return;
+        }
+
         match &self.outstanding {
-            _ if !self.needs_clean_up() => self.outstanding = None,
             Some(outstanding) => outstanding.update(self.clean_up(), is_awaited),
             None => self.outstanding = Some(Outstanding::new(&self.context, self.clean_up())),
         }
@@ -161,7 +172,7 @@ impl PendingAcquire {
     /// Directs the wakeups of this token's lease to `subscriber`.
     fn set_subscriber(&mut self, subscriber: Option<Arc<Subscriber>>) {
         self.request.listener = subscriber.as_ref().and_then(|subscriber| subscriber.listener());
-        self.subscriber = subscriber.filter(|_| self.request.listener.is_some());
+        self.subscriber = if self.request.listener.is_some() { subscriber } else { None };
     }
 
     /// Delivers this token's wakeups to `mailbox`, and returns `false` if none will arrive. Call
@@ -171,9 +182,12 @@ impl PendingAcquire {
         subscriber: Option<Arc<Subscriber>>,
         mailbox: &Arc<Mailbox>,
     ) -> bool {
-        if let Some(subscriber) = subscriber.as_ref().filter(|it| !self.listens_to(it)) {
+        if let Some(subscriber) = &subscriber
+            && !self.listens_to(subscriber)
+        {
             self.route = Some(subscriber.route_waiter(self.request.token, mailbox));
         }
+
         // The subscription may have broken before the route was added.
         self.set_subscriber(subscriber);
         self.subscriber.is_some()
@@ -210,14 +224,19 @@ impl PendingAcquire {
     /// Withdraws the queue entry of a retired token with one request on this runtime, without the
     /// keeper. If that fails, the entry expires.
     pub(crate) fn leave(mut self) {
-        if self.in_flight.count > 0 || !self.queued || self.context.is_forked() {
+        if self.is_uncertain() || !self.queued || self.context.is_forked() {
             return;
         }
-        let (release, context) = (self.release_request(), Arc::clone(&self.context));
+
+        let release = self.release_request();
+        let context = Arc::clone(&self.context);
         let by = context.timeouts().repeatable(Moment::NEVER);
-        self.queued = !try_spawn(async move {
+        let is_spawned = try_spawn(async move {
             let _best_effort = context.call(context.store.release(&release, by)).await;
         });
+
+        // Without a runtime, `Drop` cleans up instead.
+        self.queued = !is_spawned;
     }
 
     fn is_uncertain(&self) -> bool {
@@ -234,14 +253,18 @@ impl Drop for PendingAcquire {
         if self.context.is_forked() {
             return;
         }
+
         self.sending = None;
         // Clean up even after a withdrawal, which may have overtaken the request.
         self.keep_token();
-        if self.needs_clean_up() {
-            self.become_latest();
-            if !self.outstanding.as_ref().is_some_and(Outstanding::is_taken_over) {
-                release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
-            }
+        if !self.needs_clean_up() {
+            return;
+        }
+
+        self.become_latest();
+        let is_taken_over = self.outstanding.as_ref().is_some_and(Outstanding::is_taken_over);
+        if !is_taken_over {
+            release_unconfirmed(&self.context, self.clean_up(), self.slot.take());
         }
     }
 }

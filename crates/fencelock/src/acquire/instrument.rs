@@ -99,9 +99,11 @@ impl Drop for AcquireTrace {
 
 /// Maps an error to one of a few labels, to keep the number of series small.
 fn outcome_of(error: &Error) -> &'static str {
-    match (error.kind(), error.retry()) {
-        (ErrorKind::WaitExpired, _) => "expired",
-        (_, RetryAdvice::Later) => "unavailable",
-        _ => "refused",
+    if error.kind() == ErrorKind::WaitExpired {
+        "expired"
+    } else if error.retry() == RetryAdvice::Later {
+        "unavailable"
+    } else {
+        "refused"
     }
 }

@@ -29,23 +29,30 @@ use crate::{
 
 /// Waits behind this client's other tasks, then at the store.
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
-    let (context, plan) = (wait.context, wait.plan);
-    let entered = queues.get(plan.names(), Class::Passing).try_enter(&Waiter::Among(1));
-    let is_head = entered.is_ok();
-    let mut place = Place::new(context, entered.unwrap_or_else(|handle| handle));
+    let WaitState { context, plan, .. } = *wait;
+    let (handle, is_head) =
+        match queues.get(plan.names(), Class::Passing).try_enter(&Waiter::Among(1)) {
+            Ok(handle) => (handle, true),
+            Err(handle) => (handle, false),
+        };
+    let mut place = Place::new(context, handle);
+
     if !is_head && let Some(guard) = place.follow(wait).await? {
         return Ok(place.hold(guard));
     }
+
     let Place { handle: Some(handle), entry, .. } = &mut place else {
         unreachable!("only `hold` takes the handle");
     };
     wait.share_with(Arc::clone(handle.gate()));
+
     let entry = entry.get_or_insert_with(|| Box::new(QueueEntry::new(context, plan)));
     let guard = {
         let granted = entry.granted(wait);
         rt::pin!(granted);
         handle.keep_during(granted).await?
     };
+
     handle.gate().update(|queue, _| queue.held_by(guard.cell()));
     Ok(place.hold(guard))
 }
@@ -66,13 +73,18 @@ impl Place {
     /// Waits to inherit the lease, or else to become the head.
     async fn follow(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         let Some(handle) = &self.handle else { return Ok(None) };
+
         // Reserving tokens also renews the lease, so do it only if this waiter can inherit it.
-        let cell = handle.gate().update(|queue, _| queue.cell.upgrade());
-        if let Some(cell) = cell.filter(|cell| cell.is_valid() && wait.plan.fits(cell)) {
+        if let Some(cell) = handle.gate().update(|queue, _| queue.cell.upgrade())
+            && cell.is_valid()
+            && wait.plan.fits(&cell)
+        {
             reserve_more(&self.context, &cell);
         }
+
         let follower = Waiter::Follower(Arc::new(wait.plan.clone()));
         admission::wait_locally(wait, handle, &follower).await?;
+
         match handle.take_baton() {
             // The lease may have been lost before this task woke up.
             Some(Baton::Guard(guard)) if guard.is_valid() => return Ok(Some(*guard)),
@@ -88,7 +100,8 @@ impl Place {
     /// Stores the position in the lease, so that a release or a loss advances the queue.
     fn hold(&mut self, guard: Guard) -> Guard {
         if let Some(handle) = self.handle.take() {
-            guard.cell().set_turn(Box::new(Holder { context: Arc::clone(&self.context), handle }));
+            let holder = Holder { context: Arc::clone(&self.context), handle };
+            guard.cell().set_turn(Box::new(holder));
         }
         guard
     }
@@ -96,11 +109,17 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let Some(handle) = self.handle.as_ref().filter(|_| !self.context.is_forked()) else {
+        let Some(handle) = &self.handle else { return };
+        if self.context.is_forked() {
             return;
-        };
+        }
+
         let mut entry = match handle.take_baton() {
-            Some(Baton::Guard(guard)) => return drop(self.hold(*guard)),
+            Some(Baton::Guard(guard)) => {
+                // Releasing the lease advances the queue.
+                drop(self.hold(*guard));
+                return;
+            }
             Some(Baton::Entry(entry)) => Some(entry),
             _ => self.entry.take().filter(|entry| entry.is_active()),
         };
@@ -119,16 +138,21 @@ struct Holder {
 
 impl LocalQueue for Holder {
     fn pass_on(&self, cell: &Arc<LeaseCell>, tenure: &Tenure) -> bool {
+        let context = &self.context;
         // The next holder replaces the meter.
-        let (context, meter) = (&self.context, cell.local.meter.get());
+        let meter = cell.local.meter.get();
+
         let is_passed = self.handle.pass(|queue, next| {
             let fits = matches!(next, Waiter::Follower(plan) if plan.fits(cell));
-            let Some(next) = fits.then(|| cell.pass()).flatten() else {
-                queue.range = next_range(queue.range, cell, fits);
-                return None;
-            };
-            Some(Baton::Guard(Box::new(Guard::passed(Arc::clone(context), Arc::clone(cell), next))))
+            if fits && let Some(next_tenure) = cell.pass() {
+                let guard = Guard::passed(Arc::clone(context), Arc::clone(cell), next_tenure);
+                return Some(Baton::Guard(Box::new(guard)));
+            }
+
+            queue.range = next_range(queue.range, cell, fits);
+            None
         });
+
         if is_passed {
             Meter::held(|| (meter, context.clock.now().saturating_since(tenure.since)));
             reserve_more(context, cell);
@@ -138,12 +162,16 @@ impl LocalQueue for Holder {
 }
 
 /// Returns how many fencing tokens to reserve after a lease that could not be passed on.
-fn next_range(range: u32, cell: &LeaseCell, fits: bool) -> u32 {
+fn next_range(mut range: u32, cell: &LeaseCell, fits: bool) -> u32 {
     let ran_out = fits && cell.local.is_used_up();
-    let range =
-        if ran_out { range.max(FIRST_RANGE).saturating_mul(2).min(LARGEST_RANGE) } else { range };
+    if ran_out {
+        let doubled = range.max(FIRST_RANGE).saturating_mul(2);
+        range = doubled.min(LARGEST_RANGE);
+    }
+
     // Unused tokens put the name ahead of the store's clock, so limit the next range to about twice
     // what this lease needed.
-    let needed = cell.local.passes().min(LARGEST_RANGE).saturating_mul(2).next_power_of_two();
+    let passes = cell.local.passes().min(LARGEST_RANGE);
+    let needed = passes.saturating_mul(2).next_power_of_two();
     range.min(needed.max(FIRST_RANGE))
 }

@@ -34,9 +34,12 @@ impl Strategy for Polling<'_> {
         _: bool,
         pace: &mut Pace<'_>,
     ) -> Result<Next, Error> {
-        if self.0.start().next_delay(0).is_some() {
+        let has_retries = self.0.start().next_delay(0).is_some();
+        if has_retries {
             wait.check_can_wait()?;
         }
-        Ok(Next::attempt_if(pace.sleep(busy).await))
+
+        let goes_on = pace.sleep(busy).await;
+        Ok(Next::attempt_if(goes_on))
     }
 }

@@ -2,12 +2,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use fencelock_core::{Kind, Mode, Moment, Names, Owner};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 
 use super::{
     plan::Plan,
@@ -32,7 +32,11 @@ const MAX_EXTRA_SLOTS: usize = 240;
 #[derive(Clone, Default)]
 pub(crate) struct LocalQueues(Arc<Mutex<HashMap<Key, Weak<Gate<Queue>>>>>);
 
-type Key = (Names, Class);
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    names: Names,
+    class: Class,
+}
 
 /// Separates waiters that must not wait behind each other.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -87,29 +91,31 @@ pub(crate) enum Baton {
 
 impl LocalQueues {
     fn map(&self) -> MutexGuard<'_, HashMap<Key, Weak<Gate<Queue>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 
     /// Returns a queue, creating it if needed.
     pub(super) fn get(&self, names: &Names, class: Class) -> Arc<Gate<Queue>> {
-        let key = (names.clone(), class);
+        let key = Key { names: names.clone(), class };
         let mut map = self.map();
         let entry = map.entry(key.clone()).or_default();
-        entry.upgrade().unwrap_or_else(|| {
-            let gate = Gate::new(Queue {
-                queues: self.clone(),
-                key,
-                process: rt::process_id(),
-                extra_slots: 0,
-                cell: Weak::new(),
-                range: 0,
-                seen: None,
-                checker: Weak::new(),
-                last_error: None,
-            });
-            *entry = Arc::downgrade(&gate);
-            gate
-        })
+        if let Some(gate) = entry.upgrade() {
+            return gate;
+        }
+
+        let gate = Gate::new(Queue {
+            queues: self.clone(),
+            key,
+            process: rt::process_id(),
+            extra_slots: 0,
+            cell: Weak::new(),
+            range: 0,
+            seen: None,
+            checker: Weak::new(),
+            last_error: None,
+        });
+        *entry = Arc::downgrade(&gate);
+        gate
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -119,41 +125,57 @@ impl LocalQueues {
 
 impl Queue {
     pub(super) fn is_of_one_owner(&self) -> bool {
-        matches!(self.key.1, Class::Owner(_))
+        matches!(self.key.class, Class::Owner(_))
     }
 
     /// Makes `cell` the holder that waiting tasks see.
     pub(super) fn held_by(&mut self, cell: &Arc<LeaseCell>) {
-        (self.cell, self.seen, self.last_error) = (Arc::downgrade(cell), None, None);
+        self.cell = Arc::downgrade(cell);
+        self.seen = None;
+        self.last_error = None;
     }
 
     /// Returns the last known holder, and when the store confirmed it.
     pub(super) fn holder(&self) -> Option<(BusyView, Moment)> {
-        self.seen.clone().or_else(|| {
-            let cell = self.cell.upgrade().filter(|cell| cell.is_valid())?;
-            let (name, holder) = (self.key.0.first().clone(), HolderView::of(&cell.as_holder()));
-            Some((BusyView { position: None, name, holder }, cell.confirmed_at()))
-        })
+        if let Some(seen) = &self.seen {
+            return Some(seen.clone());
+        }
+
+        let cell = self.cell.upgrade()?;
+        if !cell.is_valid() {
+            return None;
+        }
+
+        let view = BusyView {
+            position: None,
+            name: self.key.names.first().clone(),
+            holder: HolderView::of(&cell.as_holder()),
+        };
+        Some((view, cell.confirmed_at()))
     }
 
     /// Returns the mailbox of a task that should ask the store again, unless one did so recently.
     pub(super) fn take_checker(&mut self, now: Moment) -> Option<Arc<Mailbox>> {
-        let (_, at) = self.seen.as_ref()?;
-        let is_stale = now.saturating_since(*at) > LAST_CHECK;
-        is_stale.then(|| std::mem::take(&mut self.checker))?.upgrade()
+        let (_, seen_at) = self.seen.as_ref()?;
+        if now.saturating_since(*seen_at) <= LAST_CHECK {
+            return None;
+        }
+        std::mem::take(&mut self.checker).upgrade()
     }
 }
 
 impl Followers for Gate<Queue> {
     fn saw(&self, view: &BusyView, at: Moment, checker: &Weak<Mailbox>) {
         self.update(|queue, _| {
-            (queue.seen, queue.checker) = (Some((view.clone(), at)), Weak::clone(checker));
-            (queue.last_error, queue.extra_slots) = (None, queue.extra_slots.saturating_sub(1));
+            queue.seen = Some((view.clone(), at));
+            queue.checker = Weak::clone(checker);
+            queue.last_error = None;
+            queue.extra_slots = queue.extra_slots.saturating_sub(1);
         });
     }
 
     fn last_reply(&self) -> Option<(BusyView, Moment)> {
-        self.update(|queue, _| queue.seen.clone().filter(|_| queue.last_error.is_none()))
+        self.update(|queue, _| if queue.last_error.is_none() { queue.seen.clone() } else { None })
     }
 
     fn failed(&self, error: Option<&Error>) {
@@ -163,7 +185,7 @@ impl Followers for Gate<Queue> {
     fn add_slot(&self) {
         self.update(|queue, _| {
             // A second head could pass the lease to a task that came after the first.
-            if queue.key.1 != Class::Passing {
+            if queue.key.class != Class::Passing {
                 queue.extra_slots = (queue.extra_slots + 1).min(MAX_EXTRA_SLOTS);
             }
         });
@@ -172,15 +194,19 @@ impl Followers for Gate<Queue> {
     fn resized(&self) {
         let (queues, key) = self.update(|queue, _| (queue.queues.clone(), queue.key.clone()));
         let mut map = queues.map();
-        if map.get(&key).is_some_and(|gate| std::ptr::eq(gate.as_ptr(), self)) {
+        let is_current = map.get(&key).is_some_and(|gate| std::ptr::eq(gate.as_ptr(), self));
+        if is_current {
             map.remove(&key);
         }
     }
 
     fn tokens_wanted(&self) -> Option<u32> {
         self.update(|queue, waiting| {
+            if queue.key.class != Class::Passing {
+                return None;
+            }
             let wanted = if waiting > 0 { queue.range.max(FIRST_RANGE) - 1 } else { 0 };
-            (queue.key.1 == Class::Passing).then_some(wanted)
+            Some(wanted)
         })
     }
 }
@@ -205,11 +231,14 @@ impl Policy for Queue {
 impl Drop for Queue {
     fn drop(&mut self) {
         // A thread of the parent may have held the mutex at a fork.
-        if self.process == rt::process_id() {
-            let mut map = self.queues.map();
-            if map.get(&self.key).is_some_and(|gate| gate.strong_count() == 0) {
-                map.remove(&self.key);
-            }
+        if self.process != rt::process_id() {
+            return;
+        }
+
+        let mut map = self.queues.map();
+        let is_unused = map.get(&self.key).is_some_and(|gate| gate.strong_count() == 0);
+        if is_unused {
+            map.remove(&self.key);
         }
     }
 }

@@ -4,7 +4,9 @@
 //! The task and the keeper race for the token under one mutex: either the task turns it into a
 //! guard, or the keeper releases it, but never both.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
+
+use fencelock_store::rt::IgnorePoison;
 
 use crate::{
     engine::{Context, Job},
@@ -27,7 +29,7 @@ enum State {
 
 impl TokenOffer {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 
     /// Allows the keeper to run `release` if the task stalls.
@@ -64,6 +66,7 @@ impl Drop for Withdrawal {
         if self.context.is_forked() {
             return;
         }
+
         let offer = std::mem::replace(&mut *self.offer.state(), State::Withdrawn);
         if let State::Offered(release, mailbox) = offer {
             self.context.keeper.push(*release);

@@ -21,6 +21,7 @@ pub(super) async fn find(
         let request = InspectRequest::new(name.clone());
         let by = context.timeouts().single(limit);
         let reply = context.call(context.store.inspect(&request, by)).await.result?;
+
         let Inspection::Held(holder) = reply.answer else { return Ok(Vec::new()) };
         let Some(proof) = proof_if_carrying(holder, chosen) else { return Ok(Vec::new()) };
         proofs.push(proof);
@@ -31,9 +32,12 @@ pub(super) async fn find(
 fn proof_if_carrying(holder: Holder, chosen: &ChosenToken) -> Option<Proof> {
     // Every lock with a chosen token expires. Any other value is unrelated data.
     holder.remaining?;
-    match holder.value {
-        Some(value) => chosen.matches(value.reveal()).then(|| Proof::clone(&value)),
-        None if holder.sharing.is_some() => None,
-        None => holder.proof.filter(|_| metadata::carries(&holder.metadata, chosen)),
+
+    if let Some(value) = holder.value {
+        let is_carried = chosen.matches(value.reveal());
+        return if is_carried { Some(Proof::clone(&value)) } else { None };
     }
+
+    let is_carried = holder.sharing.is_none() && metadata::carries(&holder.metadata, chosen);
+    if is_carried { holder.proof } else { None }
 }

@@ -30,17 +30,19 @@ impl PendingAcquire {
         &mut self,
         response: Response<Acquired>,
     ) -> Result<AttemptResult, Error> {
-        match response.result {
-            Ok(reply) => self.answered(reply, response.sent, response.received),
-            // The store withdrew the grant and retired the token, except at a latch or barrier.
-            Err(error)
-                if error.kind() == StoreErrorKind::NotAcknowledged
-                    && !error.is_grant_kept()
-                    && !self.counts_once() =>
-            {
-                self.failed(error).map(AttemptResult::UsedUp)
-            }
-            Err(error) => self.failed(error).map(AttemptResult::Failed),
+        let error = match response.result {
+            Ok(reply) => return self.answered(reply, response.sent, response.received),
+            Err(error) => error,
+        };
+
+        // A withdrawn grant retires its token, except at a latch or barrier.
+        let is_withdrawn =
+            error.kind() == StoreErrorKind::NotAcknowledged && !error.is_grant_kept();
+        let error = self.failed(error)?;
+        if is_withdrawn && !self.counts_once() {
+            Ok(AttemptResult::UsedUp(error))
+        } else {
+            Ok(AttemptResult::Failed(error))
         }
     }
 
@@ -50,53 +52,55 @@ impl PendingAcquire {
         sent: Moment,
         received: Moment,
     ) -> Result<AttemptResult, Error> {
-        let what = match reply.answer {
-            Acquired::Granted(grant) => return self.granted(&grant, sent, received),
+        match reply.answer {
+            Acquired::Granted(grant) => self.granted(&grant, sent, received),
             Acquired::Busy(busy) => {
                 self.queued = false;
-                return Ok(AttemptResult::Busy(busy));
+                Ok(AttemptResult::Busy(busy))
             }
             Acquired::Queued(queued) => {
                 self.queued = true;
-                return Ok(AttemptResult::Queued(queued, reply.at.map(|at| (at, sent))));
+                let times = reply.at.map(|executed| (executed, sent));
+                Ok(AttemptResult::Queued(queued, times))
             }
             Acquired::Foreign(foreign) => {
-                return Err(self.named(Error::foreign(
-                    &foreign.name,
-                    &foreign.kind,
-                    &self.request.mode,
-                )));
+                let error = Error::foreign(&foreign.name, &foreign.kind, &self.request.mode);
+                Err(self.named(error))
             }
-            Acquired::Refused(Refusal::FenceAhead) => {
-                return Err(self.error(ErrorKind::FenceAhead, Refusal::FenceAhead.to_string()));
+            Acquired::Refused(refusal) => self.refused(refusal),
+            _ => Err(self.error(ErrorKind::Internal, "unexpected reply from the store")),
+        }
+    }
+
+    /// Interprets a refusal, and fails unless another request could succeed.
+    fn refused(&mut self, refusal: Refusal) -> Result<AttemptResult, Error> {
+        match refusal {
+            Refusal::FenceAhead => Err(self.error(ErrorKind::FenceAhead, refusal.to_string())),
+            Refusal::QueueFull | Refusal::CrowdFull => {
+                Err(self.error(ErrorKind::QueueFull, refusal.to_string()))
             }
-            Acquired::Refused(refusal @ (Refusal::QueueFull | Refusal::CrowdFull)) => {
-                return Err(self.error(ErrorKind::QueueFull, refusal.to_string()));
+            Refusal::LimitDiffers { limit } => {
+                Err(self.named(Error::limit_differs(&self.request.mode, limit)))
             }
-            Acquired::Refused(Refusal::LimitDiffers { limit }) => {
-                return Err(self.named(Error::limit_differs(&self.request.mode, limit)));
-            }
-            Acquired::Refused(Refusal::Impossible) => {
+            Refusal::Impossible => {
                 let what = limits::refusal(&self.request.mode);
-                return Err(self.named(Error::config(what)));
+                Err(self.named(Error::config(what)))
             }
-            Acquired::Refused(Refusal::TokenRetired) if self.counts_once() => {
+            Refusal::TokenRetired if self.counts_once() => {
                 let what = "this request belongs to an earlier use of the name, which has ended";
-                return Err(self.error(ErrorKind::TooLate, what));
+                Err(self.error(ErrorKind::TooLate, what))
             }
-            Acquired::Refused(refusal @ Refusal::DeadlinePassed) => {
-                return Ok(AttemptResult::Failed(
-                    self.error(ErrorKind::TooLate, refusal.to_string()),
-                ));
+            Refusal::DeadlinePassed => {
+                Ok(AttemptResult::Failed(self.error(ErrorKind::TooLate, refusal.to_string())))
             }
-            Acquired::Refused(refusal) => {
+            _ => {
                 // A retired token has no queue entry, but a set may have one for another name.
-                self.queued &= self.request.names.len() > 1;
-                refusal.to_string()
+                if self.request.names.len() == 1 {
+                    self.queued = false;
+                }
+                Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, refusal.to_string())))
             }
-            _ => return Err(self.error(ErrorKind::Internal, "unexpected reply from the store")),
-        };
-        Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)))
+        }
     }
 
     fn granted(
@@ -110,7 +114,9 @@ impl PendingAcquire {
         // A lease now exists, and `Drop` must release it until a guard owns it.
         self.in_flight.count += 1;
         self.queued = false;
-        if self.is_too_late(grant.remaining.min(self.request.ttl.into()), sent, now) {
+
+        let ttl = self.request.ttl.as_duration();
+        if self.is_too_late(grant.remaining.min(ttl), sent, now) {
             let what =
                 format!("the grant arrived too late, after {:?}", now.saturating_since(sent));
             return Ok(AttemptResult::UsedUp(self.error(ErrorKind::TooLate, what)));
@@ -122,8 +128,10 @@ impl PendingAcquire {
         if let Fence::Behind(_) = grant.fence {
             return Err(self.error(ErrorKind::Internal, "the fencing token was not written"));
         }
-        let ttl = self.request.ttl.as_duration();
-        self.is_whole = grant.novelty == Novelty::Fresh && grant.remaining >= ttl - ttl / DEDUCTION;
+
+        let has_whole_ttl = grant.remaining >= ttl - ttl / DEDUCTION;
+        self.is_whole = grant.novelty == Novelty::Fresh && has_whole_ttl;
+
         let granted = Granted {
             ttl: self.request.ttl,
             left: grant.remaining,
@@ -150,8 +158,10 @@ impl PendingAcquire {
         if self.is_too_late(left, sent, now) || !self.keep_token() {
             return Ok(None);
         }
+
         self.in_flight.count += 1;
         self.queued = false;
+
         let granted = Granted {
             ttl: self.request.ttl,
             left,
@@ -170,13 +180,37 @@ impl PendingAcquire {
         now.saturating_add(min_validity(self.request.ttl)) >= deadline
     }
 
+    /// Creates the lease and its guard, which takes over the duty to release it.
     fn guard(&mut self, granted: Granted) -> Result<Guard, Error> {
         self.become_latest();
+
+        let context = &self.context;
+        let info = self.lease_info();
+        let cell = LeaseCell::new(info, granted, context.settings.drift, context.clock.clone());
+        let cell = Arc::new(cell);
+        if let Some(subscriber) = &self.subscriber {
+            let route = subscriber.route_lease(&cell);
+            let _first = cell.route.set(route);
+        }
+
+        let guard = Guard::new(Arc::clone(context), cell)?;
+        context.owners.granted(guard.cell());
+
+        self.in_flight.count = 0;
+        self.outstanding = None;
+        Ok(guard)
+    }
+
+    fn lease_info(&self) -> LeaseInfo {
         let request = &self.request;
-        let until = self.in_flight.last_by.saturating_add(request.ttl.into());
-        let stray = (self.in_flight.count > 1)
-            .then(|| StrayCopies { copies: self.in_flight.copies(), until });
-        let info = LeaseInfo {
+        let stray = if self.in_flight.count > 1 {
+            let until = self.in_flight.last_by.saturating_add(request.ttl.into());
+            Some(StrayCopies { copies: self.in_flight.copies(), until })
+        } else {
+            None
+        };
+
+        LeaseInfo {
             names: request.names.clone(),
             token: request.token,
             chosen_token: request.chosen_token.clone(),
@@ -190,17 +224,7 @@ impl PendingAcquire {
             failovers: self.context.failovers.clone(),
             policy: self.lease_options.policy,
             mode: request.mode.clone(),
-        };
-        let context = &self.context;
-        let (drift, clock) = (context.settings.drift, context.clock.clone());
-        let cell = Arc::new(LeaseCell::new(info, granted, drift, clock));
-        if let Some(subscriber) = &self.subscriber {
-            let _first = cell.route.set(subscriber.route_lease(&cell));
         }
-        let guard = Guard::new(Arc::clone(context), cell)?;
-        context.owners.granted(guard.cell());
-        (self.in_flight.count, self.outstanding) = (0, None);
-        Ok(guard)
     }
 
     /// Converts a store error, returning `Ok` if it is transient.
