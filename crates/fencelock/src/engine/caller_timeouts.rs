@@ -10,11 +10,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::{LockName, Moment, Names};
+use fencelock_store::rt::IgnorePoison;
 
 use super::{contested::MAX_NAMES, context::Context};
 use crate::types::Error;
@@ -27,13 +28,16 @@ impl CallerTimeouts {
     fn cancelled(&self, names: &Names, call: Cancelled, now: Moment) {
         let mut all = self.all();
         for name in names {
-            if let Some(backlog) = all.get_mut(name).filter(|it| it.is_current(now)) {
+            if let Some(backlog) = all.get_mut(name)
+                && backlog.is_current(now)
+            {
                 backlog.cancelled(call, now);
                 continue;
             }
+
             if all.len() >= MAX_NAMES {
-                let is_needed = |it: &Backlog| it.is_current(now) && it.turns != Turns::Used;
-                *all = all.drain().filter(|(_, it)| is_needed(it)).take(MAX_NAMES / 2).collect();
+                let needed = all.drain().filter(|(_, backlog)| backlog.is_wasting_turns(now));
+                *all = needed.take(MAX_NAMES / 2).collect();
             }
             all.insert(name.clone(), Backlog::new(call, now));
         }
@@ -47,12 +51,23 @@ impl CallerTimeouts {
     fn each(&self, names: &Names, now: Moment, mut visit: impl FnMut(&mut Backlog)) {
         let mut all = self.all();
         for name in names {
-            all.get_mut(name).filter(|it| it.is_current(now)).map(&mut visit);
+            if let Some(backlog) = all.get_mut(name)
+                && backlog.is_current(now)
+            {
+                visit(backlog);
+            }
         }
     }
 
+    /// Returns the longest timeout that is inferred for calls to `names` with this wait limit.
+    fn inferred(&self, names: &Names, limit: Option<Duration>, now: Moment) -> Option<Duration> {
+        let mut longest = None;
+        self.each(names, now, |backlog| longest = longest.max(backlog.inferred(limit)));
+        longest
+    }
+
     fn all(&self) -> MutexGuard<'_, HashMap<LockName, Backlog>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }
 
@@ -79,6 +94,7 @@ impl<'a> WaitingCall<'a> {
     pub(crate) fn end(self, is_granted: bool) {
         let Self { context, names, start, .. } = self;
         std::mem::forget(self);
+
         if is_granted {
             let now = context.clock.now();
             let queued = now.saturating_since(start).saturating_sub(context.round_trip.typical());
@@ -90,13 +106,17 @@ impl<'a> WaitingCall<'a> {
 impl Drop for WaitingCall<'_> {
     fn drop(&mut self) {
         // In a forked child, a thread of the parent may have held the mutex.
-        if !self.context.is_forked() {
-            let (timeouts, now) = (&self.context.caller_timeouts, self.context.clock.now());
-            let call = Cancelled { limit: self.limit, waited: now.saturating_since(self.start) };
-            timeouts.cancelled(self.names, call, now);
-            if self.has_turn {
-                timeouts.wasted(self.names, now);
-            }
+        if self.context.is_forked() {
+            return;
+        }
+
+        let now = self.context.clock.now();
+        let call = Cancelled { limit: self.limit, waited: now.saturating_since(self.start) };
+
+        let timeouts = &self.context.caller_timeouts;
+        timeouts.cancelled(self.names, call, now);
+        if self.has_turn {
+            timeouts.wasted(self.names, now);
         }
     }
 }
@@ -116,20 +136,21 @@ impl ExpectedTimeout {
         start: Moment,
         limit: Option<Duration>,
     ) -> Option<Self> {
-        let mut timeout = None;
-        context
-            .caller_timeouts
-            .each(names, start, |backlog| timeout = timeout.max(backlog.inferred(limit)));
-        let timeout = timeout?;
-        // The last attempt must end in time, and the callers' timeouts vary a little.
-        let (at, tolerance) =
-            (start.saturating_add(timeout), context.timeouts().overrun().saturating_mul(2));
-        let margin = tolerance.min(timeout / 8).max(context.round_trip.typical().saturating_mul(8));
-        let (from, until) =
-            (at.saturating_sub(margin.min(timeout / 2)), at.saturating_add(tolerance));
-        limit
-            .is_none_or(|limit| until < start.saturating_add(limit))
-            .then_some(Self { from, until })
+        let timeout = context.caller_timeouts.inferred(names, limit, start)?;
+        let expected_at = start.saturating_add(timeout);
+
+        // The callers' timeouts vary a little.
+        let tolerance = context.timeouts().overrun().saturating_mul(2);
+        let until = expected_at.saturating_add(tolerance);
+
+        // The last attempt must end in time.
+        let last_attempt = context.round_trip.typical().saturating_mul(8);
+        let variation = tolerance.min(timeout / 8);
+        let margin = variation.max(last_attempt).min(timeout / 2);
+        let from = expected_at.saturating_sub(margin);
+
+        let reaches_limit_first = limit.is_some_and(|limit| start.saturating_add(limit) <= until);
+        if reaches_limit_first { None } else { Some(Self { from, until }) }
     }
 
     pub(crate) fn contains(self, now: Moment) -> bool {
@@ -187,9 +208,19 @@ impl Backlog {
         now.saturating_since(self.seen) < self.timeout().saturating_mul(timeouts)
     }
 
+    fn is_wasting_turns(&self, now: Moment) -> bool {
+        self.is_current(now) && self.turns != Turns::Used
+    }
+
+    /// Returns the timeout of the cancelled calls with this wait limit, so that a call with another
+    /// limit keeps its place. This is rule 3 of `docs/operating/load.md`.
     fn inferred(&self, limit: Option<Duration>) -> Option<Duration> {
+        if self.turns != Turns::Inferred {
+            return None;
+        }
+
         let alike = self.calls.iter().filter(|call| call.limit == limit);
-        alike.map(|call| call.waited).max().filter(|_| self.turns == Turns::Inferred)
+        alike.map(|call| call.waited).max()
     }
 
     fn cancelled(&mut self, call: Cancelled, now: Moment) {
@@ -203,12 +234,15 @@ impl Backlog {
     fn wasted(&mut self, now: Moment) {
         self.turns = match self.turns {
             Turns::Used => Turns::Wasted { since: now, excess: 1 },
-            Turns::Wasted { since, excess }
-                if excess < 2 || now.saturating_since(since) < self.timeout() =>
-            {
-                Turns::Wasted { since, excess: excess.saturating_add(1) }
+            Turns::Wasted { since, excess } => {
+                let has_lasted = now.saturating_since(since) >= self.timeout();
+                if has_lasted && excess >= 2 {
+                    Turns::Inferred
+                } else {
+                    Turns::Wasted { since, excess: excess.saturating_add(1) }
+                }
             }
-            _ => Turns::Inferred,
+            Turns::Inferred => Turns::Inferred,
         };
     }
 
