@@ -39,11 +39,15 @@ pub(super) enum Method {
 
 impl Method {
     pub(super) fn of(context: &Context) -> Self {
-        match context.store.capabilities() {
-            can if can.hints != Hints::None => Self::Hinted(can.hints),
-            can if can.queue => Self::Queue,
-            can if can.wakeups => Self::Ballots,
-            _ => Self::Polling,
+        let can = context.store.capabilities();
+        if can.hints != Hints::None {
+            Self::Hinted(can.hints)
+        } else if can.queue {
+            Self::Queue
+        } else if can.wakeups {
+            Self::Ballots
+        } else {
+            Self::Polling
         }
     }
 
@@ -62,19 +66,28 @@ impl Method {
 pub(super) async fn lock(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let plan = wait.plan;
     let Some(class) = class(wait) else { return wait_at_the_store(wait, None).await };
-    let in_turn = |wait| through(wait, queues.get(plan.names(), class));
-    let Mode::Owned(owner) = plan.mode() else { return in_turn(wait).await };
-    // An owner's tasks skip that queue when it gets the lock, so limit their number first.
-    let handle = enter(wait, queues.get(plan.names(), Class::Owner(owner.clone()))).await?;
-    handle.keep_during(Box::pin(in_turn(wait))).await
+    let Mode::Owned(owner) = plan.mode() else {
+        return lock_through(wait, queues.get(plan.names(), class)).await;
+    };
+
+    // An owner's tasks skip the common queue when it gets the lock, so limit their number first.
+    let owner_queue = queues.get(plan.names(), Class::Owner(owner.clone()));
+    let handle = enter(wait, owner_queue).await?;
+
+    let common_queue = queues.get(plan.names(), class);
+    handle.keep_during(Box::pin(lock_through(wait, common_queue))).await
 }
 
-async fn through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
+/// Waits for a slot of `queue`, and keeps it while waiting at the store.
+async fn lock_through(wait: &mut WaitState<'_>, queue: Arc<Gate<Queue>>) -> Result<Guard, Error> {
     let handle = enter(wait, queue).await?;
     let guard = handle.keep_during(wait_at_the_store(wait, Some(&handle))).await?;
-    for followers in wait.followers().filter(|_| !wait.was_refused) {
-        followers.failed(None);
-        followers.add_slot();
+
+    if !wait.contention.was_refused() {
+        for followers in wait.followers() {
+            followers.failed(None);
+            followers.add_slot();
+        }
     }
     Ok(guard)
 }
@@ -93,7 +106,8 @@ fn wait_at_the_store<'a>(
         Method::Queue => {
             let mut entry = QueueEntry::new(context, plan);
             if let Some(handle) = handle {
-                handle.attach(&**context, Baton::Withdrawal { _on_drop: entry.withdrawal() });
+                let baton = Baton::Withdrawal { _on_drop: entry.withdrawal() };
+                handle.attach(&**context, baton);
             }
             Box::pin(async move { entry.granted(wait).await })
         }
@@ -107,11 +121,14 @@ fn class(wait: &WaitState<'_>) -> Option<Class> {
     if !mode.kind().is_held() || wait.plan.chosen_token().is_some() {
         return None;
     }
-    Some(match mode {
-        _ if wait.is_ordered() => Class::Ordered(mode.kind(), mode.limit()),
-        Mode::Owned(_) => Class::AnyOwner,
-        _ => Class::Unordered(mode.clone()),
-    })
+
+    if wait.is_ordered() {
+        return Some(Class::Ordered(mode.kind(), mode.limit()));
+    }
+    match mode {
+        Mode::Owned(_) => Some(Class::AnyOwner),
+        _ => Some(Class::Unordered(mode.clone())),
+    }
 }
 
 /// Waits for a slot of `queue`, whose other tasks then learn what this one sees.
@@ -119,7 +136,8 @@ async fn enter(
     wait: &mut WaitState<'_>,
     queue: Arc<Gate<Queue>>,
 ) -> Result<SlotHandle<Queue>, Error> {
-    let waiter = Waiter::Among(Method::of(wait.context).slots(wait.options.order));
+    let slots = Method::of(wait.context).slots(wait.options.order);
+    let waiter = Waiter::Among(slots);
     let handle = match queue.try_enter(&waiter) {
         Ok(handle) => handle,
         Err(handle) => {
@@ -127,6 +145,7 @@ async fn enter(
             handle
         }
     };
+
     wait.share_with(Arc::clone(handle.gate()));
     Ok(handle)
 }
@@ -138,11 +157,13 @@ async fn wait_or_reenter(
     handle: &SlotHandle<Queue>,
     waiter: &Waiter,
 ) -> Result<(), Error> {
-    let (context, plan) = (wait.context, wait.plan);
+    let WaitState { context, plan, .. } = *wait;
     let is_own_queue = handle.gate().update(|queue, _| queue.is_of_one_owner());
-    let (Mode::Owned(owner), false) = (plan.mode(), is_own_queue) else {
-        return wait_locally(wait, handle, waiter).await;
+    let owner = match plan.mode() {
+        Mode::Owned(owner) if !is_own_queue => owner,
+        _ => return wait_locally(wait, handle, waiter).await,
     };
+
     let mailbox = Arc::<Mailbox>::default();
     let _registration = context.owners.register(plan.names(), plan.mode(), &mailbox);
     let reenters = async {
@@ -150,10 +171,12 @@ async fn wait_or_reenter(
             mailbox.notified().await;
         }
     };
-    rt::first(wait_locally(wait, handle, waiter), reenters).await.unwrap_or_else(|| {
+
+    let Some(result) = rt::first(wait_locally(wait, handle, waiter), reenters).await else {
         handle.leave();
-        Ok(())
-    })
+        return Ok(());
+    };
+    result
 }
 
 /// Waits for a slot until the wait limit, and reports what the tasks at the store have seen.
@@ -162,35 +185,61 @@ pub(super) async fn wait_locally(
     handle: &SlotHandle<Queue>,
     waiter: &Waiter,
 ) -> Result<(), Error> {
-    let (context, queue) = (&**wait.context, handle.gate());
+    let context: &Context = wait.context;
+    let queue = handle.gate();
     context.keeper.start()?;
     // Without a limit, waiting for another task of this client needs no timer.
-    if wait.deadline.end != Moment::NEVER {
+    if wait.deadline.has_limit() {
         wait.check_can_wait()?;
     }
+
     wait.trace.contended();
-    wait.was_queued = true;
-    if wait.options.on_busy.is_some()
-        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
-    {
-        wait.see(view, at);
+    wait.contention.note_queued();
+    if wait.options.on_busy.is_some() {
+        see_holder(wait, queue);
     }
-    let last_check = wait.deadline.last_check(Moment::START).min(wait.deadline.end);
-    let mut is_admitted = handle.admitted(context, waiter, last_check).await;
+
+    let last_check = wait.deadline.last_check(Moment::START);
+    let mut is_admitted = handle.admitted(context, waiter, wait.deadline.cap(last_check)).await;
     context.check_open()?;
+
     if !is_admitted && !wait.is_over() {
-        let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
-        checker.inspect(|checker| checker.request_retry());
-        is_admitted = handle.admitted(context, waiter, wait.deadline.end).await;
+        request_last_check(context, queue);
+        is_admitted = handle.admitted(context, waiter, wait.deadline.end()).await;
         context.check_open()?;
     }
-    if (!is_admitted || wait.is_over())
-        && let Some((view, at)) = queue.update(|queue, _| queue.holder())
-    {
+
+    if !is_admitted || wait.is_over() {
+        see_holder(wait, queue);
+    }
+    inherit_results(wait, queue);
+    wait.deadline.note_delay_past_limit(&context.timeouts());
+
+    if is_admitted { Ok(()) } else { Err(wait.expired()) }
+}
+
+/// Shows a call the holder that its queue last saw.
+fn see_holder(wait: &mut WaitState<'_>, queue: &Gate<Queue>) {
+    if let Some((view, at)) = queue.update(|queue, _| queue.holder()) {
         wait.see(view, at);
     }
-    wait.last_error = queue.update(|queue, _| queue.last_error.clone());
-    wait.has_waited |= queue.update(|queue, _| queue.seen.is_some());
-    wait.deadline.note_delay(&context.timeouts(), wait.deadline.end);
-    if is_admitted { Ok(()) } else { Err(wait.expired()) }
+}
+
+/// Makes a task that waits at the store repeat its request, unless one did so recently.
+fn request_last_check(context: &Context, queue: &Gate<Queue>) {
+    let checker = queue.update(|queue, _| queue.take_checker(context.clock.now()));
+    if let Some(checker) = checker {
+        checker.request_retry();
+    }
+}
+
+/// Tells a call whether the tasks ahead of it have failed or were refused.
+fn inherit_results(wait: &mut WaitState<'_>, queue: &Gate<Queue>) {
+    let last_error = queue.update(|queue, _| queue.last_error.clone());
+    wait.failures.inherit(last_error);
+
+    let was_refused = queue.update(|queue, _| queue.seen.is_some());
+    if was_refused {
+        wait.contention.note_refused_ahead();
+    }
 }

@@ -14,7 +14,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencelock_core::{Busy, EnqueueRequest, Moment};
-use fencelock_store::rt;
+use fencelock_store::rt::{self, jitter};
 
 use super::{
     attempt::PendingAcquire,
@@ -27,7 +27,7 @@ use crate::{
     engine::{Context, Registration, wake_winner},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
-    types::{Error, jitter},
+    types::Error,
 };
 
 /// On a distant quorum, ballots are this many round trips apart, or they would keep colliding.
@@ -40,16 +40,25 @@ const MAJORITY_WAKEUPS: u32 = 2;
 pub(super) async fn lock(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
     let context = wait.context;
     if context.contested.wanted(wait.plan.names()).is_some() {
-        let (window, now) = (ballot_window(context, 0), context.clock.now());
-        // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
-        let most =
-            (wait.deadline.end.saturating_since(now) / 4).min(context.settings.request_timeout);
-        let begin = now.saturating_add((window + jitter(window)).min(most));
+        let begin = yield_until(wait);
         let yielding = Yielding(wait);
         context.clock.sleep_until(begin).await;
         std::mem::forget(yielding);
     }
+
     retry::lock(wait, Ballots::default(), &context.settings.retry).await
+}
+
+/// Returns until when a call for a contested name lets other clients go first.
+fn yield_until(wait: &WaitState<'_>) -> Moment {
+    let context = wait.context;
+    let window = ballot_window(context, 0);
+    let now = context.clock.now();
+
+    // Spend at most a quarter of the wait on this. The round trip may also date from a stall.
+    let longest = (wait.deadline.time_left(now) / 4).min(context.settings.request_timeout);
+    let pause = window + jitter(window);
+    now.saturating_add(pause.min(longest))
 }
 
 /// A call that lets other clients go first. If it is cancelled, the next call does not pause, or
@@ -58,8 +67,9 @@ struct Yielding<'a, 'b>(&'a WaitState<'b>);
 
 impl Drop for Yielding<'_, '_> {
     fn drop(&mut self) {
-        if !self.0.context.is_forked() {
-            self.0.context.contested.note(self.0.plan.names(), None);
+        let WaitState { context, plan, .. } = *self.0;
+        if !context.is_forked() {
+            context.contested.note(plan.names(), None);
         }
     }
 }
@@ -88,13 +98,14 @@ struct QueueEntries {
 
 impl Strategy for Ballots {
     async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-        let (context, plan) = (wait.context, wait.plan);
+        let WaitState { context, plan, .. } = *wait;
         context.check_open()?;
         context.keeper.start()?;
         let subscriber = match context.subscriptions.live() {
             None if self.listens => wait.subscribe().await,
             live => live,
         };
+
         let mailbox = Arc::<Mailbox>::default();
         let registration = context.owners.register(plan.names(), plan.mode(), &mailbox);
         let mut pending = PendingAcquire::new(context, plan);
@@ -105,11 +116,13 @@ impl Strategy for Ballots {
             pending.request_enqueue(EnqueueRequest::new(plan.ttl(), live), 0);
         }
         wait.listen_at(&mailbox);
+
         let tried = pending.ask(wait).await?;
         if let AttemptResult::Granted(guard) = &tried {
-            let is_contended = wait.was_refused || guard.cell().local.is_contended();
+            let is_contended = wait.contention.was_refused() || guard.cell().local.is_contended();
             context.contested.note(plan.names(), is_contended.then_some(()));
         }
+
         // Withdraw the old entries only now, so that their wakeups count until the new request is
         // sent. A node passes later wakeups to its next waiter.
         let old = match &tried {
@@ -134,14 +147,23 @@ impl Strategy for Ballots {
         if let Some(guard) = retake::if_carried(wait, busy).await? {
             return Ok(Next::Granted(guard));
         }
+
         wait.check_can_wait()?;
         if is_queued {
-            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.deadline.end).await;
-            return Ok(Next::attempt_if(self.sleep(wait, busy).await));
+            let WaitState { context, plan, .. } = *wait;
+            wake_winner(context, plan.names(), plan.mode(), wait.deadline.end()).await;
+            let goes_on = self.sleep(wait, busy).await;
+            return Ok(Next::attempt_if(goes_on));
         }
+
         // Subscribing pays off only now that the caller has to wait.
-        let is_first = !std::mem::replace(&mut self.listens, true);
-        Ok(Next::attempt_if(is_first || pace.sleep(busy).await))
+        if !self.listens {
+            self.listens = true;
+            return Ok(Next::Attempt);
+        }
+
+        let goes_on = pace.sleep(busy).await;
+        Ok(Next::attempt_if(goes_on))
     }
 }
 
@@ -149,41 +171,52 @@ impl Ballots {
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     async fn sleep(&mut self, wait: &WaitState<'_>, busy: &Busy) -> bool {
         let Some(entries) = &self.entries else { return true };
-        let clock = &wait.context.clock;
-        let interval = poll_interval(wait.context);
-        let interval = retake::interval(wait.plan, interval - jitter(interval / 4));
-        let lease_end = busy.holder.remaining.map(|left| left.saturating_add(ONE_TICK));
-        let poll_at = clock.now().saturating_add(interval.min(lease_end.unwrap_or(interval)));
-        let poll_at = poll_at.min(wait.next_check(clock.now()));
+        let poll_at = next_poll(wait, busy);
         let mut wakeups = entries.wait_for_wakeups(wait, poll_at).await;
+
         if wakeups < MAJORITY_WAKEUPS {
             // Other waiters were woken too, or have the same timer.
-            let window = ballot_window(wait.context, self.lost).max(if wakeups > 0 {
-                Duration::ZERO
-            } else {
-                AFTER_LEASE_END
-            });
-            let begin = clock.now().saturating_add(jitter(window));
+            let mut window = ballot_window(wait.context, self.lost);
+            if wakeups == 0 {
+                window = window.max(AFTER_LEASE_END);
+            }
+            let begin = wait.context.clock.now().saturating_add(jitter(window));
             wakeups += entries.wait_for_wakeups(wait, begin).await;
         }
+
         self.lost = if wakeups < MAJORITY_WAKEUPS { self.lost.saturating_add(1) } else { 0 };
         !wait.is_over()
     }
+}
+
+/// Returns when to hold the next ballot if no wakeup arrives.
+fn next_poll(wait: &WaitState<'_>, busy: &Busy) -> Moment {
+    let usual = poll_interval(wait.context);
+    let mut interval = retake::interval(wait.plan, usual - jitter(usual / 4));
+    if let Some(lease_left) = busy.holder.remaining {
+        interval = interval.min(lease_left.saturating_add(ONE_TICK));
+    }
+
+    let clock = &wait.context.clock;
+    let poll_at = clock.now().saturating_add(interval);
+    poll_at.min(wait.next_check(clock.now()))
 }
 
 impl QueueEntries {
     /// Waits for wakeups until `until` and returns their number.
     async fn wait_for_wakeups(&self, wait: &WaitState<'_>, until: Moment) -> u32 {
         let clock = &wait.context.clock;
-        let mut poll_at = until.min(wait.deadline.end);
+        let mut poll_at = wait.deadline.cap(until);
         loop {
             let PendingWakeups { retry, turns, next, .. } = self.mailbox.take();
             if retry || clock.now() >= poll_at {
                 // A broken subscription counts as one wakeup.
-                return turns.max(u32::from(retry));
+                return if retry { turns.max(1) } else { turns };
             }
-            let next = next.map_or(Moment::NEVER, |next| next.saturating_add(ONE_TICK));
-            poll_at = poll_at.min(next);
+
+            if let Some(lease_end) = next {
+                poll_at = poll_at.min(lease_end.saturating_add(ONE_TICK));
+            }
             rt::first(self.mailbox.notified(), clock.sleep_until(poll_at)).await;
         }
     }

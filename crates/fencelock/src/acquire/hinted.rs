@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use fencelock_core::{Busy, EnqueueRequest};
+use fencelock_core::{Busy, EnqueueRequest, Moment};
 use fencelock_store::{Hints, rt};
 
 use super::{
@@ -18,12 +18,7 @@ use super::{
     retry::{self, Next, POLL_INTERVAL, Pace, Strategy, after_lease},
     wait_state::WaitState,
 };
-use crate::{
-    engine::wake_winner,
-    guard::Guard,
-    lease::Mailbox,
-    types::{Error, jitter},
-};
+use crate::{engine::wake_winner, guard::Guard, lease::Mailbox, types::Error};
 
 /// Retries until the lock is granted or the wait limit expires.
 pub(super) async fn lock(wait: &mut WaitState<'_>, hints: Hints) -> Result<Guard, Error> {
@@ -45,15 +40,20 @@ struct Waiter {
 
 impl Strategy for Waiter {
     async fn attempt(&mut self, wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
-        let (context, plan) = (wait.context, wait.plan);
+        let WaitState { context, plan, .. } = *wait;
         context.check_open()?;
         context.keeper.start()?;
-        let subscriber = context.subscriptions.live().filter(|_| self.listens);
+
+        let mut subscriber = context.subscriptions.live();
+        if !self.listens {
+            subscriber = None;
+        }
         let pending = self.pending.get_or_insert_with(|| PendingAcquire::new(context, plan));
         if pending.listen(subscriber, &self.mailbox) {
             pending.request_enqueue(EnqueueRequest::new(plan.ttl(), POLL_INTERVAL), 0);
         }
         wait.listen_at(&self.mailbox);
+
         let result = pending.ask(wait).await?;
         if matches!(result, AttemptResult::UsedUp(_)) {
             self.pending = None;
@@ -69,35 +69,42 @@ impl Strategy for Waiter {
         pace: &mut Pace<'_>,
     ) -> Result<Next, Error> {
         if is_queued {
-            wake_winner(wait.context, wait.plan.names(), wait.plan.mode(), wait.deadline.end).await;
-            return Ok(Next::attempt_if(self.sleep(wait, busy, pace).await));
+            let WaitState { context, plan, .. } = *wait;
+            wake_winner(context, plan.names(), plan.mode(), wait.deadline.end()).await;
+            let goes_on = self.sleep(wait, busy, pace).await;
+            return Ok(Next::attempt_if(goes_on));
         }
+
         wait.check_can_wait()?;
+        if self.resubscribe(wait).await {
+            return Ok(Next::Attempt);
+        }
+
         // Without a subscription, no notification will arrive, so poll.
-        Ok(Next::attempt_if(self.resubscribe(wait).await || pace.sleep(busy).await))
+        let goes_on = pace.sleep(busy).await;
+        Ok(Next::attempt_if(goes_on))
     }
 }
 
 impl Waiter {
     /// Subscribes if there is no live subscription. Returns `true` if it opened one.
     async fn resubscribe(&mut self, wait: &WaitState<'_>) -> bool {
-        let context = wait.context;
-        let was_live = self.listens && context.subscriptions.live().is_some();
+        if self.listens && wait.context.subscriptions.live().is_some() {
+            return false;
+        }
+
         self.listens = true;
-        !was_live && wait.subscribe().await.is_some()
+        wait.subscribe().await.is_some()
     }
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     async fn sleep(&self, wait: &WaitState<'_>, busy: &Busy, pace: &mut Pace<'_>) -> bool {
         if self.hints == Hints::All {
-            let clock = &wait.context.clock;
-            let interval = POLL_INTERVAL - jitter(POLL_INTERVAL / 8);
-            let until =
-                clock.now().saturating_add(after_lease(busy).min(interval)).min(wait.deadline.end);
-            let until = until.min(wait.next_check(clock.now()));
-            self.until_notified(clock.sleep_until(until)).await;
+            let until = next_poll(wait, busy);
+            self.until_notified(wait.context.clock.sleep_until(until)).await;
             return !wait.is_over();
         }
+
         match self.until_notified(pace.sleep(busy)).await {
             Some(goes_on) => goes_on,
             None => !wait.is_over(),
@@ -117,4 +124,15 @@ impl Waiter {
         };
         rt::first(sleep, until_notified).await
     }
+}
+
+/// Returns when to stop sleeping if a notification is lost.
+fn next_poll(wait: &WaitState<'_>, busy: &Busy) -> Moment {
+    let clock = &wait.context.clock;
+    let interval = POLL_INTERVAL - rt::jitter(POLL_INTERVAL / 8);
+    let now = clock.now();
+    let pause = after_lease(busy).min(interval);
+
+    let poll_at = wait.deadline.cap(now.saturating_add(pause));
+    poll_at.min(wait.next_check(clock.now()))
 }

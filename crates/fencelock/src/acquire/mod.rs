@@ -37,7 +37,7 @@ pub(crate) use self::{
     queues::LocalQueues, wait_state::WaitState,
 };
 use crate::{
-    engine::{Context, ExpectedTimeout, WaitingCall},
+    engine::{Context, ExpectedTimeout},
     guard::{Guard, scope},
     types::{BusyView, Error, Order, RetryAdvice},
 };
@@ -84,16 +84,18 @@ pub(crate) async fn try_lock(
 ) -> Result<Attempt, Error> {
     let plan = Plan::of(context, options)?;
     scope::check_trying(context, plan.names(), plan.mode())?;
+
     let mut trace = AcquireTrace::begin(context, &plan, options.class);
     let span = trace.span();
     let mut wait = WaitState::new(context, options, &plan, &mut trace);
     wait.deadline.make_single();
-    let trying = span.within(attempt::once(&mut wait));
-    let result = trying.await.and_then(|tried| match tried {
-        AttemptResult::Granted(guard) => plan.accept(guard).map(AttemptResult::Granted),
-        other => Ok(other),
-    });
-    match trace.tried(result)? {
+
+    let result = match span.within(attempt::once(&mut wait)).await {
+        Ok(AttemptResult::Granted(guard)) => plan.accept(guard).map(AttemptResult::Granted),
+        other => other,
+    };
+
+    match wait.trace.tried(result)? {
         AttemptResult::Granted(guard) => Ok(Attempt::Granted(guard)),
         AttemptResult::Busy(busy) => Ok(Attempt::Busy(BusyView::of(&busy))),
         AttemptResult::Queued(queued, _) => Ok(Attempt::Busy(BusyView::of(&queued.busy))),
@@ -109,61 +111,70 @@ pub(crate) async fn lock(
     plan: &Plan,
 ) -> Result<Guard, Error> {
     scope::check_waiting(context, plan.names(), plan.mode())?;
+
     let mut trace = AcquireTrace::begin(context, plan, options.class);
     let span = trace.span();
     let mut wait = WaitState::new(context, options, plan, &mut trace);
-    let called = wait.deadline.start.saturating_sub(options.waited);
-    let mut call = WaitingCall::new(context, plan.names(), called, options.wait_limit());
-    wait.has_turn = Some(&mut call.has_turn);
+    wait.begin_call();
+
     // The grant of a part counts once its caller has all the others, and a re-entry is no turn.
     let is_turn = !options.is_part && !context.owners.is_nested(plan.names(), plan.mode());
     let result = span.within(wait_for_turn(&mut wait, queues)).await;
-    call.end(result.is_ok() && is_turn);
-    trace.waited(result.and_then(|guard| plan.accept(guard)))
+    wait.end_call(result.is_ok() && is_turn);
+
+    let result = result.and_then(|guard| plan.accept(guard));
+    wait.trace.waited(result)
 }
 
 /// Runs the strategy, but stays out of the queue while the caller is expected to time out.
 async fn wait_for_turn(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
+    if let Some(timeout) = expected_timeout(wait) {
+        let end = wait.deadline.end();
+        wait.deadline.end_at(timeout.from);
+        match run_strategy(wait, queues).await {
+            Err(error) if wait.is_over() && is_temporary(&error) => {}
+            result => return result,
+        }
+
+        // The caller normally cancels the call here. If it does not, the call queues again.
+        wait.restart(end);
+        Box::pin(timeout.outlive(wait.context, wait.plan.names())).await?;
+    }
+
+    run_strategy(wait, queues).await
+}
+
+/// Returns when the caller will probably cancel this call, if the call may leave the queue for that.
+fn expected_timeout(wait: &WaitState<'_>) -> Option<ExpectedTimeout> {
     let WaitState { context, options, plan, .. } = *wait;
-    let (start, end) = (wait.deadline.start, wait.deadline.end);
+    let timeout =
+        ExpectedTimeout::of(context, plan.names(), wait.called_at(), options.wait_limit())?;
+
     // Starting again would repeat the caller's retries, or release a lease that was just re-taken.
     let can_restart =
         plan.mode().kind().is_held() && options.retry.is_none() && plan.chosen_token().is_none();
     // A wrong inference would cost the call its position.
     let is_strict = options.order == Order::Strict && wait.is_ordered();
-    let called = start.saturating_sub(options.waited);
-    let mut timeout = ExpectedTimeout::of(context, plan.names(), called, options.wait_limit())
-        .filter(|_| can_restart && !is_strict);
-    let is_temporary =
-        |error: &Error| error.is_wait_expired() || error.retry() == RetryAdvice::Later;
-    wait.deadline.end = timeout.map_or(end, |timeout| timeout.from);
-    loop {
-        let timeout = match (run_strategy(wait, queues).await, timeout.take()) {
-            (Err(error), Some(timeout)) if wait.is_over() && is_temporary(&error) => timeout,
-            (result, _) => return result,
-        };
-        wait.restart(end);
-        Box::pin(timeout.outlive(context, plan.names())).await?;
-    }
+
+    if can_restart && !is_strict { Some(timeout) } else { None }
+}
+
+fn is_temporary(error: &Error) -> bool {
+    error.is_wait_expired() || error.retry() == RetryAdvice::Later
 }
 
 /// Every waiting task holds this future, so the rarer strategies are boxed.
 async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<Guard, Error> {
     let WaitState { context, options, plan, .. } = *wait;
     if wait.deadline.is_single_attempt() {
-        wait.trace.count_request();
-        match Box::pin(attempt::once(wait)).await? {
-            AttemptResult::Granted(guard) => return Ok(guard),
-            AttemptResult::Busy(busy) => wait.busy(&busy),
-            AttemptResult::Queued(queued, _) => wait.busy(&queued.busy),
-            AttemptResult::Failed(error) | AttemptResult::UsedUp(error) => return Err(error),
-        };
-        return Err(wait.expired());
+        return Box::pin(lock_without_waiting(wait)).await;
     }
+
     let method = Method::of(context);
     if let Some(retry) = &options.retry {
         return Box::pin(polling::lock(wait, retry)).await;
     }
+
     if plan.chosen_token().is_some() {
         // These dialects send no notification when a holder with the same token appears.
         if matches!(method, Method::Hinted(_) | Method::Polling) {
@@ -174,13 +185,30 @@ async fn run_strategy(wait: &mut WaitState<'_>, queues: &LocalQueues) -> Result<
             return Ok(guard);
         }
     }
-    let can_pass_locally = method == Method::Queue
-        && (options.order == Order::Turns || queue_entry::wants_hand_off(context, plan))
-        && plan.names().len() == 1
-        && plan.mode().is_exclusive()
-        && plan.chosen_token().is_none();
-    if can_pass_locally {
+
+    if method == Method::Queue && can_pass_locally(wait) {
         return local_queue::lock(wait, queues).await;
     }
     admission::lock(wait, queues).await
+}
+
+/// Makes one attempt, and reports a busy lock as an expired wait.
+async fn lock_without_waiting(wait: &mut WaitState<'_>) -> Result<Guard, Error> {
+    wait.trace.count_request();
+    match attempt::once(wait).await? {
+        AttemptResult::Granted(guard) => return Ok(guard),
+        AttemptResult::Busy(busy) => wait.busy(&busy),
+        AttemptResult::Queued(queued, _) => wait.busy(&queued.busy),
+        AttemptResult::Failed(error) | AttemptResult::UsedUp(error) => return Err(error),
+    }
+    Err(wait.expired())
+}
+
+/// Returns `true` if this client's tasks can pass the call's lease among themselves.
+fn can_pass_locally(wait: &WaitState<'_>) -> bool {
+    let WaitState { context, options, plan, .. } = *wait;
+    let takes_turns = options.order == Order::Turns || queue_entry::wants_hand_off(context, plan);
+    let is_one_mutex = plan.names().len() == 1 && plan.mode().is_exclusive();
+
+    takes_turns && is_one_mutex && plan.chosen_token().is_none()
 }

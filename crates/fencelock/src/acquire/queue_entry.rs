@@ -39,7 +39,7 @@ use crate::{
     engine::{Context, Registration},
     guard::Guard,
     lease::{Mailbox, PendingWakeups},
-    types::{Error, Position, RetryAdvice, jitter},
+    types::{Error, Position, RetryAdvice},
 };
 
 /// A queue entry, which exists in the store after the first busy reply.
@@ -106,8 +106,12 @@ impl QueueEntry {
     /// request is resent immediately.
     pub(crate) fn taken_over(&mut self) {
         self.schedule.prolong();
-        let listening = self.pending.as_ref().zip(self.context.subscriptions.live());
-        if !listening.is_some_and(|(pending, subscriber)| pending.listens_to(&subscriber)) {
+
+        let is_listening_here = match (&self.pending, self.context.subscriptions.live()) {
+            (Some(pending), Some(subscriber)) => pending.listens_to(&subscriber),
+            _ => false,
+        };
+        if !is_listening_here {
             self.schedule.resend_now();
         }
     }
@@ -118,16 +122,13 @@ impl QueueEntry {
 
     /// Returns `true` if the entry is queued, awaits a reply or has a claim to extend.
     pub(crate) fn is_active(&self) -> bool {
-        self.claim.is_some()
-            || self
-                .pending
-                .as_ref()
-                .is_some_and(|pending| pending.is_queued() || pending.is_sending())
+        let is_sending = self.pending.as_ref().is_some_and(PendingAcquire::is_sending);
+        self.is_queued() || is_sending || self.claim.is_some()
     }
 
     /// Returns the position in the last reply.
     pub(crate) fn position(&self) -> Option<Position> {
-        self.schedule.position().filter(|_| self.is_queued())
+        if self.is_queued() { self.schedule.position() } else { None }
     }
 
     /// Sends requests until the entry is queued or the lock is granted.
@@ -138,10 +139,12 @@ impl QueueEntry {
                 return Ok(Some(guard));
             }
         }
+
         self.subscribe(wait, Moment::NEVER).await;
         if self.schedule.due() > self.context.clock.now() {
             return Ok(None);
         }
+
         // The entry is short-lived until the store learns of a new subscription, and the caller
         // may not wait soon. It may even have expired while subscribing failed. If this request
         // fails, the next wait repeats it.
@@ -157,6 +160,7 @@ impl QueueEntry {
             if let Some(guard) = self.step(wait).await? {
                 return Ok(guard);
             }
+
             // Keep polling during a slow subscription, or the entry would expire.
             let limit =
                 if wait.deadline.is_single_attempt() { Moment::NEVER } else { self.schedule.due() };
@@ -166,9 +170,11 @@ impl QueueEntry {
 
     /// Subscribes if the entry needs it. The subscription continues to open after `limit`.
     async fn subscribe(&mut self, wait: &WaitState<'_>, limit: Moment) {
-        if !std::mem::take(&mut self.should_subscribe) {
+        if !self.should_subscribe {
             return;
         }
+        self.should_subscribe = false;
+
         // Boxed, because most calls never subscribe, and this would double the size of their future.
         match Box::pin(self.context.clock.timeout_at(limit, wait.subscribe())).await {
             // Resend now, so that the store learns of the subscription.
@@ -187,28 +193,33 @@ impl QueueEntry {
         if self.claim.is_some() {
             return self.extend_claim(wait).await;
         }
-        if self.offer.take_if(|offer| offer.is_withdrawn()).is_some() {
+
+        if self.offer.as_ref().is_some_and(TokenOffer::is_withdrawn) {
+            self.offer = None;
             self.finish();
         }
         if let Some(guard) = self.read_mailbox(wait).await? {
             return Ok(Some(guard));
         }
-        wait.was_queued |= self.is_queued();
+
+        if self.is_queued() {
+            wait.contention.note_queued();
+        }
         wait.share_last_check(self.tried_at);
+
         let due = self.schedule.due().min(wait.next_check(self.tried_at));
         if due > self.context.clock.now() {
             if wait.is_over() {
                 return Err(wait.expired());
             }
             wait.check_can_wait()?;
-            let until = due.min(wait.deadline.end);
+            let until = wait.deadline.cap(due);
             rt::first(self.mailbox.notified(), self.context.clock.sleep_until(until)).await;
             return Ok(None);
         }
+
         self.schedule.resend_by(due);
-        // A single attempt may need a second request to register a new subscription.
-        let has_request_left = wait.deadline.is_single_attempt() && wait.requests < 2;
-        if wait.is_over() && self.last_request.is_some() && !has_request_left {
+        if wait.is_over() && self.last_request.is_some() && !wait.has_request_left() {
             return Err(wait.expired());
         }
         self.send(wait).await
@@ -217,27 +228,31 @@ impl QueueEntry {
     /// Handles pending wakeups, returning a guard if one is a usable hand-off.
     async fn read_mailbox(&mut self, wait: &mut WaitState<'_>) -> Result<Option<Guard>, Error> {
         let PendingWakeups { granted, retry, next, turns } = self.mailbox.take();
-        self.is_racing |= turns > 0;
+        if turns > 0 {
+            self.is_racing = true;
+        }
         if let Some(next) = next {
-            self.schedule.on_next(next, jitter);
+            self.schedule.on_next(next, rt::jitter);
         }
         // If a hand-off is unusable, a request returns the same grant.
         if retry || granted.is_some() {
             self.schedule.on_wakeup();
         }
+
         let Some((hand_off, notified_at)) = granted else { return Ok(None) };
-        let (Some((seen, sent)), Some(pending)) = (self.last_request, &mut self.pending) else {
-            return Ok(None);
-        };
+        let Some((seen, sent)) = self.last_request else { return Ok(None) };
+        let Some(pending) = &mut self.pending else { return Ok(None) };
         // Ignore a late hand-off for a retired token.
         if hand_off.token != pending.request().token {
             return Ok(None);
         }
+
         let drift = self.context.settings.drift;
         let Some(left) = hand_off.left(seen, sent, notified_at, drift) else { return Ok(None) };
         let Some(guard) = pending.handed(&hand_off, left, sent, notified_at)? else {
             return Ok(None);
         };
+
         self.finish();
         self.claim = Some(Claim::new(guard, hand_off.claim));
         self.extend_claim(wait).await
@@ -252,10 +267,14 @@ impl QueueEntry {
         let Err(mut error) = claim.extend(wait).await else {
             return Ok(self.claim.take().map(Claim::into_guard));
         };
+
         if error.retry() == RetryAdvice::Later {
-            let Err(last) = back_off(wait, error, tried_at).await else { return Ok(None) };
-            error = last;
+            match back_off(wait, error, tried_at).await {
+                Ok(()) => return Ok(None),
+                Err(last) => error = last,
+            }
         }
+
         self.claim = None;
         self.schedule.resend_now();
         // If the claim expired, queue again.
@@ -270,11 +289,13 @@ impl QueueEntry {
             1 => Duration::ZERO,
             _ => reservations::keep_for(context.round_trip.shortest().unwrap_or_default()),
         };
+
         // A latch or barrier hands nothing over, and a local follower inherits the entry.
-        let stays = wait.deadline.end == Moment::NEVER
+        let stays = !wait.deadline.has_limit()
             || self.outlives_waits
             || !plan.mode().kind().is_held()
-            || wait.tokens_wanted() > Some(0);
+            || wait.tokens_wanted().is_some_and(|tokens| tokens > 0);
+
         Waiter {
             place: self.schedule.place(),
             mode: plan.mode(),
@@ -286,8 +307,8 @@ impl QueueEntry {
             longest_interval: retake::interval(plan, Duration::MAX),
             round_trip,
             keep_for: keep_for.min(plan.ttl().as_duration() / 2),
-            start: wait.deadline.start,
-            end: if stays { Moment::NEVER } else { wait.deadline.end },
+            start: wait.deadline.start(),
+            end: if stays { Moment::NEVER } else { wait.deadline.end() },
         }
     }
 

@@ -6,11 +6,7 @@ use fencelock_core::{Backoff, Busy, Moment, RetryStrategy};
 use fencelock_store::rt;
 
 use super::{result::AttemptResult, wait_state::WaitState};
-use crate::{
-    engine::Context,
-    guard::Guard,
-    types::{Error, jitter},
-};
+use crate::{engine::Context, guard::Guard, types::Error};
 
 /// A way to repeat attempts on a busy lock.
 pub(super) trait Strategy {
@@ -47,7 +43,10 @@ pub(super) async fn lock(
     strategy: impl Strategy,
     retry: &RetryStrategy,
 ) -> Result<Guard, Error> {
-    repeat(wait, strategy, retry).await?.ok_or_else(|| wait.expired())
+    match repeat(wait, strategy, retry).await? {
+        Some(guard) => Ok(guard),
+        None => Err(wait.expired()),
+    }
 }
 
 /// Like [`lock`], but returns `None` if the lock is still busy when the retries or the wait end.
@@ -57,7 +56,7 @@ pub(super) async fn repeat(
     retry: &RetryStrategy,
 ) -> Result<Option<Guard>, Error> {
     let context = wait.context;
-    let mut pace = Pace::new(context, retry, wait.deadline.end);
+    let mut pace = Pace::new(context, retry, wait.deadline.end());
     loop {
         let tried_at = context.clock.now();
         wait.trace.count_request();
@@ -70,6 +69,7 @@ pub(super) async fn repeat(
                 continue;
             }
         };
+
         wait.busy(&busy);
         match strategy.pause(wait, &busy, is_queued, &mut pace).await? {
             Next::Attempt => {}
@@ -95,22 +95,34 @@ impl<'a> Pace<'a> {
 
     /// Sleeps until the next attempt. Returns `false` if the wait has ended.
     pub(super) async fn sleep(&mut self, busy: &Busy) -> bool {
-        let Some(pause) = self.backoff.next_delay(rt::chance()) else { return false };
-        let spread = busy.is_split.then(|| jitter(ballot_window(self.context, self.splits)));
-        self.splits = if busy.is_split { self.splits.saturating_add(1) } else { 0 };
-        let pause = pause
-            .max(spread.unwrap_or_default())
-            .min(after_lease(busy))
-            .max(RetryStrategy::MIN_DELAY);
+        let Some(pause) = self.next_pause(busy) else { return false };
+
         let clock = &self.context.clock;
-        clock.sleep_until(clock.now().saturating_add(pause).min(self.end)).await;
+        let until = clock.now().saturating_add(pause);
+        clock.sleep_until(until.min(self.end)).await;
         clock.now() < self.end
+    }
+
+    /// Returns the pause after a busy reply, or `None` if the retries have ended.
+    fn next_pause(&mut self, busy: &Busy) -> Option<Duration> {
+        let mut pause = self.backoff.next_delay(rt::chance())?;
+
+        if busy.is_split {
+            let spread = rt::jitter(ballot_window(self.context, self.splits));
+            pause = pause.max(spread);
+            self.splits = self.splits.saturating_add(1);
+        } else {
+            self.splits = 0;
+        }
+
+        pause = pause.min(after_lease(busy));
+        Some(pause.max(RetryStrategy::MIN_DELAY))
     }
 }
 
 /// Returns a pause that ends just after the blocking lease.
 pub(super) fn after_lease(busy: &Busy) -> Duration {
-    let after = ONE_TICK + jitter(AFTER_LEASE_END);
+    let after = ONE_TICK + rt::jitter(AFTER_LEASE_END);
     busy.holder.remaining.map_or(Duration::MAX, |left| left.saturating_add(after))
 }
 
@@ -128,8 +140,12 @@ pub(super) async fn back_off(
     error: Error,
     tried_at: Moment,
 ) -> Result<(), Error> {
-    let ((error, limit), clock) = (wait.failed(error, tried_at)?, &wait.context.clock);
-    clock.sleep_until(wait.failures.retry_at(clock.now(), limit).unwrap_or(limit)).await;
+    let (error, limit) = wait.failed(error, tried_at)?;
+
+    let clock = &wait.context.clock;
+    let pause_end = wait.failures.next_pause_end(clock.now(), limit);
+    clock.sleep_until(pause_end).await;
+
     if clock.now() < limit { Ok(()) } else { Err(error) }
 }
 

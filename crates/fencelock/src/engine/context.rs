@@ -5,7 +5,7 @@ use std::{
     future::Future,
     panic::{self, AssertUnwindSafe},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError, Weak,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -17,7 +17,8 @@ use fencelock_core::{
 };
 use fencelock_store::{
     Capabilities, Clock, Failovers, Reply, RoundTrip, Store, StoreError, StoreErrorKind,
-    StoreResult, rt,
+    StoreResult,
+    rt::{self, IgnorePoison},
 };
 
 use super::{
@@ -34,7 +35,10 @@ use super::{
 use crate::{
     lease::LeaseCell,
     telemetry::Meter,
-    types::{Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, metadata, process},
+    types::{
+        Contact, Error, ErrorKind, MAX_STRETCH, RequestTimeouts, StoreHistory, TimeoutSettings,
+        metadata, process,
+    },
 };
 
 /// The settings of a client.
@@ -128,10 +132,13 @@ pub(crate) struct Response<A> {
 impl Context {
     pub(crate) fn new(store: Arc<dyn Store>, settings: Settings, identity: Option<&str>) -> Self {
         let display = store.to_string();
-        // Memory stores all have the same display name, so use the pointer.
-        let address = || format!("{:p}", Arc::as_ptr(&store).cast::<()>());
-        let identity = identity.map_or_else(address, str::to_owned);
+        let identity = match identity {
+            Some(identity) => identity.to_owned(),
+            // Memory stores all have the same display name, so use the pointer.
+            None => format!("{:p}", Arc::as_ptr(&store).cast::<()>()),
+        };
         let process = rt::process_id();
+
         Self {
             clock: store.clock(),
             failovers: store.failovers(),
@@ -188,36 +195,37 @@ impl Context {
         // A longer time shows a stall or a paused process rather than a slow store.
         let took = received.saturating_since(sent).min(self.settings.request_timeout * MAX_STRETCH);
         match &result {
-            Err(error) if error.is_pending() => {
-                self.last_pending.store(received.as_nanos(), Ordering::Relaxed);
-            }
-            Err(_) if took >= self.settings.request_timeout => self.round_trip.timed_out(took),
-            _ => {}
-        }
-        match &result {
             Ok(reply) => {
                 self.note_reached();
                 self.round_trip.measured(sent, took);
                 // Clocks of several servers differ without any of them having stepped.
-                if let Some(at) = reply.at.filter(|_| self.capabilities.one_clock) {
+                if self.capabilities.one_clock
+                    && let Some(at) = reply.at
+                {
                     self.learn_offset(at, sent, received);
                 }
             }
-            Err(error) if error.kind() == StoreErrorKind::Denied || error.is_partial() => {
-                self.note_reached();
-            }
-            Err(error)
-                if error.is_reachable()
-                    || matches!(
-                        error.kind(),
-                        StoreErrorKind::Full | StoreErrorKind::NotAcknowledged
-                    ) =>
-            {
-                self.answered.store(true, Ordering::Relaxed);
-            }
-            Err(_) => {}
+            Err(error) => self.note_failure(error, took, received),
         }
+
         Response { sent, received, result }
+    }
+
+    /// Records what a failed request shows about the store's speed, and whether it can be reached.
+    fn note_failure(&self, error: &StoreError, took: Duration, received: Moment) {
+        if error.is_pending() {
+            self.last_pending.store(received.as_nanos(), Ordering::Relaxed);
+        } else if took >= self.settings.request_timeout {
+            self.round_trip.timed_out(took);
+        }
+
+        let is_rejected =
+            matches!(error.kind(), StoreErrorKind::Full | StoreErrorKind::NotAcknowledged);
+        if error.kind() == StoreErrorKind::Denied || error.is_partial() {
+            self.note_reached();
+        } else if error.is_reachable() || is_rejected {
+            self.answered.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns when a first DNS lookup or credentials fetch was last seen running.
@@ -227,11 +235,11 @@ impl Context {
 
     /// Sends a single renewal. A missing result counts as [`Renewed::Unknown`].
     pub(crate) async fn renew(&self, request: &RenewRequest, by: Moment) -> Response<Renewed> {
-        let first = |all: Vec<Renewed>| all.into_iter().next().unwrap_or(Renewed::Unknown);
-        self.call(async {
-            Ok(self.store.renew(std::slice::from_ref(request), by).await?.map(first))
-        })
-        .await
+        let renewal = async {
+            let reply = self.store.renew(std::slice::from_ref(request), by).await?;
+            Ok(reply.map(|answers| answers.into_iter().next().unwrap_or(Renewed::Unknown)))
+        };
+        self.call(renewal).await
     }
 
     /// Sends a renewal for `cell`, limited by its deadline. Returns `None` if the lease has ended.
@@ -241,7 +249,11 @@ impl Context {
         request: &RenewRequest,
     ) -> Option<Response<Renewed>> {
         let by = self.timeouts().for_lease(cell.deadline());
-        if cell.renewal_sent(request.ttl, by) { Some(self.renew(request, by).await) } else { None }
+        let is_live = cell.renewal_sent(request.ttl, by);
+        if !is_live {
+            return None;
+        }
+        Some(self.renew(request, by).await)
     }
 
     fn note_reached(&self) {
@@ -257,31 +269,37 @@ impl Context {
         if sent.as_nanos() < self.step_seen.load(Ordering::SeqCst) {
             return;
         }
-        let mut offset = self.offset.lock().unwrap_or_else(PoisonError::into_inner);
-        let step = offset.handle_reply(at, sent, received);
-        drop(offset);
-        if let Some(step) = step {
-            self.meter.clock_stepped(step);
-        }
+
+        let step = self.offset.lock().ignore_poison().handle_reply(at, sent, received);
+        let Some(step) = step else { return };
+
+        self.meter.clock_stepped(step);
         match step {
-            Some(ClockStep::Forward(by)) => {
+            ClockStep::Forward(by) => {
                 tracing::warn!(store = %self.display, ?by, "the store's clock stepped forward");
-                // Publish the step first, so that a new lease is either listed below or catches up.
-                let micros = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
-                self.stepped.fetch_add(micros, Ordering::SeqCst);
-                self.step_seen.fetch_max(sent.as_nanos(), Ordering::SeqCst);
-                for cell in self.keeper.leases() {
-                    if cell.clock_stepped(by, sent) {
-                        self.lose(&cell, LossReason::ClockStep);
-                    }
-                }
-                self.keeper.reschedule_all();
+                self.shorten_leases(by, sent);
             }
-            Some(ClockStep::Back(by)) => {
+            ClockStep::Back(by) => {
                 tracing::warn!(store = %self.display, ?by, "the store's clock stepped back");
             }
             _ => {}
         }
+    }
+
+    /// Applies a forward step of the store's clock, which the request sent at `sent` revealed.
+    fn shorten_leases(&self, by: Duration, sent: Moment) {
+        // Publish the step first, so that a new lease is either listed below or catches up.
+        let micros = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
+        self.stepped.fetch_add(micros, Ordering::SeqCst);
+        self.step_seen.fetch_max(sent.as_nanos(), Ordering::SeqCst);
+
+        for cell in self.keeper.leases() {
+            let has_ended = cell.clock_stepped(by, sent);
+            if has_ended {
+                self.lose(&cell, LossReason::ClockStep);
+            }
+        }
+        self.keeper.reschedule_all();
     }
 
     /// Applies known clock steps to a newly registered lease, whose grant may predate them.
@@ -290,9 +308,11 @@ impl Context {
         if seen == 0 {
             return;
         }
+
         let by = Duration::from_micros(self.stepped.load(Ordering::SeqCst));
         let end = cell.deadline();
-        if cell.clock_stepped(by, Moment::from_nanos(seen)) {
+        let has_ended = cell.clock_stepped(by, Moment::from_nanos(seen));
+        if has_ended {
             self.lose(cell, LossReason::ClockStep);
         } else if cell.deadline() < end {
             self.keeper.reschedule(cell);
@@ -302,7 +322,7 @@ impl Context {
     /// Converts `by` to the store time after which a request must be refused. Returns `None` while
     /// the offset is unknown.
     pub(crate) fn store_deadline(&self, by: Moment) -> Option<StoreTime> {
-        let offset = self.offset.lock().unwrap_or_else(PoisonError::into_inner);
+        let offset = self.offset.lock().ignore_poison();
         // The offset may be wrong by up to the step threshold.
         offset.latest_at(by.saturating_add(StoreOffset::STEP))
     }
@@ -314,17 +334,29 @@ impl Context {
 
     /// Works like [`Context::timeouts`], reusing the caller's clock reading.
     pub(crate) fn timeouts_at(&self, now: Moment) -> RequestTimeouts {
-        let Settings { request_timeout, connect_timeout, discovery, .. } = self.settings;
-        let mut timeouts = RequestTimeouts::new(now, request_timeout, &self.round_trip);
-        (timeouts.connect_timeout, timeouts.discovery) = (connect_timeout, discovery);
-        timeouts.acknowledgement = self.capabilities.acknowledgement;
-        timeouts.shortest_grant = self.grant_time.shortest();
-        if !self.was_reached() {
-            let is_answered = self.answered.load(Ordering::Relaxed);
-            timeouts.contact = if is_answered { Contact::Answered } else { Contact::None };
-            timeouts.last_pending = self.last_pending();
+        let settings = TimeoutSettings {
+            request_timeout: self.settings.request_timeout,
+            connect_timeout: self.settings.connect_timeout,
+            discovery: self.settings.discovery,
+            acknowledgement: self.capabilities.acknowledgement,
+        };
+        let store = StoreHistory {
+            contact: self.contact(),
+            last_pending: self.last_pending(),
+            round_trip: &self.round_trip,
+            shortest_grant: self.grant_time.shortest(),
+        };
+        RequestTimeouts::new(now, settings, store)
+    }
+
+    fn contact(&self) -> Contact {
+        if self.was_reached() {
+            Contact::Reached
+        } else if self.answered.load(Ordering::Relaxed) {
+            Contact::Answered
+        } else {
+            Contact::None
         }
-        timeouts
     }
 
     pub(crate) fn schedule(&self) -> RenewalSchedule {
@@ -349,8 +381,10 @@ impl Context {
 
     /// Returns the default binding, which is this process.
     pub(crate) fn own_binding(&self) -> Binding {
-        let this_process = self.this_process.get_or_init(process::this_process);
-        this_process.map_or(Binding::Unbound, |process| Binding::Processes(vec![process]))
+        match self.this_process.get_or_init(process::this_process) {
+            Some(process) => Binding::Processes(vec![*process]),
+            None => Binding::Unbound,
+        }
     }
 
     /// Marks the client as closed. Returns `false` if it already was.
@@ -369,15 +403,21 @@ impl Context {
     /// Fails if the client is closed or forked. Every operation starts with this, so it also calls
     /// [`Context::follow_runtime`].
     pub(crate) fn check_open(&self) -> Result<(), Error> {
-        let what = if self.is_forked() {
-            "the client belongs to the parent of this forked process; create a new client"
-        } else if self.is_closed() {
-            "the client was closed; create a new client"
-        } else {
-            self.follow_runtime();
-            return Ok(());
-        };
-        Err(Error::new(ErrorKind::Closed, what).with_store(&self.display))
+        if self.is_forked() {
+            let what =
+                "the client belongs to the parent of this forked process; create a new client";
+            return Err(self.closed_error(what));
+        }
+        if self.is_closed() {
+            return Err(self.closed_error("the client was closed; create a new client"));
+        }
+
+        self.follow_runtime();
+        Ok(())
+    }
+
+    fn closed_error(&self, what: &str) -> Error {
+        Error::new(ErrorKind::Closed, what).with_store(&self.display)
     }
 
     /// Fails if a call that must wait for `names` has no runtime to wait on. A manual clock needs
@@ -386,17 +426,15 @@ impl Context {
         if matches!(self.clock, Clock::Manual(_)) || rt::has_timers() {
             return Ok(());
         }
-        let (what, hint) = match rt::runtime_id() {
-            Some(_) => (
-                "cannot wait on a tokio runtime without timers",
-                "build the runtime with `enable_all`",
-            ),
-            None => (
-                "cannot wait outside a tokio runtime",
-                "call this inside a runtime, or use `fencelock::blocking`",
-            ),
+
+        let error = if rt::runtime_id().is_some() {
+            Error::config("cannot wait on a tokio runtime without timers")
+                .with_hint("build the runtime with `enable_all`")
+        } else {
+            Error::config("cannot wait outside a tokio runtime")
+                .with_hint("call this inside a runtime, or use `fencelock::blocking`")
         };
-        Err(Error::config(what).with_hint(hint).with_lock(names, &self.display))
+        Err(error.with_lock(names, &self.display))
     }
 
     /// Returns the clock if a test may pause it.
@@ -409,7 +447,9 @@ impl Context {
 
     /// Makes such a clock and the keeper follow the caller's runtime.
     pub(crate) fn follow_runtime(&self) {
-        if let Some(clock) = self.tokio_clock().filter(|_| !self.is_forked()) {
+        if let Some(clock) = self.tokio_clock()
+            && !self.is_forked()
+        {
             clock.follow_current_runtime();
             self.keeper.ensure_task(clock);
         }
@@ -441,25 +481,15 @@ impl Context {
         if !cell.lose(reason) {
             return;
         }
+
         // An expiry may have a more specific reason.
         let reason = cell.loss();
-        // A single name that the store reports as gone needs no release. Part of a set may still be
-        // held.
-        let gone = matches!(
-            reason,
-            LossReason::Disappeared
-                | LossReason::ExpiredAtStore
-                | LossReason::Released
-                | LossReason::Taken
-                | LossReason::Foreign
-        );
-        // A latch step is never undone, because waiters may have proceeded.
-        let stays = matches!(cell.info.mode, Mode::CountDown { .. });
-        if !stays && (!gone || cell.info.names.len() > 1) {
+        if needs_release(cell, reason) {
             self.keeper.release_lost(cell);
         }
         self.keeper.remove(cell);
         self.report_loss(cell, reason);
+
         // Advance the local queue, although the guard may live on. This runs user wakers, which may
         // panic.
         let turn = AssertUnwindSafe(cell.end_turn());
@@ -473,6 +503,7 @@ impl Context {
         if reason == LossReason::Closed {
             return;
         }
+
         // A subscriber is the user's code: its panic must not stop the renewal of other leases.
         let report = AssertUnwindSafe(|| {
             tracing::warn!(
@@ -505,6 +536,25 @@ impl Host for Context {
     }
 }
 
+/// Returns `true` if the store may still have some of a lost lease, and should give it up.
+fn needs_release(cell: &LeaseCell, reason: LossReason) -> bool {
+    // A latch step is never undone, because waiters may have proceeded.
+    if matches!(cell.info.mode, Mode::CountDown { .. }) {
+        return false;
+    }
+
+    // A single name that the store reports as gone needs no release. Part of a set may still be held.
+    let is_gone = matches!(
+        reason,
+        LossReason::Disappeared
+            | LossReason::ExpiredAtStore
+            | LossReason::Released
+            | LossReason::Taken
+            | LossReason::Foreign
+    );
+    !is_gone || cell.info.names.len() > 1
+}
+
 /// Converts the store's reason into the holder's.
 pub(crate) fn loss_reason(why: &NotHeld) -> LossReason {
     match why {
@@ -531,6 +581,7 @@ impl fmt::Debug for Context {
 /// Checks a ttl against its own limits and the drift.
 pub(crate) fn checked_ttl(context: &Context, span: Duration) -> Result<Ttl, Error> {
     let ttl = Ttl::new(span).map_err(|error| Error::config(error.to_string()))?;
+
     let validity = context.settings.drift.validity(ttl.as_duration());
     if validity <= min_validity(ttl) {
         let what = format!(

@@ -5,6 +5,7 @@ use std::fmt;
 use super::Mutex;
 use crate::{
     acquire::{AcquireTrace, Plan, QueueEntry, WaitState},
+    engine::Context,
     guard::{Guard, scope},
     types::{Error, ErrorKind, Position},
 };
@@ -38,26 +39,20 @@ impl<G> Queued<G> {
         mutex: &Mutex,
         wrap: impl Fn(Guard) -> G + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let (context, plan) = (mutex.context(), mutex.plan()?);
+        let context = mutex.context();
+        let plan = mutex.plan()?;
         scope::check_waiting(context, plan.names(), plan.mode())?;
-        if !context.store.capabilities().queue {
-            let what = "this store or dialect has no wait queue";
-            return Err(
-                Error::new(ErrorKind::Unsupported, what).with_lock(plan.names(), &context.display)
-            );
-        }
-        if plan.chosen_token().is_some() {
-            let what = "`enqueue` does not support a chosen token; use `lock`";
-            return Err(
-                Error::new(ErrorKind::Unsupported, what).with_lock(plan.names(), &context.display)
-            );
-        }
+        check_can_enqueue(context, &plan)
+            .map_err(|error| error.with_lock(plan.names(), &context.display))?;
+
         let mut trace = AcquireTrace::begin(context, &plan, mutex.options.class);
         let span = trace.span();
         let mut entry = QueueEntry::new(context, &plan);
         let mut wait = WaitState::new(context, &mutex.options, &plan, &mut trace);
-        let granted = span.within(entry.take(&mut wait)).await;
-        let granted = match granted.transpose() {
+        let result = span.within(entry.take(&mut wait)).await;
+        drop(wait);
+
+        let granted = match result.transpose() {
             // The request is queued.
             None => None,
             Some(result) => {
@@ -65,8 +60,7 @@ impl<G> Queued<G> {
                 Some(trace.waited(result)?)
             }
         };
-        let (mutex, wrap) = (mutex.clone(), Box::new(wrap));
-        Ok(Self { mutex, plan, entry, granted, wrap, trace })
+        Ok(Self { mutex: mutex.clone(), plan, entry, granted, wrap: Box::new(wrap), trace })
     }
 
     /// Waits until the lock is granted. The wait limit applies to each call separately. With a
@@ -87,9 +81,13 @@ impl<G> Queued<G> {
             guard.check_live()?;
             return Ok((self.wrap)(guard));
         }
-        let (span, mutex) = (self.trace.span(), &self.mutex);
+
+        let span = self.trace.span();
+        let mutex = &self.mutex;
         let mut wait = WaitState::new(mutex.context(), &mutex.options, &self.plan, &mut self.trace);
         let guard = span.within(self.entry.granted(&mut wait)).await?;
+        drop(wait);
+
         // An expired wait keeps its entry, so only a grant ends the trace.
         let granted = self.plan.accept(guard);
         self.trace.waited(granted).map(&self.wrap)
@@ -100,6 +98,17 @@ impl<G> Queued<G> {
     pub fn position(&self) -> Option<Position> {
         self.entry.position()
     }
+}
+
+fn check_can_enqueue(context: &Context, plan: &Plan) -> Result<(), Error> {
+    if !context.store.capabilities().queue {
+        return Err(Error::new(ErrorKind::Unsupported, "this store or dialect has no wait queue"));
+    }
+    if plan.chosen_token().is_some() {
+        let what = "`enqueue` does not support a chosen token; use `lock`";
+        return Err(Error::new(ErrorKind::Unsupported, what));
+    }
+    Ok(())
 }
 
 impl<G> fmt::Debug for Queued<G> {

@@ -28,7 +28,7 @@ pub(crate) use self::{
     error::rounded,
     holder::hash,
     options::Order,
-    pause::{Failures, jitter},
-    request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts},
+    pause::Failures,
+    request_timeouts::{Contact, MAX_STRETCH, RequestTimeouts, StoreHistory, TimeoutSettings},
     wait_expired::Obstacle,
 };

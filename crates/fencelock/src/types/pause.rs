@@ -18,21 +18,19 @@ impl Failures {
     fn next_pause(&mut self) -> Duration {
         self.0 = self.0.saturating_add(1);
         let pause = FIRST.saturating_mul(self.0.saturating_pow(2)).min(LONGEST);
-        pause / 2 + jitter(pause / 2)
+        pause / 2 + rt::jitter(pause / 2)
     }
 
     /// Counts a failure, and returns when to repeat the request, or `None` if `limit` is too near.
     /// The last pauses are shorter, so that a store which recovers in time is still reached.
     pub(crate) fn retry_at(&mut self, now: Moment, limit: Moment) -> Option<Moment> {
-        let half = limit.saturating_since(now) / 2;
-        let at = now.saturating_add(self.next_pause().min(half.max(FIRST * 8)));
-        (at < limit).then_some(at)
-    }
-}
+        let time_left = limit.saturating_since(now);
+        let longest = (time_left / 2).max(FIRST * 8);
+        let pause = self.next_pause().min(longest);
 
-/// Returns a random part of `span`.
-pub(crate) fn jitter(span: Duration) -> Duration {
-    span.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX))
+        let at = now.saturating_add(pause);
+        if at < limit { Some(at) } else { None }
+    }
 }
 
 #[cfg(test)]

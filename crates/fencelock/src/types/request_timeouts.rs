@@ -22,42 +22,54 @@ pub(crate) enum Contact {
     Reached,
 }
 
-/// The time limits of requests that start at `now`. Each is capped at the caller's `limit`.
+/// The configured times from which a client's limits follow.
 #[derive(Clone, Copy)]
-pub(crate) struct RequestTimeouts {
-    pub(crate) now: Moment,
-    pub(crate) contact: Contact,
-    /// When a first DNS lookup or credentials fetch was last seen running.
-    pub(crate) last_pending: Moment,
+pub(crate) struct TimeoutSettings {
+    pub(crate) request_timeout: Duration,
     pub(crate) connect_timeout: Duration,
     /// The extra time for requests until the store is reached, to discover its primary.
     pub(crate) discovery: Duration,
-    /// The shortest recent round trip, once there has been a reply.
-    pub(crate) shortest: Option<Duration>,
-    /// The shortest recent time for a grant, or zero if it is unknown.
-    pub(crate) shortest_grant: Duration,
     /// The time that the store is configured to take for a grant, unlike for other replies.
     pub(crate) acknowledgement: Duration,
+}
+
+/// What a client has learned about its store from earlier requests.
+#[derive(Clone, Copy)]
+pub(crate) struct StoreHistory<'a> {
+    pub(crate) contact: Contact,
+    /// When a first DNS lookup or credentials fetch was last seen running.
+    pub(crate) last_pending: Moment,
+    pub(crate) round_trip: &'a RoundTrip,
+    /// The shortest recent time for a grant, or zero if it is unknown.
+    pub(crate) shortest_grant: Duration,
+}
+
+/// The time limits of requests that start at `now`. Each is capped at the caller's `limit`.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestTimeouts {
+    now: Moment,
+    settings: TimeoutSettings,
+    contact: Contact,
+    last_pending: Moment,
+    /// The shortest recent round trip, once there has been a reply.
+    shortest: Option<Duration>,
+    shortest_grant: Duration,
     typical: Duration,
-    configured: Duration,
+    /// The request timeout, lengthened after a timeout or a late reply.
     stretched: Duration,
 }
 
 impl RequestTimeouts {
-    /// Returns the limits for a store that has been reached.
-    pub(crate) fn new(now: Moment, configured: Duration, round_trip: &RoundTrip) -> Self {
+    pub(crate) fn new(now: Moment, settings: TimeoutSettings, store: StoreHistory<'_>) -> Self {
         Self {
             now,
-            contact: Contact::Reached,
-            last_pending: Moment::START,
-            connect_timeout: Duration::ZERO,
-            discovery: Duration::ZERO,
-            shortest: round_trip.shortest(),
-            shortest_grant: Duration::ZERO,
-            acknowledgement: Duration::ZERO,
-            typical: round_trip.typical(),
-            configured,
-            stretched: round_trip.timeout(configured, MAX_STRETCH),
+            settings,
+            contact: store.contact,
+            last_pending: store.last_pending,
+            shortest: store.round_trip.shortest(),
+            shortest_grant: store.shortest_grant,
+            typical: store.round_trip.typical(),
+            stretched: store.round_trip.timeout(settings.request_timeout, MAX_STRETCH),
         }
     }
 
@@ -65,24 +77,60 @@ impl RequestTimeouts {
         self.now
     }
 
+    pub(crate) const fn contact(&self) -> Contact {
+        self.contact
+    }
+
+    pub(crate) const fn connect_timeout(&self) -> Duration {
+        self.settings.connect_timeout
+    }
+
+    /// Returns `true` once a reply has shown how long a round trip takes.
+    pub(crate) const fn knows_round_trip(&self) -> bool {
+        self.shortest.is_some()
+    }
+
+    /// Returns when some server must have answered a call that has been trying `since`.
+    pub(crate) fn answer_by(&self, since: Moment) -> Moment {
+        // The first DNS lookup has its own limit.
+        let since = since.max(self.last_pending);
+        since.saturating_add(self.settings.connect_timeout)
+    }
+
+    /// Returns when such a call must have reached a server that can grant locks.
+    pub(crate) fn reach_by(&self, since: Moment) -> Moment {
+        self.answer_by(since).saturating_add(self.settings.discovery)
+    }
+
     /// Returns the deadline of a request that is sent once.
     pub(crate) fn single(&self, limit: Moment) -> Moment {
-        let timeout = self.expected_reply().clamp(self.configured, self.configured * MAX_STRETCH);
-        let discovery = (self.contact != Contact::Reached).then_some(self.discovery);
-        self.now.saturating_add(timeout).saturating_add(discovery.unwrap_or_default()).min(limit)
+        let timeout = self.expected_reply().clamp(self.settings.request_timeout, self.longest());
+
+        let mut deadline = self.now.saturating_add(timeout);
+        if self.contact != Contact::Reached {
+            deadline = deadline.saturating_add(self.settings.discovery);
+        }
+        deadline.min(limit)
     }
 
     /// Returns the deadline of a request that would be repeated. It gets more time after a timeout
     /// or a late reply.
     pub(crate) fn repeatable(&self, limit: Moment) -> Moment {
-        self.single(limit).max(self.now.saturating_add(self.stretched).min(limit))
+        let stretched = self.now.saturating_add(self.stretched).min(limit);
+        self.single(limit).max(stretched)
     }
 
     /// Returns the deadline of a holder's request about a lease that ends at `end`. Even the first
     /// slow reply counts, as long as half of the lease remains for another attempt.
     pub(crate) fn for_lease(&self, end: Moment) -> Moment {
-        let timeout = (end.saturating_since(self.now) / 2).min(self.configured * MAX_STRETCH);
-        self.repeatable(end).max(self.now.saturating_add(timeout))
+        let lease_left = end.saturating_since(self.now);
+        let timeout = (lease_left / 2).min(self.longest());
+        let deadline = self.now.saturating_add(timeout);
+        self.repeatable(end).max(deadline)
+    }
+
+    fn longest(&self) -> Duration {
+        self.settings.request_timeout * MAX_STRETCH
     }
 
     /// Returns how long the store may take to reply before that is unusual.
@@ -93,24 +141,25 @@ impl RequestTimeouts {
     /// Returns the time for one real attempt, which is also how far a wait may exceed its limit.
     pub(crate) fn overrun(&self) -> Duration {
         // A measured grant includes its acknowledgement, which is allowed for only once.
-        let grant = self.shortest_grant.saturating_sub(self.acknowledgement);
+        let grant = self.shortest_grant.saturating_sub(self.settings.acknowledgement);
         let round_trip = self.shortest.unwrap_or_default().max(grant);
 
         let round_trips = round_trip.saturating_mul(4);
-        MIN_OVERRUN.max(round_trips.saturating_add(self.acknowledgement))
+        MIN_OVERRUN.max(round_trips.saturating_add(self.settings.acknowledgement))
     }
 
     /// Returns the time for a grant that would double [`overrun`](Self::overrun).
     pub(crate) fn grant_that_doubles_overrun(&self) -> Duration {
         let doubled = self.overrun().saturating_mul(2);
-        let round_trip = doubled.saturating_sub(self.acknowledgement) / 4;
-        round_trip.saturating_add(self.acknowledgement)
+        let round_trip = doubled.saturating_sub(self.settings.acknowledgement) / 4;
+        round_trip.saturating_add(self.settings.acknowledgement)
     }
 
     /// Returns how long ago `due` was, if the caller has run too late for a timer set to that time.
     /// Its runtime was then blocked, or the process paused.
     pub(crate) fn overdue(&self, due: Moment) -> Option<Duration> {
-        Some(self.now.saturating_since(due)).filter(|late| *late > SCHEDULING_DELAY)
+        let late = self.now.saturating_since(due);
+        if late > SCHEDULING_DELAY { Some(late) } else { None }
     }
 }
 
@@ -133,9 +182,20 @@ mod tests {
         ] {
             let (round_trip, limit) = (RoundTrip::default(), at(limit));
             replies.iter().for_each(|took| round_trip.measured(at(0), ms(*took)));
-            let mut it = RequestTimeouts::new(at(0), ms(1_000), &round_trip);
-            it.discovery = ms(700);
-            it.contact = if replies.is_empty() { Contact::None } else { Contact::Reached };
+            let settings = TimeoutSettings {
+                request_timeout: ms(1_000),
+                connect_timeout: Duration::ZERO,
+                discovery: ms(700),
+                acknowledgement: Duration::ZERO,
+            };
+            let store = StoreHistory {
+                contact: if replies.is_empty() { Contact::None } else { Contact::Reached },
+                last_pending: Moment::START,
+                round_trip: &round_trip,
+                shortest_grant: Duration::ZERO,
+            };
+
+            let it = RequestTimeouts::new(at(0), settings, store);
             let overrun = at(0).saturating_add(it.overrun());
             let found = [it.single(limit), it.repeatable(limit), it.for_lease(limit), overrun];
             assert_eq!(found, expected.map(at), "{replies:?}");

@@ -3,17 +3,17 @@
 //! The attempt owns its request, so the request outlives a cancelled wait. Whoever continues the
 //! attempt gets the reply, even if each caller gives up in less than a round trip.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fencelock_core::{Acquired, Mode, Moment, Refusal};
-use fencelock_store::{BoxFuture, Outcome, StoreError, rt};
+use fencelock_store::{
+    BoxFuture, Outcome, StoreError,
+    rt::{self, IgnorePoison},
+};
 
 use super::PendingAcquire;
 use crate::{
-    acquire::{
-        result::AttemptResult,
-        wait_state::{Followers, WaitState},
-    },
+    acquire::{result::AttemptResult, wait_state::WaitState},
     engine::{Outstanding, Response, Traffic, WindowSlot, closed},
     types::Error,
 };
@@ -25,6 +25,20 @@ pub(super) struct Sending {
     sent: Moment,
     by: Moment,
     runtime: Option<rt::RuntimeId>,
+}
+
+impl Sending {
+    /// Returns `true` if the request runs on this runtime, and will end in time for `wait`.
+    fn suits(&self, wait: &mut WaitState<'_>) -> bool {
+        let now = wait.context.clock.now();
+        // Its connection and timer belong to its runtime, which may be blocked.
+        if self.runtime != rt::runtime_id() || now >= self.by {
+            return false;
+        }
+
+        let own_deadline = wait.begin_request(now);
+        self.by <= own_deadline
+    }
 }
 
 /// Handles the cancellation of a call that waits for room or for a reply, unless it is disarmed.
@@ -41,9 +55,16 @@ impl Cancellation<'_, '_> {
 
 impl Drop for Cancellation<'_, '_> {
     fn drop(&mut self) {
-        self.outstanding.inspect(|request| request.set_awaited(false));
+        if let Some(request) = self.outstanding {
+            request.set_awaited(false);
+        }
+
         // Otherwise a few slots could forever go to calls with less than a round trip left.
-        self.wait.followers().filter(|_| !self.wait.was_refused).for_each(Followers::add_slot);
+        if !self.wait.contention.was_refused() {
+            for followers in self.wait.followers() {
+                followers.add_slot();
+            }
+        }
     }
 }
 
@@ -62,14 +83,16 @@ impl PendingAcquire {
 
     /// Returns `true` if a request is in flight that `wait` can take over. Otherwise abandons it.
     pub(crate) fn can_resume(&mut self, wait: &mut WaitState<'_>) -> bool {
-        self.sending.take_if(|sending| {
-            let now = self.context.clock.now();
-            // Its connection and timer belong to its runtime, which may be blocked.
-            sending.runtime != rt::runtime_id()
-                || !(now < sending.by && sending.by <= wait.begin_request(now))
-        });
-        self.outstanding.iter().filter(|_| self.is_sending()).for_each(|it| it.set_awaited(true));
-        self.is_sending()
+        let Some(sending) = &self.sending else { return false };
+        if !sending.suits(wait) {
+            self.sending = None;
+            return false;
+        }
+
+        if let Some(request) = &self.outstanding {
+            request.set_awaited(true);
+        }
+        true
     }
 
     /// Waits for room in the client's window, unless this request has a slot that it has not used.
@@ -81,30 +104,37 @@ impl PendingAcquire {
         if self.is_admitted {
             return Ok(());
         }
+
         self.slot = None;
         let is_follow_up = self.queued || self.is_uncertain();
-        let traffic = match is_follow_up || self.is_from_a_holder() {
-            true if is_heartbeat => Traffic::Heartbeat,
-            true => Traffic::Urgent,
-            false => Traffic::Acquire,
+        let traffic = if !is_follow_up && !self.is_from_a_holder() {
+            Traffic::Acquire
+        } else if is_heartbeat {
+            Traffic::Heartbeat
+        } else {
+            Traffic::Urgent
         };
-        let (context, names, limit) = (&self.context, &self.request.names, wait.send_by());
+
+        let limit = wait.send_by();
         let cancellation = Cancellation { wait, outstanding: None };
         if !is_follow_up {
             self.follow_own_releases(wait, limit()).await;
         }
-        let slot = WindowSlot::acquire(context, names, traffic, limit).await;
+        let slot = WindowSlot::acquire(&self.context, &self.request.names, traffic, limit).await;
         cancellation.disarm();
-        (self.slot, self.is_admitted) = (Some(slot?), true);
+
+        self.slot = Some(slot?);
+        self.is_admitted = true;
         Ok(())
     }
 
     /// Waits until this client has attempted its pending releases of the same names.
     async fn follow_own_releases(&self, wait: &WaitState<'_>, limit: Moment) {
-        let (context, request) = (&self.context, &self.request);
-        let (is_read, is_ordered) = (request.mode == Mode::Shared, || wait.is_ordered());
+        let context = &self.context;
         let releases = &context.keeper.pending_releases;
-        if let Some(turn) = releases.follow(&request.names, is_read, is_ordered) {
+        let is_read = self.request.mode == Mode::Shared;
+
+        if let Some(turn) = releases.follow(&self.request.names, is_read, || wait.is_ordered()) {
             let now = context.clock.now();
             let longest = context.timeouts_at(now).repeatable(limit).saturating_since(now);
             Box::pin(context.clock.timeout(longest, turn)).await;
@@ -115,19 +145,24 @@ impl PendingAcquire {
     async fn start(&mut self, wait: &mut WaitState<'_>) -> Result<(), StoreError> {
         self.admit(wait, false).await?;
         self.is_admitted = false;
-        let (context, sent) = (Arc::clone(&self.context), self.context.clock.now());
+
+        let context = Arc::clone(&self.context);
+        let sent = context.clock.now();
         let by = wait.begin_request(sent);
         self.request.deadline = self.in_flight.add(&context, by);
         self.report_to_close(true);
+
         // Check this last, so that a concurrent `close` is either seen here or waits for the reply.
         if context.is_closed() {
             self.in_flight.count -= 1;
             return Err(closed());
         }
+
         let request = self.request.clone();
         let call = async move { context.call_at(sent, context.store.acquire(&request, by)).await };
-        let (call, runtime) = (Mutex::new(Box::pin(call) as BoxFuture<'_, _>), rt::runtime_id());
-        self.sending = Some(Sending { call, sent, by, runtime });
+        let call: BoxFuture<'_, _> = Box::pin(call);
+        let runtime = rt::runtime_id();
+        self.sending = Some(Sending { call: Mutex::new(call), sent, by, runtime });
         Ok(())
     }
 
@@ -136,18 +171,32 @@ impl PendingAcquire {
     pub(super) async fn send(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
         loop {
             let response = self.send_once(wait).await;
-            let answer = response.result.as_ref().map(|reply| &reply.answer);
-            match (answer, &mut self.request.mode) {
-                (
-                    Ok(&Acquired::Refused(Refusal::LimitDiffers { limit: stored })),
-                    Mode::Permits { permits, limit },
-                ) if (wait.has_waited || self.queued) && *permits <= stored && *limit != stored => {
-                    *limit = stored;
-                    wait.followers().for_each(Followers::resized);
-                }
-                _ => return response,
+            let is_resized = self.adopt_stored_limit(&response, wait);
+            if !is_resized {
+                return response;
+            }
+
+            for followers in wait.followers() {
+                followers.resized();
             }
         }
+    }
+
+    /// Takes the semaphore's limit from a refusal, if the store accepted the old limit earlier.
+    /// Returns `true` if that changed the request.
+    fn adopt_stored_limit(&mut self, response: &Response<Acquired>, wait: &WaitState<'_>) -> bool {
+        let Mode::Permits { permits, limit } = &mut self.request.mode else { return false };
+        let Ok(reply) = &response.result else { return false };
+        let Acquired::Refused(Refusal::LimitDiffers { limit: stored }) = reply.answer else {
+            return false;
+        };
+
+        let was_accepted = wait.contention.has_waited() || self.queued;
+        if !was_accepted || *permits > stored || *limit == stored {
+            return false;
+        }
+        *limit = stored;
+        true
     }
 
     async fn send_once(&mut self, wait: &mut WaitState<'_>) -> Response<Acquired> {
@@ -157,27 +206,39 @@ impl PendingAcquire {
             let now = self.context.clock.now();
             return Response { sent: now, received: now, result: Err(error) };
         }
+
         let (Some(slot), Some(Sending { call, sent, by, .. })) = (&self.slot, &mut self.sending)
         else {
             unreachable!("a request in flight has a slot");
         };
-        let (call, by) = (call.get_mut().unwrap_or_else(PoisonError::into_inner), *by);
+        let call = call.get_mut().ignore_poison();
+        let by = *by;
+
         let cancellation = Cancellation { wait, outstanding: self.outstanding.as_ref() };
-        let response = slot.send(&self.context, *sent, call, |it| it.result.is_ok()).await;
+        let response =
+            slot.send(&self.context, *sent, call, |response| response.result.is_ok()).await;
         cancellation.disarm();
         self.sending = None;
-        if !response.result.as_ref().is_err_and(|error| error.outcome() != Outcome::NotDone) {
+
+        let error = response.result.as_ref().err();
+        let is_outcome_known = error.is_none_or(|error| error.outcome() == Outcome::NotDone);
+        if is_outcome_known {
             self.in_flight.count -= 1;
             self.slot = None;
         }
-        let has_failed = response.result.as_ref().is_err_and(StoreError::is_transient);
-        wait.deadline.end_request(has_failed.then(|| (self.context.timeouts(), by)));
+
+        if error.is_some_and(StoreError::is_transient) {
+            wait.deadline.fail_request(&self.context.timeouts(), by);
+        } else {
+            wait.deadline.end_request();
+        }
         response
     }
 
     /// Returns `true` for a re-entry or a latch step, which other tasks may be waiting for.
     fn is_from_a_holder(&self) -> bool {
-        let (names, mode) = (&self.request.names, &self.request.mode);
-        self.context.owners.is_reentry(names, mode) || matches!(mode, Mode::CountDown { .. })
+        let mode = &self.request.mode;
+        let is_reentry = self.context.owners.is_reentry(&self.request.names, mode);
+        is_reentry || matches!(mode, Mode::CountDown { .. })
     }
 }

@@ -11,29 +11,36 @@ use crate::{
 /// Makes one attempt, and another if the caller's own delay spoiled it.
 pub(in crate::acquire) async fn once(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let mut result = attempt(wait).await?;
-    if matches!(result, AttemptResult::Failed(_)) && wait.deadline.end_attempt() {
-        result = Box::pin(attempt(wait)).await?;
+    if matches!(result, AttemptResult::Failed(_)) {
+        let is_owed_another = wait.deadline.end_attempt();
+        if is_owed_another {
+            result = Box::pin(attempt(wait)).await?;
+        }
     }
-    Ok(match result {
-        AttemptResult::Failed(error) => AttemptResult::Failed(wait.explain(error)),
-        other => other,
-    })
+
+    match result {
+        AttemptResult::Failed(error) => Ok(AttemptResult::Failed(wait.explain(error))),
+        other => Ok(other),
+    }
 }
 
 /// Makes one attempt with a fresh token.
 pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<AttemptResult, Error> {
     let WaitState { context, plan, .. } = *wait;
     context.keeper.start()?;
+
     let mut pending = PendingAcquire::new(context, plan);
     if let Err(error) = pending.admit(wait, false).await {
         return pending.failed(error).map(AttemptResult::Failed);
     }
+
     let limit = wait.deadline.begin_attempt(&context.timeouts());
     pending.set_subscriber(context.subscriptions.live());
     if let Some(chosen) = plan.chosen_token() {
         if pending.value.is_some() && !plan.is_raw() {
             pending.make_value_unique()?;
         }
+
         let by = context.timeouts().single(limit);
         if let Err(error) = Box::pin(pending.prepare_retake(chosen, plan.is_raw(), limit)).await {
             wait.deadline.note_delay(&context.timeouts(), by);
@@ -41,6 +48,16 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
             return pending.failed(error.with_outcome(Outcome::NotDone)).map(AttemptResult::Failed);
         }
     }
+
+    send_until_certain(&mut pending, wait).await
+}
+
+/// Sends the request, and repeats it while its outcome is unknown and there is time.
+async fn send_until_certain(
+    pending: &mut PendingAcquire,
+    wait: &mut WaitState<'_>,
+) -> Result<AttemptResult, Error> {
+    let context = wait.context;
     let mut failures = Failures::default();
     let mut previous = None;
     loop {
@@ -48,24 +65,25 @@ pub(in crate::acquire) async fn attempt(wait: &mut WaitState<'_>) -> Result<Atte
             // The client was closed while this call waited.
             context.check_open()?;
         }
+
         let response = pending.send(wait).await;
-        match response.result {
-            Ok(_) => {
-                return Ok(match pending.interpret(response)? {
-                    AttemptResult::UsedUp(error) => AttemptResult::Failed(error),
-                    tried => tried,
-                });
-            }
-            Err(error) => {
-                let (transient, limit) =
-                    (error.is_transient(), wait.deadline.reply_by(&context.timeouts()));
-                let next = failures.retry_at(context.clock.now(), limit);
-                let Some(next) = next.filter(|_| transient && pending.is_uncertain()) else {
-                    let error = context.last_cause(error, previous, limit);
-                    return pending.failed(error).map(AttemptResult::Failed);
-                };
+        let Err(error) = response.result else {
+            return match pending.interpret(response)? {
+                AttemptResult::UsedUp(error) => Ok(AttemptResult::Failed(error)),
+                other => Ok(other),
+            };
+        };
+
+        let limit = wait.deadline.reply_by(&context.timeouts());
+        let should_repeat = error.is_transient() && pending.is_uncertain();
+        match failures.retry_at(context.clock.now(), limit) {
+            Some(retry_at) if should_repeat => {
                 previous = Some(error);
-                context.clock.sleep_until(next).await;
+                context.clock.sleep_until(retry_at).await;
+            }
+            _ => {
+                let error = context.last_cause(error, previous, limit);
+                return pending.failed(error).map(AttemptResult::Failed);
             }
         }
     }

@@ -27,28 +27,37 @@ impl Claim {
         if !self.needs_extension(plan) {
             return Ok(());
         }
+
         // `min_hold` does not apply until the caller has the lock.
         self.guard.cell().limits.set_min_hold_enabled(false);
-        let timeouts = context.timeouts();
-        wait.deadline.note_delay(&timeouts, wait.deadline.end);
-        let renewal = context
-            .clock
-            .timeout_at(wait.deadline.cutoff(&timeouts), self.guard.renew(plan.ttl().into()));
+
+        let cutoff = {
+            let timeouts = context.timeouts();
+            wait.deadline.note_delay_past_limit(&timeouts);
+            wait.deadline.cutoff(&timeouts)
+        };
+        let renewal = context.clock.timeout_at(cutoff, self.guard.renew(plan.ttl().into()));
         let renewed = Box::pin(renewal).await.unwrap_or_else(|| {
             let error = StoreError::unknown("the wait ended before the store confirmed the grant");
             Err(context.store_error(error).with_names(plan.names()))
         });
+
         // The keeper may have succeeded meanwhile.
         if self.needs_extension(plan) { renewed } else { Ok(()) }
     }
 
     fn needs_extension(&self, plan: &Plan) -> bool {
+        if self.term >= plan.ttl().as_duration() {
+            return false;
+        }
+        if plan.lease_options.renewal == Renew::Manual {
+            return true;
+        }
+
         // A round trip can take twice as long as the grant took to arrive. If less than that remains,
         // the claim could expire after the caller's work has started.
-        let is_late =
-            || self.guard.validity_left() < self.term / 3 * 2 && plan.mode().kind().is_held();
-        self.term < plan.ttl().as_duration()
-            && (plan.lease_options.renewal == Renew::Manual || is_late())
+        let is_late = self.guard.validity_left() < self.term / 3 * 2;
+        is_late && plan.mode().kind().is_held()
     }
 
     pub(super) fn into_guard(self) -> Guard {

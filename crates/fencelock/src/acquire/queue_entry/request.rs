@@ -13,7 +13,7 @@ use crate::{
     },
     guard::Guard,
     lease::Mailbox,
-    types::{Error, jitter},
+    types::Error,
 };
 
 impl QueueEntry {
@@ -22,7 +22,9 @@ impl QueueEntry {
         let WaitState { context, plan, .. } = *wait;
         context.keeper.start()?;
         let tried_at = context.clock.now();
-        let (is_heartbeat, (pending, mailbox)) = (self.schedule.is_heartbeat(), self.attempt());
+
+        let is_heartbeat = self.schedule.is_heartbeat();
+        let (pending, mailbox) = self.attempt();
         if !pending.can_resume(wait) {
             // A wakeup or a subscription may arrive during the wait for room.
             let admitted = rt::select! {
@@ -31,55 +33,64 @@ impl QueueEntry {
                 () = mailbox.notified(), if is_heartbeat => return Ok(None),
             };
             if let Err(error) = admitted {
-                return back_off(wait, pending.failed(error)?, tried_at).await.map(|()| None);
+                let error = pending.failed(error)?;
+                back_off(wait, error, tried_at).await?;
+                return Ok(None);
             }
             self.prepare(wait);
         }
+
         self.tried_at = tried_at;
         let (pending, mailbox) = self.attempt();
-        wait.requests = wait.requests.saturating_add(1);
-        wait.trace.count_request();
+        wait.count_queue_request();
         wait.listen_at(mailbox);
         let result = pending.ask(wait).await?;
+
         let &AcquireRequest { listener, place, barging: barged, reserve, .. } = pending.request();
-        let error = match result {
+        match result {
             AttemptResult::Granted(guard) => {
                 if plan.is_barging() {
                     let others_wait = guard.cell().local.is_contended() || reserve > 0;
                     barging::note_grant(context, plan, barged, others_wait);
                 }
+
                 let is_whole = pending.is_whole();
                 self.finish();
                 if is_whole {
                     return Ok(Some(guard));
                 }
+
                 let left = guard.cell().remaining_at_grant();
                 self.claim = Some(Claim::new(guard, left));
-                return self.extend_claim(wait).await;
+                self.extend_claim(wait).await
             }
             AttemptResult::Queued(queued, times) => {
                 self.last_request = times;
                 wait.queued(&queued);
+
                 let kept = place.is_some_and(|entry| entry.keeps_reservations);
                 self.on_queued(&self.waiter(wait, listener.is_some()), &queued, kept);
                 if plan.is_barging() {
                     self.adapt_barging(&queued, barged);
                 }
-                return retake::if_carried(wait, &queued.busy).await;
+                retake::if_carried(wait, &queued.busy).await
             }
             AttemptResult::Busy(busy) => {
                 wait.busy(&busy);
                 let waiter = self.waiter(wait, listener.is_some());
                 self.schedule.on_busy(&waiter, place.is_some(), context.clock.now());
-                return retake::if_carried(wait, &busy).await;
+                retake::if_carried(wait, &busy).await
             }
-            AttemptResult::Failed(error) => error,
+            AttemptResult::Failed(error) => {
+                back_off(wait, error, tried_at).await?;
+                Ok(None)
+            }
             AttemptResult::UsedUp(error) => {
                 self.finish();
-                error
+                back_off(wait, error, tried_at).await?;
+                Ok(None)
             }
-        };
-        back_off(wait, error, tried_at).await.map(|()| None)
+        }
     }
 
     /// Returns the current attempt, or starts one with a fresh token.
@@ -94,15 +105,24 @@ impl QueueEntry {
         (pending, &self.mailbox)
     }
 
+    /// Fills in what the next request asks for.
     fn prepare(&mut self, wait: &WaitState<'_>) {
         let (pending, mailbox) = self.attempt();
         let is_subscribed = pending.listen(wait.context.subscriptions.live(), mailbox);
-        let (waiter, now) = (self.waiter(wait, is_subscribed), wait.context.clock.now());
+
+        let waiter = self.waiter(wait, is_subscribed);
+        let now = wait.context.clock.now();
         let mut entry = self.schedule.on_sending(&waiter, now);
-        entry.keeps_reservations = self.plan.names().len() > 1 && self.reservations.on_sending(now);
-        let (tokens_wanted, should_barge) = (wait.tokens_wanted(), self.should_barge());
+        let is_set = self.plan.names().len() > 1;
+        entry.keeps_reservations = if is_set { self.reservations.on_sending(now) } else { false };
+
+        let tokens_wanted = wait.tokens_wanted();
+        let should_barge = self.should_barge();
         let (pending, _) = self.attempt();
-        if !entry.live.is_zero() || pending.request().place.is_some() {
+
+        let has_time_to_wait = !entry.live.is_zero();
+        let has_asked_to_queue = pending.request().place.is_some();
+        if has_time_to_wait || has_asked_to_queue {
             pending.request_enqueue(entry, tokens_wanted.unwrap_or(0));
         }
         pending.set_barging(should_barge);
@@ -113,8 +133,10 @@ impl QueueEntry {
 
     /// Handles the reply to a request that was queued, and that `kept` a set's reservations or not.
     fn on_queued(&mut self, waiter: &Waiter<'_>, queued: &Queued, kept: bool) {
-        let (names, now) = (self.plan.names(), self.context.clock.now());
-        self.schedule.on_queued(waiter, queued, now, jitter);
+        let names = self.plan.names();
+        let now = self.context.clock.now();
+        self.schedule.on_queued(waiter, queued, now, rt::jitter);
+
         if kept {
             self.reservations.on_kept(names, &queued.busy, now, waiter.keep_for);
         } else if names.len() > 1 {
@@ -135,6 +157,7 @@ impl QueueEntry {
         if lost_race || !barged {
             barging::note_contention(&self.context, &self.plan);
         }
+
         self.can_overtake = barging::can_overtake(self.plan.mode(), &queued.busy);
         if self.should_barge() != barged {
             self.schedule.resend_now();

@@ -1,13 +1,16 @@
 //! Decides when a waiting call stops sending, waiting for a reply and retrying. It has no clock.
 //!
-//! | Wait | Sending ends | A request ends | Retrying ends |
+//! | [`Limit`] | Sending ends | A request ends | Retrying ends |
 //! |---|---|---|---|
-//! | Zero | After a request timeout | A request timeout after its first copy | With that request |
-//! | Limited | At the limit | At its own timeout or the limit | At the limit |
-//! | Unlimited | Never | At its own timeout | Never |
+//! | `SingleAttempt` | After a request timeout | A request timeout after its first copy | With that request |
+//! | `Until` | At the limit | At its own timeout or the limit | At the limit |
+//! | `Unlimited` | Never | At its own timeout | Never |
 //!
-//! A wait that has not reached its store ends at the connect timeout instead. One *extension* can move
-//! a limit, so that an attempt is not cut off: see [`WaitDeadline::extend`].
+//! A wait that has not reached its store ends at the connect timeout instead.
+//!
+//! One *extension* can move a limit, so that an attempt is not cut off. A call's first attempt gets
+//! the overrun, or a whole request timeout if it may have to connect or its caller was blocked.
+//! [`WaitDeadline::cutoff`] bounds every extension.
 
 use std::time::Duration;
 
@@ -22,123 +25,234 @@ const INCIDENT_GAP: Duration = Duration::from_secs(30);
 /// store that has since failed as a busy lock.
 pub(crate) const LAST_CHECK: Duration = Duration::from_millis(250);
 
-#[derive(Default)]
+/// How long a call may wait.
+#[derive(Clone, Copy)]
+enum Limit {
+    /// There is no time to wait. The attempt has a deadline once it has begun.
+    SingleAttempt { attempt_end: Option<Moment> },
+    /// The wait ends at this time.
+    Until(Moment),
+    /// The wait lasts until the lock is granted.
+    Unlimited,
+}
+
+impl Limit {
+    fn between(start: Moment, end: Moment) -> Self {
+        if end == start {
+            Self::SingleAttempt { attempt_end: None }
+        } else if end == Moment::NEVER {
+            Self::Unlimited
+        } else {
+            Self::Until(end)
+        }
+    }
+}
+
+/// The times of a series of rejected grants.
+#[derive(Clone, Copy)]
+struct Incident {
+    first: Moment,
+    latest: Moment,
+}
+
+/// The time limits of one waiting call.
 pub(crate) struct WaitDeadline {
-    pub(crate) start: Moment,
-    pub(crate) end: Moment,
+    start: Moment,
+    limit: Limit,
     /// The wait that the caller asked for, if any.
     wait: Option<Wait>,
-    /// The deadline of a single attempt, once it has begun.
-    attempt_end: Option<Moment>,
+    /// Until when the next request may run, even if that is after the limit.
     extension: Option<Moment>,
     /// Whether the first request has a whole request timeout, because its connection is new.
     is_connecting: bool,
     /// Whether the caller has had a real attempt, or an extension for its own delay.
     has_tried: bool,
-    /// How late the caller was for the last request.
-    pub(crate) late: Option<Duration>,
+    late: Option<Duration>,
     /// When the caller last resumed after a delay.
     resumed: Moment,
-    /// The times of the first and latest rejected grant in the current incident.
-    rejected: Option<(Moment, Moment)>,
+    incident: Option<Incident>,
 }
 
 impl WaitDeadline {
     /// Starts a wait, of which the caller has already spent `waited` elsewhere.
     pub(crate) fn new(timeouts: &RequestTimeouts, wait: Option<Wait>, waited: Duration) -> Self {
+        let start = timeouts.now();
         let left = wait.and_then(Wait::limit).map(|limit| limit.saturating_sub(waited));
-        let end = left.map_or(Moment::NEVER, |left| timeouts.now.saturating_add(left));
-        let mut deadline = Self { start: timeouts.now, end, wait, ..Self::default() };
-        if left.is_some_and(|left| !left.is_zero() && left < timeouts.overrun()) {
-            deadline.extend(timeouts, timeouts.shortest.map(|_| timeouts.overrun()));
+        let end = left.map_or(Moment::NEVER, |left| start.saturating_add(left));
+
+        let is_short = left.is_some_and(|left| !left.is_zero() && left < timeouts.overrun());
+        let extension = if !is_short {
+            None
+        } else if timeouts.knows_round_trip() {
+            Some(start.saturating_add(timeouts.overrun()))
+        } else {
+            Some(timeouts.single(Moment::NEVER))
+        };
+
+        Self {
+            start,
+            limit: Limit::between(start, end),
+            wait,
+            extension,
+            is_connecting: false,
+            has_tried: false,
+            late: None,
+            resumed: Moment::START,
+            incident: None,
         }
-        deadline
+    }
+
+    pub(crate) const fn start(&self) -> Moment {
+        self.start
+    }
+
+    /// Returns the limit as a time for which a timer can be set.
+    pub(crate) const fn end(&self) -> Moment {
+        match self.limit {
+            Limit::SingleAttempt { .. } => self.start,
+            Limit::Until(end) => end,
+            Limit::Unlimited => Moment::NEVER,
+        }
+    }
+
+    /// Returns `moment`, or the limit if that comes first.
+    pub(crate) fn cap(&self, moment: Moment) -> Moment {
+        moment.min(self.end())
+    }
+
+    pub(crate) fn time_left(&self, now: Moment) -> Duration {
+        self.end().saturating_since(now)
+    }
+
+    pub(crate) fn has_passed(&self, now: Moment) -> bool {
+        now >= self.end()
+    }
+
+    pub(crate) const fn has_limit(&self) -> bool {
+        !matches!(self.limit, Limit::Unlimited)
+    }
+
+    /// Returns `true` if there is no time to wait, which allows one attempt.
+    pub(crate) const fn is_single_attempt(&self) -> bool {
+        matches!(self.limit, Limit::SingleAttempt { .. })
     }
 
     /// Returns `true` if the limit of a new wait is too near for one attempt.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) const fn is_short(&self) -> bool {
         self.extension.is_some()
+    }
+
+    /// Returns how late the caller was for the last request, if its runtime was blocked.
+    pub(crate) const fn caller_delay(&self) -> Option<Duration> {
+        self.late
     }
 
     /// Gives the first request a whole request timeout, as if the client were new.
     pub(crate) fn allow_connecting(&mut self, timeouts: &RequestTimeouts) {
         self.is_connecting = true;
-        self.extend(timeouts, None);
+        self.extend_by_request_timeout(timeouts);
     }
 
     /// Replaces the wait with one attempt, as `try_lock` makes it.
     pub(crate) fn make_single(&mut self) {
-        (self.end, self.wait, self.extension) = (self.start, Some(Wait::Never), None);
+        self.limit = Limit::SingleAttempt { attempt_end: None };
+        self.wait = Some(Wait::Never);
+        self.extension = None;
     }
 
-    /// Allows the next request `span` from now, or else a whole request timeout.
-    ///
-    /// A call's first attempt gets the overrun, or the whole timeout if it may have to connect or
-    /// its caller was blocked. After a backlog, each call gets its turn just before its limit, so
-    /// later requests get the time of a usual reply too. Otherwise every grant would be wasted.
-    fn extend(&mut self, timeouts: &RequestTimeouts, span: Option<Duration>) {
-        let until = span.map(|span| timeouts.now.saturating_add(span));
-        self.extension = self.extension.max(until.or_else(|| Some(timeouts.single(Moment::NEVER))));
+    /// Moves the limit, so that the call leaves the queue before its caller's timeout, or rejoins it.
+    pub(crate) fn end_at(&mut self, end: Moment) {
+        self.limit = Limit::between(self.start, end);
     }
 
-    /// Returns when the call must return, unless it is a single try, may have to connect, or was blocked.
+    /// Allows the next request at least `span` from now.
+    fn extend_by(&mut self, timeouts: &RequestTimeouts, span: Duration) {
+        let until = timeouts.now().saturating_add(span);
+        self.extension = self.extension.max(Some(until));
+    }
+
+    /// Allows the next request at least a whole request timeout from now.
+    fn extend_by_request_timeout(&mut self, timeouts: &RequestTimeouts) {
+        let until = timeouts.single(Moment::NEVER);
+        self.extension = self.extension.max(Some(until));
+    }
+
+    /// Returns when the call must return, unless it is a single try, may have to connect, or was
+    /// blocked. This is rule 2 of `docs/operating/load.md`.
     pub(crate) fn cutoff(&self, timeouts: &RequestTimeouts) -> Moment {
         let is_try = self.wait.and_then(Wait::limit) == Some(Duration::ZERO);
-        let may_connect = self.is_connecting || timeouts.shortest.is_none();
-        let was_blocked = self.resumed > self.end;
+        let may_connect = self.is_connecting || !timeouts.knows_round_trip();
+        let was_blocked = self.resumed > self.end();
 
         if is_try || may_connect || was_blocked {
             return Moment::NEVER;
         }
-        self.end.saturating_add(timeouts.overrun())
-    }
-
-    /// Returns `true` if there is no time to wait, which allows one attempt.
-    pub(crate) fn is_single_attempt(&self) -> bool {
-        self.end == self.start
+        self.end().saturating_add(timeouts.overrun())
     }
 
     /// Returns when to stop retrying a failing store.
     pub(crate) fn retry_until(&self, timeouts: &RequestTimeouts) -> Moment {
-        // The first DNS lookup and Sentinel discovery have their own limits.
-        let since = self.start.max(timeouts.last_pending).max(self.resumed);
-        let limit = match timeouts.contact {
-            Contact::None => since.saturating_add(timeouts.connect_timeout),
-            Contact::Answered if self.wait.is_none() => {
-                since.saturating_add(timeouts.discovery).saturating_add(timeouts.connect_timeout)
-            }
-            _ => self.end,
+        let since = self.start.max(self.resumed);
+        let limit = match timeouts.contact() {
+            Contact::None => self.cap(timeouts.answer_by(since)),
+            Contact::Answered if self.wait.is_none() => self.cap(timeouts.reach_by(since)),
+            Contact::Answered | Contact::Reached => self.end(),
         };
-        limit.min(self.end).max(self.extension.unwrap_or_default().min(self.cutoff(timeouts)))
+
+        let Some(extension) = self.extension else { return limit };
+        let extension = extension.min(self.cutoff(timeouts));
+        limit.max(extension)
     }
 
     /// Records a rejected grant, and returns when to stop retrying it. A full store or a missing
     /// replica may never recover unaided, and a wait that nobody asked for would hide that.
     pub(crate) fn on_rejected(&mut self, timeouts: &RequestTimeouts) -> Moment {
-        let now = timeouts.now;
-        let incident = self.rejected.filter(|(_, last)| now.saturating_since(*last) < INCIDENT_GAP);
-        let (first, _) = *self.rejected.insert((incident.map_or(now, |(first, _)| first), now));
-        let give_up = self.wait.is_none().then(|| first.saturating_add(timeouts.connect_timeout));
-        self.retry_until(timeouts).min(give_up.unwrap_or(Moment::NEVER))
+        let now = timeouts.now();
+        let first = match self.incident {
+            Some(Incident { first, latest }) if now.saturating_since(latest) < INCIDENT_GAP => {
+                first
+            }
+            _ => now,
+        };
+        self.incident = Some(Incident { first, latest: now });
+
+        let retry_until = self.retry_until(timeouts);
+        if self.wait.is_some() {
+            return retry_until;
+        }
+        retry_until.min(first.saturating_add(timeouts.connect_timeout()))
     }
 
     /// Returns the latest deadline for any request of the current attempt.
     pub(crate) fn reply_by(&self, timeouts: &RequestTimeouts) -> Moment {
-        match self.is_single_attempt() {
-            true => self.attempt_end.unwrap_or(Moment::NEVER).min(self.cutoff(timeouts)),
-            false => self.retry_until(timeouts),
+        match self.limit {
+            Limit::SingleAttempt { attempt_end: Some(end) } => end.min(self.cutoff(timeouts)),
+            Limit::SingleAttempt { attempt_end: None } => self.cutoff(timeouts),
+            Limit::Until(_) | Limit::Unlimited => self.retry_until(timeouts),
+        }
+    }
+
+    /// Returns when to stop waiting for a subscription that is opened now.
+    pub(crate) fn subscribe_by(&self, timeouts: &RequestTimeouts) -> Moment {
+        match self.limit {
+            Limit::Until(end) => timeouts.repeatable(end),
+            Limit::SingleAttempt { .. } | Limit::Unlimited => timeouts.repeatable(Moment::NEVER),
         }
     }
 
     /// Starts the timeout of a single attempt, which covers its resends.
     pub(crate) fn begin_attempt(&mut self, timeouts: &RequestTimeouts) -> Moment {
-        self.attempt_end = self.is_single_attempt().then(|| timeouts.single(Moment::NEVER));
+        if let Limit::SingleAttempt { attempt_end } = &mut self.limit {
+            *attempt_end = Some(timeouts.single(Moment::NEVER));
+        }
         self.reply_by(timeouts)
     }
 
     /// Ends a single attempt, and returns `true` if the caller is owed another.
     pub(crate) fn end_attempt(&mut self) -> bool {
-        self.attempt_end = None;
+        if let Limit::SingleAttempt { attempt_end } = &mut self.limit {
+            *attempt_end = None;
+        }
         self.extension.is_some()
     }
 
@@ -147,18 +261,32 @@ impl WaitDeadline {
         if self.is_single_attempt() {
             return timeouts.single(self.reply_by(timeouts));
         }
+
         if !self.has_tried {
-            self.extend(timeouts, Some(timeouts.overrun()));
-        } else if timeouts.now < self.end && !is_failing {
-            self.extend(timeouts, Some(timeouts.expected_reply()));
+            self.extend_by(timeouts, timeouts.overrun());
+        } else if !self.has_passed(timeouts.now()) && !is_failing {
+            // After a backlog, each call gets its turn just before its limit. Without the time of
+            // a usual reply, every grant would be wasted.
+            self.extend_by(timeouts, timeouts.expected_reply());
         }
         timeouts.repeatable(self.reply_by(timeouts))
     }
 
-    /// Records the end of a request, with its deadline if it failed.
-    pub(crate) fn end_request(&mut self, failure: Option<(RequestTimeouts, Moment)>) {
-        (self.late, self.extension) = (None, None);
-        failure.inspect(|(timeouts, by)| self.note_delay(timeouts, *by));
+    /// Records that a request ended with a reply or a permanent error.
+    pub(crate) fn end_request(&mut self) {
+        self.late = None;
+        self.extension = None;
+        self.has_tried = true;
+        self.is_connecting = false;
+    }
+
+    /// Records that a request with the deadline `by` ended with a transient error.
+    pub(crate) fn fail_request(&mut self, timeouts: &RequestTimeouts, by: Moment) {
+        self.late = None;
+        self.extension = None;
+
+        // Check this before the request counts as a real attempt.
+        self.note_delay(timeouts, by);
         self.has_tried = true;
         self.is_connecting = false;
     }
@@ -167,17 +295,26 @@ impl WaitDeadline {
     /// count against the store, and a caller that has had no real attempt gets one.
     pub(crate) fn note_delay(&mut self, timeouts: &RequestTimeouts, due: Moment) {
         let Some(late) = timeouts.overdue(due) else { return };
-        (self.late, self.resumed) = (Some(late), timeouts.now);
-        if !std::mem::replace(&mut self.has_tried, true) {
-            self.extend(timeouts, None);
+        self.late = Some(late);
+        self.resumed = timeouts.now();
+
+        if !self.has_tried {
+            self.has_tried = true;
+            self.extend_by_request_timeout(timeouts);
         }
+    }
+
+    /// Works like [`WaitDeadline::note_delay`], for a timer set to the limit.
+    pub(crate) fn note_delay_past_limit(&mut self, timeouts: &RequestTimeouts) {
+        self.note_delay(timeouts, self.end());
     }
 
     /// Returns when to make the last check, or `NEVER` if the request at `previous` is recent enough.
     pub(crate) fn last_check(&self, previous: Moment) -> Moment {
-        let unchecked = self.end.saturating_since(previous.max(self.start));
-        let is_needed = self.end != Moment::NEVER && unchecked > LAST_CHECK * 2;
-        if is_needed { self.end.saturating_sub(LAST_CHECK) } else { Moment::NEVER }
+        let Limit::Until(end) = self.limit else { return Moment::NEVER };
+
+        let unchecked = end.saturating_since(previous.max(self.start));
+        if unchecked > LAST_CHECK * 2 { end.saturating_sub(LAST_CHECK) } else { Moment::NEVER }
     }
 }
 
@@ -185,56 +322,190 @@ impl WaitDeadline {
 mod tests {
     use fencelock_store::RoundTrip;
 
+    use self::Step::{Fail, LastCheck, Rejected, Reply, Request, Resend, Retry, Try};
     use super::*;
+    use crate::types::{StoreHistory, TimeoutSettings};
 
-    #[test]
-    fn last_step_returns_the_expected_deadline() {
-        use Contact::{Answered, Reached};
-        let (ms, at) = (Duration::from_millis, |ms: u64| Moment::from_nanos(ms * 1_000_000));
-        // A step is an event and its time. The request timeout is 1 s, and the connect timeout 2 s.
-        for (contact, replies, wait, steps, expected) in [
-            (Reached, &[1][..], Some(0), "try 0, send 600", 1_000),
-            (Reached, &[1], Some(50), "send 0", 100),
-            (Reached, &[1], Some(50), "send 90", 150),
-            (Reached, &[60], Some(50), "send 0", 240),
-            (Reached, &[1], Some(500), "send 0", 500),
-            (Reached, &[1], Some(500), "send 480", 580),
-            (Reached, &[1, 2_500, 2_500], Some(500), "send 0", 500),
-            (Reached, &[1, 2_500, 2_500], Some(500), "send 0, reply 1, send 250", 600),
-            (Reached, &[20], Some(500), "send 0, reply 20, send 490", 550),
-            (Reached, &[20], Some(500), "send 0, reply 20, resend 490", 500),
-            (Reached, &[1], Some(50), "spent 80, try 0, send 0", 100),
-            (Reached, &[1], Some(50), "send 0, fail 110, retry 110", 50),
-            (Reached, &[1], Some(50), "send 0, fail 900, retry 900", 1_900),
-            (Reached, &[1], None, "send 9000", 10_000),
-            (Reached, &[1], None, "rejected 100, rejected 900", 2_100),
-            (Reached, &[1], None, "rejected 100, rejected 40000", 42_000),
-            (Reached, &[1], Some(9_000), "rejected 100", 9_000),
-            (Contact::None, &[], Some(50), "send 0", 1_000),
-            (Contact::None, &[], Some(9_000), "retry 0", 2_000),
-            (Answered, &[], Some(9_000), "retry 0", 9_000),
-            (Answered, &[], None, "retry 0", 2_000),
-        ] {
-            let (round_trip, wait) = (RoundTrip::default(), wait.map(|it| Wait::For(ms(it))));
-            replies.iter().for_each(|took| round_trip.measured(at(0), ms(*took)));
-            let mut now = RequestTimeouts::new(at(0), ms(1_000), &round_trip);
-            (now.contact, now.connect_timeout) = (contact, ms(2_000));
-            let (mut deadline, mut by) = (WaitDeadline::new(&now, wait, ms(0)), at(0));
-            for (event, time) in steps.split(", ").filter_map(|step| step.split_once(' ')) {
-                let time = time.parse().expect("a number");
-                now.now = at(if event == "spent" { 0 } else { time });
-                match event {
-                    "spent" => deadline = WaitDeadline::new(&now, wait, ms(time)),
-                    "try" => by = deadline.begin_attempt(&now),
-                    "send" | "resend" => by = deadline.begin_request(&now, event == "resend"),
-                    "reply" | "fail" => {
-                        deadline.end_request((event == "fail").then_some((now, by)));
+    const SETTINGS: TimeoutSettings = TimeoutSettings {
+        request_timeout: ms(1_000),
+        connect_timeout: ms(2_000),
+        discovery: Duration::ZERO,
+        acknowledgement: Duration::ZERO,
+    };
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn at(millis: u64) -> Moment {
+        Moment::START.saturating_add(ms(millis))
+    }
+
+    /// An event of a wait, and its time in milliseconds.
+    #[derive(Clone, Copy)]
+    enum Step {
+        Try(u64),
+        Request(u64),
+        /// A request after a failure.
+        Resend(u64),
+        Reply(u64),
+        Fail(u64),
+        Rejected(u64),
+        Retry(u64),
+        /// Plans the last check after a request at this time.
+        LastCheck(u64),
+    }
+
+    /// A call that starts at time zero.
+    struct Call {
+        contact: Contact,
+        /// How long the client's earlier replies took.
+        replies: &'static [u64],
+        wait: Option<Wait>,
+        waited: Duration,
+    }
+
+    /// A call without a limit, to a nearby store.
+    const UNLIMITED: Call =
+        Call { contact: Contact::Reached, replies: &[1], wait: None, waited: Duration::ZERO };
+
+    fn limited(millis: u64) -> Call {
+        Call { wait: Some(Wait::For(ms(millis))), ..UNLIMITED }
+    }
+
+    impl Call {
+        /// Returns the deadline that the last of `steps` computes.
+        fn after(&self, steps: &[Step]) -> Moment {
+            let round_trip = RoundTrip::default();
+            for took in self.replies {
+                round_trip.measured(at(0), ms(*took));
+            }
+            let store = StoreHistory {
+                contact: self.contact,
+                last_pending: Moment::START,
+                round_trip: &round_trip,
+                shortest_grant: Duration::ZERO,
+            };
+            let timeouts = |time| RequestTimeouts::new(at(time), SETTINGS, store);
+
+            let mut deadline = WaitDeadline::new(&timeouts(0), self.wait, self.waited);
+            let mut by = at(0);
+            for step in steps {
+                match *step {
+                    Try(time) => by = deadline.begin_attempt(&timeouts(time)),
+                    Request(time) => by = deadline.begin_request(&timeouts(time), false),
+                    Resend(time) => by = deadline.begin_request(&timeouts(time), true),
+                    Reply(time) => {
+                        assert!(at(time) <= by, "the request has timed out");
+                        deadline.end_request();
                     }
-                    "rejected" => by = deadline.on_rejected(&now),
-                    _ => by = deadline.retry_until(&now),
+                    Fail(time) => deadline.fail_request(&timeouts(time), by),
+                    Rejected(time) => by = deadline.on_rejected(&timeouts(time)),
+                    Retry(time) => by = deadline.retry_until(&timeouts(time)),
+                    LastCheck(time) => by = deadline.last_check(at(time)),
                 }
             }
-            assert_eq!(by, at(expected), "{wait:?} after {replies:?}: {steps}");
+            by
         }
+    }
+
+    #[test]
+    fn requests_of_a_single_attempt_share_one_timeout() {
+        assert_eq!(limited(0).after(&[Try(0), Request(600)]), at(1_000));
+    }
+
+    #[test]
+    fn short_wait_gets_one_attempt_until_its_cutoff() {
+        assert_eq!(limited(50).after(&[Request(0)]), at(100));
+        assert_eq!(limited(50).after(&[Request(90)]), at(150));
+    }
+
+    #[test]
+    fn short_wait_gets_four_round_trips_of_a_distant_store() {
+        let call = Call { replies: &[60], ..limited(50) };
+        assert_eq!(call.after(&[Request(0)]), at(240));
+    }
+
+    #[test]
+    fn first_request_exceeds_the_limit_only_if_it_starts_near_it() {
+        assert_eq!(limited(500).after(&[Request(0)]), at(500));
+        assert_eq!(limited(500).after(&[Request(480)]), at(580));
+    }
+
+    #[test]
+    fn slow_replies_do_not_move_the_cutoff() {
+        let call = Call { replies: &[1, 2_500, 2_500], ..limited(500) };
+        assert_eq!(call.after(&[Request(0)]), at(500));
+        assert_eq!(call.after(&[Request(0), Reply(1), Request(250)]), at(600));
+    }
+
+    #[test]
+    fn later_request_gets_time_for_a_reply_unless_the_store_is_failing() {
+        let call = Call { replies: &[20], ..limited(500) };
+        assert_eq!(call.after(&[Request(0), Reply(20), Request(490)]), at(550));
+        assert_eq!(call.after(&[Request(0), Reply(20), Resend(490)]), at(500));
+    }
+
+    #[test]
+    fn wait_that_was_spent_elsewhere_gets_only_the_overrun() {
+        let call = Call { waited: ms(80), ..limited(50) };
+        assert_eq!(call.after(&[Try(0), Request(0)]), at(100));
+    }
+
+    #[test]
+    fn only_a_blocked_caller_retries_after_its_limit() {
+        assert_eq!(limited(50).after(&[Request(0), Fail(110), Retry(110)]), at(50));
+        assert_eq!(limited(50).after(&[Request(0), Fail(900), Retry(900)]), at(1_900));
+    }
+
+    #[test]
+    fn request_of_an_unlimited_wait_has_its_own_timeout() {
+        assert_eq!(UNLIMITED.after(&[Request(9_000)]), at(10_000));
+    }
+
+    #[test]
+    fn each_incident_of_rejected_grants_gets_the_connect_timeout() {
+        assert_eq!(UNLIMITED.after(&[Rejected(100), Rejected(900)]), at(2_100));
+        assert_eq!(UNLIMITED.after(&[Rejected(100), Rejected(40_000)]), at(42_000));
+    }
+
+    #[test]
+    fn rejected_grants_are_retried_until_the_callers_limit() {
+        assert_eq!(limited(9_000).after(&[Rejected(100)]), at(9_000));
+    }
+
+    #[test]
+    fn short_wait_of_a_new_client_gets_a_request_timeout() {
+        let call = Call { contact: Contact::None, replies: &[], ..limited(50) };
+        assert_eq!(call.after(&[Request(0)]), at(1_000));
+    }
+
+    #[test]
+    fn store_that_never_answered_is_retried_until_the_connect_timeout() {
+        let call = Call { contact: Contact::None, replies: &[], ..limited(9_000) };
+        assert_eq!(call.after(&[Retry(0)]), at(2_000));
+    }
+
+    #[test]
+    fn store_without_a_primary_is_retried_longer_only_if_the_caller_asked() {
+        let call = Call { contact: Contact::Answered, replies: &[], ..limited(9_000) };
+        assert_eq!(call.after(&[Retry(0)]), at(9_000));
+
+        let call = Call { wait: None, ..call };
+        assert_eq!(call.after(&[Retry(0)]), at(2_000));
+    }
+
+    #[test]
+    fn last_check_precedes_the_limit_unless_a_request_is_recent() {
+        assert_eq!(limited(9_000).after(&[LastCheck(0)]), at(8_750));
+        assert_eq!(limited(9_000).after(&[LastCheck(8_499)]), at(8_750));
+        assert_eq!(limited(9_000).after(&[LastCheck(8_500)]), Moment::NEVER);
+    }
+
+    #[test]
+    fn short_or_unlimited_wait_has_no_last_check() {
+        assert_eq!(limited(0).after(&[LastCheck(0)]), Moment::NEVER);
+        assert_eq!(limited(500).after(&[LastCheck(0)]), Moment::NEVER);
+        assert_eq!(UNLIMITED.after(&[LastCheck(0)]), Moment::NEVER);
     }
 }
