@@ -54,6 +54,7 @@ fn run() -> Result<u8, Box<dyn std::error::Error>> {
     let signals = Signals::install()?;
     let options = parse(std::env::args().skip(1))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
     let end: Result<End, Box<dyn std::error::Error>> = runtime.block_on(async {
         if options.wait_first {
             eprintln!("waiting");
@@ -69,6 +70,7 @@ fn run() -> Result<u8, Box<dyn std::error::Error>> {
         }
         drive(&options, &mut watchdog, &signals).await
     });
+
     drop(watchdog);
     match end? {
         End::Code(code) => Ok(code),
@@ -90,12 +92,15 @@ async fn drive(
     let (program, arguments) = options.command.split_first().ok_or("no command")?;
     let mut command = Command::new(program);
     command.args(arguments).env("DRIVER_SET", "1").env_remove("DRIVER_REMOVED");
+
     // Before the start, as a lease is: a wrapper that is frozen while it starts the command loses time.
-    let (kill_at, invalid_at) = (options.kill_at.map(after), options.invalid_at.map(after));
+    let kill_at = options.kill_at.map(after);
+    let invalid_at = options.invalid_at.map(after);
     let child = match spawn(command, watchdog, kill_at) {
         Ok(child) => child,
         Err(error) => return Ok(End::Code(refuse(&error))),
     };
+
     let (renew, deadlines) = watch::channel(kill_at);
     let (stop, stops) = watch::channel(None);
     let pid = child.pid().as_raw_nonzero();
@@ -108,16 +113,18 @@ async fn drive(
         left_behind_grace: options.left_behind_grace,
         is_nested: false,
     };
+
     let outcome: Outcome = tokio::select! {
         outcome = supervise(child, watchdog, signals, controls) => outcome?,
         () = lease(options, renew, stop) => return Err("the lease ended first".into()),
     };
     eprintln!("outcome: {outcome:?} pid {pid}");
+
     if let Some(signal) = outcome.keyboard_signal {
         return Ok(End::Typed(signal));
     }
-    let stopped = outcome.stopped_by_us.is_some();
-    Ok(End::Code(if stopped { 79 } else { outcome.status.exit_code() }))
+    let code = if outcome.stopped_by_us.is_some() { 79 } else { outcome.status.exit_code() };
+    Ok(End::Code(code))
 }
 
 /// Plays the part of the lock; never returns.
@@ -133,13 +140,16 @@ async fn lease(
         stop.send_replace(Some(Stop { reason: options.stop_for, kill_at: Some(kill_at) }));
         std::future::pending::<()>().await;
     };
+
     let renewing = async {
         let Some(pause) = options.renew_every else { return std::future::pending().await };
         loop {
             tokio::time::sleep(pause).await;
-            renew.send_replace(options.kill_at.map(|ttl| Deadline::after(options.clock, ttl)));
+            let kill_at = options.kill_at.map(|ttl| Deadline::after(options.clock, ttl));
+            renew.send_replace(kill_at);
         }
     };
+
     tokio::join!(stopping, renewing);
 }
 
@@ -166,11 +176,13 @@ fn parse(
         hold_before_start: false,
         command: Vec::new(),
     };
+
     while let Some(option) = arguments.next() {
         if option == "--" {
             options.command = arguments.collect();
             break;
         }
+
         let value = arguments.next().ok_or("an option needs a value")?;
         if option == "--clock" {
             options.clock = if value == "monotonic" { Clock::Monotonic } else { Clock::Boottime };
@@ -181,6 +193,7 @@ fn parse(
                 if value == "max-hold" { StopReason::MaxHold } else { StopReason::Lost };
             continue;
         }
+
         let span = Duration::from_millis(value.parse()?);
         match option.as_str() {
             "--kill-at" => options.kill_at = Some(span),

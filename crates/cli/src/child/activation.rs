@@ -24,6 +24,7 @@ pub(super) fn redirect(command: &mut Command) -> Option<Environ> {
     if own.is_empty() {
         return None;
     }
+
     let mut variables: BTreeMap<OsString, OsString> = env::vars_os().collect();
     for (name, value) in command.get_envs() {
         match value {
@@ -31,11 +32,13 @@ pub(super) fn redirect(command: &mut Command) -> Option<Environ> {
             None => variables.remove(name),
         };
     }
+
     variables.retain(|name, _| !own.iter().any(|own| name == own));
     if own.contains(&"LISTEN_PID") {
         // This optional check identifies the wrapper too.
         variables.remove(OsStr::new("LISTEN_PIDFDID"));
     }
+
     // A command with its own variables would replace the `Environ` just before exec.
     let mut plain = Command::new(command.get_program());
     plain.args(command.get_args());

@@ -24,12 +24,15 @@ pub(crate) fn capture(script: &str, timeout: Duration, bytes_max: u64) -> io::Re
     command.args(["-c", WRAPPER, "sh", script]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
     sys::unblock_in_child(&mut command);
-    let mut child = command.spawn().map_err(|it| io::Error::other(format!("/bin/sh: {it}")))?;
+
+    let mut child =
+        command.spawn().map_err(|error| io::Error::other(format!("/bin/sh: {error}")))?;
     let result = read(&mut child, timeout, bytes_max);
     if result.is_err() && matches!(child.try_wait(), Ok(None)) {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
     let _ = child.wait();
+
     match result? {
         (output, 0) => Ok(output),
         (_, code) => Err(io::Error::other(format!("it exited with code {code}"))),
@@ -38,7 +41,10 @@ pub(crate) fn capture(script: &str, timeout: Duration, bytes_max: u64) -> io::Re
 
 fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec<u8>, u8)> {
     let mut pipe = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    let (start, mut bytes, mut chunk) = (Instant::now(), Vec::new(), [0; 4096]);
+    let start = Instant::now();
+    let mut bytes = Vec::new();
+    let mut chunk = [0; 4096];
+
     while bytes.len() as u64 <= bytes_max {
         let left = Timespec::try_from(timeout.saturating_sub(start.elapsed())).unwrap_or_default();
         match poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&left)) {
@@ -46,14 +52,20 @@ fn read(child: &mut Child, timeout: Duration, bytes_max: u64) -> io::Result<(Vec
             Err(Errno::INTR) => continue,
             ready => ready?,
         };
+
         match pipe.read(&mut chunk)? {
             0 => return Err(io::Error::other("it was killed")),
             count => bytes.extend_from_slice(&chunk[..count]),
         }
-        if let [output, code, _] = bytes.splitn(3, |byte| *byte == 0).collect::<Vec<_>>()[..] {
-            let code = String::from_utf8_lossy(code).parse();
-            return Ok((output.to_vec(), code.map_err(|_| io::Error::other("it printed a NUL"))?));
+
+        let parts: Vec<_> = bytes.splitn(3, |byte| *byte == 0).collect();
+        if let [output, code, _] = parts[..] {
+            let Ok(code) = String::from_utf8_lossy(code).parse() else {
+                return Err(io::Error::other("it printed a NUL"));
+            };
+            return Ok((output.to_vec(), code));
         }
     }
+
     Err(io::Error::other(format!("it printed more than {bytes_max} bytes")))
 }

@@ -39,18 +39,21 @@ impl Message {
     /// Sends the message without waiting.
     pub(super) fn send(self, socket: impl AsFd) -> io::Result<()> {
         let packet = self.encode();
-        let is_whole = rustix::io::write(socket, &packet)? == packet.len();
-        if is_whole { Ok(()) } else { Err(Errno::PIPE.into()) }
+        let written = rustix::io::write(socket, &packet)?;
+        if written == packet.len() { Ok(()) } else { Err(Errno::PIPE.into()) }
     }
 
     /// Receives a message if one is waiting. Fails if the connection is closed.
     pub(super) fn receive(socket: impl AsFd) -> io::Result<Option<Message>> {
         let mut packet: Packet = [0; 16];
-        match rustix::io::read(socket, &mut packet) {
-            Ok(length) => Ok(Some(packet.get(..length).and_then(Self::decode).ok_or(Errno::PIPE)?)),
-            Err(Errno::AGAIN) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let length = match rustix::io::read(socket, &mut packet) {
+            Ok(length) => length,
+            Err(Errno::AGAIN) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+
+        let message = packet.get(..length).and_then(Self::decode).ok_or(Errno::PIPE)?;
+        Ok(Some(message))
     }
 
     fn encode(self) -> Packet {
@@ -71,6 +74,7 @@ impl Message {
             Message::Idle => (IDLE, 0, 0),
             Message::Killing => (KILLING, 0, 0),
         };
+
         let mut packet = [0; 16];
         let (head, tail) = packet.split_at_mut(8);
         let (first, second) = head.split_at_mut(4);
@@ -84,9 +88,10 @@ impl Message {
     fn decode(bytes: &[u8]) -> Option<Message> {
         let packet = Packet::try_from(bytes).ok()?;
         let [t0, t1, t2, t3, d0, d1, d2, d3, value @ ..] = packet;
-        let (tag, detail) =
-            (u32::from_le_bytes([t0, t1, t2, t3]), u32::from_le_bytes([d0, d1, d2, d3]));
+        let tag = u32::from_le_bytes([t0, t1, t2, t3]);
+        let detail = u32::from_le_bytes([d0, d1, d2, d3]);
         let value = u64::from_le_bytes(value);
+
         match (tag, detail) {
             (HELLO, parent) => Some(Message::Hello {
                 pid: value.try_into().ok()?,

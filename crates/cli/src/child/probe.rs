@@ -31,16 +31,19 @@ pub(crate) async fn probe(script: &str) -> io::Result<u8> {
     command.args(["-c", WRAPPER, "sh", script]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
     sys::unblock_in_child(&mut command);
+
     let mut group = Group(command.spawn()?);
     let output = group.0.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let output = Receiver::from_owned_fd(output.into())?;
+
     let mut line = [0; 8];
     loop {
         output.readable().await?;
         match output.try_read(&mut line) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            read => {
-                let code = String::from_utf8_lossy(&line[..read?]).trim().parse();
+            Err(error) => return Err(error),
+            Ok(length) => {
+                let code = String::from_utf8_lossy(&line[..length]).trim().parse();
                 return code.map_err(|_| io::Error::other("it was killed"));
             }
         }

@@ -45,10 +45,12 @@ impl Signals {
     /// Fails with more than one thread, or if descriptors run out.
     pub(crate) fn install() -> io::Result<Self> {
         platform().require_single_thread()?;
+
         // If SIGCHLD were ignored, the kernel would reap children and discard their exit codes.
         sys::set_default(Signal::CHILD)?;
         let mut listened = vec![Signal::CHILD];
         listened.extend(FORWARDED.iter().filter(|signal| !sys::stays_ignored(signal.as_raw())));
+
         // Otherwise, reclaiming the terminal from the background would suspend this process.
         sys::block(&[Signal::TTOU])?;
         let fd = Arc::new(platform().catch_signals(&listened)?);
@@ -69,7 +71,8 @@ impl Signals {
     /// Safe: a signal is taken only when it is returned.
     pub(crate) async fn interrupted(&self) -> io::Result<Signal> {
         loop {
-            if let Some(signal) = self.ends_waiting(self.next().await?) {
+            let signal = self.next().await?;
+            if let Some(signal) = self.ends_waiting(signal) {
                 return Ok(signal);
             }
         }
@@ -97,6 +100,7 @@ impl Signals {
                 self.watched.get_or_init(|| watched)
             }
         };
+
         loop {
             let mut ready = watched.readable().await?;
             match self.read()? {

@@ -83,8 +83,10 @@ pub(crate) fn spawn(
     let program = command.get_program().to_os_string();
     let fail = |kind, source| SpawnError { program: program.clone(), kind, source };
     let internal = |source| fail(SpawnErrorKind::Internal, source);
+
     watchdog.ready().map_err(internal)?;
     watchdog.kill_at(kill_at).map_err(internal)?;
+
     let mut terminal = Terminal::open();
     let setup = ChildSetup {
         control_socket: watchdog.control().as_raw_fd(),
@@ -92,8 +94,10 @@ pub(crate) fn spawn(
         terminal: terminal.as_mut().and_then(Terminal::lend_at_start),
         environ: activation::redirect(&mut command),
     };
+
     let started = platform().spawn(command, setup);
     watchdog.finish_registration();
+
     match started {
         Ok(monitor) => Ok(Child { pid: monitor.lineage().command, monitor, terminal }),
         Err(error) => {
@@ -161,12 +165,12 @@ fn kind_of(error: &io::Error) -> SpawnErrorKind {
         // The only error without an OS code is a NUL byte in an argument.
         return SpawnErrorKind::NotExecutable;
     };
+
     let no_room = [Errno::NOMEM, Errno::AGAIN, Errno::MFILE, Errno::NFILE];
+    let lacks_resources = no_room.iter().any(|errno| errno.raw_os_error() == raw);
     if raw == Errno::NOENT.raw_os_error() {
         SpawnErrorKind::NotFound
-    } else if sys::HANDSHAKE_ERRORS.contains(&raw)
-        || no_room.iter().any(|errno| errno.raw_os_error() == raw)
-    {
+    } else if sys::HANDSHAKE_ERRORS.contains(&raw) || lacks_resources {
         SpawnErrorKind::Internal
     } else {
         SpawnErrorKind::NotExecutable

@@ -80,10 +80,12 @@ pub(crate) async fn supervise(
         stop_with_child: false,
         warned_not_permitted: false,
     };
+
     let outcome = supervisor.run(watchdog).await;
     if outcome.is_err() {
         supervisor.tree.kill_and_wait();
     }
+
     if let Some(terminal) = &supervisor.child.terminal {
         terminal.reclaim();
     }
@@ -124,16 +126,16 @@ enum Event {
 
 impl Supervisor<'_> {
     async fn run(&mut self, watchdog: &mut Watchdog) -> io::Result<Outcome> {
-        let (mut watchdog_lives, mut may_stop, mut may_renew) = (true, true, true);
+        let mut watchdog_lives = true;
+        let mut may_stop = true;
+        let mut may_renew = true;
+
         // A request from before the first turn of the loop must not be missed.
         self.controls.stop.mark_changed();
         self.controls.kill_at.mark_changed();
+
         loop {
-            let kill_at = self.kill_at.filter(|_| !self.killed);
-            let wake_at = [kill_at, self.term_due(), self.drain.next_scan]
-                .into_iter()
-                .flatten()
-                .reduce(Deadline::earliest);
+            let wake_at = self.wake_at();
             let event = tokio::select! {
                 biased;
                 end = watchdog.ended(), if watchdog_lives => Event::Watchdog(end?),
@@ -146,8 +148,12 @@ impl Supervisor<'_> {
                     may_renew = changed.is_ok();
                     Event::Deadline
                 }
-                fired = sleep_until(wake_at) => { fired?; Event::Timer }
+                fired = sleep_until(wake_at) => {
+                    fired?;
+                    Event::Timer
+                }
             };
+
             match event {
                 Event::Signal(Signal::CHILD) => self.apply_changes()?,
                 Event::Signal(signal) => self.forward(signal, Receiver::Wrapper),
@@ -159,12 +165,14 @@ impl Supervisor<'_> {
                 Event::Deadline => {}
                 Event::Timer => {}
             }
+
             if matches!(event, Event::Stop | Event::Deadline) && watchdog_lives {
                 self.send_deadline(watchdog);
             }
             if !self.killed && self.kill_at.is_some_and(Deadline::is_past) {
                 self.kill();
             }
+
             if let Some(status) = self.ended
                 && self.is_drained(status)
             {
@@ -174,17 +182,31 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Returns when the next KILL, TERM or scan is due.
+    fn wake_at(&self) -> Option<Deadline> {
+        let kill_at = if self.killed { None } else { self.kill_at };
+        let deadlines = [kill_at, self.term_due(), self.drain.next_scan];
+        deadlines.into_iter().flatten().reduce(Deadline::earliest)
+    }
+
     fn apply_changes(&mut self) -> io::Result<()> {
         let mut stopped_by = None;
         for change in self.child.monitor.changes()? {
             match change {
                 Change::Stopped(signal) => stopped_by = Some(signal),
-                Change::Continued => (stopped_by, self.suspended) = (None, false),
-                Change::Ended(status) => (stopped_by, self.ended) = (None, Some(status)),
+                Change::Continued => {
+                    stopped_by = None;
+                    self.suspended = false;
+                }
+                Change::Ended(status) => {
+                    stopped_by = None;
+                    self.ended = Some(status);
+                }
                 Change::Relayed(signal) => self.forward(signal, Receiver::Reaper),
                 Change::ReaperDied => self.watchdog_ended(WatchdogEnd::Gone),
             }
         }
+
         match stopped_by {
             Some(signal) if !self.killed => self.command_stopped(signal),
             _ => Ok(()),
@@ -201,6 +223,7 @@ impl Supervisor<'_> {
 
     fn stop_if_asked(&mut self) {
         let Some(stop) = *self.controls.stop.borrow_and_update() else { return };
+
         // A revoke is not a failure, so the command's exit code is kept.
         if stop.reason == StopReason::Revoked {
             self.revoked = true;
@@ -215,10 +238,8 @@ impl Supervisor<'_> {
         if self.killed {
             return;
         }
-        self.kill_at = match (self.kill_at, kill_at) {
-            (Some(set), Some(kill_at)) => Some(set.earliest(kill_at)),
-            (set, kill_at) => set.or(kill_at),
-        };
+
+        self.kill_at = earliest(self.kill_at, kill_at);
         self.terminate();
         if self.suspended {
             // A stopped process acts on TERM only when it runs; until `kill_at` it still may.
@@ -237,14 +258,13 @@ impl Supervisor<'_> {
     fn send_deadline(&mut self, watchdog: &Watchdog) {
         let lease = *self.controls.kill_at.borrow_and_update();
         // The wrapper kills leftover processes itself; the watchdog would report an expired lease.
-        let stop = self.kill_at.filter(|_| self.stopped_by_us.is_some());
-        let earliest = match (lease, stop) {
-            (Some(lease), Some(stop)) => Some(lease.earliest(stop)),
-            (lease, stop) => lease.or(stop),
-        };
-        if watchdog.kill_at(earliest).is_err() {
+        let stop = if self.stopped_by_us.is_some() { self.kill_at } else { None };
+
+        let sent = watchdog.kill_at(earliest(lease, stop));
+        if sent.is_err() {
             // Its last message gives the reason, and can be read only once.
-            self.watchdog_ended(watchdog.poll_end().unwrap_or(WatchdogEnd::Gone));
+            let end = watchdog.poll_end().unwrap_or(WatchdogEnd::Gone);
+            self.watchdog_ended(end);
         }
     }
 
@@ -255,17 +275,24 @@ impl Supervisor<'_> {
         }
         watchdog.disarm();
         self.child.monitor.finish()?;
+
         let keyboard_signal = self.keyboard_signal(status);
         if let Some(keyboard_signal) = keyboard_signal {
             // This process catches the signal; the rest of the job receives it as if typed.
             let _ = rustix::process::kill_current_process_group(keyboard_signal);
         }
+
         let ended_by_hang_up =
             self.history.hung_up && status == Status::Signal(Signal::HUP.as_raw());
         let end_requested =
             self.history.end_requested || ended_by_hang_up || keyboard_signal.is_some();
-        let (stopped_by_us, left_behind) = (self.stopped_by_us, self.drain.left_behind);
-        Ok(Outcome { status, stopped_by_us, end_requested, left_behind, keyboard_signal })
+        Ok(Outcome {
+            status,
+            stopped_by_us: self.stopped_by_us,
+            end_requested,
+            left_behind: self.drain.left_behind,
+            keyboard_signal,
+        })
     }
 
     /// Returns the `^C` or `^\` that ended the command. Only the command's group received it, so a
@@ -275,9 +302,10 @@ impl Supervisor<'_> {
         if !had_terminal || self.history.saw_signal || self.stopped_by_us.is_some() {
             return None;
         }
-        let ended_by =
-            |keyboard_signal: &Signal| status == Status::Signal(keyboard_signal.as_raw());
-        [Signal::INT, Signal::QUIT].into_iter().find(ended_by)
+
+        [Signal::INT, Signal::QUIT]
+            .into_iter()
+            .find(|signal| status == Status::Signal(signal.as_raw()))
     }
 
     /// Records and reports the first reason for a stop.
@@ -300,8 +328,17 @@ impl Supervisor<'_> {
     }
 
     fn warn_not_permitted(&mut self) {
-        if !std::mem::replace(&mut self.warned_not_permitted, true) {
+        if !self.warned_not_permitted {
+            self.warned_not_permitted = true;
             (self.controls.notice)(Notice::NotPermitted);
         }
+    }
+}
+
+/// Returns the earlier of two deadlines, or the only one that is set.
+fn earliest(one: Option<Deadline>, other: Option<Deadline>) -> Option<Deadline> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.earliest(other)),
+        _ => one.or(other),
     }
 }

@@ -147,7 +147,9 @@ pub(super) fn ignore_everything() {
 pub(super) fn close_each_from(first: RawFd, keep: [RawFd; 2]) {
     // The limit can be in the billions, but descriptors are allocated from the bottom.
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| u16::try_from(limit).ok());
-    for fd in (first..RawFd::from(limit.unwrap_or(u16::MAX))).filter(|fd| !keep.contains(fd)) {
+    let end = RawFd::from(limit.unwrap_or(u16::MAX));
+
+    for fd in (first..end).filter(|fd| !keep.contains(fd)) {
         // SAFETY: a helper never returns to the code that owns these descriptors.
         unsafe { libc::close(fd) };
     }
@@ -187,6 +189,7 @@ fn prepare(setup: &mut ChildSetup) -> io::Result<()> {
         if let Some(environ) = &mut setup.environ {
             environ.install()?;
         }
+
         check(libc::setpgid(0, 0))?;
         libc::close(setup.control_socket);
         register(BorrowedFd::borrow_raw(setup.hello_socket))?;
@@ -194,6 +197,7 @@ fn prepare(setup: &mut ChildSetup) -> io::Result<()> {
             // Without the terminal the child still runs; it is stopped if it reads from it.
             libc::tcsetpgrp(terminal, libc::getpid());
         }
+
         for raw in 1..=MAX_SIGNAL {
             if !stays_ignored(raw) {
                 let _ = set_disposition(raw, libc::SIG_DFL);
@@ -206,14 +210,17 @@ fn prepare(setup: &mut ChildSetup) -> io::Result<()> {
 
 /// Registers this process with the watchdog and waits for the confirmation.
 fn register(socket: BorrowedFd<'_>) -> io::Result<()> {
-    let (pid, parent) = (getpid().as_raw_pid(), Pid::as_raw(getppid()));
+    let pid = getpid().as_raw_pid();
+    let parent = Pid::as_raw(getppid());
     Message::Hello { pid, parent }.send(socket).map_err(|_| Errno::PROTO)?;
+
     loop {
         match poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&HANDSHAKE_LIMIT)) {
             Ok(0) => return Err(Errno::TIMEDOUT.into()),
             Ok(_) | Err(Errno::INTR) => {}
             Err(_) => return Err(Errno::PROTO.into()),
         }
+
         match Message::receive(socket) {
             Ok(Some(Message::Watched(watched))) if watched == pid => return Ok(()),
             // Skip a reply to an earlier command that was killed before reading it.

@@ -36,6 +36,7 @@ impl Terminal {
         if !input && !output && !isatty(rustix::stdio::stderr()) {
             return None;
         }
+
         let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
         let fd = rustix::fs::open("/dev/tty", flags, Mode::empty()).ok()?;
         let lend_at_start = input && output && is_foreground(fd.as_fd());
@@ -46,7 +47,7 @@ impl Terminal {
     /// before it is executed.
     pub(super) fn lend_at_start(&mut self) -> Option<RawFd> {
         self.lent = self.lend_at_start;
-        self.lend_at_start.then(|| self.fd.as_raw_fd())
+        if self.lend_at_start { Some(self.fd.as_raw_fd()) } else { None }
     }
 
     /// Whether our own group is in the foreground.

@@ -23,6 +23,7 @@ pub(super) async fn sleep_until(deadline: Option<Deadline>) -> io::Result<()> {
     if let Some(timer) = timer(deadline) {
         return sys::watch_fd(Arc::new(timer))?.readable().await.map(drop);
     }
+
     while !deadline.is_past() {
         tokio::time::sleep(deadline.left().min(SLICE)).await;
     }
@@ -36,19 +37,27 @@ pub(super) fn poll_until(
 ) -> io::Result<bool> {
     let timer = deadline.and_then(timer);
     let mut polled: Vec<_> = sources.iter().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
-    polled.extend(timer.as_ref().map(|fd| PollFd::new(fd, PollFlags::IN)));
+    if let Some(timer) = &timer {
+        polled.push(PollFd::new(timer, PollFlags::IN));
+    }
+
     loop {
-        let slice = deadline.filter(|_| timer.is_none()).map(|at| at.left().min(SLICE));
-        let slice = slice.map(|slice| Timespec::try_from(slice).unwrap_or_default());
+        let slice = if timer.is_some() { None } else { deadline.map(next_slice) };
         match poll(&mut polled, slice.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
+
         let is_ready = polled[..sources.len()].iter().any(|source| !source.revents().is_empty());
         if is_ready || deadline.is_some_and(Deadline::is_past) {
             return Ok(is_ready);
         }
     }
+}
+
+/// Returns how long to wait before reading the clock again.
+fn next_slice(deadline: Deadline) -> Timespec {
+    Timespec::try_from(deadline.left().min(SLICE)).unwrap_or_default()
 }
 
 fn timer(deadline: Deadline) -> Option<OwnedFd> {

@@ -71,6 +71,7 @@ pub(super) trait Tree {
             if self.living(Scope::All) == 0 {
                 return;
             }
+
             pause = next_pause(pause);
             thread::sleep(pause);
         }
@@ -104,9 +105,12 @@ pub(super) fn with_descendants(
     for process in rest {
         children.entry(process.parent).or_default().push(process);
     }
+
     let mut next = 0;
     while let Some(parent) = found.get(next).map(|process| process.pid) {
-        found.extend(children.remove(&Some(parent)).unwrap_or_default());
+        if let Some(children) = children.remove(&Some(parent)) {
+            found.extend(children);
+        }
         next += 1;
     }
     found

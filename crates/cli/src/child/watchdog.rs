@@ -65,6 +65,7 @@ impl Watchdog {
         let wrapper = getpid();
         let (control, peer_control) = pair()?;
         let (hello_socket, peer_hello) = pair()?;
+
         // Block signals until the new process has set them all to be ignored.
         let mask = sys::block_all()?;
         let fork = sys::fork();
@@ -72,6 +73,7 @@ impl Watchdog {
             process::main(wrapper, &peer_control, peer_hello, commands);
         }
         sys::restore(&mask)?;
+
         let Fork::Parent(pid) = fork? else { unreachable!("the watchdog does not come here") };
         Ok(Self {
             pid,
@@ -104,6 +106,7 @@ impl Watchdog {
                 self.watched.get_or_init(|| watched)
             }
         };
+
         loop {
             let mut ready = watched.readable().await?;
             match self.poll_end() {
@@ -136,10 +139,12 @@ impl Watchdog {
     pub(super) fn ready(&mut self) -> io::Result<()> {
         let deadline = Deadline::after(Clock::Monotonic, IDLE_WITHIN);
         while self.awaits_idle {
-            if !poll_until(&[self.control()], Some(deadline))? {
+            let has_message = poll_until(&[self.control()], Some(deadline))?;
+            if !has_message {
                 let why = "the watchdog is suspended or still stopping the previous command";
                 return Err(io::Error::new(io::ErrorKind::TimedOut, why));
             }
+
             match Message::receive(&self.control)? {
                 Some(Message::Idle) => self.awaits_idle = false,
                 // Its deadline came while the command ended by itself.
@@ -147,6 +152,7 @@ impl Watchdog {
                 _ => return Err(Errno::PIPE.into()),
             }
         }
+
         self.disarmed = false;
         Ok(())
     }
@@ -204,11 +210,14 @@ impl Drop for Watchdog {
 }
 
 fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (ours, its) = UnixStream::pair()?;
+    let (ours, theirs) = UnixStream::pair()?;
     ours.set_nonblocking(true)?;
-    its.set_nonblocking(true)?;
+    theirs.set_nonblocking(true)?;
+
     // If the standard streams were closed, the command would inherit the sockets in their place.
-    Ok((above_standard(ours.into())?, above_standard(its.into())?))
+    let ours = above_standard(ours.into())?;
+    let theirs = above_standard(theirs.into())?;
+    Ok((ours, theirs))
 }
 
 fn above_standard(fd: OwnedFd) -> io::Result<OwnedFd> {

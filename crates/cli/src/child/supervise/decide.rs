@@ -81,29 +81,39 @@ impl History {
         if self.last.is_some_and(|last| arrival.is_copy_of(last, situation)) {
             return (self, Action::Ignore);
         }
+
         let signal = arrival.signal;
         // CONT is harmless to repeat, and systemd sends it right after TERM.
         if signal != Signal::CONT {
             self.last = Some(arrival);
         }
+
         self.saw_signal = true;
         self.end_requested |= matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT);
         self.hung_up |= signal == Signal::HUP;
+
         let action = match signal {
             Signal::CONT => Action::Continue,
             Signal::TSTP => Action::Suspend,
             Signal::TERM | Signal::INT if situation.spares_group => {
                 // A repeated signal means whatever the command defines, so it does not kill.
-                self.end_requests |= u32::from(signal == Signal::TERM);
+                if signal == Signal::TERM {
+                    self.end_requests |= 1;
+                }
                 Action::Deliver
             }
             Signal::TERM | Signal::INT => {
                 let is_ending = situation.is_stopping || self.end_requests > 0;
-                self.end_requests += u32::from(is_ending || signal == Signal::TERM);
-                match signal {
-                    _ if self.end_requests > 1 => Action::Kill,
-                    Signal::TERM => Action::Terminate,
-                    _ => Action::Deliver,
+                if is_ending || signal == Signal::TERM {
+                    self.end_requests += 1;
+                }
+
+                if self.end_requests > 1 {
+                    Action::Kill
+                } else if signal == Signal::TERM {
+                    Action::Terminate
+                } else {
+                    Action::Deliver
                 }
             }
             _ => Action::Deliver,

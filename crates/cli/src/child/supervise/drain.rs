@@ -36,7 +36,8 @@ pub(super) struct Drain {
 impl Drain {
     /// Resets the back-off, because processes are about to exit.
     pub(super) fn scan_soon(&mut self) {
-        (self.next_scan, self.pause) = (None, Duration::ZERO);
+        self.next_scan = None;
+        self.pause = Duration::ZERO;
     }
 }
 
@@ -46,20 +47,17 @@ impl Supervisor<'_> {
         if self.drain.next_scan.is_some_and(|at| !at.is_past()) {
             return false;
         }
+
         let is_forced = self.is_forced(status);
         let scope = if is_forced || self.revoked { Scope::All } else { Scope::Group };
         let living = self.tree.living(scope);
         if living == 0 {
-            let has_failed = status != Status::Code(0);
-            if scope == Scope::Group
-                && (has_failed || self.controls.reports_daemons)
-                && let detached @ 1.. = self.tree.living(Scope::All)
-            {
-                let notice = if has_failed { Notice::Detached } else { Notice::Daemons };
-                (self.controls.notice)(notice(detached));
+            if scope == Scope::Group {
+                self.report_detached(status);
             }
             return true;
         }
+
         let is_first = self.drain.left_behind == 0;
         if is_first {
             self.drain.left_behind = living;
@@ -76,16 +74,34 @@ impl Supervisor<'_> {
                 self.signal(Signal::TERM);
             }
         }
+
         if self.killed || self.drain.kill_group_at.is_some_and(Deadline::is_past) {
             // Repeated at each scan, because a process may have forked since the last one.
-            self.signal_in(if self.killed { Scope::All } else { Scope::Group }, Signal::KILL);
+            let kill_scope = if self.killed { Scope::All } else { Scope::Group };
+            self.signal_in(kill_scope, Signal::KILL);
             if self.gives_up(scope, living) {
                 return true;
             }
         }
+
         self.drain.pause = next_pause(self.drain.pause);
         self.drain.next_scan = Some(Deadline::after(Clock::Monotonic, self.drain.pause));
         false
+    }
+
+    /// Warns about the processes outside the group, which are left running.
+    fn report_detached(&mut self, status: Status) {
+        let has_failed = status != Status::Code(0);
+        if !has_failed && !self.controls.reports_daemons {
+            return;
+        }
+
+        let detached = self.tree.living(Scope::All);
+        if detached > 0 {
+            let notice =
+                if has_failed { Notice::Detached(detached) } else { Notice::Daemons(detached) };
+            (self.controls.notice)(notice);
+        }
     }
 
     /// Returns whether every descendant has to end, by KILL if necessary.
@@ -101,14 +117,18 @@ impl Supervisor<'_> {
     /// Warns about survivors. After a stop, the wait for them lasts as long as the lock is held.
     fn gives_up(&mut self, scope: Scope, living: usize) -> bool {
         let limit = Deadline::after(Clock::Monotonic, SURVIVOR_LIMIT);
-        if !self.drain.overdue_at.get_or_insert(limit).is_past() {
+        let overdue_at = *self.drain.overdue_at.get_or_insert(limit);
+        if !overdue_at.is_past() {
             return false;
         }
+
         if scope == Scope::Group || (self.killed && !(self.controls.still_valid)()) {
             (self.controls.notice)(Notice::Survivors(living));
             return true;
         }
-        if !std::mem::replace(&mut self.drain.has_warned, true) {
+
+        if !self.drain.has_warned {
+            self.drain.has_warned = true;
             (self.controls.notice)(Notice::WaitingFor(living));
         }
         false

@@ -27,6 +27,7 @@ impl Supervisor<'_> {
         };
         let (history, action) = self.history.after(Arrival { signal, receiver, at }, situation);
         self.history = history;
+
         match action {
             Action::Ignore => {}
             Action::Continue => self.on_continue(),
@@ -45,6 +46,7 @@ impl Supervisor<'_> {
         if !self.spares_group() {
             return self.signal(signal);
         }
+
         if matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT) {
             self.tree.remember();
         }

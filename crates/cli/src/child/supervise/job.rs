@@ -24,20 +24,22 @@ impl Supervisor<'_> {
     /// Handles a suspension by the terminal, a forwarded TSTP or another process.
     pub(super) fn command_stopped(&mut self, raw: i32) -> io::Result<()> {
         self.suspended = true;
-        let wants_terminal = raw == Signal::TTIN.as_raw() || raw == Signal::TTOU.as_raw();
+
         let Some(terminal) = &mut self.child.terminal else {
-            return if self.stop_with_child {
-                self.suspend_with_command(stop_self)
-            } else {
-                Ok(())
-            };
+            if self.stop_with_child {
+                return self.suspend_with_command(stop_self);
+            }
+            return Ok(());
         };
+
+        let wants_terminal = raw == Signal::TTIN.as_raw() || raw == Signal::TTOU.as_raw();
         if wants_terminal && terminal.is_ours() {
             // The terminal was not lent at the start, and is available now.
             let lent = terminal.lend(self.child.pid);
             self.resume();
             return lent;
         }
+
         if self.stop_with_child {
             return self.suspend_with_command(stop_self);
         }
@@ -45,9 +47,11 @@ impl Supervisor<'_> {
             // Another process suspended it. Keep the lease until it is resumed.
             return Ok(());
         }
+
         if can_be_resumed() {
             return self.suspend_with_command(stop_own_job);
         }
+
         // No shell could resume the job. Without the wrapper, the kernel would discard the stop.
         self.resume();
         Ok(())
@@ -61,6 +65,7 @@ impl Supervisor<'_> {
         if let Some(terminal) = &self.child.terminal {
             terminal.reclaim();
         }
+
         // This returns once the process is resumed, with the CONT still queued.
         stop()
     }
@@ -73,6 +78,7 @@ impl Supervisor<'_> {
             self.kill();
             return;
         }
+
         let pid = self.child.pid;
         if let Some(terminal) = &mut self.child.terminal
             && terminal.is_lent()

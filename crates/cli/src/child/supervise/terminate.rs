@@ -6,7 +6,7 @@
 
 use rustix::process::Signal;
 
-use super::Supervisor;
+use super::{Supervisor, earliest};
 use crate::child::clock::Deadline;
 use crate::child::tree::Scope;
 
@@ -20,13 +20,15 @@ pub(super) struct PendingTerm {
 impl Supervisor<'_> {
     /// Sends TERM to the group, and schedules it for the other descendants.
     pub(super) fn terminate(&mut self) {
-        match self.kill_at {
+        if self.kill_at.is_some() {
             // Every process needs its notice before the KILL.
-            Some(_) => self.signal(Signal::TERM),
-            None => self.deliver(Signal::TERM),
+            self.signal(Signal::TERM);
+        } else {
+            self.deliver(Signal::TERM);
         }
+
         let halfway = self.kill_at.map(|at| Deadline::after(at.clock(), at.left() / 2));
-        let due = halfway.into_iter().chain(self.term_due()).reduce(Deadline::earliest);
+        let due = earliest(halfway, self.term_due());
         self.pending_term = Some(PendingTerm { due });
     }
 

@@ -25,11 +25,14 @@ impl Environ {
         variables: &BTreeMap<OsString, OsString>,
         pid_variables: &[&str],
     ) -> Self {
-        let fixed = variables.iter().map(|(name, value)| {
-            [name.as_encoded_bytes(), b"=", value.as_encoded_bytes(), b"\0"].concat()
-        });
-        let pids = pid_variables.iter().map(|it| [it.as_bytes(), b"=", &[0; PID_BYTES]].concat());
-        let entries: Vec<_> = fixed.chain(pids).collect();
+        let mut entries = Vec::with_capacity(variables.len() + pid_variables.len());
+        for (name, value) in variables {
+            entries.push([name.as_encoded_bytes(), b"=", value.as_encoded_bytes(), b"\0"].concat());
+        }
+        for name in pid_variables {
+            entries.push([name.as_bytes(), b"=", &[0; PID_BYTES]].concat());
+        }
+
         let pointers = (0..=entries.len()).map(|_| AtomicPtr::default()).collect();
         Self { entries, pid_entries: pid_variables.len(), pointers }
     }
@@ -44,9 +47,11 @@ impl Environ {
                 write!(room.as_mut_slice(), "{}", std::process::id())?;
             }
         }
+
         for (pointer, entry) in self.pointers.iter_mut().zip(&mut self.entries) {
             *pointer.get_mut() = entry.as_mut_ptr().cast();
         }
+
         // SAFETY: the array ends in null, and the caller keeps it alive and excludes other readers.
         unsafe { *location() = self.pointers.as_mut_ptr().cast() };
         Ok(())

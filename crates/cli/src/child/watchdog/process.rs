@@ -31,6 +31,7 @@ const PREPARE_WITHIN: Duration = Duration::from_secs(2);
 /// Runs the watchdog. `control` is connected to the wrapper, and `hello` to each new command.
 pub(super) fn main(wrapper: Pid, control: &OwnedFd, hello: OwnedFd, commands: CommandCount) -> ! {
     isolate(control, &hello);
+
     let result = catch_unwind(AssertUnwindSafe(|| {
         let mut state = State {
             wrapper,
@@ -41,17 +42,19 @@ pub(super) fn main(wrapper: Pid, control: &OwnedFd, hello: OwnedFd, commands: Co
             prepare_at: None,
             tree: None,
         };
+
         // Any error, including the wrapper's death, leaves the command without a trusted lease.
-        if state.run().is_err()
-            && let Some(tree) = &mut state.tree
-        {
+        let has_failed = state.run().is_err();
+        if has_failed && let Some(tree) = &mut state.tree {
             if tree.suspends() {
                 await_exit(wrapper, state.deadline);
             }
             tree.kill_and_wait();
         }
     }));
-    sys::exit_now(i32::from(result.is_err()))
+
+    let code = if result.is_ok() { 0 } else { 1 };
+    sys::exit_now(code)
 }
 
 /// Waits briefly for a dying wrapper, whose sockets close before it has fully exited.
@@ -73,11 +76,13 @@ fn isolate(control: &OwnedFd, hello: &OwnedFd) {
     sys::ignore_everything();
     // With SIGCHLD ignored, waiting for `ps` would fail.
     let _ = sys::set_default(Signal::CHILD);
+
     // A new group, not a new session: with `sched_autogroup`, a process that is alone in its
     // session can wake up seconds late on a busy machine.
     let _ = rustix::process::setpgid(None, None);
     // Do not keep a mount busy.
     let _ = rustix::process::chdir("/");
+
     if let Ok(null) = rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()) {
         let _ = rustix::stdio::dup2_stdin(&null);
         let _ = rustix::stdio::dup2_stdout(&null);
@@ -101,12 +106,11 @@ struct State<'a> {
 impl State<'_> {
     fn run(&mut self) -> io::Result<()> {
         loop {
-            let mut sockets = vec![self.control.as_fd()];
-            sockets.extend(self.hello.as_ref().map(AsFd::as_fd));
-            let wake_at = self.prepare_at.or(self.deadline);
-            if !poll_until(&sockets, wake_at.filter(|_| self.tree.is_some()))? {
+            let has_message = self.wait_for_message()?;
+            if !has_message {
                 self.prepare_kill();
             }
+
             // A command's deadline is sent before its hello, so reading in this order sees both.
             let mut registered = self.register();
             while let Some(message) = Message::receive(self.control)? {
@@ -114,13 +118,15 @@ impl State<'_> {
                     Message::KillAt(deadline) => self.set_deadline(deadline),
                     Message::Disarm if self.commands == CommandCount::One => return Ok(()),
                     Message::Disarm => {
-                        (self.tree, registered) = (None, None);
+                        self.tree = None;
+                        registered = None;
                         self.set_deadline(None);
                         Message::Idle.send(self.control)?;
                     }
                     _ => return Err(io::ErrorKind::InvalidData.into()),
                 }
             }
+
             if self.deadline.is_some_and(Deadline::is_past)
                 && let Some(mut tree) = self.tree.take()
             {
@@ -130,21 +136,39 @@ impl State<'_> {
                 if self.commands == CommandCount::One {
                     return Ok(());
                 }
-            } else if let (Some(pid), Some(hello)) = (registered, &self.hello) {
+            } else if let Some(pid) = registered
+                && let Some(hello) = &self.hello
+            {
                 let _ = Message::Watched(pid).send(hello);
             }
         }
     }
 
+    /// Blocks until a socket is readable. Returns `false` if a kill or its preparation is due first.
+    fn wait_for_message(&self) -> io::Result<bool> {
+        let mut sockets = vec![self.control.as_fd()];
+        if let Some(hello) = &self.hello {
+            sockets.push(hello.as_fd());
+        }
+
+        let wake_at = if self.tree.is_some() { self.prepare_at.or(self.deadline) } else { None };
+        poll_until(&sockets, wake_at)
+    }
+
     fn set_deadline(&mut self, deadline: Option<Deadline>) {
         self.deadline = deadline;
-        self.prepare_at = deadline.map(|at| at.earlier_by((at.left() / 3).min(PREPARE_WITHIN)));
+        self.prepare_at = deadline.map(|at| {
+            let lead = (at.left() / 3).min(PREPARE_WITHIN);
+            at.earlier_by(lead)
+        });
     }
 
     /// Searches for the descendants, for at most three quarters of the time until the deadline.
     fn prepare_kill(&mut self) {
-        if let (Some(_), Some(at), Some(tree)) =
-            (self.prepare_at.take(), self.deadline, &mut self.tree)
+        let was_scheduled = self.prepare_at.take().is_some();
+        if was_scheduled
+            && let Some(at) = self.deadline
+            && let Some(tree) = &mut self.tree
         {
             tree.prepare_kill(at.earlier_by(at.left() / 4));
         }
@@ -157,7 +181,12 @@ impl State<'_> {
             return None;
         };
         let Message::Hello { pid, parent } = message? else { return None };
-        let command = Pid::from_raw(pid).filter(|pid| sys::group_of(*pid) == Some(*pid))?;
+
+        let command = Pid::from_raw(pid)?;
+        if sys::group_of(command) != Some(command) {
+            return None;
+        }
+
         let lineage = Lineage { wrapper: self.wrapper, parent: Pid::from_raw(parent)?, command };
         self.tree = Some(platform().tree(lineage));
         Some(pid)

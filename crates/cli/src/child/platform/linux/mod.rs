@@ -51,6 +51,7 @@ impl Platform for Linux {
             _ => TimerfdClockId::Monotonic,
         };
         let timer = timerfd_create(clock, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK).ok()?;
+
         // A value of zero would disarm the timer.
         let it_value = Timespec { tv_nsec: at.tv_nsec.max(1), ..at };
         let setting = Itimerspec { it_interval: Timespec::default(), it_value };
@@ -67,9 +68,11 @@ impl Platform for Linux {
     }
 
     fn require_single_thread(&self) -> io::Result<()> {
-        let explain =
-            |it: io::Error| io::Error::new(it.kind(), format!("/proc must be mounted: {it}"));
-        match fs::read_dir("/proc/self/task").map_err(explain)?.count() {
+        let threads = fs::read_dir("/proc/self/task").map_err(|error| {
+            io::Error::new(error.kind(), format!("/proc must be mounted: {error}"))
+        })?;
+
+        match threads.count() {
             1 => Ok(()),
             count => Err(io::Error::other(format!("expected one thread, found {count}"))),
         }

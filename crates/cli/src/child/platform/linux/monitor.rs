@@ -25,14 +25,17 @@ impl ReaperMonitor {
         let wrapper = getpid();
         // If the reaper is killed, its children become ours.
         set_child_subreaper(Some(wrapper))?;
+
         let (mut reports, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&reports, true)?;
         sys::prepare_child(&mut command, setup, move || reaper::interpose(wrapper, &writer));
         let reaper = command.spawn()?;
+
         // The reaper writes this before it closes the descriptor that `spawn` waits on.
         let mut pid = [0; 4];
         reports.read_exact(&mut pid)?;
         let command = Pid::from_raw(i32::from_ne_bytes(pid)).ok_or(Errno::PROTO)?;
+
         let lineage = Lineage { wrapper, parent: Pid::from_child(&reaper), command };
         Ok(Self { lineage, reaper, reports, has_ended: false })
     }
@@ -45,14 +48,16 @@ impl Monitor for ReaperMonitor {
 
     fn changes(&mut self) -> io::Result<Vec<Change>> {
         let Lineage { parent, command, .. } = self.lineage;
-        let is_end = |change: &Change| matches!(change, Change::Ended(_));
+
         // Check the reaper first: once it has exited, all of its reports are in the pipe.
         let reaper = reaper::next_change(parent);
-        let (mut changes, mut report) = (Vec::new(), [0; 2]);
+        let mut changes = Vec::new();
+        let mut report = [0; 2];
         while self.reports.read_exact(&mut report).is_ok() {
             changes.extend(reaper::decode(report));
         }
-        self.has_ended |= changes.iter().any(is_end);
+        self.has_ended |= changes.iter().any(|change| matches!(change, Change::Ended(_)));
+
         match reaper {
             // A suspended reaper would never report the command's exit.
             Some(Change::Stopped(_)) => kill_process(parent, Signal::CONT)?,
@@ -62,6 +67,7 @@ impl Monitor for ReaperMonitor {
             }
             _ => {}
         }
+
         reaper::reap_except(&[parent, command]);
         Ok(changes)
     }

@@ -32,15 +32,18 @@ pub(super) fn interpose(wrapper: Pid, mut reports: &PipeWriter) -> io::Result<()
     let reaper = getpid();
     setpgid(None, None)?;
     set_child_subreaper(Some(reaper))?;
+
     let Fork::Parent(command) = sys::fork()? else {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         return if getppid() == Some(reaper) { Ok(()) } else { Err(Errno::OWNERDEAD.into()) };
     };
+
     let _ = rustix::thread::set_name(NAME);
     let _ = rustix::process::chdir(c"/");
     let _ = set_parent_process_death_signal(Some(Signal::CHILD));
     let _ = reports.write_all(&command.as_raw_pid().to_ne_bytes());
     close_from(0, [reports.as_raw_fd(); 2]);
+
     report_until_orphaned(wrapper, command, reports);
 
     // The watchdog kills the other descendants, and needs this process to find them.
@@ -56,17 +59,20 @@ fn report_until_orphaned(wrapper: Pid, command: Pid, mut reports: &PipeWriter) {
             let _ = kill_process(wrapper, Signal::CHILD);
         }
     };
+
     let mut has_ended = false;
     while getppid() == Some(wrapper) {
         while !has_ended && let Some(change) = next_change(command) {
             report(change);
             has_ended = matches!(change, Change::Ended(_));
         }
+
         // setpgid on a child succeeds only if it never called exec. After a failed exec,
         // `Command::spawn` in the wrapper waits for this process to exit.
         if has_ended && setpgid(Some(command), Some(command)).is_ok() {
             sys::exit_now(0);
         }
+
         reap_except(&[command]);
         match wait_for_signal(&FORWARDED) {
             None | Some(Signal::CHILD) => {}
@@ -83,13 +89,16 @@ pub(super) fn next_change(child: Pid) -> Option<Change> {
     if let Some(change) = poll(WaitIdOptions::STOPPED | WaitIdOptions::CONTINUED) {
         return Some(change.stopping_signal().map_or(Change::Continued, Change::Stopped));
     }
+
     let end = poll(WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
     Status::of(end.exit_status(), end.terminating_signal()).map(Change::Ended)
 }
 
 /// Reaps exited children, up to the first one that is in `keep`.
 pub(super) fn reap_except(keep: &[Pid]) {
-    while let Some(child) = peek_ended().filter(|child| !keep.contains(child)) {
+    while let Some(child) = peek_ended()
+        && !keep.contains(&child)
+    {
         let _ = waitid(WaitId::Pid(child), WaitIdOptions::EXITED);
     }
 }

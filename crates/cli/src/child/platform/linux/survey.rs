@@ -28,6 +28,7 @@ impl Survey {
                 *member = process;
             }
         }
+
         let mut groups: Vec<_> = groups.into_values().collect();
         groups.retain(|(_, member)| has_private_group(member) && !is_helper(member));
         groups.sort_by_key(|(size, member)| (size / SIZE_STEP, member.group != Some(command)));

@@ -42,7 +42,8 @@ impl Sweep {
         // The children of a killed process move to the root, so its list is read in every round.
         // Doubling the rounds finds them early without rereading a long list too often.
         for round in 0..ROUNDS_MAX {
-            if self.round(1 << round)? == 0 {
+            let visited = self.round(1 << round)?;
+            if visited == 0 {
                 break;
             }
         }
@@ -52,6 +53,7 @@ impl Sweep {
     /// Visits up to `limit` processes, and returns how many there were.
     fn round(&mut self, limit: usize) -> Option<usize> {
         self.enqueue(children(self.root)?);
+
         let mut visited = 0;
         while visited < limit
             && let Some(pid) = self.pending.pop_front()
@@ -63,7 +65,12 @@ impl Sweep {
     }
 
     fn enqueue(&mut self, pids: Vec<Pid>) {
-        for pid in pids.into_iter().filter(|pid| self.seen.insert(*pid)) {
+        for pid in pids {
+            let is_new = self.seen.insert(pid);
+            if !is_new {
+                continue;
+            }
+
             if group_of(pid).is_some_and(|group| self.killed_groups.contains(&group)) {
                 self.pending.push_back(pid);
             } else {
@@ -73,9 +80,13 @@ impl Sweep {
     }
 
     fn visit(&mut self, pid: Pid) {
+        let Some(process) = read(pid) else { return };
         // An unknown parent means that the pid was reused after it was listed.
-        let is_descendant = |it: &Process| it.parent.is_some_and(|pid| self.seen.contains(&pid));
-        let Some(process) = read(pid).filter(|it| it.is_alive && is_descendant(it)) else { return };
+        let is_descendant = process.parent.is_some_and(|parent| self.seen.contains(&parent));
+        if !process.is_alive || !is_descendant {
+            return;
+        }
+
         let children = children(pid).unwrap_or_default();
         self.kill(&process);
         self.enqueue(children);
@@ -84,11 +95,15 @@ impl Sweep {
     fn kill(&mut self, process: &Process) {
         let is_helper = is_helper(process);
         if !is_helper
-            && let Some(group) = process.group.filter(|_| has_private_group(process))
-            && self.killed_groups.insert(group)
+            && let Some(group) = process.group
+            && has_private_group(process)
         {
-            let _ = kill_process_group(group, Signal::KILL);
+            let is_new = self.killed_groups.insert(group);
+            if is_new {
+                let _ = kill_process_group(group, Signal::KILL);
+            }
         }
+
         // Signalling a group does not report the members that were spared.
         let signal = if is_helper { Signal::CONT } else { Signal::KILL };
         if kill_process(process.pid, signal) == Err(Errno::PERM) {

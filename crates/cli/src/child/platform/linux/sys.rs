@@ -26,12 +26,15 @@ pub(super) fn read_signal(fd: BorrowedFd<'_>) -> io::Result<Option<Signal>> {
         let mut info: libc::signalfd_siginfo = unsafe { mem::zeroed() };
         let size = size_of_val(&info);
         // SAFETY: `info` is valid for `size` bytes.
-        if unsafe { libc::read(fd.as_raw_fd(), (&raw mut info).cast(), size) } == -1 {
+        let result = unsafe { libc::read(fd.as_raw_fd(), (&raw mut info).cast(), size) };
+        if result == -1 {
             let error = io::Error::last_os_error();
             return if error.kind() == io::ErrorKind::WouldBlock { Ok(None) } else { Err(error) };
         }
+
         let from_process = matches!(info.ssi_code, libc::SI_USER | libc::SI_TKILL);
-        if !(from_process && info.ssi_pid == std::process::id()) {
+        let is_own = from_process && info.ssi_pid == std::process::id();
+        if !is_own {
             return Ok(Signal::from_named_raw(info.ssi_signo.cast_signed()));
         }
     }
@@ -41,21 +44,23 @@ pub(super) fn read_signal(fd: BorrowedFd<'_>) -> io::Result<Option<Signal>> {
 pub(super) fn wait_for_signal(signals: &[Signal]) -> Option<Signal> {
     let mut set = set_of(signals);
     // SAFETY: `set` is a valid set, and the siginfo pointer may be null.
-    Signal::from_named_raw(unsafe {
+    let raw = unsafe {
         libc::sigaddset(&raw mut set, libc::SIGCHLD);
         libc::sigwaitinfo(&raw const set, ptr::null_mut())
-    })
+    };
+    Signal::from_named_raw(raw)
 }
 
 /// Returns a child that has exited, without reaping it.
 pub(super) fn peek_ended() -> Option<Pid> {
     let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
     // SAFETY: all-zero is a valid `siginfo_t`. Its pid stays zero unless waitid finds a child.
-    Pid::from_raw(unsafe {
+    let raw = unsafe {
         let mut info: libc::siginfo_t = mem::zeroed();
         libc::waitid(libc::P_ALL, 0, &raw mut info, options);
         info.si_pid()
-    })
+    };
+    Pid::from_raw(raw)
 }
 
 /// Signals a process group. From Linux 6.9, its leader's pidfd rules out hitting a reused id.
@@ -65,8 +70,10 @@ pub(super) fn signal_group(
     signal: Signal,
 ) -> Result<(), Errno> {
     const PROCESS_GROUP: libc::c_uint = 1 << 2;
+
     if let Some(leader) = leader {
-        let (fd, info) = (leader.as_raw_fd(), ptr::null::<libc::siginfo_t>());
+        let fd = leader.as_raw_fd();
+        let info = ptr::null::<libc::siginfo_t>();
         // SAFETY: a null siginfo is allowed; the other arguments are integers.
         let result = unsafe {
             libc::syscall(libc::SYS_pidfd_send_signal, fd, signal.as_raw(), info, PROCESS_GROUP)
@@ -78,6 +85,7 @@ pub(super) fn signal_group(
             return Err(Errno::SRCH);
         }
     }
+
     kill_process_group(group, signal)
 }
 
@@ -85,11 +93,13 @@ pub(super) fn signal_group(
 pub(super) fn close_from(mut first: RawFd, mut keep: [RawFd; 2]) {
     keep.sort_unstable();
     for kept in keep.into_iter().chain([RawFd::MAX]) {
-        // SAFETY: a helper never returns to the code that owns these descriptors.
-        if first < kept && unsafe { libc::syscall(libc::SYS_close_range, first, kept - 1, 0) } != 0
-        {
-            // Linux before 5.9.
-            return close_each_from(first, keep);
+        if first < kept {
+            // SAFETY: a helper never returns to the code that owns these descriptors.
+            let result = unsafe { libc::syscall(libc::SYS_close_range, first, kept - 1, 0) };
+            if result != 0 {
+                // Linux before 5.9.
+                return close_each_from(first, keep);
+            }
         }
         first = kept.saturating_add(1);
     }

@@ -28,9 +28,12 @@ pub(super) struct ProcTree {
 impl ProcTree {
     pub(super) fn new(lineage: Lineage) -> Self {
         let shown = fs::read_link("/proc/self").ok().and_then(|link| parse_pid(link.to_str()?));
+        let reaper = read(lineage.parent);
+        let is_own_namespace = shown == Some(getpid());
+
         Self {
             lineage,
-            reaper: read(lineage.parent).filter(|_| shown == Some(getpid())),
+            reaper: if is_own_namespace { reaper } else { None },
             leader: pidfd_open(lineage.command, PidfdFlags::empty()).ok(),
             group: Some(lineage.command),
             survey: Survey::default(),
@@ -47,20 +50,67 @@ impl ProcTree {
 
     /// Kills the descendants. Returns `None` if only the process table can find them.
     fn sweep(&self) -> Option<Result<(), NotPermitted>> {
-        let swept = Sweep::new(self.live_reaper()?.pid, self.group).run();
-        swept.filter(|_| self.live_reaper().is_some())
+        let reaper = self.live_reaper()?;
+        let swept = Sweep::new(reaper.pid, self.group).run()?;
+        if self.live_reaper().is_some() { Some(swept) } else { None }
+    }
+
+    /// Signals the command's group, and forgets the group if it no longer exists.
+    fn signal_group(&mut self, signal: Signal) -> Result<(), NotPermitted> {
+        let Some(group) = self.group else { return Ok(()) };
+
+        match sys::signal_group(self.leader.as_ref(), group, signal) {
+            Err(Errno::PERM) => return Err(NotPermitted),
+            Err(Errno::SRCH) => self.group = None,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Signals the descendants one by one. Only KILL also goes to those in the command's group.
+    fn signal_each(&mut self, signal: Signal) -> Result<(), NotPermitted> {
+        let mut members = self.members().unwrap_or_default();
+        if signal != Signal::KILL {
+            self.survey = Survey::of(&members, self.lineage.command);
+            // Deliver the signal only once: a nested `run` forwards it to its own command.
+            let nested = with_descendants(&members, |process| is_named(process, reaper::NAME));
+            members.retain(|process| !self.is_in_group(process) && !nested.contains(process));
+        }
+
+        let mut result = Ok(());
+        for process in members.iter().filter_map(refresh).filter(|process| process.is_alive) {
+            let signal = if is_helper(&process) { Signal::CONT } else { signal };
+            if kill_process(process.pid, signal) == Err(Errno::PERM) {
+                result = Err(NotPermitted);
+            }
+        }
+        result
+    }
+
+    /// Lists the members in `scope`. Returns `None` if `/proc` cannot be read.
+    fn scan(&self, scope: Scope) -> Option<Vec<Process>> {
+        let mut members = self.members().ok()?;
+        members.retain(|process| scope.includes(self.is_in_group(process)));
+        Some(members)
     }
 
     /// Lists the command and its descendants, zombies included.
     fn members(&self) -> io::Result<Vec<Process>> {
         let Some(reaper) = self.reaper else { return Ok(Vec::new()) };
-        if let Some(members) = walk(reaper.pid, None).filter(|_| self.live_reaper().is_some()) {
+        if let Some(members) = walk(reaper.pid, None)
+            && self.live_reaper().is_some()
+        {
             return Ok(members);
         }
+
         let mut table = Vec::new();
         for entry in fs::read_dir("/proc")? {
-            table.extend(entry?.file_name().to_str().and_then(parse_pid).and_then(read));
+            let pid = entry?.file_name().to_str().and_then(parse_pid);
+            if let Some(process) = pid.and_then(read) {
+                table.push(process);
+            }
         }
+
         let has_reaper = self.live_reaper().is_some();
         let wrapper = self.lineage.wrapper;
         let is_wrapper = getpid() == wrapper;
@@ -82,32 +132,25 @@ impl Tree for ProcTree {
         if kills_all {
             std::mem::take(&mut self.survey).kill();
         }
-        let group = self.group.filter(|_| scope != Scope::Detached);
-        let sent = group.map(|group| sys::signal_group(self.leader.as_ref(), group, signal));
-        if sent == Some(Err(Errno::SRCH)) {
-            self.group = None;
+
+        let mut denied = false;
+        if scope != Scope::Detached {
+            denied |= self.signal_group(signal).is_err();
         }
-        let mut denied = sent == Some(Err(Errno::PERM));
+
         if kills_all && let Some(swept) = self.sweep() {
             denied |= swept.is_err();
         } else if scope != Scope::Group {
-            let mut members = self.members().unwrap_or_default();
-            if signal != Signal::KILL {
-                self.survey = Survey::of(&members, self.lineage.command);
-                // Deliver the signal only once: a nested `run` forwards it to its own command.
-                let nested = with_descendants(&members, |process| is_named(process, reaper::NAME));
-                members.retain(|process| !self.is_in_group(process) && !nested.contains(process));
-            }
-            for process in members.iter().filter_map(refresh).filter(|process| process.is_alive) {
-                let signal = if is_helper(&process) { Signal::CONT } else { signal };
-                denied |= kill_process(process.pid, signal) == Err(Errno::PERM);
-            }
+            denied |= self.signal_each(signal).is_err();
         }
+
         if denied { Err(NotPermitted) } else { Ok(()) }
     }
 
     fn prepare_kill(&mut self, until: Deadline) {
-        if let Some(members) = self.live_reaper().and_then(|it| walk(it.pid, Some(until))) {
+        if let Some(reaper) = self.live_reaper()
+            && let Some(members) = walk(reaper.pid, Some(until))
+        {
             self.survey = Survey::of(&members, self.lineage.command);
         }
     }
@@ -120,25 +163,28 @@ impl Tree for ProcTree {
             let _ = kill_process(reaper.pid, Signal::CONT);
             return 1;
         }
-        let scan = || {
-            let mut members = self.members().ok()?;
-            members.retain(|process| scope.includes(self.is_in_group(process)));
-            Some(members)
-        };
-        let Some(members) = scan() else { return 1 };
-        match members.iter().filter(|process| process.is_alive).count() {
-            // A process can fork and exit during a scan. The next scan then differs.
-            0 => usize::from(scan() != Some(members)),
-            living => living,
+
+        let Some(members) = self.scan(scope) else { return 1 };
+        let living = members.iter().filter(|process| process.is_alive).count();
+        // A process can fork and exit during a scan. The next scan then differs.
+        if living == 0 && self.scan(scope) != Some(members) {
+            return 1;
         }
+        living
     }
 }
 
 /// Lists descendants without reading the whole process table, which would delay a TERM on a busy
 /// host. Stops early at `until`. Returns `None` if the kernel does not list children.
 fn walk(reaper: Pid, until: Option<Deadline>) -> Option<Vec<Process>> {
-    let (mut pending, mut found) = (children(reaper)?, Vec::new());
-    while let Some(pid) = pending.pop().filter(|_| !until.is_some_and(Deadline::is_past)) {
+    let mut pending = children(reaper)?;
+    let mut found = Vec::new();
+
+    while let Some(pid) = pending.pop() {
+        if until.is_some_and(Deadline::is_past) {
+            break;
+        }
+
         let Some(process) = read(pid) else { continue };
         if process.is_alive {
             pending.extend(children(pid).unwrap_or_default());
@@ -151,7 +197,8 @@ fn walk(reaper: Pid, until: Option<Deadline>) -> Option<Vec<Process>> {
 /// Lists the children of a process. Returns `None` if it is gone or the kernel does not list them.
 pub(super) fn children(parent: Pid) -> Option<Vec<Pid>> {
     let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?.flatten();
-    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    let lists =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
     let list = lists.reduce(|all, list| format!("{all} {list}"))?;
     Some(list.split_ascii_whitespace().filter_map(parse_pid).collect())
 }
@@ -175,17 +222,21 @@ pub(super) fn refresh(process: &Process) -> Option<Process> {
 
 /// Reads one process. Returns `None` if it is gone or hidden.
 pub(super) fn read(pid: Pid) -> Option<Process> {
-    parse(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    parse(pid, &stat)
 }
 
 /// Parses `pid (name) state ppid pgrp ...`, where the name may contain any byte.
 fn parse(pid: Pid, stat: &[u8]) -> Option<Process> {
     let rest = stat.rsplit(|byte| *byte == b')').next()?;
     let mut fields = str::from_utf8(rest).ok()?.split_ascii_whitespace();
+
     let state = fields.next()?;
-    let (parent, group) = (parse_pid(fields.next()?), parse_pid(fields.next()?));
+    let parent = parse_pid(fields.next()?);
+    let group = parse_pid(fields.next()?);
     let threads: u64 = fields.nth(14)?.parse().ok()?;
     let started = fields.nth(1)?.parse().ok()?;
+
     // A process whose main thread has exited is shown as a zombie while its other threads run.
     let is_alive = !matches!(state, "Z" | "X" | "x") || threads > 1;
     Some(Process { pid, parent, group, is_alive, started })

@@ -21,7 +21,8 @@ pub(super) struct Portable;
 impl Platform for Portable {
     fn spawn(&self, mut command: Command, setup: ChildSetup) -> io::Result<Box<dyn Monitor>> {
         prepare_child(&mut command, setup, || Ok(()));
-        Ok(Box::new(DirectChild { pid: Pid::from_child(&command.spawn()?), is_reaped: false }))
+        let child = command.spawn()?;
+        Ok(Box::new(DirectChild { pid: Pid::from_child(&child), is_reaped: false }))
     }
 
     fn tree(&self, lineage: Lineage) -> Box<dyn Tree> {
@@ -32,6 +33,7 @@ impl Platform for Portable {
         let (reader, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&reader, true)?;
         rustix::io::ioctl_fionbio(&writer, true)?;
+
         sys::write_signals_to(writer, signals)?;
         unblock(signals)?;
         Ok(reader.into())
@@ -88,6 +90,7 @@ impl Monitor for DirectChild {
     fn changes(&mut self) -> io::Result<Vec<Change>> {
         let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
         let mut changes = Vec::new();
+
         while !self.is_reaped
             && let Some((_, status)) = waitpid(Some(self.pid), options)?
         {

@@ -16,11 +16,13 @@ static PIPE: AtomicI32 = AtomicI32::new(-1);
 /// Installs the handler for `signals`. `pipe` must be non-blocking, and is never closed.
 pub(super) fn write_signals_to(pipe: PipeWriter, signals: &[Signal]) -> io::Result<()> {
     PIPE.store(pipe.into_raw_fd(), Ordering::Release);
+
     // SAFETY: all-zero is a valid `sigaction`.
     let mut action: libc::sigaction = unsafe { mem::zeroed() };
     action.sa_sigaction = handle as *const () as libc::sighandler_t;
     action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
     action.sa_mask = set_of(signals);
+
     for signal in signals {
         // SAFETY: `handle` has the signature that SA_SIGINFO requires and is async-signal-safe.
         check(unsafe { libc::sigaction(signal.as_raw(), &raw const action, ptr::null_mut()) })?;
@@ -33,7 +35,8 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) 
     let may_be_own = matches!(signal, libc::SIGPIPE | libc::SIGTSTP);
     // SAFETY: the kernel passes a valid `info`; getpid and write are async-signal-safe.
     unsafe {
-        if !(may_be_own && (*info).si_pid() == libc::getpid()) {
+        let is_own = may_be_own && (*info).si_pid() == libc::getpid();
+        if !is_own {
             libc::write(PIPE.load(Ordering::Acquire), signal.to_le_bytes().as_ptr().cast(), 1);
         }
     }

@@ -34,15 +34,22 @@ impl GroupTree {
         if self.groups(scope).is_empty() {
             return Some(0);
         }
-        let is_known =
-            |process: &Process| process.group.is_some_and(|id| self.groups.contains(&id));
+
+        let table = ps(&["-A"])?;
+        let members = with_descendants(&table, |process| {
+            process.group.is_some_and(|id| self.groups.contains(&id))
+        });
+
         let mut living = 0;
-        for process in with_descendants(&ps(&["-A"])?, is_known) {
+        for process in members {
             if process.group == Some(process.pid) && !self.groups.contains(&process.pid) {
                 self.groups.push(process.pid);
             }
+
             let is_wanted = scope.includes(process.group == Some(self.command));
-            living += usize::from(is_wanted && process.is_alive);
+            if is_wanted && process.is_alive {
+                living += 1;
+            }
         }
         Some(living)
     }
@@ -60,12 +67,12 @@ impl Tree for GroupTree {
             }
             self.remember();
         }
+
         let mut result = Ok(());
         for group in self.groups(scope) {
+            let sent = kill_process_group(group, signal);
             // macOS also returns EPERM for a group that contains only zombies.
-            if kill_process_group(group, signal) == Err(Errno::PERM)
-                && Self::new(group).living(Scope::Group) > 0
-            {
+            if sent == Err(Errno::PERM) && Self::new(group).living(Scope::Group) > 0 {
                 result = Err(NotPermitted);
             }
         }
@@ -90,8 +97,12 @@ pub(super) fn ps(selection: &[&str]) -> Option<Vec<Process>> {
     let columns = ["-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "state="];
     let mut ps = Command::new("/bin/ps");
     let output = ps.args(selection).args(columns).env_clear().process_group(0).output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
+
     let text = String::from_utf8_lossy(&output.stdout);
-    output.status.success().then(|| text.lines().filter_map(parse).collect())
+    Some(text.lines().filter_map(parse).collect())
 }
 
 fn parse(line: &str) -> Option<Process> {
