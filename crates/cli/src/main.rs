@@ -47,6 +47,7 @@ fn main() -> ExitCode {
             Err(usage::failure(&error, &Cli::command(), &arguments))
         }
     };
+
     match end {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {

@@ -19,7 +19,8 @@ impl Flags for TtlArgs {
 
 impl Flags for WaitArgs {
     fn add_to(&self, layer: &mut Layer) {
-        layer.flag(Key::Wait, self.wait.as_deref().map(duration::default_to_seconds).as_ref());
+        let wait = self.wait.as_deref().map(duration::default_to_seconds);
+        layer.flag(Key::Wait, wait.as_ref());
         layer.flag_switch(Key::NoWait, self.no_wait);
         layer.flag(Key::ConflictExitCode, self.conflict_exit_code.as_ref());
         layer.flag(Key::ForeignExitCode, self.foreign_exit_code.as_ref());
@@ -35,7 +36,9 @@ impl Flags for OutageArgs {
 
 impl Flags for ModeArgs {
     fn add_to(&self, layer: &mut Layer) {
-        layer.set(Origin::ExclusiveFlag, Key::Shared, self.exclusive.then(|| "false".to_owned()));
+        if self.exclusive {
+            layer.set(Origin::ExclusiveFlag, Key::Shared, Some("false".to_owned()));
+        }
         layer.flag(Key::Shared, self.shared.as_ref());
         layer.flag(Key::Permits, self.permits.as_ref());
         layer.flag(Key::Limit, self.limit.as_ref());
@@ -57,6 +60,7 @@ impl Flags for StoreArgs {
         for url in &self.store {
             layer.add_store(Origin::Flag(Key::Store), url.clone());
         }
+
         // The timeout also limits `Client::warm_up`, although only some commands have its flag.
         layer.used.insert(Key::ConnectTimeout);
         layer.flag(Key::StorePasswordFile, self.store_password_file.as_ref());
@@ -65,6 +69,7 @@ impl Flags for StoreArgs {
         layer.flag(Key::Prefix, self.key_prefix.as_ref());
         layer.flag(Key::MaxTtl, self.max_ttl.as_ref());
         layer.flag_switch(Key::Distributed, self.distributed);
+
         layer.config = match &self.config {
             Some(path) => Config::File(std::path::absolute(path).unwrap_or_else(|_| path.clone())),
             None if self.no_config => Config::Disabled,

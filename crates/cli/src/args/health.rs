@@ -52,19 +52,29 @@ impl HealthArgs {
         if script.trim().is_empty() {
             return Err(Failure::usage("--health-cmd is empty, so it could never fail"));
         }
-        let read = |name: &str, text: &Option<String>, default: Duration| {
-            match text.as_deref().map_or(Ok(default), duration::parse) {
-                Ok(Duration::ZERO) if !default.is_zero() => Err("must not be zero".to_owned()),
-                result => result,
-            }
-            .map_err(|problem| Failure::usage(format!("--health-{name} {problem}")))
-        };
+
         Ok(Some(HealthCheck {
             script,
-            interval: read("interval", &self.health_interval, Duration::from_secs(10))?,
-            timeout: read("timeout", &self.health_timeout, Duration::from_secs(5))?,
+            interval: read("interval", self.health_interval.as_deref(), Duration::from_secs(10))?,
+            timeout: read("timeout", self.health_timeout.as_deref(), Duration::from_secs(5))?,
             retries: self.health_retries.map_or(3, NonZeroU32::get),
-            start_period: read("start-period", &self.health_start_period, Duration::ZERO)?,
+            start_period: read(
+                "start-period",
+                self.health_start_period.as_deref(),
+                Duration::ZERO,
+            )?,
         }))
     }
+}
+
+/// Parses the duration of `--health-NAME`, which may be zero only if its default is.
+fn read(name: &str, text: Option<&str>, default: Duration) -> Result<Duration, Failure> {
+    let Some(text) = text else { return Ok(default) };
+
+    let duration = duration::parse(text)
+        .map_err(|problem| Failure::usage(format!("--health-{name} {problem}")))?;
+    if duration.is_zero() && !default.is_zero() {
+        return Err(Failure::usage(format!("--health-{name} must not be zero")));
+    }
+    Ok(duration)
 }

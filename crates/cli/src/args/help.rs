@@ -36,17 +36,19 @@ pub(super) fn arrange(program: Command) -> Command {
 }
 
 fn with_heading(option: Arg) -> Arg {
-    let lists = |options: &str| options.split(' ').any(|name| Some(name) == option.get_long());
-    match HEADINGS.iter().find(|(_, options)| lists(options)) {
-        Some((heading, _)) => option.help_heading(*heading),
-        None => option,
+    for (heading, options) in HEADINGS {
+        if options.split(' ').any(|name| Some(name) == option.get_long()) {
+            return option.help_heading(heading);
+        }
     }
+    option
 }
 
 /// Moves the examples, which are the first closing section, to the top of the long help.
 fn examples_first(command: Command) -> Command {
     let closing = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
     let Some((examples, rest)) = closing.split_once("\n\n") else { return command };
+
     let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
     let about = match about.split_once("\n\n") {
         Some((summary, description)) => format!("{summary}\n\n{examples}\n\n{description}"),
@@ -130,6 +132,7 @@ pub(crate) fn overview() -> String {
     for line in Key::ALL.map(Key::variable).chunks(3) {
         variables.push_str(&format!("  {}\n", line.join(" ")));
     }
+
     with_codes(&format!(
         "Examples:
   fencelock run nightly -- ./backup.sh

@@ -76,7 +76,9 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     if is_run && let Ok(OnlyRun { command: OnlyRunCommand::Run(run) }) = OnlyRun::try_parse() {
         return Ok(Cli { command: Command::Run(run.expand_script()?) });
     }
-    Cli::from_arg_matches(&help::arrange(Cli::command()).try_get_matches()?)
+
+    let matches = help::arrange(Cli::command()).try_get_matches()?;
+    Cli::from_arg_matches(&matches)
 }
 
 /// The part of [`Cli`] that scripts start most often.
@@ -188,8 +190,10 @@ impl Run {
                  COMMAND`",
             ));
         }
+
         let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
-        self.command = vec![shell.unwrap_or_else(|| "/bin/sh".into()), "-c".into(), script];
+        let shell = shell.unwrap_or_else(|| "/bin/sh".into());
+        self.command = vec![shell, "-c".into(), script];
         Ok(self)
     }
 }

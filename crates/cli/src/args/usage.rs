@@ -15,10 +15,10 @@ pub(crate) fn failure(error: &Error, command: &clap::Command, arguments: &[Strin
         Some(subcommand) => format!("see `fencelock {} --help`", subcommand.get_name()),
         None => "see `fencelock --help`".to_owned(),
     };
+
+    let starts_with_option = arguments.get(1).is_some_and(|word| word.starts_with('-'));
     let message = match error.kind() {
-        ErrorKind::UnknownArgument
-            if arguments.get(1).is_some_and(|word| word.starts_with('-')) =>
-        {
+        ErrorKind::UnknownArgument if starts_with_option => {
             format!(
                 "unexpected option {}: options go after the command, as in `fencelock run --ttl 1m \
                  NAME -- COMMAND`",
@@ -35,6 +35,7 @@ pub(crate) fn failure(error: &Error, command: &clap::Command, arguments: &[Strin
         }
         _ => parser_message(error),
     };
+
     Failure::usage(format!("{message}; {help}"))
 }
 
@@ -66,9 +67,11 @@ fn unknown_argument(error: &Error, scope: &clap::Command) -> String {
             _ => format!("unexpected argument {shown}"),
         };
     }
+
     if scope.get_name() == "elect" && WAITING.contains(&option) {
         return format!("unknown option {shown}: a candidate always waits until it is elected");
     }
+
     let known = scope.get_arguments().flat_map(|argument| {
         argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default())
     });
@@ -76,6 +79,7 @@ fn unknown_argument(error: &Error, scope: &clap::Command) -> String {
         Some(name) => suggest(name, known).map(|near| format!("--{near}")),
         None => short_in_the_other_case(option, scope).map(|near| format!("-{near}")),
     };
+
     match near {
         Some(near) => format!("unknown option {shown} (did you mean `{near}`?)"),
         None => format!("unknown option {shown}"),
@@ -87,10 +91,9 @@ const WAITING: [&str; 6] = ["-n", "--no-wait", "--nonblock", "-w", "--wait", "--
 
 /// Returns the short option that differs from `option` only in case.
 fn short_in_the_other_case(option: &str, scope: &clap::Command) -> Option<char> {
-    let mut letters = option.strip_prefix('-')?.chars();
-    let (Some(letter), None) = (letters.next(), letters.next()) else { return None };
-    let shorts = scope.get_arguments().filter_map(clap::Arg::get_short);
-    shorts.into_iter().find(|short| short.eq_ignore_ascii_case(&letter))
+    let letter: char = option.strip_prefix('-')?.parse().ok()?;
+    let mut shorts = scope.get_arguments().filter_map(clap::Arg::get_short);
+    shorts.find(|short| short.eq_ignore_ascii_case(&letter))
 }
 
 /// The names that other tools give to our commands.
@@ -102,6 +105,7 @@ fn unknown_command(error: &Error, command: &clap::Command) -> String {
     let shown = quote(&written);
     let synonym = SYNONYMS.iter().find(|(word, _)| *word == written).map(|(_, ours)| *ours);
     let ours = command.get_subcommands().map(clap::Command::get_name);
+
     match synonym.or_else(|| suggest(&written, ours)) {
         Some(near) => format!("unknown command {shown} (did you mean `{near}`?)"),
         None => format!("unknown command {shown}"),
@@ -137,7 +141,9 @@ fn parser_message(error: &Error) -> String {
     if let Some(value) = context(error, ContextKind::InvalidValue) {
         text = text.replace(&format!("'{value}'"), &quote(&value));
     }
+
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    let lines: Vec<&str> = text.lines().take_while(|line| !line.trim().is_empty()).collect();
-    lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
+    let lines: Vec<&str> =
+        text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    lines.join(" ")
 }
