@@ -89,12 +89,18 @@ impl Console {
         if !self.terminal || !self.wants_notices() {
             return;
         }
-        let (columns, mut width) = (self.columns(), 0);
-        let fits = |character: &char| {
+
+        let columns = self.columns();
+        let mut width = 0;
+        let mut text = String::new();
+        for character in clean(message).chars() {
             width += character.width().unwrap_or(0);
-            width <= columns
-        };
-        let text: String = clean(message).chars().take_while(fits).collect();
+            if width > columns {
+                break;
+            }
+            text.push(character);
+        }
+
         self.write(&text, true);
     }
 
@@ -111,12 +117,14 @@ impl Console {
         let Ok(mut standing) = self.transient.lock() else { return };
         let erase = if *standing { "\r\x1b[K" } else { "" };
         *standing = transient;
+
         if erase.is_empty() && text.is_empty() {
             return;
         }
         if !has_room() {
             return;
         }
+
         // One write, so that lines of several processes do not mix.
         let _ = io::stderr().write_all(format!("{erase}{text}").as_bytes());
     }

@@ -16,6 +16,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
+
     if is_number(text) {
         return Err(format!("`{shown}` has no unit; use `{shown}s` or `{shown}ms`"));
     }
@@ -25,6 +26,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     if !is_well_formed(text) {
         return Err(format!("`{shown}` is invalid; {EXAMPLES}"));
     }
+
     humantime::parse_duration(text).map_err(|_| format!("`{shown}` is too large or too precise"))
 }
 
@@ -35,24 +37,28 @@ pub(crate) fn default_to_seconds(text: &str) -> String {
 }
 
 fn is_number(text: &str) -> bool {
-    text.splitn(2, '.').all(|part| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit()))
+    text.splitn(2, '.')
+        .all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 /// Checks for a sequence of numbers with units, ordered from the largest unit to the smallest.
 fn is_well_formed(text: &str) -> bool {
     let mut rest = text;
     let mut units = UNITS;
+
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-        let number = &rest[digits..];
-        let letters = number.bytes().take_while(u8::is_ascii_lowercase).count();
-        let unit = &number[..letters];
+        let (number, after_number) = rest.split_at(digits);
+        let letters = after_number.bytes().take_while(u8::is_ascii_lowercase).count();
+        let (unit, after_unit) = after_number.split_at(letters);
+
         let Some(at) = units.iter().position(|known| *known == unit) else { return false };
-        if !is_number(&rest[..digits]) {
+        if !is_number(number) {
             return false;
         }
+
         units = &units[at + 1..];
-        rest = &number[letters..];
+        rest = after_unit;
     }
     true
 }
@@ -67,6 +73,7 @@ pub(crate) fn show(duration: Duration) -> String {
             _ => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
         };
     }
+
     let seconds = duration.as_secs();
     let parts = [
         (seconds / 86_400, "d"),

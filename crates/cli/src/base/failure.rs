@@ -64,7 +64,7 @@ impl Failure {
 
     /// Marks an ordinary conflict. With `quiet`, one that counts as a success prints nothing.
     pub(crate) fn into_skip(self, quiet: bool) -> Self {
-        let message = self.message.filter(|_| !(quiet && self.code == 0));
+        let message = if quiet && self.code == 0 { None } else { self.message };
         Self { message, is_skip: true, ..self }
     }
 
@@ -79,8 +79,11 @@ impl Failure {
         for _ in 0..CAUSES_MAX {
             let Some(source) = cause else { break };
             // The caller decides whether to include a store's `init` advice.
-            let store = source.downcast_ref::<StoreError>();
-            let text = store.map_or_else(|| source.to_string(), |it| it.message().to_owned());
+            let text = match source.downcast_ref::<StoreError>() {
+                Some(store_error) => store_error.message().to_owned(),
+                None => source.to_string(),
+            };
+
             // Skip a cause that the message already quotes.
             if !message.to_lowercase().contains(&words_of(&text)) {
                 message.push_str(": ");
@@ -88,6 +91,7 @@ impl Failure {
             }
             cause = source.source();
         }
+
         // Some servers end their messages with a full stop.
         message.truncate(message.trim_end_matches('.').len());
 
@@ -98,7 +102,9 @@ impl Failure {
 
     /// Replaces the busy exit code with the user's `--conflict-exit-code`.
     pub(crate) fn with_conflict_code(mut self, code: Option<u8>) -> Self {
-        if let Some(code) = code.filter(|_| self.code == Exit::Busy.code()) {
+        if let Some(code) = code
+            && self.code == Exit::Busy.code()
+        {
             self.code = code;
         }
         self
@@ -149,10 +155,10 @@ fn may_be_transient(exit: Exit) -> bool {
 /// Describes the store's failure in `error`, without the lock's name or the library's advice.
 pub(crate) fn cause_of(error: &fencelock::Error) -> String {
     let message = match store_error(error) {
-        Some(cause) => {
-            let advice = cause.init_advice().map(|advice| format!("; {advice}"));
-            format!("{}{}", cause.message(), advice.unwrap_or_default())
-        }
+        Some(cause) => match cause.init_advice() {
+            Some(advice) => format!("{}; {advice}", cause.message()),
+            None => cause.message().to_owned(),
+        },
         None => error.to_string(),
     };
     Failure::with_causes(error, message).to_string()

@@ -24,11 +24,15 @@ pub(crate) fn parse(argument: &OsStr, encoding: NameEncoding) -> Result<LockName
 
 /// Parses a set of names. Fails if one is invalid or there are too many.
 pub(crate) fn parse_all(arguments: &[OsString], encoding: NameEncoding) -> Result<Names, Failure> {
-    let names: Result<Vec<LockName>, Failure> =
-        arguments.iter().map(|argument| parse(argument, encoding)).collect();
+    let mut names = Vec::new();
+    for argument in arguments {
+        names.push(parse(argument, encoding)?);
+    }
+
     // At least one name is required, so the only error is too many. The library stops counting early.
-    Names::new(names?).map_err(|_| {
-        let (most, count) = (Names::MAX, arguments.len());
+    Names::new(names).map_err(|_| {
+        let most = Names::MAX;
+        let count = arguments.len();
         Failure::usage(format!("at most {most} names are allowed, got {count}"))
     })
 }
@@ -61,6 +65,7 @@ pub(crate) fn shell_words<'n>(names: impl IntoIterator<Item = &'n LockName> + Cl
         .into_iter()
         .map(|name| if is_hex { to_hex(name.as_bytes()) } else { quoted(&name.to_string()) })
         .collect();
+
     let words_begin = if is_hex {
         "--name-hex "
     } else if words.iter().any(|word| word.starts_with('-')) {
@@ -91,6 +96,7 @@ fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
             "the lock name is not valid UTF-8; use --name-hex for binary names",
         ));
     };
+
     match encoding {
         NameEncoding::Hex => from_hex(text),
         NameEncoding::Text if text.chars().any(char::is_control) => Err(Failure::usage(format!(
@@ -104,6 +110,7 @@ fn bytes(argument: &OsStr, encoding: NameEncoding) -> Result<Vec<u8>, Failure> {
 fn from_hex(text: &str) -> Result<Vec<u8>, Failure> {
     let digits: Option<Vec<u8>> =
         text.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
+
     match digits {
         Some(digits) if digits.len().is_multiple_of(2) => {
             Ok(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())

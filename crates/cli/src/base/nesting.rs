@@ -22,19 +22,27 @@ pub(crate) fn is_nested() -> bool {
 
 /// Returns whether waiting would deadlock, because the enclosing `run` holds the lock.
 pub(crate) fn would_deadlock(error: &Error) -> bool {
+    let Some(names) = error.names() else { return false };
+    let Some(holder) = error.holder() else { return false };
+    if !error.is_wait_expired() {
+        return false;
+    }
+
     let exported = env::var(VARIABLE).unwrap_or_default();
-    let is_exported = |name: &[u8]| {
-        let hex = to_hex(name);
-        exported.lines().any(|line| line.as_bytes() == name || line == hex)
-    };
-    let holder = error.holder().filter(|_| error.is_wait_expired());
-    error.names().is_some_and(|names| names.iter().any(|name| is_exported(name.as_bytes())))
-        && holder.is_some_and(|holder| is_holder(holder) && !others_may_release(holder))
+    let is_exported = names.iter().any(|name| {
+        let hex = to_hex(name.as_bytes());
+        exported.lines().any(|line| line.as_bytes() == name.as_bytes() || line == hex)
+    });
+    is_exported && is_holder(holder) && !others_may_release(holder)
 }
 
 /// Returns whether `holder` is an ancestor of this process.
 pub(crate) fn is_holder(holder: &HolderView) -> bool {
-    let Some(pid) = holder.pid.filter(|_| is_nested()) else { return false };
+    let Some(pid) = holder.pid else { return false };
+    if !is_nested() {
+        return false;
+    }
+
     let here = rustix::system::uname().nodename().to_string_lossy().into_owned();
     holder.host.as_ref() == Some(&here) && is_ancestor(pid)
 }

@@ -32,10 +32,25 @@ struct NoticePrinter {
     warned: Mutex<BTreeSet<String>>,
 }
 
+impl NoticePrinter {
+    fn warn_once(&self, target: &str, line: &str) {
+        let key = if ONCE_PER_PROCESS.contains(&target) { target } else { line };
+        let Ok(mut warned) = self.warned.lock() else { return };
+        let is_new = warned.insert(key.to_owned());
+        drop(warned);
+
+        if is_new {
+            self.console.warning(line);
+        }
+    }
+}
+
 impl Subscriber for NoticePrinter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let target = metadata.target();
-        WARNINGS.iter().chain(&NOTICES).chain(&[OTHER_SCHEMAS, NO_TABLE]).any(|it| *it == target)
+        WARNINGS.contains(&target)
+            || NOTICES.contains(&target)
+            || matches!(target, OTHER_SCHEMAS | NO_TABLE)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -43,16 +58,15 @@ impl Subscriber for NoticePrinter {
         event.record(&mut note);
         let Note { store, message } = note;
         let line = if store.is_empty() { message } else { format!("{store}: {message}") };
+
         let target = event.metadata().target();
         match target {
-            NO_TABLE => return drop(MISSING_TABLE.set(line)),
-            OTHER_SCHEMAS => return self.console.urgent_warning(&line),
-            _ if NOTICES.contains(&target) => return self.console.detail(|| line),
-            _ => {}
-        }
-        let key = if ONCE_PER_PROCESS.contains(&target) { target } else { &line };
-        if self.warned.lock().is_ok_and(|mut warned| warned.insert(key.to_owned())) {
-            self.console.warning(&line);
+            NO_TABLE => {
+                let _ = MISSING_TABLE.set(line);
+            }
+            OTHER_SCHEMAS => self.console.urgent_warning(&line),
+            _ if NOTICES.contains(&target) => self.console.detail(|| line),
+            _ => self.warn_once(target, &line),
         }
     }
 

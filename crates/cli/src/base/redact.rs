@@ -13,10 +13,13 @@ pub(crate) fn redact(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     passwords.sort_by_key(|password| password.start);
-    let (mut out, mut copied) = (String::new(), 0);
+
+    let mut out = String::new();
+    let mut copied = 0;
     for password in passwords {
         if password.start > copied {
-            out.extend([&text[copied..password.start], "***"]);
+            out.push_str(&text[copied..password.start]);
+            out.push_str("***");
         }
         copied = copied.max(password.end);
     }
@@ -35,10 +38,14 @@ fn authority_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices("://").filter_map(|(at, separator)| {
         let start = at + separator.len();
         let word = text[start..].split(char::is_whitespace).next()?;
+
         // In a list of URLs, stop at the punctuation before the next one.
         let next = word.find("://").and_then(|next| word[..next].rfind(CLOSING));
-        let (user_info, _) = word[..next.unwrap_or(word.len())].rsplit_once('@')?;
-        Some(start + user_info.find(':')? + 1..start + user_info.len())
+        let url = &word[..next.unwrap_or(word.len())];
+
+        let (user_info, _) = url.rsplit_once('@')?;
+        let colon = user_info.find(':')?;
+        Some(start + colon + 1..start + user_info.len())
     })
 }
 
@@ -47,13 +54,20 @@ fn authority_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
 pub(crate) fn without_lone_user(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     // The result is used to connect, so an `@` in the path must be preserved.
-    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let authority_end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+    let (authority, path) = rest.split_at(authority_end);
     let (user, host) = authority.rsplit_once('@')?;
+
     // In `host,password=a@b`, `b` is no host. Leave that URL for the parser to reject.
     let is_user = !user.contains(':') && !user.to_ascii_lowercase().contains("password=");
-    let has_password =
-        path.split(['?', '&']).any(|it| it.starts_with("pass=") || it.starts_with("password="));
-    (is_user && !has_password).then(|| format!("{scheme}://{host}{path}"))
+    let has_password = path
+        .split(['?', '&'])
+        .any(|option| option.starts_with("pass=") || option.starts_with("password="));
+    if !is_user || has_password {
+        return None;
+    }
+
+    Some(format!("{scheme}://{host}{path}"))
 }
 
 /// Finds the values of the [`SECRETS`].
@@ -77,15 +91,12 @@ pub(crate) fn without_password(url: &str) -> String {
     // In `unix:/path`, a later `://` belongs to the path or an option.
     let parts = url.split_once("://").filter(|(scheme, _)| !scheme.contains(':'));
     let Some((scheme, rest)) = parts else { return without_query(url) };
-    let rest = match credentials_end(url, rest) {
-        Some(at) => {
-            let (user_info, host) = rest.split_at(at);
-            match user_info.split_once(':') {
-                Some(("", _)) => host[1..].to_owned(),
-                Some((user, _)) => format!("{user}{host}"),
-                None => rest.to_owned(),
-            }
-        }
+    let Some(at) = credentials_end(url, rest) else { return without_query(url) };
+
+    let (user_info, host) = rest.split_at(at);
+    let rest = match user_info.split_once(':') {
+        Some(("", _)) => host[1..].to_owned(),
+        Some((user, _)) => format!("{user}{host}"),
         None => rest.to_owned(),
     };
     without_query(&format!("{scheme}://{rest}"))
@@ -104,8 +115,14 @@ fn credentials_end(url: &str, rest: &str) -> Option<usize> {
 /// Splits a valid URL at the `?` that starts its options.
 pub(crate) fn split_query(url: &str) -> (&str, &str) {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let start = credentials_end(url, rest).map_or(0, |at| url.len() - rest.len() + at);
-    url[start..].find('?').map_or((url, ""), |at| (&url[..start + at], &url[start + at + 1..]))
+    let start = match credentials_end(url, rest) {
+        Some(at) => url.len() - rest.len() + at,
+        None => 0,
+    };
+
+    let Some(offset) = url[start..].find('?') else { return (url, "") };
+    let mark = start + offset;
+    (&url[..mark], &url[mark + 1..])
 }
 
 /// Returns whether `url` selects the PostgreSQL store.

@@ -2,7 +2,7 @@
 
 /// Returns `text` without surrounding whitespace, quotes and byte order marks.
 pub(crate) fn trim(text: &str) -> &str {
-    text.trim_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'))
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '\u{feff}'))
 }
 
 /// Describes the stray characters around `text`, if it has any, without quoting it.
