@@ -16,7 +16,10 @@ pub(super) fn same_store(one: &[String], other: &[String]) -> bool {
 /// Returns the path of a `sqlite:` URL.
 pub(crate) fn sqlite_path(url: &str) -> Option<&str> {
     let (scheme, path) = url.split_once(':')?;
-    scheme.eq_ignore_ascii_case("sqlite").then(|| path.strip_prefix("//").unwrap_or(path))
+    if !scheme.eq_ignore_ascii_case("sqlite") {
+        return None;
+    }
+    Some(path.strip_prefix("//").unwrap_or(path))
 }
 
 /// Returns `configured` with the options of `inherited`, if it has a password for the same server.
@@ -24,6 +27,7 @@ pub(super) fn with_credentials(inherited: &str, configured: &str) -> Option<Stri
     if without_password(configured) == configured || address(inherited) != address(configured) {
         return None;
     }
+
     let (base, configured) = split_options(configured);
     let (_, mut options) = split_options(inherited);
     // A user name belongs to its password, so both come from the configured URL.
@@ -39,14 +43,19 @@ pub(super) fn with_credentials(inherited: &str, configured: &str) -> Option<Stri
 /// Normalises a URL for comparison. The result is never printed: an invalid URL is returned as is.
 fn address(url: &str) -> String {
     if let Some(path) = sqlite_path(url) {
-        return absolute(path).map_or_else(|_| url.to_owned(), |path| path.display().to_string());
+        return match absolute(path) {
+            Ok(path) => path.display().to_string(),
+            Err(_) => url.to_owned(),
+        };
     }
+
     let (base, mut options) = split_options(url);
     // PostgreSQL's name for a store already omits what does not select the table.
     if !is_postgres(url) {
         options
             .retain(|option| ["db", "virtual_host", "ssl", "tls"].contains(&option_name(option)));
     }
+
     // Building a client only parses the URL; it does not connect.
     match Client::builder(join_options(base, &options)).build() {
         Ok(client) => {

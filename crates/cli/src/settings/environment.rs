@@ -21,22 +21,25 @@ pub(crate) const LEASE_VARIABLES: [&str; 4] =
 pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
     let mut layer = Layer::default();
     let mut unknown = Vec::new();
+
     for (variable, value) in env::vars_os() {
+        let Some(variable) = variable.to_str() else { continue };
         // An environment file can leave a byte order mark or a space before the name.
-        let is_ours = |variable: &&str| stray::trim(variable).starts_with(PREFIX);
-        let Some(variable) = variable.to_str().filter(is_ours) else { continue };
-        if LEASE_VARIABLES.contains(&variable) {
+        let is_ours = stray::trim(variable).starts_with(PREFIX);
+        if !is_ours || LEASE_VARIABLES.contains(&variable) {
             continue;
         }
         let Some(key) = Key::of_variable(variable) else {
             unknown.push(variable.to_owned());
             continue;
         };
+
         let origin = Origin::Variable(key);
         let Some(value) = value.to_str() else { return Err(origin.fail("is not UTF-8")) };
         if value.is_empty() {
             return Err(origin.fail("is empty; set a value or unset it"));
         }
+
         match key {
             Key::Store => layer.add_store(origin, value.to_owned()),
             Key::Meta => {
@@ -47,6 +50,7 @@ pub(super) fn read() -> Result<(Layer, Option<String>), Failure> {
             _ => layer.set(origin, key, Some(value.to_owned())),
         }
     }
+
     Ok((layer, warning(unknown)))
 }
 
@@ -54,6 +58,7 @@ fn warning(mut unknown: Vec<String>) -> Option<String> {
     if unknown.is_empty() {
         return None;
     }
+
     unknown.sort();
     let known = Key::ALL.map(Key::name);
     let named: Vec<String> = unknown

@@ -61,30 +61,37 @@ pub(super) fn read_all(config: &Config) -> Result<Files, Failure> {
 impl Files {
     fn read_user_file(&mut self) -> Result<Layer, Failure> {
         let UserPath { path, mistake } = UserPath::config(FILE_NAME);
+
         // A relative path may be meant for another working directory, so it always warns.
-        let mistake = mistake.filter(|it| it.is_relative || it.intended.exists());
-        if let Some(Mistake { cause, intended, .. }) = mistake {
+        if let Some(Mistake { cause, intended, is_relative }) = mistake
+            && (is_relative || intended.exists())
+        {
             let problem = format!("{} is not read because {cause}", intended.display());
             // Existing calls may depend on the file that is found instead.
-            match !intended.exists() || path.as_deref().is_some_and(Path::exists) {
-                true => self.warnings.push(problem),
-                false => self.inaccessible.push(problem),
+            if !intended.exists() || path.as_deref().is_some_and(Path::exists) {
+                self.warnings.push(problem);
+            } else {
+                self.inaccessible.push(problem);
             }
         }
-        path.map_or(Ok(Layer::default()), |path| self.read_optional(&path))
+
+        match path {
+            Some(path) => self.read_optional(&path),
+            None => Ok(Layer::default()),
+        }
     }
 
     fn read_optional(&mut self, path: &Path) -> Result<Layer, Failure> {
         let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         match fs::metadata(path) {
             Err(error) if is_absent(&error) => {
-                self.inaccessible.extend(broken_link(path).map(|link| {
-                    format!(
+                if let Some(link) = broken_link(path) {
+                    self.inaccessible.push(format!(
                         "can't read {}: {} is a broken symbolic link",
                         path.display(),
                         link.display()
-                    )
-                }));
+                    ));
+                }
                 Ok(Layer::default())
             }
             Err(_) if fs::symlink_metadata(path).is_err_and(is_denied) => {
@@ -110,7 +117,7 @@ impl Files {
 /// Returns the symbolic link on the way to a missing `path` whose target does not exist, if any.
 fn broken_link(path: &Path) -> Option<&Path> {
     let nearest = path.ancestors().find(|part| fs::symlink_metadata(part).is_ok())?;
-    fs::metadata(nearest).is_err().then_some(nearest)
+    if fs::metadata(nearest).is_err() { Some(nearest) } else { None }
 }
 
 fn invalid(path: &Path, problem: &str) -> Failure {
@@ -122,6 +129,7 @@ fn text_of(path: &Path) -> Result<String, Failure> {
     if fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_fifo()) {
         return Err(invalid(path, "expected a configuration file, found a pipe"));
     }
+
     // Limit the read itself: a device reports no length and may never end.
     let mut bytes = Vec::new();
     File::open(path)
@@ -130,9 +138,12 @@ fn text_of(path: &Path) -> Result<String, Failure> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err(invalid(path, &format!("the file is larger than {BYTES_MAX} bytes")));
     }
-    // UTF-16 without a byte order mark is valid UTF-8 with NUL bytes.
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    text.ok_or_else(|| invalid(path, "unsupported text encoding; save the file as UTF-8"))
+
+    match String::from_utf8(bytes) {
+        // UTF-16 without a byte order mark is valid UTF-8 with NUL bytes.
+        Ok(text) if !text.contains('\0') => Ok(text),
+        _ => Err(invalid(path, "unsupported text encoding; save the file as UTF-8")),
+    }
 }
 
 fn is_trusted(owner: u32) -> bool {
@@ -144,23 +155,16 @@ fn is_absent(error: &io::Error) -> bool {
 }
 
 fn parse(path: &Path, text: &str, warnings: &mut Vec<String>) -> Result<Layer, Failure> {
+    let table = DeTable::parse(text).map_err(|error| syntax_error(path, text, &error))?;
+
     let shared = Arc::new(path.to_owned());
-    let fail = |line: usize, message: &str| {
-        Failure::new(Exit::Config, format!("{}:{line}: {message}", path.display()))
-    };
-    let table = DeTable::parse(text).map_err(|error| {
-        let line = error.span().map_or(1, |span| line_of(text, span.start));
-        let source = text.lines().nth(line - 1).unwrap_or_default();
-        let is_pasted = source.contains(['\u{a0}', '“', '”', '‘', '’']);
-        let hint = if is_pasted { "; the line has a no-break space or curly quotes" } else { "" };
-        fail(line, &format!("invalid TOML: {}{hint}", error.message()))
-    })?;
     let mut layer = Layer::default();
     for (name, value) in table.get_ref() {
         let line = line_of(text, name.span().start);
         let Some(key) = Key::of_name(name.get_ref()) else {
-            return Err(fail(line, &unknown_key(name.get_ref())));
+            return Err(invalid_line(path, line, &unknown_key(name.get_ref())));
         };
+
         let origin = Origin::File { path: Arc::clone(&shared), line, key };
         match key {
             Key::Meta => read_meta(&mut layer, text, &origin, value, warnings)?,
@@ -178,19 +182,33 @@ fn parse(path: &Path, text: &str, warnings: &mut Vec<String>) -> Result<Layer, F
     Ok(layer)
 }
 
+fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
+    let line = error.span().map_or(1, |span| line_of(text, span.start));
+    let source = text.lines().nth(line - 1).unwrap_or_default();
+    let is_pasted = source.contains(['\u{a0}', '“', '”', '‘', '’']);
+    let hint = if is_pasted { "; the line has a no-break space or curly quotes" } else { "" };
+    invalid_line(path, line, &format!("invalid TOML: {}{hint}", error.message()))
+}
+
+fn invalid_line(path: &Path, line: usize, message: &str) -> Failure {
+    Failure::new(Exit::Config, format!("{}:{line}: {message}", path.display()))
+}
+
 /// Reads one store URL, or a list of them for a quorum.
 fn read_stores(layer: &mut Layer, origin: &Origin, value: &DeValue<'_>) -> Result<(), Failure> {
     let urls: Option<Vec<String>> = match value {
         DeValue::Array(list) => list.iter().map(|url| scalar(url.get_ref())).collect(),
         one => scalar(one).map(|url| vec![url]),
     };
-    match urls {
-        Some(urls) if !urls.is_empty() => {
-            urls.into_iter().for_each(|url| layer.add_store(origin.clone(), url));
-            Ok(())
-        }
-        _ => Err(origin.fail("must be a quoted URL or a list of quoted URLs")),
+    let urls = urls.unwrap_or_default();
+    if urls.is_empty() {
+        return Err(origin.fail("must be a quoted URL or a list of quoted URLs"));
     }
+
+    for url in urls {
+        layer.add_store(origin.clone(), url);
+    }
+    Ok(())
 }
 
 fn read_meta(
@@ -203,6 +221,7 @@ fn read_meta(
     let DeValue::Table(table) = value.get_ref() else {
         return Err(origin.fail("must be a table: `[meta]`, followed by `key = \"value\"` lines"));
     };
+
     for (name, value) in table {
         let own = match origin {
             Origin::File { path, key, .. } => {
@@ -211,16 +230,18 @@ fn read_meta(
             }
             other => other.clone(),
         };
+
         let name = name.get_ref();
         let shown = name.escape_debug();
         let normalised = name.to_lowercase().replace('_', "-");
-        let setting = Key::of_name(&normalised);
-        let hint = setting.map(|_| "; to use it as a setting, move it above [meta]");
+        let is_setting = Key::of_name(&normalised).is_some();
+        let hint = if is_setting { "; to use it as a setting, move it above [meta]" } else { "" };
+
         let Some(value) = scalar(value.get_ref()) else {
-            let hint = hint.unwrap_or_default();
             return Err(own.fail(&format!("entry `{shown}` must be a string{hint}")));
         };
-        if let Some(hint) = hint {
+
+        if is_setting {
             warnings.push(format!("{own} entry `{shown}` is only metadata{hint}"));
         }
         layer.add_meta(own, format!("{name}={value}"));

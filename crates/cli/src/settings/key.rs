@@ -137,12 +137,25 @@ pub(crate) fn suggest<'a>(
 ) -> Option<&'a str> {
     let written = written.to_lowercase().replace('_', "-");
     let candidates: Vec<&str> = candidates.into_iter().collect();
-    let edits = |candidate: &&str| strsim::damerau_levenshtein(&written, candidate);
-    let typos = candidates.iter().copied().filter(|it| edits(it) <= 2 && 2 * edits(it) < it.len());
-    typos.min_by_key(edits).or_else(|| {
-        let mut longer = candidates.iter().filter(|it| written.len() > 3 && it.contains(&written));
-        longer.next().copied().filter(|_| longer.next().is_none())
-    })
+
+    let closest = candidates
+        .iter()
+        .map(|candidate| (*candidate, strsim::damerau_levenshtein(&written, candidate)))
+        .filter(|&(candidate, edits)| edits <= 2 && 2 * edits < candidate.len())
+        .min_by_key(|&(_, edits)| edits);
+    if let Some((candidate, _)) = closest {
+        return Some(candidate);
+    }
+
+    if written.len() <= 3 {
+        return None;
+    }
+    let longer: Vec<&str> =
+        candidates.into_iter().filter(|candidate| candidate.contains(&written)).collect();
+    match longer[..] {
+        [only] => Some(only),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

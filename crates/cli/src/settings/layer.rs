@@ -135,7 +135,8 @@ impl Layer {
 
     /// Records a flag that takes no value.
     pub(crate) fn flag_switch(&mut self, key: Key, given: bool) {
-        self.flag(key, given.then(|| "true".to_owned()).as_ref());
+        let value = if given { Some("true".to_owned()) } else { None };
+        self.flag(key, value.as_ref());
     }
 
     /// Adds one store URL, or several separated by spaces.
@@ -154,8 +155,9 @@ impl Layer {
 
     /// Masks passwords in the metadata, which every client can read. Returns a warning for each.
     pub(super) fn mask_passwords(&mut self) -> Vec<String> {
-        let mask = |Sourced { value: pair, origin }: &mut Sourced<String>| {
-            let (name, value) = pair.split_once('=')?;
+        let mut warnings = Vec::new();
+        for Sourced { value: pair, origin } in &mut self.meta {
+            let Some((name, value)) = pair.split_once('=') else { continue };
             let is_misplaced_store = matches!(origin, Origin::File { .. })
                 && name.eq_ignore_ascii_case(Key::Store.name())
                 && value.contains(['@', '=', ':']);
@@ -163,14 +165,16 @@ impl Layer {
                 || name.to_lowercase().ends_with("password")
                 || redact(value) != value
                 || without_password(value) != value;
-            if !is_secret {
-                return None;
+
+            if is_secret {
+                let shown = name.escape_debug();
+                let warning =
+                    format!("{origin} entry `{shown}` may contain a password; publishing `***`");
+                warnings.push(warning);
+                *pair = format!("{name}=***");
             }
-            let shown = name.escape_debug().to_string();
-            *pair = format!("{name}=***");
-            Some(format!("{origin} entry `{shown}` may contain a password; publishing `***`"))
-        };
-        self.meta.iter_mut().filter_map(mask).collect()
+        }
+        warnings
     }
 
     pub(super) fn meta(&self) -> &[Sourced<String>] {

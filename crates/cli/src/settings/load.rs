@@ -24,8 +24,10 @@ impl Settings {
                 .origin
                 .fail("is not allowed in a discovered file; pass --config to trust this file"));
         }
+
         let parent = Parent::from_environment();
-        let (mut inherited, mut fallback) = (Layer::default(), Layer::default());
+        let mut inherited = Layer::default();
+        let mut fallback = Layer::default();
         let mut is_parents_lock = false;
         if let Some(parent) = &parent {
             environment.remove(Key::Store);
@@ -45,8 +47,13 @@ impl Settings {
                 inherited = parent.store_layer(Origin::Parent(Key::Store));
             }
         }
+
         let mut layers = vec![flags, environment, inherited, files.local, files.global, fallback];
-        let masked: Vec<String> = layers.iter_mut().flat_map(Layer::mask_passwords).collect();
+        let mut masked = Vec::new();
+        for layer in &mut layers {
+            masked.extend(layer.mask_passwords());
+        }
+
         let mut settings = Self::merge(&layers)?;
         settings.restore_passwords(&layers)?;
         if let Some(parent) = &parent {
@@ -56,24 +63,20 @@ impl Settings {
         let mut messages: Vec<String> =
             unknown.into_iter().chain(files.warnings).chain(masked).collect();
         for problem in files.inaccessible {
-            if !settings.has_explicit_store() {
-                let message = format!(
-                    "{problem}; it might select a store, so pass --store, or --no-config to use the \
-                     default store"
-                );
-                return Err(Failure::new(Exit::Config, message));
-            }
-            messages
-                .push(format!("{problem}; continuing without it (--no-config skips the check)"));
+            messages.push(settings.tolerate_inaccessible(&problem)?);
         }
         messages.extend(warnings::unstable_paths(&settings));
+
         let local = layers.remove(LOCAL_FILE);
-        if let Some(parent) = parent.filter(|_| !is_parents_lock) {
+        if let Some(parent) = parent
+            && !is_parents_lock
+        {
             // With the local file removed, the `--config` file is at its index.
             let is_named = matches!(settings.config, Config::File(_));
             let file = if is_named { &layers[LOCAL_FILE] } else { &local };
             messages.extend(warnings::nested_call(&settings, &parent, file)?);
         }
+
         for message in messages {
             Console::new(settings.level).warning(&message);
         }
@@ -84,6 +87,19 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Returns the warning for a file that cannot be reached. Fails if no store was selected.
+    fn tolerate_inaccessible(&self, problem: &str) -> Result<String, Failure> {
+        if !self.has_explicit_store() {
+            let message = format!(
+                "{problem}; it might select a store, so pass --store, or --no-config to use the \
+                 default store"
+            );
+            return Err(Failure::new(Exit::Config, message));
+        }
+
+        Ok(format!("{problem}; continuing without it (--no-config skips the check)"))
+    }
+
     /// Returns whether a password file or command is set.
     pub(super) fn has_password_source(&self) -> bool {
         self.store_password_file.is_some() || self.store_password_command.is_some()
@@ -92,13 +108,18 @@ impl Settings {
     /// Completes inherited URLs, which have no password, from files that name the same servers.
     fn restore_passwords(&mut self, layers: &[Layer]) -> Result<(), Failure> {
         let has_source = self.has_password_source();
-        let inherited =
-            self.stores.as_mut().filter(|urls| urls.origin == Origin::Parent(Key::Store));
-        let Some(inherited) = inherited else { return Ok(()) };
-        let mut configured = Vec::new();
-        for layer in layers.chunks(1) {
-            configured.extend(stores(layer)?.into_iter().flat_map(|urls| urls.value));
+        let Some(inherited) = &mut self.stores else { return Ok(()) };
+        if inherited.origin != Origin::Parent(Key::Store) {
+            return Ok(());
         }
+
+        let mut configured = Vec::new();
+        for layer in layers {
+            if let Some(urls) = stores(std::slice::from_ref(layer))? {
+                configured.extend(urls.value);
+            }
+        }
+
         for url in &mut inherited.value {
             // A password file is meant for the inherited user, who must not be replaced.
             let mut candidates = configured

@@ -95,7 +95,7 @@ impl Settings {
     /// Returns the store's URLs if an enclosing call selected them.
     fn inherited_store(&self) -> Option<&[String]> {
         let stores = self.stores.as_ref()?;
-        (stores.origin == Origin::Parent(Key::Store)).then_some(&stores.value)
+        if stores.origin == Origin::Parent(Key::Store) { Some(&stores.value) } else { None }
     }
 
     fn has_url_password(&self) -> bool {
@@ -112,8 +112,9 @@ impl Settings {
     }
 
     fn unless_default_prefix<'a>(&self, prefix: Option<&'a Sourced<String>>) -> Option<&'a str> {
+        let prefix = prefix?.value.as_str();
         let is_native = self.dialect_name() == Dialect::NATIVE.name();
-        prefix.map(|prefix| &*prefix.value).filter(|it| !is_native || *it != Dialect::NATIVE_PREFIX)
+        if is_native && prefix == Dialect::NATIVE_PREFIX { None } else { Some(prefix) }
     }
 
     /// The settings of flags alone.
@@ -137,35 +138,29 @@ impl Settings {
             distributed: effective(layers, Key::Distributed, value::switch)?.filter(|on| on.value),
             ttl: effective(layers, Key::Ttl, value::ttl)?,
             wait: wait(layers)?,
-            connect_timeout: effective(layers, Key::ConnectTimeout, value::time_limit)?
-                .map(|it| it.value),
-            claim: effective(layers, Key::Claim, value::time_limit)?.map(|it| it.value),
-            conflict_exit_code: effective(layers, Key::ConflictExitCode, value::code)?
-                .map(|code| code.value),
-            foreign_exit_code: effective(layers, Key::ForeignExitCode, value::code)?
-                .map(|code| code.value),
-            on_lost: effective(layers, Key::OnLost, value::on_lost)?
-                .map_or(OnLost::Term, |on_lost| on_lost.value),
+            connect_timeout: effective_value(layers, Key::ConnectTimeout, value::time_limit)?,
+            claim: effective_value(layers, Key::Claim, value::time_limit)?,
+            conflict_exit_code: effective_value(layers, Key::ConflictExitCode, value::code)?,
+            foreign_exit_code: effective_value(layers, Key::ForeignExitCode, value::code)?,
+            on_lost: effective_value(layers, Key::OnLost, value::on_lost)?.unwrap_or(OnLost::Term),
             grace: effective(layers, Key::Grace, duration::parse)?,
             min_hold: effective(layers, Key::MinHold, value::min_hold)?,
             max_hold: effective(layers, Key::MaxHold, duration::parse)?,
             kill: switch(layers, Key::Kill)?,
-            forward_to: effective(layers, Key::ForwardTo, value::forward_to)?
-                .map(|it| it.value)
+            forward_to: effective_value(layers, Key::ForwardTo, value::forward_to)?
                 .unwrap_or_default(),
             mode: mode::merge(layers)?,
             meta: meta(layers)?,
-            label: effective(layers, Key::Label, value::label)?.map(|it| it.value),
+            label: effective_value(layers, Key::Label, value::label)?,
             export_token: switch(layers, Key::ExportToken)?,
             json: switch(layers, Key::Json)?,
             level: level(layers)?,
-            restart: effective(layers, Key::Restart, value::restart)?
-                .map(|it| it.value)
-                .unwrap_or_default(),
+            restart: effective_value(layers, Key::Restart, value::restart)?.unwrap_or_default(),
             allow_unfenced: switch(layers, Key::AllowUnfenced)?,
             config: layers.first().map(|flags| flags.config.clone()).unwrap_or_default(),
             sources: Vec::new(),
         };
+
         if settings.level == Level::Verbose || layers.iter().any(|layer| layer.lists_sources) {
             settings.sources = sources::describe(&settings, layers);
         }
@@ -186,6 +181,16 @@ fn effective<T>(
         }
     }
     Ok(first)
+}
+
+/// Works like [`effective`], but omits the source.
+fn effective_value<T>(
+    layers: &[Layer],
+    key: Key,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Failure> {
+    let setting = effective(layers, key, read)?;
+    Ok(setting.map(|setting| setting.value))
 }
 
 /// Returns the stores of the first layer that names any. Layers are never combined.
@@ -213,12 +218,15 @@ fn password_source(layers: &[Layer]) -> Result<(Text, Text), Failure> {
     let mut first = None;
     for layer in layers {
         let file = layer.read(Key::StorePasswordFile, value::path)?;
-        match (file, layer.get(Key::StorePasswordCommand).cloned()) {
-            (Some(file), Some(command)) => {
-                return Err(command.origin.fail(&format!("can't be used with {}", file.origin)));
-            }
-            (None, None) => {}
-            source => first = first.or(Some(source)),
+        let command = layer.get(Key::StorePasswordCommand).cloned();
+        if let Some(file) = &file
+            && let Some(command) = &command
+        {
+            return Err(command.origin.fail(&format!("can't be used with {}", file.origin)));
+        }
+
+        if file.is_some() || command.is_some() {
+            first.get_or_insert((file, command));
         }
     }
     Ok(first.unwrap_or_default())
@@ -234,17 +242,16 @@ fn wait(layers: &[Layer]) -> Result<Option<Sourced<Duration>>, Failure> {
     for layer in layers {
         let duration = layer.read(Key::Wait, duration::parse)?;
         let never = layer.read(Key::NoWait, value::switch)?;
-        let setting = match (duration, never) {
-            (Some(_), Some(never)) if never.value => {
+
+        if let Some(never) = never
+            && never.value
+        {
+            if duration.is_some() {
                 return Err(never.origin.fail("can't be used together with wait"));
             }
-            (_, Some(never)) if never.value => {
-                Some(Sourced { value: Duration::ZERO, origin: never.origin })
-            }
-            (duration, _) => duration,
-        };
-        if let Some(setting) = setting {
-            first.get_or_insert(setting);
+            first.get_or_insert(Sourced { value: Duration::ZERO, origin: never.origin });
+        } else if let Some(duration) = duration {
+            first.get_or_insert(duration);
         }
     }
     Ok(first)
@@ -260,14 +267,12 @@ fn level(layers: &[Layer]) -> Result<Level, Failure> {
             (Some(quiet), Some(verbose)) if quiet.value && verbose.value => {
                 return Err(quiet.origin.fail("can't be used together with verbose"));
             }
-            (Some(quiet), _) if quiet.value => Some(Level::Quiet),
-            (_, Some(verbose)) if verbose.value => Some(Level::Verbose),
-            (None, None) => None,
-            _ => Some(Level::Normal),
+            (Some(quiet), _) if quiet.value => Level::Quiet,
+            (_, Some(verbose)) if verbose.value => Level::Verbose,
+            (None, None) => continue,
+            _ => Level::Normal,
         };
-        if let Some(level) = level {
-            first.get_or_insert(level);
-        }
+        first.get_or_insert(level);
     }
     Ok(first.unwrap_or_default())
 }
@@ -285,6 +290,7 @@ fn meta(layers: &[Layer]) -> Result<Vec<Sourced<(String, String)>>, Failure> {
             }
             own.push(Sourced { value: (key, text), origin: pair.origin.clone() });
         }
+
         own.retain(|pair| pairs.iter().all(|known| known.value.0 != pair.value.0));
         pairs.extend(own);
     }

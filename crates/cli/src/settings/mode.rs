@@ -30,25 +30,14 @@ impl fmt::Display for LockMode {
 pub(super) fn merge(layers: &[Layer]) -> Result<Option<Sourced<LockMode>>, Failure> {
     let permits = effective(layers, Key::Permits, value::permits)?;
     let limit = effective(layers, Key::Limit, value::permits)?;
+
     let mut decided = None;
     for layer in layers {
-        let shared = layer.read(Key::Shared, value::switch)?;
-        let counted = layer.read(Key::Permits, value::permits)?;
-        let counted = counted.or(layer.read(Key::Limit, value::permits)?);
-        let own = match (shared, counted) {
-            (Some(shared), Some(counted)) if shared.value => {
-                let message = format!("can't be used together with {}", counted.origin);
-                return Err(shared.origin.fail(&message));
-            }
-            (Some(shared), _) if shared.value => Some(Decision::Shared(shared)),
-            (_, Some(counted)) => Some(Decision::Counted(counted)),
-            (Some(_), None) => Some(Decision::Exclusive),
-            (None, None) => None,
-        };
-        if let Some(own) = own {
+        if let Some(own) = decide(layer)? {
             decided.get_or_insert(own);
         }
     }
+
     let counted = match decided {
         None | Some(Decision::Exclusive) => return Ok(None),
         Some(Decision::Shared(shared)) => {
@@ -56,17 +45,41 @@ pub(super) fn merge(layers: &[Layer]) -> Result<Option<Sourced<LockMode>>, Failu
         }
         Some(Decision::Counted(counted)) => counted,
     };
+
     let Some(limit) = limit else {
         return Err(counted.origin.fail("needs --limit N, the total number of permits"));
     };
-    if let Some(permits) = permits.as_ref().filter(|permits| permits.value > limit.value) {
-        let (asked, most) = (permits.value, limit.value);
+    if let Some(permits) = &permits
+        && permits.value > limit.value
+    {
+        let asked = permits.value;
+        let most = limit.value;
         let message = format!("must not exceed the limit: requested {asked} permits of {most}");
         return Err(permits.origin.fail(&message));
     }
+
     let permits = permits.map_or(1, |permits| permits.value);
     let value = LockMode::Permits { permits, limit: limit.value };
     Ok(Some(Sourced { value, origin: limit.origin }))
+}
+
+/// Returns the kind of mode that one layer selects, if it has any of the three keys.
+fn decide(layer: &Layer) -> Result<Option<Decision>, Failure> {
+    let shared = layer.read(Key::Shared, value::switch)?;
+    let permits = layer.read(Key::Permits, value::permits)?;
+    let limit = layer.read(Key::Limit, value::permits)?;
+
+    let decision = match (shared, permits.or(limit)) {
+        (Some(shared), Some(counted)) if shared.value => {
+            let message = format!("can't be used together with {}", counted.origin);
+            return Err(shared.origin.fail(&message));
+        }
+        (Some(shared), _) if shared.value => Some(Decision::Shared(shared)),
+        (_, Some(counted)) => Some(Decision::Counted(counted)),
+        (Some(_), None) => Some(Decision::Exclusive),
+        (None, None) => None,
+    };
+    Ok(decision)
 }
 
 enum Decision {

@@ -49,6 +49,7 @@ impl Parent {
                 || settings.has_url_password()
                 || settings.password_withheld,
         };
+
         // Serialising plain data cannot fail.
         command.env(VARIABLE, serde_json::to_string(&parent).unwrap_or_default());
     }
@@ -56,11 +57,13 @@ impl Parent {
     /// Returns the parent's record if `FENCELOCK_STORE` still has the value that it exported.
     pub(super) fn from_environment() -> Option<Self> {
         let parent = Self::read()?;
-        (env::var(Key::Store.variable()).ok()? == parent.store).then_some(parent)
+        let store = env::var(Key::Store.variable()).ok()?;
+        if store == parent.store { Some(parent) } else { None }
     }
 
     fn read() -> Option<Self> {
-        serde_json::from_str(&env::var(VARIABLE).ok()?).ok()
+        let record = env::var(VARIABLE).ok()?;
+        serde_json::from_str(&record).ok()
     }
 
     /// Returns whether the enclosing `run` or `elect` holds the lease of `token`.
@@ -78,24 +81,28 @@ impl Parent {
         if settings.inherited_store().is_none() {
             return;
         }
-        if let (None, Some(value)) = (&settings.max_ttl, self.max_ttl) {
+
+        if settings.max_ttl.is_none()
+            && let Some(value) = self.max_ttl
+        {
             let origin = Origin::Parent(Key::MaxTtl);
             settings.sources.push(format!("setting max-ttl = {value:?} (from {origin})"));
             settings.max_ttl = Some(Sourced { value, origin });
         }
+
         if settings.has_password_source() || settings.has_url_password() {
             return;
         }
+
         // The command may have changed to a user that cannot read the file.
-        match self.password_file.clone().filter(|path| fs::File::open(path).is_ok()) {
-            Some(value) => {
-                let origin = Origin::Parent(Key::StorePasswordFile);
-                settings
-                    .sources
-                    .push(format!("setting store-password-file = {value} (from {origin})"));
-                settings.store_password_file = Some(Sourced { value, origin });
-            }
-            None => settings.password_withheld = self.has_password,
+        if let Some(path) = &self.password_file
+            && fs::File::open(path).is_ok()
+        {
+            let origin = Origin::Parent(Key::StorePasswordFile);
+            settings.sources.push(format!("setting store-password-file = {path} (from {origin})"));
+            settings.store_password_file = Some(Sourced { value: path.clone(), origin });
+        } else {
+            settings.password_withheld = self.has_password;
         }
     }
 
@@ -119,9 +126,14 @@ impl Parent {
 ///
 /// Symbolic links are kept, because secret managers rotate a password by changing their targets.
 fn reusable_path(path: &str) -> Option<String> {
-    let path = std::path::absolute(path).ok().filter(|path| path.is_file())?;
-    let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|it| path.starts_with(it));
-    path.into_os_string().into_string().ok().filter(|_| !is_descriptor)
+    let path = std::path::absolute(path).ok()?;
+    let is_descriptor =
+        ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|prefix| path.starts_with(prefix));
+    if !path.is_file() || is_descriptor {
+        return None;
+    }
+
+    path.into_os_string().into_string().ok()
 }
 
 /// Returns the first 32 of a token's 128 random bits: enough to recognise it, but not to use it.

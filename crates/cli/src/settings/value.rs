@@ -21,7 +21,11 @@ impl Dialect {
 
     /// Returns an error message if `prefix` would not match the other library's keys.
     pub(crate) fn refuses_prefix(self, prefix: &str) -> Option<String> {
-        let registry = prefix.strip_suffix(':').filter(|_| self.0 == "spring")?;
+        if self.0 != "spring" {
+            return None;
+        }
+
+        let registry = prefix.strip_suffix(':')?;
         Some(format!(
             "must not end with a colon in the spring dialect, which adds one; use `{}`, not `{}`",
             registry.trim_end_matches(':').escape_debug(),
@@ -62,11 +66,16 @@ pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
             "has a comma or semicolon between URLs; they must be separated by spaces".to_owned()
         );
     }
+
     // A file path may contain spaces, so only a known scheme starts another URL.
-    let is_store = |word: &&str| SCHEMES.contains(&scheme_of(word).as_str());
-    let further = text.split_whitespace().skip(1).filter(is_store);
-    let starts = further.map(|word| word.as_ptr() as usize - text.as_ptr() as usize);
-    let mut starts: Vec<usize> = starts.collect();
+    let mut starts = Vec::new();
+    for word in text.split_whitespace().skip(1) {
+        if has_known_scheme(word) {
+            let offset = word.as_ptr() as usize - text.as_ptr() as usize;
+            starts.push(offset);
+        }
+    }
+
     let mut urls = Vec::with_capacity(starts.len() + 1);
     let mut rest = text;
     while let Some(start) = starts.pop() {
@@ -74,6 +83,7 @@ pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
         urls.push(store(url.trim_ascii_end())?);
         rest = before;
     }
+
     let first = if urls.is_empty() { rest } else { rest.trim_ascii() };
     urls.push(store(first)?);
     urls.reverse();
@@ -82,36 +92,16 @@ pub(super) fn stores(text: &str) -> Result<Vec<String>, String> {
 
 /// Returns whether `text` looks like a store URL, unlike a name such as `redis:backup`.
 pub(crate) fn is_store_url(text: &str) -> bool {
-    SCHEMES.contains(&scheme_of(text).as_str())
-        && text.split_once(':').is_some_and(|(_, rest)| rest.starts_with('/'))
+    has_known_scheme(text) && text.split_once(':').is_some_and(|(_, rest)| rest.starts_with('/'))
 }
 
 /// Checks one URL. Errors never quote it: in an invalid URL, a password could be anywhere.
 fn store(text: &str) -> Result<String, String> {
     let scheme = scheme_of(text);
     if !SCHEMES.contains(&scheme.as_str()) {
-        if let Some(problem) = stray::describe(text) {
-            return Err(format!("is not a store URL: it {problem}"));
-        }
-        // The library knows the URL that replaces a connection string.
-        if text.contains(',')
-            && text.contains('=')
-            && let Err(error) = fencelock::Client::builder(text).build()
-        {
-            return Err(format!("is not a store URL: {error}"));
-        }
-        // JDBC's URLs, and libpq's keywords.
-        if ["jdbc:postgres", "host=", "dbname="].iter().any(|it| text.starts_with(it)) {
-            return Err("is not a store URL; write `postgres://USER@HOST:PORT/DATABASE`".to_owned());
-        }
-        let is_url = scheme.bytes().all(|byte| byte.is_ascii_lowercase())
-            && text.starts_with(&format!("{scheme}://"));
-        return Err(match meant(&scheme) {
-            Some(near) => format!("has an unknown URL scheme; did you mean `{near}:`?"),
-            None if is_url => format!("has the unsupported scheme `{scheme}`; {STORES}"),
-            None => format!("is not a store URL; {STORES}"),
-        });
+        return Err(why_not_a_store(text, &scheme));
     }
+
     if scheme == "sqlite" && has_tilde(text) {
         return Err(
             "has a path starting with `~`, which is not expanded; use an absolute path".into()
@@ -127,6 +117,34 @@ fn store(text: &str) -> Result<String, String> {
         );
     }
     Ok(text.to_owned())
+}
+
+/// Explains what is wrong with `text`, whose `scheme` is not supported.
+fn why_not_a_store(text: &str, scheme: &str) -> String {
+    if let Some(problem) = stray::describe(text) {
+        return format!("is not a store URL: it {problem}");
+    }
+
+    // The library knows the URL that replaces a connection string.
+    if text.contains(',')
+        && text.contains('=')
+        && let Err(error) = fencelock::Client::builder(text).build()
+    {
+        return format!("is not a store URL: {error}");
+    }
+
+    // JDBC's URLs, and libpq's keywords.
+    if ["jdbc:postgres", "host=", "dbname="].iter().any(|prefix| text.starts_with(prefix)) {
+        return "is not a store URL; write `postgres://USER@HOST:PORT/DATABASE`".to_owned();
+    }
+
+    let is_url = scheme.bytes().all(|byte| byte.is_ascii_lowercase())
+        && text.starts_with(&format!("{scheme}://"));
+    match meant(scheme) {
+        Some(near) => format!("has an unknown URL scheme; did you mean `{near}:`?"),
+        None if is_url => format!("has the unsupported scheme `{scheme}`; {STORES}"),
+        None => format!("is not a store URL; {STORES}"),
+    }
 }
 
 /// Suggests a supported scheme for a typo or a synonym.
@@ -152,22 +170,23 @@ fn has_several_hosts(url: &str) -> bool {
 
 /// Returns whether a comma or semicolon is followed by another URL.
 fn has_commas_between(text: &str) -> bool {
-    let parts = text.split([',', ';']).skip(1);
-    parts
-        .map(|part| scheme_of(part.trim_ascii_start()))
-        .any(|scheme| SCHEMES.contains(&scheme.as_str()))
+    text.split([',', ';']).skip(1).any(|part| has_known_scheme(part.trim_ascii_start()))
+}
+
+fn has_known_scheme(url: &str) -> bool {
+    SCHEMES.contains(&scheme_of(url).as_str())
 }
 
 fn scheme_of(url: &str) -> String {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();
+
     // In a host list, `valkey:6379` and `postgres:5432` are hosts.
-    match rest.starts_with('/') {
-        true if is_postgres(url) => "postgres".to_owned(),
-        true => scheme.replace("valkey", "redis"),
-        false if is_postgres(url) => String::new(),
-        false => scheme,
+    let may_be_host = !rest.starts_with('/');
+    if is_postgres(url) {
+        return if may_be_host { String::new() } else { "postgres".to_owned() };
     }
+    if may_be_host { scheme } else { scheme.replace("valkey", "redis") }
 }
 
 pub(super) fn path(text: &str) -> Result<String, String> {
@@ -237,10 +256,13 @@ pub(super) fn code(text: &str) -> Result<u8, String> {
 /// Parses a number of permits.
 pub(super) fn permits(text: &str) -> Result<u32, String> {
     let most = fencelock::Semaphore::MAX_LIMIT;
-    let number = text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()));
-    let number = number.filter(|number| (1..=most).contains(number));
-    number
-        .ok_or_else(|| format!("must be a number from 1 to {most}, not `{}`", text.escape_debug()))
+    if text.bytes().all(|byte| byte.is_ascii_digit())
+        && let Ok(number) = text.parse()
+        && (1..=most).contains(&number)
+    {
+        return Ok(number);
+    }
+    Err(format!("must be a number from 1 to {most}, not `{}`", text.escape_debug()))
 }
 
 pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
@@ -256,8 +278,8 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
 /// Parses a claim or a connect timeout.
 pub(super) fn time_limit(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text)?;
-    if duration < Duration::from_millis(100) || duration > fencelock::config::Ttl::MAX.as_duration()
-    {
+    let most = fencelock::config::Ttl::MAX.as_duration();
+    if duration < Duration::from_millis(100) || duration > most {
         return Err(format!("must be between 100ms and 24h, not {}", text.escape_debug()));
     }
     Ok(duration)
@@ -289,6 +311,7 @@ pub(super) fn meta(text: &str) -> Result<(String, String), String> {
     let Some((key, value)) = text.split_once('=') else {
         return Err(format!("`{shown}` has no `=`; expected KEY=VALUE"));
     };
+
     if key.is_empty() {
         return Err(format!("`{shown}` has an empty key; expected KEY=VALUE"));
     }
@@ -298,13 +321,17 @@ pub(super) fn meta(text: &str) -> Result<(String, String), String> {
     if text.chars().any(char::is_control) {
         return Err(format!("`{shown}` contains a control character"));
     }
+
     Ok((key.to_owned(), value.to_owned()))
 }
 
 fn unknown(text: &str, known: &[&str]) -> String {
     let list = known.join("`, `");
-    let hint = suggest(text, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
-    format!("must be one of `{list}`, not `{}`{}", text.escape_debug(), hint.unwrap_or_default())
+    let problem = format!("must be one of `{list}`, not `{}`", text.escape_debug());
+    match suggest(text, known.iter().copied()) {
+        Some(near) => format!("{problem}; did you mean `{near}`?"),
+        None => problem,
+    }
 }
 
 /// Fits in the holder's metadata even if every byte has to be percent-encoded.

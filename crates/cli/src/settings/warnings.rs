@@ -7,28 +7,34 @@ use std::slice;
 
 use super::address::{same_store, sqlite_path};
 use super::parent::Parent;
-use super::{Dialect, Key, Layer, Origin, Settings, Sourced, effective, mode, stores, value};
+use super::{Dialect, Key, Layer, Origin, Settings, effective, mode, stores, value};
 use crate::base::failure::Failure;
 
 /// Reports paths that depend on the working directory or expect shell expansion.
 pub(super) fn unstable_paths(settings: &Settings) -> Vec<String> {
-    let stores = settings.stores.iter().flat_map(|Sourced { value, origin }| {
-        value.iter().filter_map(move |url| Some((sqlite_path(url)?, origin)))
-    });
-    let password_file =
-        settings.store_password_file.iter().map(|file| (&*file.value, &file.origin));
-    let warning = |(path, origin): (&str, &Origin)| {
-        let cause =
-            if path.contains('$') && !matches!(origin, Origin::Parent(_) | Origin::ParentDefault) {
-                "contains `$`, but variables such as $HOME are not expanded"
-            } else if !path.starts_with('/') && origin.is_global_file() {
-                "is a relative path, so each working directory uses a different file"
-            } else {
-                return None;
-            };
-        Some(format!("{origin} {cause}; use an absolute path"))
+    let mut warnings = Vec::new();
+    if let Some(stores) = &settings.stores {
+        for path in stores.value.iter().filter_map(|url| sqlite_path(url)) {
+            warnings.extend(unstable_path(path, &stores.origin));
+        }
+    }
+
+    if let Some(file) = &settings.store_password_file {
+        warnings.extend(unstable_path(&file.value, &file.origin));
+    }
+    warnings
+}
+
+fn unstable_path(path: &str, origin: &Origin) -> Option<String> {
+    let is_inherited = matches!(origin, Origin::Parent(_) | Origin::ParentDefault);
+    let cause = if path.contains('$') && !is_inherited {
+        "contains `$`, but variables such as $HOME are not expanded"
+    } else if !path.starts_with('/') && origin.is_global_file() {
+        "is a relative path, so each working directory uses a different file"
+    } else {
+        return None;
     };
-    stores.chain(password_file).filter_map(warning).collect()
+    Some(format!("{origin} {cause}; use an absolute path"))
 }
 
 /// Reports where a call that inherits its store disagrees with the parent or with its own `file`.
@@ -39,6 +45,7 @@ pub(super) fn nested_call(
 ) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     let Some(inherited) = settings.inherited_store() else { return Ok(warnings) };
+
     if let Some(own) = stores(slice::from_ref(file))?
         && !same_store(&own.value, inherited)
     {
@@ -48,28 +55,41 @@ pub(super) fn nested_call(
             own.origin
         ));
     }
-    let mut compare =
-        |key: Key, origin: Option<&Origin>, ours: Option<&str>, theirs: Option<&str>| {
-            if ours == theirs || matches!(origin, Some(Origin::Flag(_))) {
-                return;
-            }
-            let show =
-                |value: Option<&str>| value.map_or("the default".into(), |it| format!("`{it}`"));
-            let source = origin.map_or(String::new(), |origin| format!(" ({origin})"));
-            warnings.push(format!(
-            "this call inherits the store of the enclosing fencelock but not its {name} ({}); it \
-             uses {}{source}, which selects different locks; pass --{name} or export {}",
-            show(theirs),
-            show(ours),
-            key.variable(),
-            name = key.name(),
-        ));
-        };
+
     let origin = settings.dialect.as_ref().map(|dialect| &dialect.origin);
-    compare(Key::Dialect, origin, Some(settings.dialect_name()), Some(&parent.dialect));
+    let dialect = Some(settings.dialect_name());
+    warnings.extend(disagreement(Key::Dialect, origin, dialect, Some(&parent.dialect)));
+
     let origin = settings.key_prefix.as_ref().map(|prefix| &prefix.origin);
-    compare(Key::Prefix, origin, settings.custom_prefix(), parent.key_prefix.as_deref());
+    let prefix = settings.custom_prefix();
+    warnings.extend(disagreement(Key::Prefix, origin, prefix, parent.key_prefix.as_deref()));
     Ok(warnings)
+}
+
+/// Reports that our value of `key` differs from the parent's, unless a flag selected it.
+fn disagreement(
+    key: Key,
+    origin: Option<&Origin>,
+    ours: Option<&str>,
+    theirs: Option<&str>,
+) -> Option<String> {
+    if ours == theirs || matches!(origin, Some(Origin::Flag(_))) {
+        return None;
+    }
+
+    let show = |value: Option<&str>| match value {
+        Some(value) => format!("`{value}`"),
+        None => "the default".to_owned(),
+    };
+    let source = origin.map_or(String::new(), |origin| format!(" ({origin})"));
+    Some(format!(
+        "this call inherits the store of the enclosing fencelock but not its {name} ({}); it \
+         uses {}{source}, which selects different locks; pass --{name} or export {}",
+        show(theirs),
+        show(ours),
+        key.variable(),
+        name = key.name(),
+    ))
 }
 
 /// Reports settings in `./fencelock.toml` that change the lock selected by the `others` layers.
@@ -78,13 +98,14 @@ pub(super) fn local_overrides(
     local: &Layer,
     others: &[Layer],
 ) -> Result<Vec<String>, Failure> {
-    let mut warnings = Vec::new();
     let store = stores(others)?.filter(|store| store.origin != Origin::ParentDefault);
     let inherits = settings.inherited_store().is_some();
     // Selecting a store also selects its default key format and mode. An inherited store is checked
     // against the parent's format in `nested_call` instead.
     let chooser = store.as_ref().map(|store| &store.origin);
-    let format_chooser = chooser.filter(|_| !inherits);
+    let format_chooser = if inherits { None } else { chooser };
+
+    let mut warnings = Vec::new();
     let mut warn = |what: &str, key: Key, chooser: Option<&Origin>| {
         if let (Some(setting), Some(chooser)) = (local.get(key), chooser) {
             warnings.push(format!(
@@ -95,7 +116,9 @@ pub(super) fn local_overrides(
             ));
         }
     };
-    if let (Some(used), Some(other)) = (&settings.stores, &store)
+
+    if let Some(used) = &settings.stores
+        && let Some(other) = &store
         && used.origin != other.origin
         && !same_store(&used.value, &other.value)
     {
@@ -106,25 +129,49 @@ pub(super) fn local_overrides(
     {
         warn("kind of store", Key::Distributed, Some(&required.origin));
     }
+
     let dialect = effective(others, Key::Dialect, value::dialect)?;
-    if dialect.as_ref().map_or(Dialect::NATIVE, |it| it.value).name() != settings.dialect_name() {
-        warn("dialect", Key::Dialect, dialect.as_ref().map(|it| &it.origin).or(format_chooser));
+    let other_dialect = dialect.as_ref().map_or(Dialect::NATIVE, |dialect| dialect.value);
+    if other_dialect.name() != settings.dialect_name() {
+        let explicit = dialect.as_ref().map(|dialect| &dialect.origin);
+        warn("dialect", Key::Dialect, explicit.or(format_chooser));
     }
+
     let prefix = effective(others, Key::Prefix, value::key_prefix)?;
     if settings.unless_default_prefix(prefix.as_ref()) != settings.custom_prefix() {
-        warn("key prefix", Key::Prefix, prefix.as_ref().map(|it| &it.origin).or(format_chooser));
+        let explicit = prefix.as_ref().map(|prefix| &prefix.origin);
+        warn("key prefix", Key::Prefix, explicit.or(format_chooser));
     }
-    // The other layers alone may be incomplete: `--permits` with the limit in the local file.
-    if others.iter().any(|layer| layer.used.contains(&Key::Shared))
-        && let Ok(mode) = mode::merge(others)
-        && mode.map(|mode| mode.value) != settings.mode.as_ref().map(|mode| mode.value)
+
+    if selects_other_mode(settings, others)
+        && let Some((key, _)) = mode_setting(local)
     {
-        let keys = [Key::Limit, Key::Permits, Key::Shared];
-        let explicit = others.iter().find_map(|layer| keys.iter().find_map(|key| layer.get(*key)));
-        let implied = chooser.filter(|_| !inherits || local.stores().is_empty());
-        if let Some(key) = keys.into_iter().find(|key| local.get(*key).is_some()) {
-            warn("lock mode", key, explicit.map(|it| &it.origin).or(implied));
+        let explicit = others.iter().find_map(mode_setting).map(|(_, origin)| origin);
+        let implied = if !inherits || local.stores().is_empty() { chooser } else { None };
+        warn("lock mode", key, explicit.or(implied));
+    }
+
+    Ok(warnings)
+}
+
+/// Returns whether the command has a lock mode, and the `others` layers alone select another one.
+fn selects_other_mode(settings: &Settings, others: &[Layer]) -> bool {
+    let has_mode = others.iter().any(|layer| layer.used.contains(&Key::Shared));
+    if !has_mode {
+        return false;
+    }
+
+    // The other layers alone may be incomplete: `--permits` with the limit in the local file.
+    let Ok(mode) = mode::merge(others) else { return false };
+    mode.map(|mode| mode.value) != settings.mode.as_ref().map(|mode| mode.value)
+}
+
+/// Returns the first setting of `layer` that affects the lock mode.
+fn mode_setting(layer: &Layer) -> Option<(Key, &Origin)> {
+    for key in [Key::Limit, Key::Permits, Key::Shared] {
+        if let Some(setting) = layer.get(key) {
+            return Some((key, &setting.origin));
         }
     }
-    Ok(warnings)
+    None
 }

@@ -1,7 +1,6 @@
 //! Locates the user-wide configuration file and the default store.
 
 use std::env;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use crate::base::stray;
@@ -39,13 +38,10 @@ impl UserPath {
         let mut found = Self::default();
         for (variable, below) in [(variable, ""), ("HOME", below_home)] {
             let Some(value) = env::var_os(variable) else { continue };
-            let path = |base: OsString| {
-                let path = PathBuf::from(base).join(below).join("fencelock").join(name);
-                path.is_absolute().then_some(path)
-            };
+
             if let Some(text) = value.to_str()
                 && let Some(problem) = stray::describe(text)
-                && let Some(intended) = path(stray::trim(text).into())
+                && let Some(intended) = absolute_file(Path::new(stray::trim(text)), below, name)
             {
                 let cause = format!("{variable} {problem}");
                 found.mistake.get_or_insert(Mistake { cause, intended, is_relative: false });
@@ -62,14 +58,26 @@ impl UserPath {
                     is_relative: true,
                 });
             }
-            found.path = path(value);
+
+            found.path = absolute_file(Path::new(&value), below, name);
             if found.path.is_some() {
                 break;
             }
         }
-        found.mistake.take_if(|mistake| found.path.as_ref() == Some(&mistake.intended));
+
+        if let Some(mistake) = &found.mistake
+            && found.path.as_ref() == Some(&mistake.intended)
+        {
+            found.mistake = None;
+        }
         found
     }
+}
+
+/// Returns `BASE/BELOW/fencelock/NAME`, unless that is a relative path.
+fn absolute_file(base: &Path, below: &str, name: &str) -> Option<PathBuf> {
+    let path = base.join(below).join("fencelock").join(name);
+    if path.is_absolute() { Some(path) } else { None }
 }
 
 /// Replaces a leading `~` or `$HOME`, as a shell would have.
