@@ -13,7 +13,7 @@ use std::{
     os::fd::OwnedFd,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
-    sync::{Arc, Condvar, Mutex, PoisonError},
+    sync::{Arc, Condvar, Mutex},
     task::{Context, Poll, Wake, Waker},
     thread,
     time::Duration,
@@ -245,6 +245,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
         .enable_all()
         .build()
         .expect("failed to create a runtime");
+
     // Erasing the type compiles the executor once per output type instead of once per future.
     let future: Pin<Box<dyn Future<Output = F::Output> + '_>> = Box::pin(future);
     runtime.block_on(future)
@@ -300,14 +301,18 @@ impl Driver {
     /// Fails if the thread or runtime cannot be created.
     pub fn start(name: &str) -> io::Result<Self> {
         let runtime = Owned::new()?;
-        let handle = runtime.0.as_ref().map(|runtime| runtime.handle().clone());
-        let handle = handle.ok_or_else(|| io::Error::other("the runtime has shut down"))?;
+        let handle = match &runtime.0 {
+            Some(runtime) => runtime.handle().clone(),
+            None => return Err(io::Error::other("the runtime has shut down")),
+        };
+
         let (stop, stopped) = sync::oneshot::channel();
         fork::spawn(name, move || {
             if let Some(runtime) = &runtime.0 {
                 let _dropped = runtime.block_on(stopped);
             }
         })?;
+
         let process = process_id();
         Ok(Self(Arc::new(Driven { handle, process, stop: Some(stop) })))
     }
@@ -325,6 +330,7 @@ impl Driver {
         let parker = Arc::new(Parker::default());
         let waker = Waker::from(Arc::clone(&parker));
         let mut context = Context::from_waker(&waker);
+
         loop {
             if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
                 return Some(output);
@@ -361,15 +367,15 @@ struct Parker {
 
 impl Parker {
     fn wait(&self) {
-        let rung = self.rung.lock().unwrap_or_else(PoisonError::into_inner);
-        let rung = self.news.wait_while(rung, |rung| !*rung);
-        *rung.unwrap_or_else(PoisonError::into_inner) = false;
+        let rung = self.rung.lock().ignore_poison();
+        let mut rung = self.news.wait_while(rung, |rung| !*rung).ignore_poison();
+        *rung = false;
     }
 }
 
 impl Wake for Parker {
     fn wake(self: Arc<Self>) {
-        *self.rung.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.rung.lock().ignore_poison() = true;
         self.news.notify_one();
     }
 }
@@ -483,13 +489,15 @@ fn unique_bytes<const N: usize>() -> [u8; N] {
 fn with_generator<T>(draw: impl FnOnce(&mut StdRng) -> T) -> T {
     GENERATOR.with_borrow_mut(|slot| {
         let process = process_id();
-        match slot {
-            Some((owner, generator)) if *owner == process => draw(generator),
-            _ => {
-                let (_, generator) = slot.insert((process, StdRng::from_seed(system_bytes())));
-                draw(generator)
-            }
+        if let Some((owner, generator)) = slot
+            && *owner == process
+        {
+            return draw(generator);
         }
+
+        let seeded = StdRng::from_seed(system_bytes());
+        let (_, generator) = slot.insert((process, seeded));
+        draw(generator)
     })
 }
 

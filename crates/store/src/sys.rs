@@ -23,6 +23,7 @@ pub(crate) fn process_id() -> u32 {
             process => process,
         };
     }
+
     std::process::id()
 }
 
@@ -48,10 +49,11 @@ mod kept {
         if page.is_null() {
             page = make();
         }
+
         // SAFETY: it points to `NO_PAGE`, or to the page of `make`, which is never unmapped once it
         // is in `PAGE`, has the size and alignment of an atomic, and is only used as one.
         let slot: &'static AtomicU32 = unsafe { &*page };
-        (!ptr::eq(slot, &NO_PAGE)).then_some(slot)
+        if ptr::eq(slot, &NO_PAGE) { None } else { Some(slot) }
     }
 
     #[cold]
@@ -76,6 +78,7 @@ mod kept {
         let page =
             unsafe { mmap_anonymous(ptr::null_mut(), PAGE_BYTES, access, MapFlags::PRIVATE) };
         let page = page.ok()?;
+
         // SAFETY: this function owns the page, which is still zeroed.
         match unsafe { madvise(page, PAGE_BYTES, Advice::LinuxWipeOnFork) } {
             Ok(()) => Some(page.cast()),

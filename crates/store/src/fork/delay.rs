@@ -58,15 +58,23 @@ impl Gate {
     fn close(&self, limit: Duration) {
         self.0.fetch_add(Self::WAITING, SeqCst);
         self.add_when(Self::FORKING - Self::WAITING, |state, waited| {
-            state.is_multiple_of(Self::WAITING) || waited >= limit
+            !Self::has_delays(state) || waited >= limit
         });
     }
 
     /// Polls, because a child could not use a condition variable that had waiters at the fork.
     fn add_when(&self, amount: u64, is_ready: impl Fn(u64, Duration) -> bool) {
-        let (mut start, mut waited) = (None, Duration::ZERO);
-        let add = |state, waited| is_ready(state, waited).then(|| state + amount);
-        while self.0.fetch_update(SeqCst, SeqCst, |state| add(state, waited)).is_err() {
+        let mut start = None;
+        let mut waited = Duration::ZERO;
+
+        loop {
+            let added = self.0.fetch_update(SeqCst, SeqCst, |state| {
+                if is_ready(state, waited) { Some(state + amount) } else { None }
+            });
+            if added.is_ok() {
+                return;
+            }
+
             let start = *start.get_or_insert_with(rt::monotonic_now);
             rt::sleep_thread(POLL_INTERVAL);
             waited = rt::monotonic_now().saturating_since(start);
@@ -75,7 +83,12 @@ impl Gate {
 
     /// Clears the counts, and returns whether there was a delay.
     fn reset(&self) -> bool {
-        !self.0.swap(0, SeqCst).is_multiple_of(Self::WAITING)
+        let state = self.0.swap(0, SeqCst);
+        Self::has_delays(state)
+    }
+
+    fn has_delays(state: u64) -> bool {
+        !state.is_multiple_of(Self::WAITING)
     }
 }
 
@@ -118,7 +131,7 @@ pub fn delay_until_thread_ends() {
 
 /// Delays forks while this thread calls SQLite. These delays may be nested.
 pub fn delay_for_sqlite() -> SqliteDelay {
-    let outermost = (!IN_SQLITE.get()).then(|| SQLITE.enter());
+    let outermost = if IN_SQLITE.get() { None } else { Some(SQLITE.enter()) };
     IN_SQLITE.set(true);
     SqliteDelay { outermost, _same_thread: PhantomData }
 }
@@ -168,7 +181,8 @@ pub fn spawn(
 pub(super) fn close_gates() {
     LOOKUPS.close(SHORT_LIMIT);
     // A callback that forks, such as a log subscriber, cannot wait for its own caller.
-    SQLITE.close(if IN_SQLITE.get() { Duration::ZERO } else { LIMIT });
+    let sqlite_limit = if IN_SQLITE.get() { Duration::ZERO } else { LIMIT };
+    SQLITE.close(sqlite_limit);
     POOL.close(SHORT_LIMIT);
     BRIEF.close(LIMIT);
 }
@@ -183,7 +197,9 @@ pub(super) fn reset_gates() {
     LOOKUPS.reset();
     POOL.reset();
     BRIEF.reset();
-    SQLITE_INTERRUPTED.fetch_or(SQLITE.reset(), SeqCst);
+
+    let was_interrupted = SQLITE.reset();
+    SQLITE_INTERRUPTED.fetch_or(was_interrupted, SeqCst);
 }
 
 #[cfg(test)]

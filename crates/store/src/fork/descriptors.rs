@@ -14,15 +14,15 @@ use std::{
     path::Path,
     pin::Pin,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicU32, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use super::{PerProcess, delay, sys};
 use crate::rt::{
-    self,
+    self, IgnorePoison,
     net::{AsyncRead, AsyncWrite, ReadBuf, TcpSocket, TcpStream, UnixSocket, UnixStream},
 };
 
@@ -56,7 +56,9 @@ impl<T> CloseOnFork<T> {
         let value = open()?;
         let descriptor = value.as_fd().as_raw_fd();
         descriptors().insert(descriptor);
-        Ok(Self(Some((Entry { descriptor, process: rt::process_id() }, value))))
+
+        let entry = Entry { descriptor, process: rt::process_id() };
+        Ok(Self(Some((entry, value))))
     }
 
     /// Moves the descriptor to another owner.
@@ -70,7 +72,8 @@ impl<T> CloseOnFork<T> {
     ) -> Result<CloseOnFork<U>, E> {
         let _delay = delay();
         let (entry, value) = self.into_parts();
-        Ok(CloseOnFork(Some((entry, convert(value)?))))
+        let converted = convert(value)?;
+        Ok(CloseOnFork(Some((entry, converted))))
     }
 
     /// Splits the owner in two. The first part must keep the descriptor open.
@@ -173,16 +176,16 @@ async fn connect<S, T, F: Future<Output = io::Result<T>>>(
     poll_fn(|context| {
         // A failure closes the socket, so its entry must be gone before the next fork.
         let _delay = delay();
-        connecting.as_mut().poll(context).map(|result| {
-            let (entry, _finished) = connecting.0.take().expect(PRESENT);
-            Ok(CloseOnFork(Some((entry, result?))))
-        })
+        let result = ready!(connecting.as_mut().poll(context));
+
+        let (entry, _finished) = connecting.0.take().expect(PRESENT);
+        Poll::Ready(result.map(|stream| CloseOnFork(Some((entry, stream)))))
     })
     .await
 }
 
 fn descriptors() -> MutexGuard<'static, BTreeSet<RawFd>> {
-    OPEN.get().lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN.get().lock().ignore_poison()
 }
 
 pub(super) fn note_parent() {
@@ -191,7 +194,10 @@ pub(super) fn note_parent() {
 
 /// Neither allocates nor waits.
 pub(super) fn close_inherited() {
-    if let Some(Ok(open)) = OPEN.of(PARENT.load(Ordering::Relaxed)).map(Mutex::try_lock) {
+    let parent = PARENT.load(Ordering::Relaxed);
+    if let Some(inherited) = OPEN.of(parent)
+        && let Ok(open) = inherited.try_lock()
+    {
         sys::disconnect(open.iter().copied());
     }
 }

@@ -58,6 +58,7 @@ impl<T> PerProcess<T> {
             Some(link) => &link.next,
             None => &self.0,
         };
+
         let new = || Box::new(Link { process, value: T::default(), next: OnceBox::new() });
         &slot.get_or_init(new).value
     }

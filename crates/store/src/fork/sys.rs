@@ -10,6 +10,7 @@ use std::{
 /// tolerate. A `Once` could be left locked by the very fork that it is meant to prepare for.
 pub(super) fn register_handlers() {
     static REGISTERED: AtomicBool = AtomicBool::new(false);
+
     if !REGISTERED.load(Ordering::Acquire) {
         // SAFETY: the handlers are safe functions, and the child's is async-signal-safe.
         let error = unsafe {
@@ -32,6 +33,7 @@ pub(super) fn disconnect(descriptors: impl Iterator<Item = RawFd>) {
         if dead == -1 {
             return;
         }
+
         for descriptor in descriptors {
             libc::dup2(dead, descriptor);
             libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC);

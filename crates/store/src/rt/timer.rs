@@ -59,23 +59,26 @@ pub fn has_timers() -> bool {
     thread_local! {
         static KNOWN: Cell<Option<(RuntimeId, bool)>> = const { Cell::new(None) };
     }
+
     let Some(runtime) = runtime_id() else { return false };
-    match KNOWN.get() {
-        Some((known, has_timers)) if known == runtime => has_timers,
-        _ => {
-            let has_timers = catch_unwind(|| drop(tokio::time::sleep(Duration::ZERO))).is_ok();
-            KNOWN.set(Some((runtime, has_timers)));
-            has_timers
-        }
+    if let Some((known, has_timers)) = KNOWN.get()
+        && known == runtime
+    {
+        return has_timers;
     }
+
+    let has_timers = catch_unwind(|| drop(tokio::time::sleep(Duration::ZERO))).is_ok();
+    KNOWN.set(Some((runtime, has_timers)));
+    has_timers
 }
 
 /// Returns `true` if the current runtime's clock is paused. Tokio has no way to ask for that.
 pub(super) fn is_paused() -> bool {
-    let can_pause = |it: Handle| it.runtime_flavor() == RuntimeFlavor::CurrentThread;
+    let can_pause = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::CurrentThread;
     if !CAN_PAUSE || !Handle::try_current().is_ok_and(can_pause) {
         return false;
     }
+
     // A paused runtime on another thread can skip ahead during a sample. If this thread was
     // descheduled for longer than the skip, that sample looks like one of a running clock, so
     // several must agree.
@@ -85,10 +88,13 @@ pub(super) fn is_paused() -> bool {
 /// Samples the current runtime's clock. Unless it is paused, it advances, but no more than the
 /// system's.
 fn departs_from_real_time() -> bool {
-    let (outer, before, inner) = (Instant::now(), tokio::time::Instant::now(), Instant::now());
+    let outer = Instant::now();
+    let before = tokio::time::Instant::now();
+    let inner = Instant::now();
     while Instant::now() == inner {
         std::hint::spin_loop();
     }
+
     let advanced = before.elapsed();
     advanced.is_zero() || advanced > outer.elapsed()
 }
@@ -98,9 +104,11 @@ fn helper() -> Option<Driver> {
     thread_local! {
         static HELPER: RefCell<Option<Driver>> = const { RefCell::new(None) };
     }
+
     if has_timers() && !is_paused() {
         return None;
     }
+
     let start = || Driver::start("fencelock-timer").ok();
     let cached = HELPER.try_with(|helper| {
         let mut helper = helper.borrow_mut();

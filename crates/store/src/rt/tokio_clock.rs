@@ -2,7 +2,7 @@
 
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{RuntimeId, monotonic_now, process_id, runtime_id, timer, wall_now};
+use super::{IgnorePoison, RuntimeId, monotonic_now, process_id, runtime_id, timer, wall_now};
 
 /// A clock that follows one Tokio runtime, from whichever thread it is read. Clones share the same
 /// time.
@@ -67,7 +67,8 @@ impl TokioClock {
         let clock = Self::new();
         clock.follow_current_runtime();
         if let Some(mut state) = clock.state() {
-            (state.base, state.last) = (start, start);
+            state.base = start;
+            state.last = start;
         }
         clock
     }
@@ -80,8 +81,10 @@ impl TokioClock {
 
     /// Returns `None` in a forked child, where a thread of the parent may have held the mutex.
     fn state(&self) -> Option<MutexGuard<'_, State>> {
-        let lock = || self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
-        (self.0.process == process_id()).then(lock)
+        if self.0.process != process_id() {
+            return None;
+        }
+        Some(self.0.state.lock().ignore_poison())
     }
 
     /// Starts to follow the current runtime, if its clock can be paused. A runtime that is already
@@ -91,16 +94,19 @@ impl TokioClock {
         if handle.runtime_flavor() != RuntimeFlavor::CurrentThread || !timer::has_timers() {
             return;
         }
+
         let Some(mut state) = self.state() else { return };
         if let Some(followed) = state.runtime()
             && (followed.id() == handle.id() || !timer::is_paused() || state.is_paused())
         {
             return;
         }
+
         let (_watch, dropped) = oneshot::channel();
         let source = Source::Runtime { handle: handle.clone(), since: Instant::now(), _watch };
         let _previous = state.switch_to(source);
         drop(state);
+
         let shutdown = OnShutdown { clock: Arc::downgrade(&self.0), runtime: handle.id() };
         handle.spawn(async move {
             let _shutdown = shutdown;
@@ -129,7 +135,10 @@ impl TokioClock {
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.state().map_or_else(monotonic_now, |mut state| state.now())
+        match self.state() {
+            Some(mut state) => state.now(),
+            None => monotonic_now(),
+        }
     }
 
     /// Returns the wall-clock time at `moment`, on a wall clock that advances with this one.
@@ -144,11 +153,13 @@ impl TokioClock {
             // An idle, paused runtime would advance to any timer, however distant.
             return std::future::pending().await;
         }
+
         loop {
             let left = moment.saturating_since(self.now());
             if left.is_zero() {
                 return;
             }
+
             if runtime_id().is_some_and(|current| Some(current) == self.runtime_id()) {
                 tokio::time::sleep(left).await;
             } else {
@@ -167,7 +178,8 @@ impl State {
     }
 
     fn is_paused(&self) -> bool {
-        self.runtime().and_then(|handle| within(handle, timer::is_paused)).unwrap_or(false)
+        let Some(handle) = self.runtime() else { return false };
+        within(handle, timer::is_paused).unwrap_or(false)
     }
 
     fn now(&mut self) -> Moment {
@@ -175,7 +187,10 @@ impl State {
             Source::System(since) => Some(monotonic_now().saturating_since(*since)),
             Source::Runtime { handle, since, .. } => within(handle, || since.elapsed()),
         };
-        self.last = elapsed.map_or(self.last, |elapsed| self.base.saturating_add(elapsed));
+
+        if let Some(elapsed) = elapsed {
+            self.last = self.base.saturating_add(elapsed);
+        }
         self.last
     }
 
