@@ -1,13 +1,13 @@
 //! The clocks used to measure lease validity.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fencelock_core::Moment;
 
-use crate::rt;
+use crate::rt::{self, IgnorePoison};
 
 /// A local clock for lease deadlines.
 #[derive(Clone, Debug)]
@@ -113,12 +113,12 @@ impl ManualClock {
     /// Returns the current time.
     #[must_use]
     pub fn now(&self) -> Moment {
-        *self.inner.now.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.inner.now.lock().ignore_poison()
     }
 
     /// Advances the clock and wakes every sleeper that is due.
     pub fn advance(&self, by: Duration) {
-        let mut now = self.inner.now.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = self.inner.now.lock().ignore_poison();
         *now = now.saturating_add(by);
         drop(now);
         self.inner.moved.notify_waiters();

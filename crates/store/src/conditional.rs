@@ -55,9 +55,11 @@ impl ConditionalRequest {
 
     /// Applies the request to a table.
     pub fn apply_to(&self, table: &mut LockTable, now: StoreNow) -> Conditional {
-        if !self.matches(&table.inspect(&InspectRequest::new(self.name.clone()), now)) {
+        let state = table.inspect(&InspectRequest::new(self.name.clone()), now);
+        if !self.matches(&state) {
             return Conditional::HolderChanged;
         }
+
         match self.action {
             Action::Revoke => table.revoke(&self.to_revoke(), now).into(),
             Action::ForceRelease(retain) => {
@@ -117,16 +119,17 @@ impl ShareRequest {
         queue: &mut dyn QueueStorage,
         now: StoreNow,
     ) -> Conditional {
-        let is_applied = match self.action {
-            Action::Revoke => rules.revoke_share(record, queue, self.number, now),
+        match self.action {
+            Action::Revoke => match rules.revoke_share(record, queue, self.number, now) {
+                Some(true) => Conditional::Applied,
+                Some(false) => Conditional::Unattended,
+                None => Conditional::HolderChanged,
+            },
             Action::ForceRelease(retain) => {
-                rules.force_release_share(record, queue, self.number, retain, now).then_some(true)
+                let is_released =
+                    rules.force_release_share(record, queue, self.number, retain, now);
+                if is_released { Conditional::Applied } else { Conditional::HolderChanged }
             }
-        };
-        match is_applied {
-            Some(true) => Conditional::Applied,
-            Some(false) => Conditional::Unattended,
-            None => Conditional::HolderChanged,
         }
     }
 

@@ -66,7 +66,8 @@ impl Credentials {
     /// Sets the remaining lifetime. After half of it, the client fetches new credentials. A
     /// Redis client also re-authenticates its open connections.
     pub fn expires_in(self, lifetime: Duration) -> Self {
-        Self { refresh_at: Some(rt::boottime_now().saturating_add(lifetime / 2)), ..self }
+        let refresh_at = rt::boottime_now().saturating_add(lifetime / 2);
+        Self { refresh_at: Some(refresh_at), ..self }
     }
 }
 
@@ -133,15 +134,21 @@ impl CredentialsProvider {
     /// Returns the last credentials if they have an expiry and are not due yet.
     #[doc(hidden)]
     pub fn cached(&self) -> Option<Credentials> {
-        self.lookup().last_good().filter(|last| last.refresh_at > Some(rt::boottime_now()))
+        let last = self.lookup().last_good()?;
+        let now = rt::boottime_now();
+        let is_fresh = last.refresh_at.is_some_and(|refresh_at| refresh_at > now);
+        if is_fresh { Some(last) } else { None }
     }
 
     /// Returns the credentials for a new connection.
     #[doc(hidden)]
     pub async fn get(&self) -> Result<Credentials, String> {
-        match self.cached() {
-            Some(cached) => Ok(cached),
-            None => self.lookup().get().await.map(|(Found::Fresh(it) | Found::Stale(it))| it),
+        if let Some(cached) = self.cached() {
+            return Ok(cached);
+        }
+
+        match self.lookup().get().await? {
+            Found::Fresh(credentials) | Found::Stale(credentials) => Ok(credentials),
         }
     }
 }

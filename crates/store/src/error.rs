@@ -253,8 +253,12 @@ impl fmt::Display for StoreError {
             };
             return write!(f, "store error ({:?}, {outcome})", self.kind);
         }
+
         f.write_str(&self.message)?;
-        self.init_advice.as_ref().map_or(Ok(()), |advice| write!(f, "; {advice}"))
+        if let Some(advice) = &self.init_advice {
+            write!(f, "; {advice}")?;
+        }
+        Ok(())
     }
 }
 

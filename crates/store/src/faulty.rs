@@ -5,7 +5,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use fencelock_core::{
@@ -21,7 +21,7 @@ use crate::{
     RestartState, ShareRequest, Store, StoreError, StoreErrorKind, StoreResult, Subscription,
     WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
-    rt,
+    rt::{self, IgnorePoison},
 };
 
 /// A fault to inject into one call.
@@ -101,7 +101,7 @@ impl<S: Store> FaultyStore<S> {
 
     /// Sets the fault for every call that has none queued. `None` clears it.
     pub fn inject_all(&self, fault: Option<Fault>) {
-        *self.plan.for_all.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+        *self.plan.for_all.lock().ignore_poison() = fault;
     }
 
     /// Resumes all delayed calls.
@@ -112,7 +112,7 @@ impl<S: Store> FaultyStore<S> {
     /// Returns how many times an operation was called.
     #[must_use]
     pub fn calls(&self, operation: Operation) -> u64 {
-        let calls = self.plan.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.plan.calls.lock().ignore_poison();
         calls.get(&operation).copied().unwrap_or(0)
     }
 
@@ -130,6 +130,7 @@ impl<S: Store> FaultyStore<S> {
         let clock = self.store.clock();
         // Register before counting the call, so that a test that sees the count can open the gate.
         let gate = self.plan.gate.notified();
+
         match self.plan.next(operation) {
             Fault::Pass => call.await,
             Fault::Fail(kind) => Err(StoreError::new(kind, Outcome::NotDone, "injected failure")),
@@ -163,15 +164,16 @@ impl<S: Store> FaultyStore<S> {
 
 impl Plan {
     fn faults(&self) -> std::sync::MutexGuard<'_, HashMap<Operation, VecDeque<Fault>>> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+        self.faults.lock().ignore_poison()
     }
 
     fn next(&self, operation: Operation) -> Fault {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock().ignore_poison();
         *calls.entry(operation).or_default() += 1;
         drop(calls);
+
         let planned = self.faults().get_mut(&operation).and_then(VecDeque::pop_front);
-        let for_all = self.for_all.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let for_all = self.for_all.lock().ignore_poison().clone();
         planned.or(for_all).unwrap_or(Fault::Pass)
     }
 }

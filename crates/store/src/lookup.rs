@@ -5,7 +5,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use fencelock_core::Moment;
 use crate::{
     BoxFuture,
     fork::PerProcess,
-    rt::{self, sync::watch},
+    rt::{self, IgnorePoison, sync::watch},
 };
 
 /// How long a fetch may run before callers fall back to the last good value. This leaves time to
@@ -104,47 +104,68 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
     /// Fetches the value, falling back to the last good one if that is slow or fails.
     pub async fn get(self: &Arc<Self>) -> Result<Found<T>, String> {
         let Some(last) = self.last_good() else { return self.fresh().await.map(Found::Fresh) };
-        let fresh = rt::timeout(PATIENCE, self.fresh()).await.and_then(Result::ok);
-        Ok(fresh.map_or(Found::Stale(last), Found::Fresh))
+
+        match rt::timeout(PATIENCE, self.fresh()).await {
+            Some(Ok(fresh)) => Ok(Found::Fresh(fresh)),
+            Some(Err(_)) | None => Ok(Found::Stale(last)),
+        }
     }
 
     /// Waits for the running fetch, or for a new one. Cancellation does not stop the fetch.
     pub async fn fresh(self: &Arc<Self>) -> Result<T, String> {
         let mut fetch = self.join()?;
         let left = fetch.deadline.saturating_since(rt::boottime_now());
-        match rt::timeout(left, fetch.result.wait_for(Option::is_some)).await {
-            Some(result) => {
-                result.ok().and_then(|it| it.clone()).unwrap_or_else(|| Err("it panicked".into()))
-            }
-            None => Err(self.timed_out()),
+        let Some(waited) = rt::timeout(left, fetch.result.wait_for(Option::is_some)).await else {
+            return Err(self.timed_out());
+        };
+
+        match waited.as_deref() {
+            Ok(Some(result)) => result.clone(),
+            _ => Err("it panicked".into()),
         }
     }
 
     fn join(self: &Arc<Self>) -> Result<Fetch<T>, String> {
         let mut state = self.state();
-        if let Some(fetch) = state.latest.as_ref().filter(|fetch| fetch.is_running()) {
+        if let Some(fetch) = &state.latest
+            && fetch.is_running()
+        {
             return Ok(fetch.clone());
         }
+
         let (sender, result) = watch::channel(None);
         let start = rt::boottime_now();
         let deadline = start.saturating_add(self.timeout);
         let this = Arc::clone(self);
         let run = async move {
-            let result = rt::timeout(this.timeout, (this.source)()).await;
-            // A source that blocks can overrun its limit, and must not replace a newer value.
-            let result = result.filter(|_| rt::boottime_now() < deadline);
-            if let Some(Ok(value)) = &result {
-                let (mut state, now) = (this.state(), rt::boottime_now());
-                let is_first = state.last_good.replace(value.clone()).is_none();
-                if is_first && now.saturating_since(start) > PATIENCE {
-                    state.slow_start_ended = Some(now);
-                }
+            let result = match rt::timeout(this.timeout, (this.source)()).await {
+                // A source that blocks can overrun its limit, and must not replace a newer value.
+                Some(result) if rt::boottime_now() < deadline => result,
+                _ => Err(this.timed_out()),
+            };
+            if let Ok(value) = &result {
+                this.remember(value, start);
             }
-            sender.send_replace(Some(result.unwrap_or_else(|| Err(this.timed_out()))));
+            sender.send_replace(Some(result));
         };
-        rt::spawn_thread("fencelock-lookup", || Box::pin(run)).map_err(|it| it.to_string())?;
-        let is_first = state.latest.is_none();
-        Ok(state.latest.insert(Fetch { deadline, is_first, result }).clone())
+        rt::spawn_thread("fencelock-lookup", || Box::pin(run))
+            .map_err(|error| error.to_string())?;
+
+        let fetch = Fetch { deadline, is_first: state.latest.is_none(), result };
+        state.latest = Some(fetch.clone());
+        Ok(fetch)
+    }
+
+    /// Records the value of a successful fetch that began at `start`.
+    fn remember(&self, value: &T, start: Moment) {
+        let mut state = self.state();
+        let now = rt::boottime_now();
+
+        let is_first = state.last_good.is_none();
+        state.last_good = Some(value.clone());
+        if is_first && now.saturating_since(start) > PATIENCE {
+            state.slow_start_ended = Some(now);
+        }
     }
 
     fn timed_out(&self) -> String {
@@ -152,7 +173,7 @@ impl<T: Clone + Send + Sync + 'static> Lookup<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.get().lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.get().lock().ignore_poison()
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
@@ -23,7 +23,7 @@ use crate::{
     BoxFuture, Capabilities, Clock, Conditional, ConditionalRequest, ManualClock, Modes, Outcome,
     Reply, ShareRequest, Store, StoreError, StoreErrorKind, StoreResult, Subscription, WakeupSink,
     doctor::{DiagnoseRequest, Diagnosis},
-    rt,
+    rt::{self, IgnorePoison},
 };
 
 /// The fewest operations between two sweeps for names whose retention has ended.
@@ -55,7 +55,9 @@ impl MemoryStore {
     pub fn new() -> Self {
         // Tests always unwind, and following a runtime may need to catch a panic.
         let is_test_build = rt::CAN_PAUSE && cfg!(panic = "unwind");
-        Self::on(if is_test_build { Clock::Tokio(rt::TokioClock::new()) } else { Clock::Monotonic })
+        let clock =
+            if is_test_build { Clock::Tokio(rt::TokioClock::new()) } else { Clock::Monotonic };
+        Self::on(clock)
     }
 
     /// Creates an empty store that uses a manual clock.
@@ -115,17 +117,17 @@ impl MemoryStore {
     ) -> BoxFuture<'a, StoreResult<A>> {
         Box::pin(async move {
             self.check_asked(by)?;
+
             let inner = &self.inner;
             let mut table = inner.table();
             let now = inner.now();
             let answer = step(&mut table, now);
-            if inner.until_sweep.fetch_sub(1, Ordering::Relaxed) == 1 {
-                // A larger table is swept less often, so the cost for each operation is constant.
-                inner.until_sweep.store(table.sweep(now).max(SWEEP_INTERVAL), Ordering::Relaxed);
-            }
+            inner.sweep_if_due(&mut table, now);
+
             let mail = table.take_wakeups();
             drop(table);
             inner.deliver(mail);
+
             Ok(Reply::new(answer)
                 .at(now.lease)
                 .with_incarnation(Some(inner.incarnation.clone()))
@@ -143,7 +145,17 @@ impl Default for MemoryStore {
 impl Inner {
     fn table(&self) -> MutexGuard<'_, LockTable> {
         // Ignore poisoning, so that a second panic does not hide a test's original one.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().ignore_poison()
+    }
+
+    /// Counts one operation, and sweeps the table if it was the last of its interval.
+    fn sweep_if_due(&self, table: &mut LockTable, now: StoreNow) {
+        let until_sweep = self.until_sweep.fetch_sub(1, Ordering::Relaxed);
+        if until_sweep == 1 {
+            let size = table.sweep(now);
+            // A larger table is swept less often, so the cost for each operation is constant.
+            self.until_sweep.store(size.max(SWEEP_INTERVAL), Ordering::Relaxed);
+        }
     }
 
     fn now(&self) -> StoreNow {
@@ -157,7 +169,7 @@ impl Inner {
     }
 
     fn subscribers(&self) -> MutexGuard<'_, HashMap<ListenerId, Arc<dyn WakeupSink>>> {
-        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscribers.lock().ignore_poison()
     }
 
     /// Delivers wakeups after the operation. No lock may be held, because a sink may call the

@@ -26,25 +26,31 @@ pub struct RoundTrip {
 impl RoundTrip {
     /// Records a reply.
     pub fn answered(&self, took: Duration) {
-        let (sample, previous) = (nanos(took).saturating_add(1), self.answered[0].load(Relaxed));
+        let sample = nanos(took).saturating_add(1);
+        let previous = self.answered[0].load(Relaxed);
+        let older = if previous == 0 { sample } else { previous };
+
         self.answered[0].store(sample, Relaxed);
-        self.answered[1].store(if previous == 0 { sample } else { previous }, Relaxed);
+        self.answered[1].store(older, Relaxed);
         self.unanswered.store(0, Relaxed);
     }
 
     /// Records a reply to a request that was sent at `sent`, also for [`shortest`](Self::shortest).
     pub fn measured(&self, sent: Moment, took: Duration) {
         self.answered(took);
+
         let sample = nanos(took).saturating_add(1);
         if sent.as_nanos() < self.round_answered.load(Relaxed) {
             self.rounds[0].fetch_min(sample, Relaxed);
             return;
         }
-        self.rounds.iter().fold(sample, |newer, round| {
+
+        let mut newer = sample;
+        for round in &self.rounds {
             let older = round.load(Relaxed);
             round.store(newer, Relaxed);
-            older
-        });
+            newer = older;
+        }
         self.round_answered.store(sent.saturating_add(took).as_nanos(), Relaxed);
     }
 
@@ -84,15 +90,17 @@ impl RoundTrip {
     pub fn timeout(&self, least: Duration, stretch: u32) -> Duration {
         let doubled = Duration::from_nanos(self.unanswered.load(Relaxed)).saturating_mul(2);
         let [newer, older] = self.samples();
-        newer
-            .max(older)
-            .saturating_mul(3)
-            .max(doubled)
-            .clamp(least, least.saturating_mul(stretch.max(1)))
+        let tripled = newer.max(older).saturating_mul(3);
+
+        let most = least.saturating_mul(stretch.max(1));
+        tripled.max(doubled).clamp(least, most)
     }
 
     fn samples(&self) -> [Duration; 2] {
-        self.answered.each_ref().map(|it| Duration::from_nanos(it.load(Relaxed).saturating_sub(1)))
+        self.answered.each_ref().map(|sample| {
+            let nanos = sample.load(Relaxed).saturating_sub(1);
+            Duration::from_nanos(nanos)
+        })
     }
 }
 

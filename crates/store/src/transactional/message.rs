@@ -34,19 +34,21 @@ pub fn encode(wakeup: &Wakeup) -> Option<Vec<u8>> {
         Wakeup::Revoked(_) => REVOKED,
         _ => return None,
     };
+
     let mut bytes = vec![VERSION, kind];
     bytes.extend_from_slice(wakeup.token().as_bytes());
-    let mut number = |number: u64| bytes.extend_from_slice(&number.to_be_bytes());
+
+    let mut write_number = |number: u64| bytes.extend_from_slice(&number.to_be_bytes());
     match wakeup {
         Wakeup::Granted(hand_off) => {
-            number(hand_off.fencing_token.map_or(0, FencingToken::as_u64));
-            number(hand_off.last_fence.map_or(0, FencingToken::as_u64));
-            number(hand_off.seen.as_micros());
-            number(hand_off.at.as_micros());
-            number(micros(hand_off.claim));
+            write_number(hand_off.fencing_token.map_or(0, FencingToken::as_u64));
+            write_number(hand_off.last_fence.map_or(0, FencingToken::as_u64));
+            write_number(hand_off.seen.as_micros());
+            write_number(hand_off.at.as_micros());
+            write_number(micros(hand_off.claim));
             bytes.extend_from_slice(&hand_off.waiting.to_be_bytes());
         }
-        Wakeup::Next(_, left) => number(micros(*left)),
+        Wakeup::Next(_, left) => write_number(micros(*left)),
         _ => {}
     }
     Some(bytes)
@@ -55,17 +57,22 @@ pub fn encode(wakeup: &Wakeup) -> Option<Vec<u8>> {
 /// Decodes a message, or returns `None` if it is malformed or has another version.
 pub fn decode(bytes: &[u8]) -> Option<Wakeup> {
     let mut rest = Rest(bytes);
-    if rest.take::<1>()? != [VERSION] {
+    let [version] = rest.take::<1>()?;
+    if version != VERSION {
         return None;
     }
+
     let [kind] = rest.take::<1>()?;
     let token = Token::from_bytes(rest.take()?);
     let wakeup = match kind {
         GRANTED => {
-            let (fencing_token, last_fence) = (rest.fence()?, rest.fence()?);
+            let fencing_token = rest.fence()?;
+            let last_fence = rest.fence()?;
             let seen = StoreTime::from_micros(rest.number()?);
             let at = StoreTime::from_micros(rest.number()?);
-            let mut hand_off = HandOff::new(token, seen, at, Duration::from_micros(rest.number()?));
+            let claim = Duration::from_micros(rest.number()?);
+
+            let mut hand_off = HandOff::new(token, seen, at, claim);
             hand_off.fencing_token = fencing_token;
             hand_off.last_fence = last_fence;
             hand_off.waiting = u32::from_be_bytes(rest.take()?);
@@ -77,7 +84,8 @@ pub fn decode(bytes: &[u8]) -> Option<Wakeup> {
         REVOKED => Wakeup::Revoked(token),
         _ => return None,
     };
-    rest.0.is_empty().then_some(wakeup)
+
+    if rest.0.is_empty() { Some(wakeup) } else { None }
 }
 
 fn micros(span: Duration) -> u64 {

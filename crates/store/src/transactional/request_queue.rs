@@ -33,18 +33,25 @@ impl<T> RequestQueue<T> {
     pub fn push(&mut self, number: Number, call: &Call, request: T) {
         if !call.is_from_holder() {
             let token = call.tokens().first().copied();
-            self.acquires.extend(token.map(|token| (token, number)));
+            if let Some(token) = token {
+                self.acquires.insert((token, number));
+            }
             self.others.insert(number, (token, request));
             return;
         }
+
         for &token in call.tokens() {
-            while let Some(&(_, earlier)) = self.acquires.range((token, 0)..(token, number)).next()
-                && let Some(acquire) = self.remove(earlier)
-            {
-                self.holders.insert(earlier, acquire);
-            }
+            self.promote_acquires(token, number);
         }
         self.holders.insert(number, request);
+    }
+
+    /// Moves the acquires of `token` that precede request `number` into the holders' lane.
+    fn promote_acquires(&mut self, token: Token, number: Number) {
+        while let Some(&(_, earlier)) = self.acquires.range((token, 0)..(token, number)).next() {
+            let Some(acquire) = self.remove(earlier) else { break };
+            self.holders.insert(earlier, acquire);
+        }
     }
 
     /// Returns the request to run next.
@@ -54,8 +61,10 @@ impl<T> RequestQueue<T> {
 
     /// Returns a waiting request.
     pub fn get_mut(&mut self, number: Number) -> Option<&mut T> {
-        let other = self.others.get_mut(&number).map(|(_, request)| request);
-        other.or_else(|| self.holders.get_mut(&number))
+        match self.others.get_mut(&number) {
+            Some((_, request)) => Some(request),
+            None => self.holders.get_mut(&number),
+        }
     }
 
     /// Removes and returns a waiting request.
