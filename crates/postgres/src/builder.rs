@@ -131,7 +131,8 @@ impl Builder {
     }
 
     fn identify(mut self, certificate: Pem, key: Pem) -> Self {
-        (self.config.tls.certificate, self.config.tls.key) = (Some(certificate), Some(key));
+        self.config.tls.certificate = Some(certificate);
+        self.config.tls.key = Some(key);
         self.implied_mode.get_or_insert(Mode::Require);
         self
     }

@@ -92,10 +92,7 @@ impl Config {
         let mut given = url::parse(url)?;
         given.complete(environment)?;
         let text = |name: &str| given.text(name).map(str::to_owned);
-        let system_user = || {
-            let _delay = fork::delay_for_lookup();
-            whoami::username().ok()
-        };
+
         let user = text("user").or_else(system_user).ok_or_else(|| {
             invalid("this process has no user name; add a user to the PostgreSQL URL")
         })?;
@@ -104,19 +101,25 @@ impl Config {
             ("prefer", ChannelBinding::Prefer),
             ("require", ChannelBinding::Require),
         ];
-        if given.raw("schema").is_some_and(|it| !(1..=SCHEMA_BYTES_MAX).contains(&it.len())) {
+
+        if let Some(schema) = given.raw("schema")
+            && !(1..=SCHEMA_BYTES_MAX).contains(&schema.len())
+        {
             return Err(given.error("schema", &format!("must have 1 to {SCHEMA_BYTES_MAX} bytes")));
         }
-        let (hosts, seconds) = (hosts(&given)?, given.number::<i32>("connect_timeout")?);
+
+        let hosts = hosts(&given)?;
+        let seconds = given.number::<i32>("connect_timeout")?;
         let connect_timeout = match seconds {
             None => DEFAULT_CONNECT_TIMEOUT,
             Some(..=0) => Duration::MAX,
             Some(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
         };
+
         // The last host gets the request's own limit, unless the user has set one for connecting.
-        let slow_hosts = hosts.iter().skip(usize::from(seconds.is_none()));
-        let discovery =
-            slow_hosts.fold(Duration::ZERO, |sum, _| sum.saturating_add(connect_timeout));
+        let slow_hosts = if seconds.is_some() { hosts.len() } else { hosts.len() - 1 };
+        let discovery = connect_timeout.saturating_mul(slow_hosts.try_into().unwrap_or(u32::MAX));
+
         Ok(Self {
             notify_hosts: notify_hosts(&given, &hosts)?,
             hosts,
@@ -125,10 +128,11 @@ impl Config {
             password: text("password").map(Password::new),
             provider: None,
             passfile: text("passfile").map(PathBuf::from).or_else(|| Some(home?.join(".pgpass"))),
-            channel_binding: (given.choice("channel_binding", &bindings)?)
+            channel_binding: given
+                .choice("channel_binding", &bindings)?
                 .unwrap_or(ChannelBinding::Prefer),
             tls: Tls::new(&given, home)?,
-            application_name: (text("application_name"))
+            application_name: text("application_name")
                 .or_else(|| text("fallback_application_name"))
                 .unwrap_or_else(|| "fencelock".into()),
             options: text("options"),
@@ -155,23 +159,31 @@ impl Config {
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hosts: Vec<String> = self.hosts.iter().map(|host| host.to_string()).collect();
-        let (hosts, database) = (hosts.join(",").replace('/', "%2F"), self.database.escape_debug());
+        let hosts = hosts.join(",").replace('/', "%2F");
+        let database = self.database.escape_debug();
         write!(f, "postgres://{hosts}/{database}")?;
-        self.schema().map_or(Ok(()), |schema| write!(f, "?schema={}", schema.escape_debug()))
+
+        if let Some(schema) = self.schema() {
+            write!(f, "?schema={}", schema.escape_debug())?;
+        }
+        Ok(())
     }
 }
 
 impl Host {
     /// Returns the path of the Unix socket, unless the host is reached over TCP.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
-        (self.address.is_none() && self.name.starts_with('/'))
-            .then(|| Path::new(&self.name).join(format!(".s.PGSQL.{}", self.port)))
+        if self.address.is_some() || !self.name.starts_with('/') {
+            return None;
+        }
+        Some(Path::new(&self.name).join(format!(".s.PGSQL.{}", self.port)))
     }
 }
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, port) = (self.name.escape_debug(), self.port);
+        let name = self.name.escape_debug();
+        let port = self.port;
         if self.name.contains(':') {
             write!(f, "[{name}]:{port}")
         } else {
@@ -186,6 +198,7 @@ impl Tcp {
         let seconds = |name: &str| -> Result<_, StoreError> {
             Ok(positive(name)?.map(|seconds| Duration::from_secs(seconds.into())))
         };
+
         Ok(Self {
             keepalives: given.number::<i32>("keepalives")? != Some(0),
             idle: seconds("keepalives_idle")?,
@@ -196,9 +209,17 @@ impl Tcp {
     }
 }
 
+fn system_user() -> Option<String> {
+    let _delay = fork::delay_for_lookup();
+    whoami::username().ok()
+}
+
 /// Pairs the lists `host`, `hostaddr` and `port`. One port applies to every host.
 fn hosts(given: &Parameters) -> Result<Vec<Host>, StoreError> {
-    let [names, addresses, ports] = ["host", "hostaddr", "port"].map(|name| given.list(name));
+    let names = given.list("host");
+    let addresses = given.list("hostaddr");
+    let ports = given.list("port");
+
     let count = names.len().max(addresses.len()).max(1);
     if !names.is_empty() && !addresses.is_empty() && names.len() != addresses.len() {
         return Err(given.error("hostaddr", "must have one address for each host"));
@@ -206,23 +227,45 @@ fn hosts(given: &Parameters) -> Result<Vec<Host>, StoreError> {
     if ports.len() > 1 && ports.len() != count {
         return Err(given.error("port", "must have one port, or one for each host"));
     }
-    let host = |index: usize| {
-        let [name, address, port] = [names.get(index), addresses.get(index), ports.get(index)];
-        let [name, address, port] = [name, address, port.or(ports.first())]
-            .map(|item| item.copied().filter(|item| !item.is_empty()));
-        let port = port.map_or(Some(DEFAULT_PORT), |port| port.trim().parse().ok());
-        if name.is_some_and(|name| name.starts_with('@')) {
-            return Err(given.error("host", "names an abstract socket, which is not supported"));
-        }
-        Ok(Host {
-            name: name.or(address).unwrap_or_else(|| default_socket_directory()).to_owned(),
-            address: (address.map(str::parse).transpose())
-                .map_err(|_| given.error("hostaddr", "must be a numeric IP address"))?,
-            port: (port.filter(|port| *port > 0))
-                .ok_or_else(|| given.error("port", "must be a number from 1 to 65535"))?,
-        })
+
+    let mut hosts = Vec::new();
+    for index in 0..count {
+        let name = names.get(index).unwrap_or(&"");
+        let address = addresses.get(index).unwrap_or(&"");
+        let port = ports.get(index).or(ports.first()).unwrap_or(&"");
+        hosts.push(parse_host(given, name, address, port)?);
+    }
+    Ok(hosts)
+}
+
+/// Parses one item of each list. An empty item stands for the default.
+fn parse_host(
+    given: &Parameters,
+    name: &str,
+    address: &str,
+    port: &str,
+) -> Result<Host, StoreError> {
+    if name.starts_with('@') {
+        return Err(given.error("host", "names an abstract socket, which is not supported"));
+    }
+
+    let name = match (name, address) {
+        ("", "") => default_socket_directory(),
+        ("", address) => address,
+        (name, _) => name,
     };
-    (0..count).map(host).collect()
+    let address = match address.parse() {
+        Ok(address) => Some(address),
+        Err(_) if address.is_empty() => None,
+        Err(_) => return Err(given.error("hostaddr", "must be a numeric IP address")),
+    };
+    let port = match port.trim().parse::<NonZeroU16>() {
+        Ok(port) => port.get(),
+        Err(_) if port.is_empty() => DEFAULT_PORT,
+        Err(_) => return Err(given.error("port", "must be a number from 1 to 65535")),
+    };
+
+    Ok(Host { name: name.to_owned(), address, port })
 }
 
 /// Returns `hosts` with the names in `notify_host` and the port in `notify_port`, if either is set.
@@ -235,8 +278,11 @@ fn notify_hosts(given: &Parameters, hosts: &[Host]) -> Result<Option<Vec<Host>>,
         names if names.contains(&"") => return Err(given.error("notify_host", "has an empty name")),
         names => names.iter().map(named).collect(),
     };
-    for host in &mut hosts {
-        host.port = port.unwrap_or(host.port);
+
+    if let Some(port) = port {
+        for host in &mut hosts {
+            host.port = port;
+        }
     }
     Ok(Some(hosts))
 }

@@ -144,9 +144,12 @@ pub(super) fn similar(name: &str) -> Option<&'static str> {
         "currentschema" | "search_path" => Some("schema"),
         "database" => Some("dbname"),
         "ssl" => Some("sslmode"),
-        name => (TABLE.iter().map(|(known, ..)| (strsim::osa_distance(name, known), *known)).min())
-            .filter(|(distance, known)| *distance <= known.len() / 4)
-            .map(|(_, known)| known),
+        name => {
+            let distances =
+                TABLE.iter().map(|(known, ..)| (strsim::osa_distance(name, known), *known));
+            let (distance, closest) = distances.min()?;
+            if distance <= closest.len() / 4 { Some(closest) } else { None }
+        }
     }
 }
 
@@ -173,6 +176,7 @@ impl Parameters {
                 let value = value.map_err(|_| invalid(format!("{variable} is not UTF-8 text")))?;
                 self.0.insert(name, (value, Some(variable)));
             }
+
             match (support, self.text(name)) {
                 (Replaced(advice), Some(_)) => {
                     return Err(self.error(name, &format!("is not supported; {advice}")));
@@ -187,6 +191,7 @@ impl Parameters {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -202,7 +207,10 @@ impl Parameters {
     }
 
     pub(super) fn list(&self, name: &str) -> Vec<&str> {
-        self.text(name).map_or_else(Vec::new, |list| list.split(',').collect())
+        match self.text(name) {
+            Some(list) => list.split(',').collect(),
+            None => Vec::new(),
+        }
     }
 
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, StoreError> {
@@ -217,6 +225,7 @@ impl Parameters {
             Some(number) => number.parse().map(|millis: f64| millis / 1e3),
             None => text.strip_suffix('s').unwrap_or(text).parse(),
         };
+
         match seconds {
             Ok(seconds @ 0.001..=3600.0) => Ok(Some(Duration::from_secs_f64(seconds))),
             _ => Err(self.error(name, "must be from 1ms to 3600s, in the unit ms or s")),
@@ -229,11 +238,14 @@ impl Parameters {
         choices: &[(&str, T)],
     ) -> Result<Option<T>, StoreError> {
         let Some(value) = self.raw(name) else { return Ok(None) };
-        let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value));
-        found.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
-            let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-            self.error(name, &format!("must be one of: {}", words.join(", ")))
-        })
+        for (word, choice) in choices {
+            if word.eq_ignore_ascii_case(value) {
+                return Ok(Some(*choice));
+            }
+        }
+
+        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+        Err(self.error(name, &format!("must be one of: {}", words.join(", "))))
     }
 
     /// Names the parameter where the user set it. Its value is omitted, as it may be a secret.

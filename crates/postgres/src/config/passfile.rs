@@ -16,6 +16,7 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub(crate) fn find(config: &Config, host: &Host, user: &str) -> Result<Option<Vec<u8>>, String> {
     let Some(path) = &config.passfile else { return Ok(None) };
     let name = if host.name == default_socket_directory() { "localhost" } else { &host.name };
+
     match read(path) {
         Ok(text) => Ok(search(&text, [name, &host.port.to_string(), &config.database, user])),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -32,6 +33,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if metadata.permissions().mode() & 0o077 != 0 {
         return Err(io::Error::other("other users have access to it; run `chmod 600` on it"));
     }
+
     let mut text = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut text)?;
     Ok(text)
@@ -41,12 +43,17 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 pub(super) fn search(text: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
     // Some editors add a byte order mark.
     let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-    let mut lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
-    let password = lines.find_map(|line| {
-        let rest = wanted.iter().try_fold(line, |line, wanted| skip_field(line, wanted))?;
-        (!line.starts_with(b"#")).then(|| unescape_password(rest))
-    });
-    password.filter(|password| !password.is_empty())
+
+    for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
+        if line.starts_with(b"#") {
+            continue;
+        }
+        if let Some(rest) = wanted.into_iter().try_fold(line, skip_field) {
+            let password = unescape_password(rest);
+            return if password.is_empty() { None } else { Some(password) };
+        }
+    }
+    None
 }
 
 /// Returns the rest of the line if its first field is `*` or `wanted`.
@@ -56,18 +63,23 @@ fn skip_field<'l>(mut line: &'l [u8], wanted: &str) -> Option<&'l [u8]> {
     if let Some(rest) = line.strip_prefix(b"*:") {
         return Some(rest);
     }
+
     for byte in wanted.bytes() {
-        line = line.strip_prefix(b"\\").unwrap_or(line).strip_prefix(&[byte])?;
+        line = line.strip_prefix(b"\\").unwrap_or(line);
+        line = line.strip_prefix(&[byte])?;
     }
     line.strip_prefix(b":")
 }
 
 fn unescape_password(field: &[u8]) -> Vec<u8> {
+    let mut password = Vec::new();
     let mut bytes = field.iter().copied();
-    let next = || match bytes.next()? {
-        b':' => None,
-        b'\\' => bytes.next().or(Some(b'\\')),
-        byte => Some(byte),
-    };
-    std::iter::from_fn(next).collect()
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b':' => break,
+            b'\\' => password.push(bytes.next().unwrap_or(b'\\')),
+            _ => password.push(byte),
+        }
+    }
+    password
 }

@@ -70,9 +70,11 @@ impl Tls {
             ("verify-ca", Mode::VerifyCa),
             ("verify-full", Mode::VerifyFull),
         ];
-        let (old, new) = (Version::Tls12, Version::Tls13);
+        let old = Version::Tls12;
+        let new = Version::Tls13;
         let versions = [("TLSv1", old), ("TLSv1.1", old), ("TLSv1.2", old), ("TLSv1.3", new)];
         let negotiations = [("postgres", false), ("direct", true)];
+
         let mut tls = Self {
             mode: given.choice("sslmode", &modes)?,
             roots: Roots::Given(file("sslrootcert", "root.crt")),
@@ -86,19 +88,23 @@ impl Tls {
             sends_name: given.choice("sslsni", &[("0", false), ("1", true)])?.unwrap_or(true),
             is_direct: given.choice("sslnegotiation", &negotiations)?.unwrap_or(false),
         };
+
         if given.text("sslrootcert") == Some("system") {
             tls.roots = Roots::System;
             // Anyone can get a certificate from a public authority, so the name must be checked.
-            if *tls.mode.get_or_insert(Mode::VerifyFull) != Mode::VerifyFull {
+            let mode = *tls.mode.get_or_insert(Mode::VerifyFull);
+            if mode != Mode::VerifyFull {
                 return Err(given.error("sslrootcert", "is `system`, so use sslmode=verify-full"));
             }
         }
+
         if tls.is_direct && tls.mode() < Mode::Require {
             return Err(given.error("sslnegotiation", "needs sslmode=require or stronger"));
         }
         if !tls.versions.is_sorted() {
             return Err(given.error("ssl_min_protocol_version", "is above the maximum version"));
         }
+
         Ok(tls)
     }
 
@@ -108,7 +114,8 @@ impl Tls {
 
     /// Ensures that a certificate given in code is never bypassed by a connection without TLS.
     pub(crate) fn require(&mut self, default: Mode) -> Result<(), StoreError> {
-        if *self.mode.get_or_insert(default) < Mode::Require {
+        let mode = *self.mode.get_or_insert(default);
+        if mode < Mode::Require {
             return Err(invalid(
                 "a certificate was given, but sslmode or PGSSLMODE allows connections without \
                  TLS; use sslmode=verify-full",

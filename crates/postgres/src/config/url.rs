@@ -22,16 +22,21 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
     if rest.contains(char::is_control) || rest.ends_with(char::is_whitespace) {
         return Err(invalid("the PostgreSQL URL has a control character or a trailing space"));
     }
-    let (login, rest) =
-        rest.split_once('@').filter(|(login, _)| !login.contains('/')).unwrap_or(("", rest));
+
+    let (login, rest) = match rest.split_once('@') {
+        Some((login, rest)) if !login.contains('/') => (login, rest),
+        _ => ("", rest),
+    };
     let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
+
     // In `host:5432?password=a@b`, the `@` does not end a login.
     let login_has_query =
         user.contains('?') || password.split_once('?').is_some_and(|(_, tail)| tail.contains('='));
     if login_has_query || location.contains('@') {
         return Err(invalid(format!("the PostgreSQL URL has a misplaced @; {ESCAPE}")));
     }
+
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) =
         authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
@@ -45,7 +50,8 @@ pub(super) fn parse(url: &str) -> Result<Parameters, StoreError> {
         ("dbname", database),
     ] {
         if !value.is_empty() {
-            found.set(name, without_password(name, decode(value)?)?);
+            let value = without_password(name, decode(value)?)?;
+            found.set(name, value);
         }
     }
     add_query(&mut found, query)?;
@@ -63,9 +69,15 @@ fn host_and_port(text: &str) -> Result<(&str, &str), StoreError> {
     let Some(bracketed) = text.strip_prefix('[') else {
         return Ok(text.split_once(':').unwrap_or((text, "")));
     };
-    (bracketed.split_once("]:").or_else(|| Some((bracketed.strip_suffix(']')?, ""))))
-        .filter(|(address, _)| !address.is_empty())
-        .ok_or_else(|| invalid("the PostgreSQL URL has a malformed IPv6 address; write [::1]:5432"))
+
+    let parts = match bracketed.split_once("]:") {
+        Some(parts) => Some(parts),
+        None => bracketed.strip_suffix(']').map(|address| (address, "")),
+    };
+    match parts {
+        Some((address, port)) if !address.is_empty() => Ok((address, port)),
+        _ => Err(invalid("the PostgreSQL URL has a malformed IPv6 address; write [::1]:5432")),
+    }
 }
 
 fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
@@ -74,10 +86,12 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
         let Some((name, value)) = pair.split_once('=') else {
             return Err(invalid(format!("a PostgreSQL URL parameter has no value; {ESCAPE}")));
         };
+
         // This would otherwise select another schema, whose locks exclude no other client.
         if value.contains('?') && (name == "schema" || parameters::tunes_another_client(name)) {
             return Err(invalid("the PostgreSQL URL has a second ?; separate parameters with &"));
         }
+
         // Names are not decoded, so that whatever hides `password=` in a URL finds every password.
         match (name, decode(value)?) {
             // JDBC's spelling, which libpq also accepts.
@@ -93,6 +107,7 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
                 };
                 may_be_secret |= known.ends_with("password");
                 found.set(known, without_password(known, decoded)?);
+
                 // Released versions accept this, so refusing it would stop their users.
                 if value.contains("?schema=") && !may_be_secret {
                     tracing::warn!(
@@ -103,6 +118,7 @@ fn add_query(found: &mut Parameters, query: &str) -> Result<(), StoreError> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -111,6 +127,7 @@ fn without_password(name: &str, value: String) -> Result<String, StoreError> {
     if name.ends_with("password") || !value.to_ascii_lowercase().contains("password=") {
         return Ok(value);
     }
+
     Err(invalid(format!(
         "{name} in the PostgreSQL URL contains a password; put ? before the first parameter and & \
          before each other one"
@@ -119,24 +136,28 @@ fn without_password(name: &str, value: String) -> Result<String, StoreError> {
 
 fn unknown(name: &str, may_be_secret: bool) -> StoreError {
     let subject = "the PostgreSQL URL has an unknown parameter";
-    invalid(match (parameters::replacement(name), parameters::similar(name)) {
-        (Some(ours), _) => format!("{subject} {name:?}; replace it with {ours}"),
-        (_, Some(similar)) => format!("{subject} {name:?}; did you mean {similar}?"),
-        _ if may_be_secret => format!("{subject}, which may be part of a password; {ESCAPE}"),
+    let message = if let Some(ours) = parameters::replacement(name) {
+        format!("{subject} {name:?}; replace it with {ours}")
+    } else if let Some(similar) = parameters::similar(name) {
+        format!("{subject} {name:?}; did you mean {similar}?")
+    } else if may_be_secret {
+        format!("{subject}, which may be part of a password; {ESCAPE}")
+    } else {
         // Without a parameter that verifies or selects the server, the URL would still connect.
-        _ => format!(
+        format!(
             "{subject} {name:?}; use psql's equivalent, such as sslmode or host, or leave it out \
              if it only tunes another client"
-        ),
-    })
+        )
+    };
+    invalid(message)
 }
 
 fn decode(text: &str) -> Result<String, StoreError> {
     let is_escape = |tail: &str| tail.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let has_valid_escapes = text.split('%').skip(1).all(is_escape);
+
     match percent_decode_str(text).decode_utf8() {
-        Ok(decoded) if text.split('%').skip(1).all(is_escape) && !decoded.contains('\0') => {
-            Ok(decoded.into_owned())
-        }
+        Ok(decoded) if has_valid_escapes && !decoded.contains('\0') => Ok(decoded.into_owned()),
         _ => Err(invalid(format!("the PostgreSQL URL has an invalid percent escape; {ESCAPE}"))),
     }
 }
