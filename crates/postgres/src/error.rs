@@ -76,8 +76,10 @@ pub(crate) fn from_driver(config: &Config, error: tokio_postgres::Error) -> Stor
             class => classified(config, class, cause).reachable(),
         };
     }
+
     let summary = error.to_string();
-    let is_broken = error.is_closed() || error.source().is_some_and(|it| it.is::<io::Error>());
+    let is_broken =
+        error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>());
     // The driver reveals the kind of these errors only through their text.
     let class = match (tls_error(&error), &*summary) {
         (Some(tls), _) => of_tls(tls),
@@ -91,7 +93,9 @@ pub(crate) fn from_driver(config: &Config, error: tokio_postgres::Error) -> Stor
         _ if is_broken => (Unavailable, "can't be reached: the connection broke"),
         _ => (Protocol, "sent an unexpected reply"),
     };
-    classified(config, class, error.into_source().unwrap_or_else(|| summary.into()))
+
+    let cause = error.into_source().unwrap_or_else(|| summary.into());
+    classified(config, class, cause)
 }
 
 /// Returns the error for a server that could not be contacted.
@@ -111,8 +115,13 @@ pub(crate) fn is_crowded(error: &StoreError) -> bool {
 
 /// Returns the text of `error`, followed by that of each cause.
 pub(crate) fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        text = format!("{text}: {cause}");
+        next = cause.source();
+    }
+    text
 }
 
 fn classified(
@@ -124,8 +133,11 @@ fn classified(
 }
 
 fn of_reply(reply: &DbError) -> Class {
-    let (code, says) = (reply.code().code(), |text: &str| reply.message().contains(text));
-    match (code.get(..2).unwrap_or_default(), code) {
+    let code = reply.code().code();
+    let category = code.get(..2).unwrap_or_default();
+    let says = |text: &str| reply.message().contains(text);
+
+    match (category, code) {
         ("28", _) => LOGIN,
         (_, "3D000") => NO_DATABASE,
         // PgBouncer uses one code for all its errors.
@@ -179,7 +191,7 @@ fn of_tls(error: &rustls::Error) -> Class {
 
 /// Returns whether the server itself refused a connection, so that another password may help.
 pub(crate) fn is_rejected_login(error: &StoreError) -> bool {
-    error.kind() == Denied && error.is_reachable() || error.is_login_rejected()
+    (error.kind() == Denied && error.is_reachable()) || error.is_login_rejected()
 }
 
 /// Returns whether a login failed in TLS itself or for lack of a `pg_hba.conf` line.

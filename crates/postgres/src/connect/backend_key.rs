@@ -22,7 +22,9 @@ const PID_OFFSET: usize = 8;
 pub(super) async fn announced_pid(client: &Client) -> Option<i32> {
     let mut request = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut request), SkipTls).await.ok()?;
-    Some(i32::from_be_bytes(*request.get(PID_OFFSET..)?.first_chunk()?))
+
+    let pid = request.get(PID_OFFSET..)?.first_chunk()?;
+    Some(i32::from_be_bytes(*pid))
 }
 
 /// A stream that keeps what is written to it, and has nothing to read.

@@ -3,12 +3,12 @@
 use std::{
     collections::HashMap,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_store::rt::{
-    self,
+    self, IgnorePoison,
     net::{AsyncRead, AsyncWrite},
     sync::{mpsc, oneshot},
 };
@@ -61,21 +61,15 @@ impl Connection {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let announced_pid = backend_key::announced_pid(&client).await;
-        let ((sender, messages), (task, dropped)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (sender, messages) = mpsc::unbounded_channel();
+        let (task, dropped) = oneshot::channel();
         let channels = Arc::<Mutex<Channels>>::default();
+
         let routes = Arc::clone(&channels);
         let drive = async move {
             while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
                 match message {
-                    Ok(message) => {
-                        if let AsyncMessage::Notification(it) = &message
-                            && let Some(receiver) = lock(&routes).get(it.channel())
-                        {
-                            let _ = receiver.send(it.payload().to_owned());
-                        } else {
-                            let _ = sender.send(message);
-                        }
-                    }
+                    Ok(message) => deliver(message, &routes, &sender),
                     Err(error) => {
                         let sqlstate = error.code().map(|code| code.code());
                         tracing::debug!(%error, sqlstate, "a PostgreSQL connection ended");
@@ -89,6 +83,7 @@ impl Connection {
             // The drop is checked first, so that no queued request is sent after it.
             rt::first(dropped, drive).await;
         });
+
         Self {
             client,
             messages,
@@ -118,10 +113,26 @@ impl Connection {
     /// Ends the session in a way that adds nothing to the server's log.
     pub(crate) async fn close(mut self) {
         drop(self.client);
-        rt::timeout(CLOSE_TIMEOUT, async { while self.messages.recv().await.is_some() {} }).await;
+        let ended = async { while self.messages.recv().await.is_some() {} };
+        rt::timeout(CLOSE_TIMEOUT, ended).await;
+    }
+}
+
+/// Sends a notification to the receiver of its channel, and any other message to `others`.
+fn deliver(
+    message: AsyncMessage,
+    channels: &Mutex<Channels>,
+    others: &mpsc::UnboundedSender<AsyncMessage>,
+) {
+    if let AsyncMessage::Notification(notification) = &message
+        && let Some(receiver) = lock(channels).get(notification.channel())
+    {
+        let _ = receiver.send(notification.payload().to_owned());
+    } else {
+        let _ = others.send(message);
     }
 }
 
 fn lock(channels: &Mutex<Channels>) -> MutexGuard<'_, Channels> {
-    channels.lock().unwrap_or_else(PoisonError::into_inner)
+    channels.lock().ignore_poison()
 }

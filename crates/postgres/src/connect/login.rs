@@ -4,13 +4,16 @@ use std::{
     error::Error,
     io,
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use fencelock_store::{
     Credentials, Outcome, StoreError, StoreErrorKind,
     fork::{self, CloseOnFork},
-    rt::net::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, TcpStream},
+    rt::{
+        IgnorePoison,
+        net::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, TcpStream},
+    },
 };
 use tokio_postgres::{
     NoTls, SimpleQueryMessage,
@@ -59,11 +62,11 @@ enum Stage {
 
 impl Progress {
     fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stage.lock().ignore_poison()
     }
 
     fn refusal(&self) -> MutexGuard<'_, Option<String>> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusal.lock().ignore_poison()
     }
 
     /// Marks a timeout, and adds the refusal that preceded it. A server that has accepted the login
@@ -104,9 +107,10 @@ impl Login<'_> {
             Address::Tcp(address) => self.over_tcp(*address).await,
             // libpq ignores `sslmode` on a Unix socket.
             Address::Unix(path) => {
-                let stream = fork::connect_unix(path).await.map_err(|it| self.unreachable(&it))?;
+                let stream =
+                    fork::connect_unix(path).await.map_err(|error| self.unreachable(&error))?;
                 let connection = self.start(stream, NoTls, SslMode::Disable).await;
-                connection.map(|it| it.over(Transport::Unix))
+                connection.map(|connection| connection.over(Transport::Unix))
             }
         };
 
@@ -127,34 +131,49 @@ impl Login<'_> {
     /// Tries the transport that `sslmode` prefers, and then the other one if the mode allows it.
     async fn over_tcp(&self, address: SocketAddr) -> Result<Connection, Failure> {
         let mode = self.config.tls.mode();
-        let open = || async {
-            socket::tcp(address, self.config.tcp).await.map_err(|error| self.unreachable(&error))
-        };
-        let mut stream = open().await?;
+        let mut stream = self.open(address).await?;
+
         if mode >= Mode::Prefer && self.offers_tls(&mut stream).await? {
             return match self.start_tls(stream).await {
                 Err(first) if first.depends_on_tls && mode == Mode::Prefer => {
-                    match self.start(open().await?, NoTls, SslMode::Disable).await {
-                        // The server itself has rejected TLS for this user.
-                        Ok(connection) if first.error.is_reachable() => Ok(connection),
-                        Ok(connection) => Ok(connection.over(self.fell_back(&first.error))),
-                        Err(second) => Err(if second.depends_on_tls { first } else { second }),
-                    }
+                    self.retry_without_tls(address, first).await
                 }
                 result => result,
             };
         }
+
         if mode >= Mode::Require {
             let message = "does not offer TLS, which sslmode requires; enable ssl on the server";
             return Err(invalid(format!("{} {message}", self.config)).reachable().into());
         }
+
         match self.start(stream, NoTls, SslMode::Disable).await {
             Err(first) if first.depends_on_tls && mode == Mode::Allow => {
-                let mut stream = open().await?;
+                let mut stream = self.open(address).await?;
                 let offers_tls = self.offers_tls(&mut stream).await?;
                 if offers_tls { self.start_tls(stream).await } else { Err(first) }
             }
             result => result,
+        }
+    }
+
+    async fn open(&self, address: SocketAddr) -> Result<CloseOnFork<TcpStream>, StoreError> {
+        socket::tcp(address, self.config.tcp).await.map_err(|error| self.unreachable(&error))
+    }
+
+    /// Logs in without encryption, after the `first` attempt has failed with it.
+    async fn retry_without_tls(
+        &self,
+        address: SocketAddr,
+        first: Failure,
+    ) -> Result<Connection, Failure> {
+        let stream = self.open(address).await?;
+        match self.start(stream, NoTls, SslMode::Disable).await {
+            // The server itself has rejected TLS for this user.
+            Ok(connection) if first.error.is_reachable() => Ok(connection),
+            Ok(connection) => Ok(connection.over(self.fell_back(&first.error))),
+            Err(second) if second.depends_on_tls => Err(first),
+            Err(second) => Err(second),
         }
     }
 
@@ -174,10 +193,12 @@ impl Login<'_> {
         if self.config.tls.is_direct {
             return Ok(true);
         }
+
         stream.write_all(&SSL_REQUEST).await.map_err(|error| self.unreachable(&error))?;
         // Reading exactly one byte keeps unencrypted data out of the TLS session.
         let reply = stream.read_u8().await.map_err(|error| self.unreachable(&error))?;
         *self.progress.stage() = Stage::Answered;
+
         match reply {
             b'S' => Ok(true),
             b'N' => Ok(false),
@@ -201,7 +222,9 @@ impl Login<'_> {
             &mut rustls,
             &self.host.name,
         );
-        Ok(self.start(stream, tls, SslMode::Require).await?.over(Transport::Tls))
+
+        let connection = self.start(stream, tls, SslMode::Require).await?;
+        Ok(connection.over(Transport::Tls))
     }
 
     /// Sends the startup message and authenticates. TLS has already been negotiated.
@@ -211,11 +234,15 @@ impl Login<'_> {
         T: TlsConnect<S, Stream: Send + 'static>,
     {
         let config = self.config;
-        let user = self.credentials.and_then(|it| it.user.as_ref()).unwrap_or(&config.user);
-        let password = match self.credentials.map(|it| &it.password).or(config.password.as_ref()) {
-            Some(password) => Ok(Some(password.reveal().into())),
-            None => passfile::find(config, self.host, user),
+        let user = self.credentials.and_then(|given| given.user.as_ref()).unwrap_or(&config.user);
+        let password = if let Some(credentials) = self.credentials {
+            Ok(Some(credentials.password.reveal().into()))
+        } else if let Some(password) = &config.password {
+            Ok(Some(password.reveal().into()))
+        } else {
+            passfile::find(config, self.host, user)
         };
+
         let mut startup = tokio_postgres::Config::new();
         startup.user(user).dbname(&config.database).application_name(&config.application_name);
         startup.ssl_mode(mode).ssl_negotiation(SslNegotiation::Direct);
@@ -226,14 +253,17 @@ impl Login<'_> {
         if let Some(options) = &config.options {
             startup.options(options);
         }
+
         let error = match startup.connect_raw(stream, tls).await {
             Ok((client, driver)) => return Ok(Connection::spawn(client, driver).await),
             Err(error) => error,
         };
+
         let depends_on_tls = error::depends_on_tls(&error);
         let mut error = error::from_driver(config, error);
-        if let (Err(ignored), StoreErrorKind::Denied, false) =
-            (password, error.kind(), depends_on_tls)
+        if let Err(ignored) = password
+            && error.kind() == StoreErrorKind::Denied
+            && !depends_on_tls
         {
             error = error.with_source(ignored);
         }
@@ -249,8 +279,12 @@ impl Login<'_> {
              pg_catalog.current_setting('transaction_read_only'), pg_catalog.pg_backend_pid(), {}",
             overrides::expression()
         );
-        let reply = (connection.client.simple_query(&query).await)
+        let reply = connection
+            .client
+            .simple_query(&query)
+            .await
             .map_err(|error| error::from_statement(self.config, error))?;
+
         let row = reply.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
@@ -259,12 +293,13 @@ impl Login<'_> {
         let (cause, remedy) = match (column(0), column(1)) {
             (Some("f"), Some("off")) => {
                 connection.first_pid = column(2).and_then(|pid| pid.parse().ok());
-                column(3).unwrap_or_default().clone_into(&mut connection.overrides);
+                connection.overrides = column(3).unwrap_or_default().to_owned();
                 return Ok(connection);
             }
             (Some("t"), _) => ("the server is a standby", "list the primary in the URL"),
             _ => ("default_transaction_read_only is on", "use a server and a role that can write"),
         };
+
         connection.close().await;
         let message = format!("{} is read-only; {remedy}", self.config);
         Err(StoreError::unavailable(message).with_source(cause).reachable())

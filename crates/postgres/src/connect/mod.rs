@@ -42,8 +42,15 @@ impl Connector {
     pub(crate) fn new(mut config: Config) -> Self {
         config.provider = config.provider.map(|provider| provider.for_store());
         let resolvers = config.hosts.iter().map(Resolver::new).collect();
-        let (first, events, has_connected, progress) = Default::default();
-        Self { config, resolvers, first, events, has_connected, progress }
+
+        Self {
+            config,
+            resolvers,
+            first: AtomicUsize::new(0),
+            events: AtomicUsize::new(0),
+            has_connected: AtomicBool::new(false),
+            progress: Progress::default(),
+        }
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -69,16 +76,22 @@ impl Connector {
             let message = format!("cannot get the credentials for {}", self.config);
             StoreError::unavailable(message).with_source(cause)
         };
+
         let used = provider.get().await.map_err(unavailable)?;
         let mut result = self.search(Some(&used)).await;
         if result.as_ref().is_err_and(error::is_rejected_login) {
             // The credentials may have been rotated since they were fetched.
             let fresh = provider.lookup().fresh().await.map_err(unavailable)?;
-            if (&fresh.user, &fresh.password) != (&used.user, &used.password) {
+            if fresh.user != used.user || fresh.password != used.password {
                 result = self.search(Some(&fresh)).await;
             }
         }
+
         match result {
+            Ok(connection) => {
+                provider.mark_accepted();
+                Ok(connection)
+            }
             Err(error)
                 if error::is_rejected_login(&error)
                     && !error.is_transient()
@@ -91,19 +104,26 @@ impl Connector {
                 );
                 Err(StoreError::unavailable(message).with_source(cause(&error)).login_rejected())
             }
-            result => result.inspect(|_| provider.mark_accepted()),
+            Err(error) => Err(error),
         }
     }
 
     async fn search(&self, credentials: Option<&Credentials>) -> Result<Connection, StoreError> {
-        let (config, first) = (&self.config, self.first.load(Ordering::Relaxed));
+        let config = &self.config;
+        let first = self.first.load(Ordering::Relaxed);
         let mut failures = Vec::new();
+
         for index in (first..config.hosts.len()).chain(0..first) {
-            let (host, attempt) = (&config.hosts[index], Attempt { connector: self, index });
-            let addresses = self.resolvers[index].resolve(config).await.unwrap_or_else(|error| {
-                failures.push((host, error));
-                Vec::new()
-            });
+            let host = &config.hosts[index];
+            let attempt = Attempt { connector: self, index };
+            let addresses = match self.resolvers[index].resolve(config).await {
+                Ok(addresses) => addresses,
+                Err(error) => {
+                    failures.push((host, error));
+                    continue;
+                }
+            };
+
             for address in &addresses {
                 let login = Login { config, host, address, credentials, progress: &self.progress };
                 match rt::timeout(config.connect_timeout, login.run()).await {
@@ -122,34 +142,43 @@ impl Connector {
                 }
             }
         }
+
         Err(self.combine(failures))
     }
 
     /// Returns the error of a search in which every address failed.
     fn combine(&self, mut failures: Vec<(&Host, StoreError)>) -> StoreError {
         let config = &self.config;
-        let find = |test: fn(&StoreError) -> bool| failures.iter().position(|(_, it)| test(it));
-        let (rejected, busy) = (find(error::is_rejected_login), find(StoreError::is_partial));
+        let find =
+            |test: fn(&StoreError) -> bool| failures.iter().position(|(_, error)| test(error));
+        let rejected = find(error::is_rejected_login);
+        let refusal = rejected.or(find(|error| !error.is_transient()));
+        let any_is_busy = find(StoreError::is_partial).is_some();
+        let any_is_down = find(StoreError::is_transient).is_some();
+
         // One host's refusal says nothing about another that is busy, or about one that is down if
         // the settings have worked before.
-        let is_hopeful = busy.is_some()
-            || self.has_connected.load(Ordering::Relaxed)
-                && find(StoreError::is_transient).is_some();
-        let refusal = rejected.or(find(|it| !it.is_transient())).filter(|_| !is_hopeful);
-        if let Some(index) = refusal.or((failures.len() == 1).then_some(0)) {
+        let is_hopeful = any_is_busy || (any_is_down && self.has_connected.load(Ordering::Relaxed));
+        if !is_hopeful && let Some(index) = refusal {
             return failures.swap_remove(index).1;
         }
+        if failures.len() == 1 {
+            return failures.swap_remove(0).1;
+        }
+
         let causes: Vec<String> =
             failures.iter().map(|(host, error)| format!("{host}: {}", cause(error))).collect();
+        let causes = causes.join("; ");
         let error = if find(error::is_crowded).is_some() {
-            error::crowded(config, causes.join("; "))
+            error::crowded(config, causes)
         } else if find(StoreError::is_reachable).is_some() {
             let message = format!("{config} has no host that accepts writes now");
-            let error = StoreError::unavailable(message).with_source(causes.join("; "));
-            if busy.is_some() { error.partial() } else { error.reachable() }
+            let error = StoreError::unavailable(message).with_source(causes);
+            if any_is_busy { error.partial() } else { error.reachable() }
         } else {
-            error::unreachable(config, causes.join("; "))
+            error::unreachable(config, causes)
         };
+
         if rejected.is_some() { error.login_rejected() } else { error }
     }
 }

@@ -28,6 +28,7 @@ pub(super) fn expression() -> String {
         )
     };
     let statements: Vec<_> = WANTED.iter().map(statement).collect();
+
     // Unless it is listed, `pg_catalog` comes first, and no other schema can replace a function.
     format!(
         "pg_catalog.concat({}, CASE WHEN pg_catalog.current_setting('search_path') \

@@ -45,6 +45,7 @@ impl Resolver {
         if let Some(ip) = host.address.or_else(|| host.name.parse().ok()) {
             return Self::Fixed(Address::Tcp(SocketAddr::new(ip, host.port)));
         }
+
         let target = (host.name.clone(), host.port);
         Self::Dns(Lookup::new(DNS_TIMEOUT, move || {
             let _delay = fork::delay_for_lookup();
@@ -59,6 +60,7 @@ impl Resolver {
             Self::Fixed(address) => return Ok(vec![address.clone()]),
             Self::Dns(lookup) => lookup,
         };
+
         match rt::timeout(config.connect_timeout, lookup.get()).await {
             Some(Ok(Found::Fresh(addresses) | Found::Stale(addresses))) => Ok(addresses),
             Some(Err(cause)) => Err(error::unreachable(config, format!("DNS: {cause}"))),
@@ -70,13 +72,24 @@ impl Resolver {
 pub(super) async fn tcp(address: SocketAddr, options: Tcp) -> io::Result<CloseOnFork<TcpStream>> {
     let stream = fork::connect_tcp(address).await?;
     stream.set_nodelay(true)?;
+
     if options.keepalives {
         rt::keep_alive(&stream)?;
-        options.idle.map_or(Ok(()), |idle| sockopt::set_tcp_keepidle(&*stream, idle))?;
-        options.interval.map_or(Ok(()), |pause| sockopt::set_tcp_keepintvl(&*stream, pause))?;
-        options.count.map_or(Ok(()), |count| sockopt::set_tcp_keepcnt(&*stream, count))?;
+        if let Some(idle) = options.idle {
+            sockopt::set_tcp_keepidle(&*stream, idle)?;
+        }
+        if let Some(interval) = options.interval {
+            sockopt::set_tcp_keepintvl(&*stream, interval)?;
+        }
+        if let Some(count) = options.count {
+            sockopt::set_tcp_keepcnt(&*stream, count)?;
+        }
     }
+
     #[cfg(target_os = "linux")]
-    options.user_timeout_ms.map_or(Ok(()), |ms| sockopt::set_tcp_user_timeout(&*stream, ms))?;
+    if let Some(millis) = options.user_timeout_ms {
+        sockopt::set_tcp_user_timeout(&*stream, millis)?;
+    }
+
     Ok(stream)
 }

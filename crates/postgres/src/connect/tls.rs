@@ -38,35 +38,55 @@ pub(super) fn settings(tls: &Tls) -> Result<ClientConfig, String> {
         Version::Tls13 => ProtocolVersion::TLSv1_3,
     });
     // rustls has TLS 1.2 only if some crate enables that feature.
-    let versions: Vec<_> =
-        ALL_VERSIONS.iter().copied().filter(|it| allowed.contains(&it.version)).collect();
+    let versions: Vec<_> = ALL_VERSIONS
+        .iter()
+        .copied()
+        .filter(|supported| allowed.contains(&supported.version))
+        .collect();
+
     let verifier = Arc::new(Verifier::new(tls, &provider)?);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)
         .map_err(|error| error.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
+
     let mut settings = match load(tls.certificate.as_ref(), "certificate")? {
         None => builder.with_no_client_auth(),
         Some(chain) => {
-            let keys = load::<PrivateKeyDer<'_>>(tls.key.as_ref(), "unencrypted private key")?;
-            let key = keys.into_iter().flatten().next();
-            let key = (provider.key_provider)
-                .load_private_key(key.ok_or(
-                    "the client certificate needs an sslkey; an authority belongs in sslrootcert",
-                )?)
-                .map_err(|error| format!("cannot use the client's key: {error}"))?;
-            let identity = CertifiedKey::new(chain, key);
-            // Other errors only mean that webpki cannot parse a certificate of X.509 version 1.
-            if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-                return Err("the client's key does not match its certificate".into());
-            }
+            let identity = client_identity(tls, chain, &provider)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         }
     };
+
     settings.enable_sni = tls.sends_name;
     settings.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok(settings)
+}
+
+/// Pairs the client's certificate `chain` with its private key.
+fn client_identity(
+    tls: &Tls,
+    chain: Vec<CertificateDer<'static>>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, String> {
+    let keys = load::<PrivateKeyDer<'_>>(tls.key.as_ref(), "unencrypted private key")?;
+    let Some(key) = keys.into_iter().flatten().next() else {
+        return Err(
+            "the client certificate needs an sslkey; an authority belongs in sslrootcert".into()
+        );
+    };
+    let key = provider
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| format!("cannot use the client's key: {error}"))?;
+
+    let identity = CertifiedKey::new(chain, key);
+    // Other errors only mean that webpki cannot parse a certificate of X.509 version 1.
+    if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+        return Err("the client's key does not match its certificate".into());
+    }
+    Ok(identity)
 }
 
 /// Returns the process-wide provider if there is one. Otherwise uses ring, without installing it.
@@ -90,6 +110,7 @@ fn provider() -> Result<Arc<CryptoProvider>, &'static str> {
 /// Returns the items in `pem`, or `None` if it is a default file that does not exist.
 fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, String> {
     let Some(pem) = pem else { return Ok(None) };
+
     let mut bytes = Vec::new();
     let read = match pem {
         Pem::Memory(data) => (&**data).read_to_end(&mut bytes),
@@ -99,6 +120,7 @@ fn load<T: PemObject>(pem: Option<&Pem>, what: &str) -> Result<Option<Vec<T>>, S
         }
     };
     read.map_err(|error: io::Error| format!("cannot read {pem:?}: {error}"))?;
+
     // Some Windows editors start a file with a byte order mark, which OpenSSL skips.
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
     match T::pem_slice_iter(bytes).collect::<Result<Vec<T>, _>>() {
@@ -119,7 +141,9 @@ struct Verifier {
 
 impl Verifier {
     fn new(tls: &Tls, provider: &Arc<CryptoProvider>) -> Result<Self, String> {
-        let (mode, algorithms) = (tls.mode(), provider.signature_verification_algorithms);
+        let mode = tls.mode();
+        let algorithms = provider.signature_verification_algorithms;
+
         let roots = match &tls.roots {
             Roots::System => Some(rustls_native_certs::load_native_certs().certs),
             Roots::Given(pem) => load(pem.as_ref(), "certificate")?,
@@ -132,13 +156,16 @@ impl Verifier {
             }
             return Ok(Self { chain: None, roots: Vec::new(), mode, algorithms });
         };
+
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots.iter().cloned());
+        let revocations = load(tls.revocations.as_ref(), "revocation list")?.unwrap_or_default();
         let chain = WebPkiServerVerifier::builder_with_provider(store.into(), Arc::clone(provider))
-            .with_crls(load(tls.revocations.as_ref(), "revocation list")?.unwrap_or_default())
+            .with_crls(revocations)
             .enforce_revocation_expiration()
             .build()
             .map_err(|error| format!("cannot use sslrootcert or sslcrl: {error}"))?;
+
         let roots = if tls.roots == Roots::System { Vec::new() } else { roots };
         Ok(Self { chain: Some(chain), roots, mode, algorithms })
     }
@@ -154,6 +181,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
+
         // webpki checks the dates first, then the chain, and the name last.
         match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             Ok(_)
@@ -167,9 +195,12 @@ impl ServerCertVerifier for Verifier {
                     && self.roots.contains(certificate) => {}
             Err(error) => return Err(error),
         }
-        let is_named = || !self.roots.is_empty() && has_common_name(certificate, &name.to_str());
-        if self.mode == Mode::VerifyFull && !is_named() {
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+
+        if self.mode == Mode::VerifyFull {
+            let is_named = !self.roots.is_empty() && has_common_name(certificate, &name.to_str());
+            if !is_named {
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            }
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -193,6 +224,7 @@ impl ServerCertVerifier for Verifier {
         // Unlike webpki, this parser accepts version 1, which `openssl x509 -req` can produce.
         let key = Certificate::from_der(certificate)
             .and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
+
         let algorithms = &self.algorithms;
         match key {
             Ok(key) => crypto::verify_tls13_signature_with_raw_key(
@@ -216,8 +248,11 @@ fn has_common_name(certificate: &[u8], host: &str) -> bool {
     let Ok(Certificate { tbs_certificate: parsed, .. }) = Certificate::from_der(certificate) else {
         return false;
     };
+    if !matches!(parsed.get::<SubjectAltName>(), Ok(None)) {
+        return false;
+    }
+
     let mut subject = parsed.subject.0.iter().flat_map(|part| part.0.iter());
-    matches!(parsed.get::<SubjectAltName>(), Ok(None))
-        && (subject.find(|attribute| attribute.oid == COMMON_NAME))
-            .is_some_and(|name| name.value.value().eq_ignore_ascii_case(host.as_bytes()))
+    let common_name = subject.find(|attribute| attribute.oid == COMMON_NAME);
+    common_name.is_some_and(|name| name.value.value().eq_ignore_ascii_case(host.as_bytes()))
 }
