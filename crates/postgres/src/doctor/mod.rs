@@ -26,10 +26,9 @@ pub(crate) fn failed(error: &StoreError) -> Diagnosis {
         StoreErrorKind::Config => "correct the URL or the table, as the message says",
         _ => "check the URL, and that the server is a running primary",
     };
-    Diagnosis::new(
-        vec![Check::fail(Check::CONNECTION, error::with_causes(error), fix)],
-        UNLESS_FAILOVER,
-    )
+
+    let connection = Check::fail(Check::CONNECTION, error::with_causes(error), fix);
+    Diagnosis::new(vec![connection], UNLESS_FAILOVER)
 }
 
 /// Runs every check that needs only the request connection.
@@ -39,6 +38,7 @@ pub(crate) async fn examine(session: &mut Session) -> Result<Reply<Diagnosis>, F
         let connection = Check::unknown(Check::CONNECTION, "no lock was tried", "use PostgreSQL");
         return Ok(Reply::new(Diagnosis::new(vec![connection, product], UNLESS_FAILOVER)));
     }
+
     let has_table = session.catalog().await?.has_table;
     let facts = server::Facts::read(session).await?;
     let server = format!("PostgreSQL {} is a primary", facts.version);
@@ -50,8 +50,10 @@ pub(crate) async fn examine(session: &mut Session) -> Result<Reply<Diagnosis>, F
             format!("{server}, but no lock was tried, because the table does not exist yet");
         Check::unknown(Check::CONNECTION, detail, "run `fencelock init`, and then this again")
     };
+
     let replicas = replication::Replicas::read(session).await?;
-    let (replication, durability) = (replicas.check(), facts.durability());
+    let replication = replicas.check();
+    let durability = facts.durability();
     let condition = if durability.status != Status::Ok {
         "only while the server's machine keeps running, because a power failure can lose or \
          corrupt them"
@@ -60,6 +62,7 @@ pub(crate) async fn examine(session: &mut Session) -> Result<Reply<Diagnosis>, F
     } else {
         UNLESS_FAILOVER
     };
+
     let mut checks = vec![connection, server::encryption(session)];
     checks.extend(table::checks(session).await?);
     checks.extend([durability, replication, facts.clock(), facts.snapshots()]);
@@ -80,6 +83,7 @@ async fn query_one(session: &Session, sql: &str) -> Result<Row, Failure> {
 /// Reports the result of an attempt to subscribe.
 pub(crate) fn notifications(result: Result<(), StoreError>) -> Check {
     const NAME: &str = "notifications";
+
     match result {
         Ok(()) => Check::ok(NAME, "waiters are notified of a release"),
         Err(error) if error.kind() == StoreErrorKind::Unsupported => Check::warn(

@@ -34,6 +34,7 @@ impl Replicas {
     pub(super) async fn read(session: &Session) -> Result<Self, Failure> {
         let row = query_one(session, QUERY).await?;
         let (required, named) = required_and_named(row.try_get("names")?);
+
         Ok(Self {
             required,
             named,
@@ -51,9 +52,12 @@ impl Replicas {
     pub(super) fn check(&self) -> Check {
         const NAME: &str = "replication";
         let Self { required, named, standbys, confirming_standbys, confirming, hidden } = *self;
+
         // Under `ANY`, the commit may have been confirmed by all the other receivers first.
-        let certain = (required - (confirming - confirming_standbys)).max(0);
-        let candidates = standbys.max(named - (confirming - confirming_standbys));
+        let other_receivers = confirming - confirming_standbys;
+        let certain = (required - other_receivers).max(0);
+        let candidates = standbys.max(named - other_receivers);
+
         if required == 0 && standbys == 0 {
             Check::ok(NAME, "no replica that could be promoted is connected")
         } else if required == 0 {
@@ -97,11 +101,17 @@ impl Replicas {
 /// Parses `synchronous_standby_names`: `[FIRST | ANY] n (name, ...)`, or a list that means `FIRST 1`.
 fn required_and_named(setting: &str) -> (i64, i64) {
     // Quoted names can contain any punctuation.
-    let bare = setting.split('"').step_by(2).collect::<Vec<_>>().join("x");
+    let unquoted_parts: Vec<_> = setting.split('"').step_by(2).collect();
+    let bare = unquoted_parts.join("x");
+    if bare.trim().is_empty() {
+        return (0, 0);
+    }
+
     let (method, list) = bare.split_once('(').unwrap_or(("1", &bare));
-    let required = method.trim_matches(|it: char| !it.is_ascii_digit()).parse().unwrap_or(1);
+    let digits = method.trim_matches(|character: char| !character.is_ascii_digit());
+    let required = digits.parse().unwrap_or(1);
     let named = list.split(',').count().try_into().unwrap_or(i64::MAX);
-    if bare.trim().is_empty() { (0, 0) } else { (required, named) }
+    (required, named)
 }
 
 #[cfg(test)]

@@ -37,20 +37,22 @@ pub(super) async fn other_product(session: &Session) -> Result<Option<Check>, Fa
         SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
         _ => None,
     });
-    let (version, lower) =
-        (version.unwrap_or_default(), version.unwrap_or_default().to_lowercase());
-    let is_other =
-        !lower.starts_with("postgresql ") || OTHER_PRODUCTS.iter().any(|it| lower.contains(it));
-    Ok(is_other.then(|| {
-        let detail =
-            format!("the server is another product, which is not supported: {version:.100}");
-        Check::warn("version", detail, "keep locks in PostgreSQL")
-    }))
+    let version = version.unwrap_or_default();
+
+    let lower = version.to_lowercase();
+    let names_other = OTHER_PRODUCTS.iter().any(|product| lower.contains(product));
+    if lower.starts_with("postgresql ") && !names_other {
+        return Ok(None);
+    }
+
+    let detail = format!("the server is another product, which is not supported: {version:.100}");
+    Ok(Some(Check::warn("version", detail, "keep locks in PostgreSQL")))
 }
 
 pub(super) fn encryption(session: &Session) -> Check {
     const NAME: &str = "encryption";
     let mode = session.settings.connector.config().tls.mode();
+
     match &session.connection.transport {
         Transport::Tls if mode == Mode::VerifyFull => {
             Check::ok(NAME, "TLS, with a verified server")
@@ -87,8 +89,10 @@ impl Facts {
              FROM pg_stat_activity WHERE datname = current_database() \
              AND backend_type = 'client backend' \
              AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)";
+
         let before = rt::wall_now();
         let row = query_one(session, QUERY).await?;
+
         Ok(Self {
             version: row.try_get("version")?,
             fsync: row.try_get("fsync")?,
@@ -101,6 +105,7 @@ impl Facts {
     pub(super) fn durability(&self) -> Check {
         const NAME: &str = "durability";
         let fix = |setting| format!("ALTER SYSTEM SET {setting} = on; SELECT pg_reload_conf()");
+
         if !self.fsync {
             Check::warn(NAME, "fsync is off, so a power failure can lose locks", fix("fsync"))
         } else if !self.full_page_writes {
@@ -114,12 +119,15 @@ impl Facts {
 
     pub(super) fn clock(&self) -> Check {
         const NAME: &str = "clock";
+
         // Only the part of the offset that the round trip cannot explain counts.
         let [before, server, after] = self.times;
-        let (offset, direction) = match server > after {
-            true => (server.saturating_since(after), "ahead of"),
-            false => (before.saturating_since(server), "behind"),
+        let (offset, direction) = if server > after {
+            (server.saturating_since(after), "ahead of")
+        } else {
+            (before.saturating_since(server), "behind")
         };
+
         let detail = format!("{offset:.1?} {direction} this machine");
         if offset.is_zero() {
             Check::ok(NAME, "matches this machine to within a round trip")

@@ -44,14 +44,18 @@ pub(super) async fn checks(session: &Session) -> Result<Vec<Check>, Failure> {
     if session.has_table {
         checks.push(access(session).await?);
     }
-    checks.extend([other_schemas(session).await?, publications(session).await?]);
+    checks.push(other_schemas(session).await?);
+    checks.push(publications(session).await?);
     Ok(checks)
 }
 
 fn table(session: &Session, facts: &Row) -> Result<Check, Failure> {
     const NAME: &str = "table";
-    let (sql, role) = (&session.settings.sql, quote(facts.try_get("role")?));
-    let (table, schema) = (&sql.table, quote(&sql.schema));
+
+    let role = quote(facts.try_get("role")?);
+    let table = &session.settings.sql.table;
+    let schema = quote(&session.settings.sql.schema);
+
     Ok(match facts.try_get("is_logged")? {
         None if facts.try_get("may_create")? => {
             Check::ok(NAME, format!("the first lock will create {table}"))
@@ -80,12 +84,16 @@ fn table(session: &Session, facts: &Row) -> Result<Check, Failure> {
 
 async fn access(session: &Session) -> Result<Check, Failure> {
     const NAME: &str = "access";
-    let (mut clients, mut others) = (Vec::new(), Vec::new());
+
+    let mut clients = Vec::new();
+    let mut others = Vec::new();
     for row in query(session, GRANTEES).await? {
         let roles = if row.try_get("is_client")? { &mut clients } else { &mut others };
         roles.push(row.try_get::<_, String>("role")?);
     }
-    let (clients, others) = (clients.join(", "), others.join(", "));
+    let clients = clients.join(", ");
+    let others = others.join(", ");
+
     Ok(if !others.is_empty() {
         Check::warn(
             NAME,
@@ -106,21 +114,28 @@ async fn access(session: &Session) -> Result<Check, Failure> {
 async fn other_schemas(session: &Session) -> Result<Check, Failure> {
     const NAME: &str = "schemas";
     const FIX: &str = "give every client of the same locks the same ?schema=NAME";
-    let (mut live, mut hidden) = (Vec::new(), Vec::new());
+
+    let mut live = Vec::new();
+    let mut hidden = Vec::new();
     for row in query(session, OTHER_SCHEMAS).await? {
         let schema = quote(row.try_get("schema")?);
+        if !row.try_get("may_read")? {
+            hidden.push(schema);
+            continue;
+        }
+
         // A free lock's row shows that it was used within the retention time.
         let is_live =
             format!("SELECT EXISTS (SELECT FROM {schema}.{TABLE} WHERE delete_after > now())");
-        let found =
-            if row.try_get("may_read")? { query_one(session, &is_live).await.ok() } else { None };
-        match found {
-            Some(found) if found.try_get(0)? => live.push(schema),
-            Some(_) => {}
-            None => hidden.push(schema),
+        match query_one(session, &is_live).await {
+            Ok(found) if found.try_get(0)? => live.push(schema),
+            Ok(_) => {}
+            Err(_) => hidden.push(schema),
         }
     }
-    let (live, hidden) = (live.join(", "), hidden.join(", "));
+    let live = live.join(", ");
+    let hidden = hidden.join(", ");
+
     Ok(if !live.is_empty() {
         Check::warn(
             NAME,
@@ -136,14 +151,17 @@ async fn other_schemas(session: &Session) -> Result<Check, Failure> {
 
 async fn publications(session: &Session) -> Result<Check, Failure> {
     const NAME: &str = "publications";
+
     if !query(session, SUBSCRIPTIONS).await?.is_empty() {
         let detail =
             "the table is a subscriber's copy, so its locks do not exclude the publisher's";
         return Ok(Check::warn(NAME, detail, "point every client at the publisher"));
     }
+
     let Some(names) = session.publications().await? else {
         return Ok(Check::ok(NAME, "none includes the table"));
     };
+
     let verb = if session.has_table { "includes" } else { "will include" };
     let detail = format!(
         "the publication {names} {verb} the table, which halts each subscriber that lacks it"
