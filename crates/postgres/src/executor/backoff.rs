@@ -40,9 +40,11 @@ impl Backoff {
         let now = rt::monotonic_now();
         let is_repeated = now.saturating_since(self.until) < MAX_PAUSE;
         self.pause =
-            if is_repeated { self.pause * 2 } else { MIN_PAUSE }.clamp(MIN_PAUSE, MAX_PAUSE);
-        let jitter = self.pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX));
-        (self.until, self.is_refused) = (now.saturating_add(self.pause + jitter), is_refused);
+            if is_repeated { (self.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE) } else { MIN_PAUSE };
+
+        let jitter = rt::jitter(self.pause);
+        self.until = now.saturating_add(self.pause + jitter);
+        self.is_refused = is_refused;
         self.replies.retain(|_, (_, until)| now < *until);
     }
 
@@ -59,12 +61,14 @@ impl Backoff {
         if self.is_refused && now < self.until {
             return Admission::Refused;
         }
+
         let Some((busy, _)) = self.replies.get(&token).filter(|(_, until)| now < *until) else {
             return Admission::Send;
         };
         if left > LAST_CHANCE || now < self.next_last_chance {
             return Admission::Replay(busy.clone());
         }
+
         self.next_last_chance = now.saturating_add(MIN_PAUSE);
         Admission::LastChance(busy.clone())
     }

@@ -20,14 +20,19 @@ pub(super) async fn after<T>(
     write: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     // The role may have weakened the setting. Only `remote_apply` is stronger than `on`.
-    let level = match (changes.must_be_durable, &*session.commit_level) {
-        (false, _) => "off",
-        (true, "remote_apply") => "remote_apply",
-        (true, _) => "on",
+    let level = if !changes.must_be_durable {
+        "off"
+    } else if session.commit_level == "remote_apply" {
+        "remote_apply"
+    } else {
+        "on"
     };
     let commit = format!("SET LOCAL synchronous_commit = {level}; COMMIT");
+
     let (written, committed) = join(write, session.client().batch_execute(&commit)).await;
-    let written = written.and_then(|value| committed.map(|()| value))?;
+    let written = written?;
+    committed?;
+
     session.committing.set(None);
     Ok(written)
 }
@@ -35,22 +40,25 @@ pub(super) async fn after<T>(
 /// Fails if the wait for the synchronous replicas was cancelled, which the server reports as a
 /// success with a warning.
 pub(super) fn check_durable(session: &mut Session, changes: &Changes) -> Result<(), Failure> {
-    let Some(warning) = take_warning(session).filter(|_| changes.must_be_durable) else {
+    let Some(warning) = take_warning(session) else { return Ok(()) };
+    if !changes.must_be_durable {
         return Ok(());
-    };
+    }
+
     let message = format!("PostgreSQL did not confirm that the commit is durable: {warning}");
     Err(StoreError::unknown(message).reachable().into())
 }
 
 /// Discards the messages received so far, and returns the last warning that may concern a commit.
 pub(super) fn take_warning(session: &mut Session) -> Option<String> {
-    let messages = std::iter::from_fn(|| session.connection.messages.try_recv().ok());
-    let warnings = messages.filter_map(|message| match message {
-        AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
-            let is_harmless = notice.routine().is_some_and(|it| HARMLESS_SOURCES.contains(&it));
-            (!is_harmless).then(|| notice.message().to_owned())
+    let mut warning = None;
+    while let Ok(message) = session.connection.messages.try_recv() {
+        let AsyncMessage::Notice(notice) = message else { continue };
+
+        let is_harmless = notice.routine().is_some_and(|source| HARMLESS_SOURCES.contains(&source));
+        if notice.parsed_severity() == Some(Severity::Warning) && !is_harmless {
+            warning = Some(notice.message().to_owned());
         }
-        _ => None,
-    });
-    warnings.last()
+    }
+    warning
 }

@@ -2,13 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use fencelock_core::{Incarnation, LockName, Moment};
 use fencelock_store::{
     Outcome, StoreError, StoreErrorKind, StoreResult,
-    rt::sync::{Notify, oneshot, watch},
+    rt::{
+        IgnorePoison,
+        sync::{Notify, oneshot, watch},
+    },
     transactional::{Call, Number, RequestQueue},
 };
 
@@ -71,28 +74,34 @@ impl Inbox {
         by: Moment,
         work: Work,
     ) -> StoreResult<A> {
-        let (call, status) = (Arc::new(call), Arc::new(Status::default()));
+        let call = Arc::new(call);
+        let status = Arc::new(Status::default());
         let (reply, receiver) = oneshot::channel();
-        let _withdrawal = (!call.outlives_caller()).then(|| Withdrawal(&status));
+        let _withdrawal = if call.outlives_caller() { None } else { Some(Withdrawal(&status)) };
+
         {
             let mut state = self.state();
             if state.is_closed {
                 return Err(closed());
             }
+
             state.last_number += 1;
-            let (number, status) = (state.last_number, Arc::clone(&status));
+            let number = state.last_number;
+            let status = Arc::clone(&status);
             let responder = Responder { number, call: Arc::clone(&call), by, status, reply };
             let job = Job { work, responder };
+
             if job.deadline().renews.is_some() {
                 state.renewals.insert(number, job.deadline());
             }
             state.jobs.push(number, &call, job);
         }
         self.changed.notify_one();
+
         match self.settings.clock.timeout_at(by, receiver).await {
             Some(Ok(result)) => {
-                Ok(result?
-                    .map(|answer| *answer.downcast().expect("a job returns its caller's type")))
+                let reply = result?;
+                Ok(reply.map(|answer| *answer.downcast().expect("a job returns its caller's type")))
             }
             // The worker drops a job whose deadline has passed.
             Some(Err(_)) | None => Err(self.timed_out(status.outcome())),
@@ -106,6 +115,7 @@ impl Inbox {
             state.is_commit_stuck |= outcome == Outcome::Unknown;
             (state.activity, state.is_commit_stuck)
         };
+
         let cause = match (outcome, activity) {
             (Outcome::Unknown, _) => {
                 "while committing; check the server's disk and its synchronous replicas"
@@ -120,13 +130,18 @@ impl Inbox {
                 "because another transaction keeps the lock's row or its table locked"
             }
         };
+
         let connector = &self.settings.connector;
         let mut message = format!("a request to {} timed out {cause}", connector.config());
-        if activity == Activity::Connecting
-            || activity == Activity::Working && self.settings.is_pooled()
-        {
+        let pool_may_be_full = match activity {
+            Activity::Connecting => true,
+            Activity::Working => self.settings.is_pooled(),
+            Activity::Blocked => false,
+        };
+        if pool_may_be_full {
             message = format!("{message}; {}", error::FULL_POOL);
         }
+
         let error = StoreError::new(StoreErrorKind::Unavailable, outcome, message);
         match activity {
             // The first attempt has its own limit for each host, which a waiter must not cut short.
@@ -142,7 +157,7 @@ impl Inbox {
     }
 
     pub(crate) fn backoff(&self) -> MutexGuard<'_, Backoff> {
-        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backoff.lock().ignore_poison()
     }
 
     /// Removes the job to run next.
@@ -153,17 +168,24 @@ impl Inbox {
     /// Removes the job to run next, if it is a release of `names` only.
     pub(super) fn pop_release(&self, names: &BTreeSet<LockName>) -> Option<Job<Operation>> {
         let job = self.pop_if(|job| match (&job.work, &*job.responder.call) {
-            (Work::Operation(it), Call::Release(_)) => it.names.iter().all(|it| names.contains(it)),
+            (Work::Operation(operation), Call::Release(_)) => {
+                operation.names.iter().all(|name| names.contains(name))
+            }
             _ => false,
-        });
-        let Job { work: Work::Operation(work), responder } = job? else { return None };
+        })?;
+
+        let Job { work: Work::Operation(work), responder } = job else { return None };
         Some(Job { work, responder })
     }
 
     fn pop_if(&self, matches: impl FnOnce(&Job<Work>) -> bool) -> Option<Job<Work>> {
         let mut state = self.state();
         let number = state.jobs.first()?;
-        state.jobs.get_mut(number).filter(|job| matches(job))?;
+        let job = state.jobs.get_mut(number)?;
+        if !matches(job) {
+            return None;
+        }
+
         state.renewals.remove(&number);
         state.jobs.remove(number)
     }
@@ -211,7 +233,7 @@ impl Inbox {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 }
 

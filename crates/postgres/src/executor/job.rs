@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use std::{
 use fencelock_core::{Acquired, LockName, Moment, Renewed, StoreTime};
 use fencelock_store::{
     Outcome, Reply, StoreError, StoreResult,
-    rt::sync::oneshot,
+    rt::{IgnorePoison, sync::oneshot},
     transactional::{Call, Number},
 };
 use futures_util::future::LocalBoxFuture;
@@ -90,7 +90,10 @@ pub(crate) struct Responder {
 impl Responder {
     /// Returns whether the caller has given up.
     pub(crate) fn is_abandoned(&self, now: Moment) -> bool {
-        now >= self.by && self.status.withdraw() || self.status.advance(&[]) == Fate::Withdrawn
+        if now >= self.by {
+            self.status.withdraw();
+        }
+        self.status.fate() == Fate::Withdrawn
     }
 
     /// Returns whether the request is still wanted and may be applied.
@@ -99,13 +102,16 @@ impl Responder {
     }
 
     pub(crate) fn succeed(self, mut reply: Reply<Answer>) {
-        reply.once &= !self.status.is_repeated();
+        if self.status.is_repeated() {
+            reply.once = false;
+        }
         let _ = self.reply.send(Ok(reply));
     }
 
     /// Replies with a copy of `error`, which a whole batch shares.
     pub(crate) fn fail(self, error: &StoreError) {
-        let _ = self.reply.send(Err(error.clone().with_outcome(self.status.outcome())));
+        let outcome = self.status.outcome();
+        let _ = self.reply.send(Err(error.clone().with_outcome(outcome)));
     }
 }
 
@@ -155,18 +161,25 @@ impl Status {
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
-        matches!(self.advance(&[]), Fate::Claimed | Fate::TooLate)
+        matches!(self.fate(), Fate::Claimed | Fate::TooLate)
     }
 
     /// Withdraws the request if possible, and returns the outcome to report with a failure.
     pub(crate) fn outcome(&self) -> Outcome {
-        if self.withdraw() && !self.is_repeated() { Outcome::NotDone } else { Outcome::Unknown }
+        let is_withdrawn = self.withdraw();
+        if is_withdrawn && !self.is_repeated() { Outcome::NotDone } else { Outcome::Unknown }
+    }
+
+    fn fate(&self) -> Fate {
+        *self.fate.lock().ignore_poison()
     }
 
     /// Takes the step that starts at the current fate, if there is one, and returns the result.
     fn advance(&self, steps: &[(Fate, Fate)]) -> Fate {
-        let mut fate = self.fate.lock().unwrap_or_else(PoisonError::into_inner);
-        *fate = steps.iter().find(|(from, _)| *from == *fate).map_or(*fate, |(_, to)| *to);
+        let mut fate = self.fate.lock().ignore_poison();
+        if let Some((_, to)) = steps.iter().find(|(from, _)| *from == *fate) {
+            *fate = *to;
+        }
         *fate
     }
 }
@@ -179,13 +192,17 @@ pub(crate) fn query<A: Send + 'static>(
 ) -> Work {
     Work::Query(Box::new(move |session| {
         let reply = run(session);
-        Box::pin(async { Ok(reply.await?.map(|answer| Box::new(answer) as Answer)) })
+        Box::pin(async {
+            let reply = reply.await?;
+            Ok(reply.map(|answer| Box::new(answer) as Answer))
+        })
     }))
 }
 
 /// Returns whether an answer says that its caller holds a lease.
 pub(crate) fn shows_lease(answer: &Answer) -> bool {
-    let is_extended = |all: &Vec<Renewed>| all.iter().any(|it| it.remaining().is_some());
+    if let Some(renewals) = answer.downcast_ref::<Vec<Renewed>>() {
+        return renewals.iter().any(|renewed| renewed.remaining().is_some());
+    }
     matches!(answer.downcast_ref(), Some(Acquired::Granted(_)))
-        || answer.downcast_ref().is_some_and(is_extended)
 }

@@ -45,19 +45,28 @@ pub(super) fn limit(
     running: &[Deadline],
     waiting: &[Deadline],
 ) -> Duration {
-    let last = running.iter().map(|it| it.by).max().unwrap_or_default().saturating_since(start);
-    let own = match phase {
-        Phase::Reusing => (last / 2).min(MAX_STALE_SILENCE),
-        Phase::Starting | Phase::Committing => last,
+    let last = running.iter().map(|deadline| deadline.by).max().unwrap_or_default();
+    let until_last = last.saturating_since(start);
+    let mut limit = match phase {
+        Phase::Reusing => (until_last / 2).min(MAX_STALE_SILENCE),
+        Phase::Starting | Phase::Committing => until_last,
     };
-    let renewals = running.iter().chain(waiting).filter(|it| it.by > now).filter_map(|it| {
-        let (ttl, left) = (it.renews?, it.by.saturating_since(start));
-        Some(match phase {
+
+    for deadline in running.iter().chain(waiting) {
+        let Some(ttl) = deadline.renews else { continue };
+        if deadline.by <= now {
+            continue;
+        }
+
+        let left = deadline.by.saturating_since(start);
+        let for_renewal = match phase {
             Phase::Committing => (ttl / COMMIT_SHARE).clamp(left / 2, left),
             Phase::Starting | Phase::Reusing => left / 2,
-        })
-    });
-    renewals.fold(own, Duration::min).clamp(MIN_SILENCE, MAX_SILENCE)
+        };
+        limit = limit.min(for_renewal);
+    }
+
+    limit.clamp(MIN_SILENCE, MAX_SILENCE)
 }
 
 #[cfg(test)]

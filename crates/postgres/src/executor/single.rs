@@ -35,14 +35,13 @@ pub(super) async fn run(
     session: &mut Session,
     Job { work, responder }: &Job<Operation>,
 ) -> Result<Option<Reply<Answer>>, Failure> {
-    let ([name], Call::Acquire(_) | Call::Renew(_) | Call::Release(_)) =
-        (&*work.names, &*responder.call)
-    else {
+    let [name] = &*work.names else { return Ok(None) };
+    if !matches!(*responder.call, Call::Acquire(_) | Call::Renew(_) | Call::Release(_)) {
         return Ok(None);
-    };
-    let Some((earliest, slack)) = session
-        .server_clock
-        .range(rt::monotonic_now(), session.round_trip.max(session.last_round_trip.get()))
+    }
+
+    let round_trip = session.round_trip.max(session.last_round_trip.get());
+    let Some((earliest, slack)) = session.server_clock.range(rt::monotonic_now(), round_trip)
     else {
         return Ok(None);
     };
@@ -51,13 +50,17 @@ pub(super) async fn run(
     if work.exact_from.is_some_and(|from| from <= rows.now.lease.saturating_add(slack)) {
         return Ok(None);
     }
+
     let horizon = rows.now.lease.saturating_add(slack * SHORTEST_LEASE);
-    if !session.known.take(name, &mut rows) || rows.has_expiry_by(horizon) {
+    let is_known = session.known.take(name, &mut rows);
+    if !is_known || rows.has_expiry_by(horizon) {
         return Ok(None);
     }
+
     rows.locked.insert(name.clone());
     let mut answer = (work.apply)(&mut rows);
     let changes = rows.changes();
+
     // Without a write, nothing would check the prediction. A waiter needs the exact time.
     let is_suitable = !changes.names.is_empty()
         && rows.table.waiting(name) == 0
@@ -66,11 +69,13 @@ pub(super) async fn run(
     if !is_suitable || !responder.claim(session.settings.clock.now()) {
         return Ok(None);
     }
+
     commit::take_warning(session);
     let mut is_unwritten = false;
     let range = [earliest, earliest.saturating_add(slack)];
     let sent = rt::monotonic_now();
     let written = write(session, &changes, range, &mut is_unwritten).await;
+
     if is_unwritten {
         responder.status.unclaim();
     }
@@ -81,20 +86,32 @@ pub(super) async fn run(
         session.server_clock.forget();
         return Ok(None);
     };
+
     commit::check_durable(session, &changes)?;
+    note_server(session, &row, sent, received)?;
+    let versions = HashMap::from([(name.as_bytes(), row.try_get("version")?)]);
+    session.known.update(&rows, &changes, &versions);
+
+    let executed = session.rows(&row)?;
+    let lag = executed.now.lease.saturating_since(rows.now.lease);
+    deduct(&mut answer, lag);
+    Ok(Some(session.reply(answer, &executed)))
+}
+
+/// Records the server's process, run and time from the result of a write.
+fn note_server(
+    session: &mut Session,
+    row: &Row,
+    sent: Moment,
+    received: Moment,
+) -> Result<(), Failure> {
     session.check_backend(row.try_get("pid")?)?;
-    session.note_boot(&row)?;
+    session.note_boot(row)?;
+
     let time = rows::store_time(row.try_get("clock")?);
     session.server_clock.note(time, received);
     session.note_round_trip(received.saturating_since(sent));
-    session.known.update(
-        &rows,
-        &changes,
-        &HashMap::from([(name.as_bytes(), row.try_get("version")?)]),
-    );
-    let executed = session.rows(&row)?;
-    deduct(&mut answer, executed.now.lease.saturating_since(rows.now.lease));
-    Ok(Some(session.reply(answer, &executed)))
+    Ok(())
 }
 
 /// Sends the whole transaction at once, and returns the write's result with its time of arrival.
@@ -105,7 +122,8 @@ async fn write(
     range: [StoreTime; 2],
     is_unwritten: &mut bool,
 ) -> Result<Option<(Row, Moment)>, Error> {
-    let ([from, to], pid) = (range.map(rows::timestamp), session.prepared_in());
+    let [from, to] = range.map(rows::timestamp);
+    let pid = session.prepared_in();
     let mut parameters = changes.columns();
     parameters.extend([
         (&changes.versions[0] as _, Type::BYTEA),
@@ -114,23 +132,23 @@ async fn write(
         (&session.commit_level as _, Type::TEXT),
         (&pid as _, Type::INT4),
     ]);
+
     let write = async {
         let result = session.query(&session.settings.sql.write_one, &parameters).await;
         *is_unwritten = match &result {
             Ok(rows) => rows.is_empty(),
             // Anything worse than `ERROR` ends the session, perhaps after the commit.
-            Err(error) => {
-                error.as_db_error().is_some_and(|it| it.parsed_severity() == Some(Severity::Error))
-            }
+            Err(error) => error
+                .as_db_error()
+                .is_some_and(|reply| reply.parsed_severity() == Some(Severity::Error)),
         };
-        let row = result?.pop();
-        if let Some(row) = &row {
-            session
-                .committing
-                .set(Some(Backend { pid: row.try_get("pid")?, started: row.try_get("started")? }));
-        }
-        Ok(row.map(|row| (row, rt::monotonic_now())))
+
+        let Some(row) = result?.pop() else { return Ok(None) };
+        let backend = Backend { pid: row.try_get("pid")?, started: row.try_get("started")? };
+        session.committing.set(Some(backend));
+        Ok(Some((row, rt::monotonic_now())))
     };
+
     let begin = session.begin_prepared();
     let (begun, row) =
         join(session.client().batch_execute(&begin), commit::after(session, changes, write)).await;
@@ -142,8 +160,9 @@ fn deduct(answer: &mut Answer, lag: Duration) {
     if let Some(Acquired::Granted(grant)) = answer.downcast_mut() {
         grant.remaining = grant.remaining.saturating_sub(lag);
     }
-    if let Some([Renewed::Extended { remaining, .. }]) =
-        answer.downcast_mut::<Vec<Renewed>>().map(Vec::as_mut_slice)
+
+    if let Some(renewals) = answer.downcast_mut::<Vec<Renewed>>()
+        && let [Renewed::Extended { remaining, .. }] = renewals.as_mut_slice()
     {
         *remaining = remaining.saturating_sub(lag);
     }

@@ -72,45 +72,75 @@ pub(crate) async fn run(
             // Create the table only if a trial on empty rows leaves something to store.
             let mut rows = session.rows(&catalog.row)?;
             rows.locked.clone_from(&scope.written);
-            let replies =
-                batch.iter().map(|job| Some(session.reply((job.work.apply)(&mut rows), &rows)));
-            let replies = replies.collect();
+            let replies = apply_all(session, batch, &mut rows);
             if rows.is_empty() {
                 session.note_missing_table(&catalog);
                 return Ok(Committed { replies, new_rows: 0 });
             }
+
             session.create_table_for_lock().await?;
         }
     }
-    if let ([job], 1) = (batch.as_slice(), scope.written.len())
+
+    if let [job] = batch.as_slice()
+        && scope.written.len() == 1
         && let Some(reply) = single::run(session, job).await?
     {
         return Ok(Committed { replies: vec![Some(reply)], new_rows: 0 });
     }
+
     if batch.iter().all(|job| may_only_read(session, job))
         && let Some(replies) = without_writing(session, batch, scope).await?
     {
         return Ok(Committed { replies, new_rows: 0 });
     }
+
     let (mut rows, first) = read(session, scope, Access::Lock).await?;
     if !scope.written.iter().all(|name| rows.contains(name)) {
         return Err(hidden_rows(session));
     }
+
     // The wait for the rows may have outlasted a deadline.
     let now = session.settings.clock.now();
-    let apply = |job: &Job<Operation>| {
-        job.responder.claim(now).then(|| session.reply((job.work.apply)(&mut rows), &rows))
-    };
     let on_time = batch.len();
     batch.extend(late_releases);
-    let mut replies: Vec<_> = batch.iter().map(apply).collect();
+
+    let mut replies = Vec::with_capacity(batch.len());
+    for job in batch.iter() {
+        if job.responder.claim(now) {
+            let answer = (job.work.apply)(&mut rows);
+            replies.push(Some(session.reply(answer, &rows)));
+        } else {
+            replies.push(None);
+        }
+    }
+
     // The server's time may predate a late request, whose caller would take that for a clock step.
     // Only releases may be late, because a lease must not count from before its request.
-    replies.iter_mut().skip(on_time).flatten().for_each(|reply| reply.at = None);
+    for reply in replies[on_time..].iter_mut().flatten() {
+        reply.at = None;
+    }
+
     write(session, &rows, &first).await?;
+
     // Notify before replying, because the caller's process may exit as soon as it has the reply.
-    notify::wake(session, &rows.take_wakeups()).await;
+    let wakeups = rows.take_wakeups();
+    notify::wake(session, &wakeups).await;
     Ok(Committed { replies, new_rows: rows.count_empty() })
+}
+
+/// Applies every job to `rows` without claiming it, so the result must not be written.
+fn apply_all(
+    session: &Session,
+    batch: &[Job<Operation>],
+    rows: &mut Rows,
+) -> Vec<Option<Reply<Answer>>> {
+    let mut replies = Vec::with_capacity(batch.len());
+    for job in batch {
+        let answer = (job.work.apply)(rows);
+        replies.push(Some(session.reply(answer, rows)));
+    }
+    replies
 }
 
 /// Returns whether a job is a read, or the poll of a waiter behind a pooler.
@@ -131,11 +161,15 @@ async fn without_writing(
     scope: &Scope,
 ) -> Result<Option<Vec<Option<Reply<Answer>>>>, Failure> {
     let (mut rows, _) = read(session, scope, Access::Read).await?;
-    let reply = |job: &Job<Operation>| Some(session.reply((job.work.apply)(&mut rows), &rows));
-    let replies = batch.iter().map(reply).collect();
+    let replies = apply_all(session, batch, &mut rows);
+
     let is_complete = scope.written.iter().all(|name| rows.contains(name));
-    Ok((is_complete && rows.changes().names.is_empty() && rows.take_wakeups().is_empty())
-        .then_some(replies))
+    if !is_complete || !rows.changes().names.is_empty() {
+        return Ok(None);
+    }
+
+    let wakeups = rows.take_wakeups();
+    if wakeups.is_empty() { Ok(Some(replies)) } else { Ok(None) }
 }
 
 #[derive(Clone, Copy)]
@@ -151,42 +185,56 @@ async fn read(
     scope: &Scope,
     access: Access,
 ) -> Result<(Rows, Row), Failure> {
-    let (client, sql) = (session.client(), &session.settings.sql);
+    let client = session.client();
+    let sql = &session.settings.sql;
     let written: Vec<_> = scope.written.iter().map(LockName::as_bytes).collect();
     let all: Vec<_> = scope.written.union(&scope.read).map(LockName::as_bytes).collect();
-    let (written, all) = ([(&written as _, Type::BYTEA_ARRAY)], [(&all as _, Type::BYTEA_ARRAY)]);
+    let written = [(&written as _, Type::BYTEA_ARRAY)];
+    let all = [(&all as _, Type::BYTEA_ARRAY)];
+
     let sent = rt::monotonic_now();
     let results = match access {
         Access::Read => session.without_flush(client.query_typed(&sql.read, &all)).await,
         Access::Lock => {
             // The driver sends each statement when its future is first polled.
             let begin = session.begin_prepared();
-            let (lock, read) =
-                (session.execute(&sql.lock, &written), session.query(&sql.read, &all));
+            let lock = session.execute(&sql.lock, &written);
+            let read = session.query(&sql.read, &all);
             let replies = join3(client.batch_execute(&begin), lock, read);
             let (begun, locked, results) = session.keeping_alive(replies).await;
             begun.and(locked).and(results).map_err(Failure::from)
         }
     };
     session.note_round_trip(rt::monotonic_now().saturating_since(sent));
+
     let results = results?;
     let first = results.first().cloned().ok_or_else(|| hidden_rows(session))?;
-    session.server_clock.note(rows::store_time(first.try_get("clock")?), rt::monotonic_now());
+    let server_time = rows::store_time(first.try_get("clock")?);
+    session.server_clock.note(server_time, rt::monotonic_now());
     session.check_backend(first.try_get("pid")?)?;
+
     let mut rows = session.rows(&first)?;
     for row in &results {
-        rows.load(row, row.try_get::<_, Option<_>>("version")?.unwrap_or_default())?;
-        for key in row.try_get::<_, Vec<i64>>("gone")? {
-            // A session's own advisory locks do not stop it.
-            let listener = ListenerId::from_u64(key.cast_unsigned());
-            if !session.connection.channels().contains_key(&notify::channel(listener)) {
-                rows.set_gone(listener);
-            }
-        }
+        load(session, row, &mut rows)?;
     }
     rows.locked.clone_from(&scope.written);
     session.note_boot(&first)?;
     Ok((rows, first))
+}
+
+/// Adds one result to `rows`, and notes which of its listeners have gone.
+fn load(session: &Session, row: &Row, rows: &mut Rows) -> Result<(), Failure> {
+    let version: Option<Vec<u8>> = row.try_get("version")?;
+    rows.load(row, version.unwrap_or_default())?;
+
+    for key in row.try_get::<_, Vec<i64>>("gone")? {
+        // A session's own advisory locks do not stop it.
+        let listener = ListenerId::from_u64(key.cast_unsigned());
+        if !session.connection.channels().contains_key(&notify::channel(listener)) {
+            rows.set_gone(listener);
+        }
+    }
+    Ok(())
 }
 
 /// Writes the rows that changed, and ends the transaction.
@@ -195,16 +243,20 @@ async fn write(session: &mut Session, rows: &Rows, first: &Row) -> Result<(), Fa
     session.commit_level = first.try_get("level")?;
     if changes.names.is_empty() {
         session.known.update(rows, &changes, &HashMap::new());
-        return Ok(session.client().batch_execute("ROLLBACK").await?);
+        session.client().batch_execute("ROLLBACK").await?;
+        return Ok(());
     }
+
     let backend = Backend { pid: first.try_get("pid")?, started: first.try_get("started")? };
     commit::take_warning(session);
     session.committing.set(Some(backend));
     let written = send(session, &changes, backend).await?;
     commit::check_durable(session, &changes)?;
+
     let names: Vec<&[u8]> = written.try_get("names")?;
     let versions: Vec<&[u8]> = written.try_get("versions")?;
-    session.known.update(rows, &changes, &names.into_iter().zip(versions).collect());
+    let versions = names.into_iter().zip(versions).collect();
+    session.known.update(rows, &changes, &versions);
     Ok(())
 }
 
@@ -214,6 +266,7 @@ async fn send(session: &Session, changes: &Changes, backend: Backend) -> Result<
         (&changes.versions as _, Type::BYTEA_ARRAY),
         (&backend.started as _, Type::TIMESTAMPTZ),
     ]);
+
     let write = session.query(&session.settings.sql.write, &parameters);
     match commit::after(session, changes, write).await {
         Ok(mut results) => results.pop().ok_or_else(|| hidden_rows(session)),

@@ -16,7 +16,7 @@ use super::{
     inbox::{self, Activity, Inbox},
     job::{self, Job, Operation, Query, Work},
     patience::{self, Deadline, MIN_SILENCE, Phase},
-    transaction::{self, Scope},
+    transaction::{self, Committed, Scope},
 };
 use crate::sql::{
     session::{Backend, Failure, Session},
@@ -69,6 +69,7 @@ impl Worker {
             // Read first, so that every job of a closed store is seen below.
             let is_closed = self.inbox.is_closed();
             self.check_stuck_rows().await;
+
             let (batch, query) = self.next_batch(is_closed);
             if batch.is_empty() && query.is_none() {
                 if is_closed && self.postponed.is_empty() {
@@ -76,6 +77,7 @@ impl Worker {
                 }
                 self.wait().await;
             }
+
             if !batch.is_empty() {
                 self.transact(batch).await;
             }
@@ -83,6 +85,7 @@ impl Worker {
                 self.query(query).await;
             }
         }
+
         if let Some(session) = self.session {
             session.connection.close().await;
         }
@@ -93,16 +96,23 @@ impl Worker {
         let now = self.inbox.settings.clock.now();
         self.postponed.sort_by_key(|job| job.responder.number);
         let mut earlier = mem::take(&mut self.postponed).into_iter();
-        let (mut batch, mut query, mut names) = (Vec::new(), None, 0);
+
+        let mut batch = Vec::new();
+        let mut query = None;
+        let mut names = 0;
         while names < BATCH_NAMES && query.is_none() {
             let Some(Job { work, responder }) = earlier.next().or_else(|| self.inbox.pop()) else {
                 break;
             };
+            if responder.is_abandoned(now) {
+                continue;
+            }
+            if is_closed && !responder.call.outlives_caller() {
+                responder.fail(&inbox::closed());
+                continue;
+            }
+
             match work {
-                _ if responder.is_abandoned(now) => {}
-                _ if is_closed && !responder.call.outlives_caller() => {
-                    responder.fail(&inbox::closed());
-                }
                 Work::Operation(ref operation) if self.must_wait(operation, &responder.call) => {
                     self.postponed.push(Job { work, responder });
                 }
@@ -113,6 +123,7 @@ impl Worker {
                 Work::Query(work) => query = Some(Job { work, responder }),
             }
         }
+
         self.postponed.extend(earlier);
         (batch, query)
     }
@@ -131,6 +142,7 @@ impl Worker {
                 None => std::future::pending().await,
             }
         };
+
         rt::select! {
             () = self.inbox.changed.notified() => {}
             () = rt::sleep(CHECK_INTERVAL), if !self.postponed.is_empty() => {}
@@ -143,53 +155,75 @@ impl Worker {
 
     async fn transact(&mut self, mut batch: Vec<Job<Operation>>) {
         let scope = Scope::of(&batch, |name| self.stuck.contains(name));
-        let deadline =
-            |job: &Job<Operation>| Deadline { by: job.responder.by, renews: job.work.renews };
-        let deadlines: Vec<_> = batch.iter().map(deadline).collect();
+        let deadlines: Vec<_> = batch
+            .iter()
+            .map(|job| Deadline { by: job.responder.by, renews: job.work.renews })
+            .collect();
         let is_waiter = !self.has_held && batch.iter().any(|job| job.work.may_wait);
+
         // A release must not overtake a postponed request with its token.
-        let (inbox, most) =
-            (Arc::clone(&self.inbox), if self.postponed.is_empty() { BATCH_NAMES } else { 0 });
+        let most = if self.postponed.is_empty() { BATCH_NAMES } else { 0 };
+        let inbox = Arc::clone(&self.inbox);
         let late_releases = std::iter::from_fn(|| inbox.pop_release(&scope.written)).take(most);
+
         let run = async |session: &mut Session| {
             if is_waiter && session.is_crowded.is_none() {
                 session.is_crowded = Some(session.is_among_last().await);
             }
             transaction::run(session, &mut batch, &scope, late_releases).await
         };
-        let failure = match self.attempt(&deadlines, run).await {
-            Ok(committed) => {
-                self.has_held |=
-                    committed.replies.iter().flatten().any(|it| job::shows_lease(&it.answer));
-                self.leave_room();
-                let (size, submitted) = (batch.len(), self.inbox.submitted());
-                for (job, reply) in batch.into_iter().zip(committed.replies) {
-                    if let Some(reply) = reply {
-                        job.responder.succeed(reply);
-                    }
-                }
-                if !scope.written.is_empty() {
-                    self.sweep(committed.new_rows).await;
-                    self.gather(size, submitted).await;
-                }
-                return;
+        match self.attempt(&deadlines, run).await {
+            Ok(committed) => self.finish_batch(batch, &scope, committed).await,
+            Err(failure) => self.recover_batch(batch, &scope, failure).await,
+        }
+    }
+
+    /// Replies to the callers of a batch that has committed, and prepares for the next one.
+    async fn finish_batch(
+        &mut self,
+        batch: Vec<Job<Operation>>,
+        scope: &Scope,
+        committed: Committed,
+    ) {
+        if committed.replies.iter().flatten().any(|reply| job::shows_lease(&reply.answer)) {
+            self.has_held = true;
+        }
+        self.leave_room();
+
+        let size = batch.len();
+        let submitted = self.inbox.submitted();
+        for (job, reply) in batch.into_iter().zip(committed.replies) {
+            if let Some(reply) = reply {
+                job.responder.succeed(reply);
             }
-            Err(failure) => failure,
-        };
+        }
+
+        if !scope.written.is_empty() {
+            self.sweep(committed.new_rows).await;
+            self.gather(size, submitted).await;
+        }
+    }
+
+    /// Postpones a batch that waited too long for a lock, and finds its stuck rows. Any other
+    /// failure goes to [`recover`](Self::recover).
+    async fn recover_batch(&mut self, batch: Vec<Job<Operation>>, scope: &Scope, failure: Failure) {
         let is_blocked = failure.is(&SqlState::LOCK_NOT_AVAILABLE)
             && !batch.iter().any(|job| job.responder.status.is_claimed());
         let jobs = batch
             .into_iter()
             .map(|Job { work, responder }| Job { work: Work::Operation(work), responder });
         if !is_blocked {
-            return self.recover(failure, jobs);
+            self.recover(failure, jobs);
+            return;
         }
+
         self.postponed.extend(jobs);
         self.inbox.set_activity(Activity::Blocked);
         if scope.written.is_empty() {
             // A read waits only for the table, and its transaction has already ended.
             return;
         }
+
         let mut stuck = mem::take(&mut self.stuck);
         self.maintain(async |session| {
             session.client().batch_execute("ROLLBACK").await?;
@@ -201,9 +235,11 @@ impl Worker {
 
     /// Closes the connection of a mere waiter on a crowded server, so that a holder can have it.
     fn leave_room(&mut self) {
-        let Some(session) = self.session.as_mut().filter(|it| it.is_crowded == Some(true)) else {
+        let Some(session) = &mut self.session else { return };
+        if session.is_crowded != Some(true) {
             return;
-        };
+        }
+
         if self.has_held {
             session.is_crowded = Some(false);
         } else {
@@ -216,14 +252,16 @@ impl Worker {
     ///
     /// Otherwise busy callers settle into two groups that take turns, and each pays for two commits.
     async fn gather(&self, size: usize, submitted: Number) {
-        if (GATHER_FROM..BATCH_NAMES).contains(&size) {
-            let arrivals = async {
-                while self.inbox.submitted() - submitted < size as Number {
-                    self.inbox.changed.notified().await;
-                }
-            };
-            rt::timeout(GATHER_TIME, arrivals).await;
+        if !(GATHER_FROM..BATCH_NAMES).contains(&size) {
+            return;
         }
+
+        let arrivals = async {
+            while self.inbox.submitted() - submitted < size as Number {
+                self.inbox.changed.notified().await;
+            }
+        };
+        rt::timeout(GATHER_TIME, arrivals).await;
     }
 
     async fn query(&mut self, Job { work, responder }: Job<Query>) {
@@ -235,11 +273,15 @@ impl Worker {
     }
 
     async fn check_stuck_rows(&mut self) {
-        if self.stuck.is_check_due() {
-            let mut stuck = mem::take(&mut self.stuck);
-            if self.maintain(async |session| stuck.check(session, &BTreeSet::new()).await).await {
-                self.stuck = stuck;
-            }
+        if !self.stuck.is_check_due() {
+            return;
+        }
+
+        let mut stuck = mem::take(&mut self.stuck);
+        let is_checked =
+            self.maintain(async |session| stuck.check(session, &BTreeSet::new()).await).await;
+        if is_checked {
+            self.stuck = stuck;
         }
     }
 
@@ -255,7 +297,9 @@ impl Worker {
     /// Runs housekeeping on the current connection, and returns whether it succeeded.
     async fn maintain(&mut self, work: impl AsyncFnOnce(&Session) -> Result<(), Failure>) -> bool {
         let Some(session) = &self.session else { return false };
-        match rt::timeout(patience::least(session.last_round_trip.get()), work(session)).await {
+
+        let limit = patience::least(session.last_round_trip.get());
+        match rt::timeout(limit, work(session)).await {
             Some(Ok(())) => return true,
             // The transaction has been rolled back, so the connection is still usable.
             Some(Err(Failure::Driver(error))) if error.as_db_error().is_some() => {
@@ -276,24 +320,31 @@ impl Worker {
             Some(session) => session,
             slot @ None => {
                 self.inbox.set_activity(Activity::Connecting);
-                let session = slot.insert(connect(&self.inbox, running).await?);
+                let session = connect(&self.inbox, running).await?;
                 self.inbox.set_activity(Activity::Working);
-                session
+                slot.insert(session)
             }
         };
-        let (committing, clock) = (Rc::clone(&session.committing), &self.inbox.settings.clock);
-        let (start, silent_since) = (clock.now(), rt::monotonic_now());
+
+        let committing = Rc::clone(&session.committing);
         let round_trip = Rc::clone(&session.last_round_trip);
+        let clock = &self.inbox.settings.clock;
+        let start = clock.now();
+        let silent_since = rt::monotonic_now();
+
         let expiry = async {
             rt::sleep(MIN_SILENCE).await;
             loop {
-                let phase = match (committing.get(), &self.served_by) {
-                    (Some(_), _) => Phase::Committing,
-                    (None, Some(_)) => Phase::Reusing,
-                    (None, None) => Phase::Starting,
+                let phase = if committing.get().is_some() {
+                    Phase::Committing
+                } else if self.served_by.is_some() {
+                    Phase::Reusing
+                } else {
+                    Phase::Starting
                 };
                 let mut waiting = self.inbox.renewals();
                 waiting.extend(self.postponed.iter().map(Job::deadline));
+
                 let limit = patience::limit(phase, (start, clock.now()), running, &waiting)
                     .max(patience::least(round_trip.get()));
                 if rt::monotonic_now().saturating_since(silent_since) >= limit {
@@ -302,6 +353,7 @@ impl Worker {
                 rt::sleep(SILENCE_CHECK).await;
             }
         };
+
         let attempt = async {
             if let Some(backend) = self.abandoned.take() {
                 session.cancel(backend).await;
@@ -309,23 +361,35 @@ impl Worker {
             work(session).await
         };
         let Some(result) = rt::first(attempt, expiry).await else {
-            let outcome = committing.get().map_or(Outcome::NotDone, |_| Outcome::Unknown);
+            let outcome =
+                if committing.get().is_some() { Outcome::Unknown } else { Outcome::NotDone };
             return Err(Failure::Silence(self.inbox.timed_out(outcome)));
         };
         let result = result?;
+
+        let server = session.incarnation.clone();
         self.inbox.note_success();
-        // Behind a pooler, the server can change while the connection stays open.
-        let before = mem::replace(&mut self.served_by, session.incarnation.clone());
-        if before.is_some() && before != self.served_by {
-            self.failovers.record(self.inbox.settings.clock.now());
-        }
-        if self.served_by.is_some() && self.served_by != before {
-            self.inbox.server.send_replace(self.served_by.clone());
-        }
+        self.note_server(server);
         if self.postponed.is_empty() {
             self.inbox.set_activity(Activity::Working);
         }
         Ok(result)
+    }
+
+    /// Records the run of the server that completed a request, and announces a change.
+    fn note_server(&mut self, server: Option<Incarnation>) {
+        // Behind a pooler, the server can change while the connection stays open.
+        if server == self.served_by {
+            return;
+        }
+
+        if self.served_by.is_some() {
+            self.failovers.record(self.inbox.settings.clock.now());
+        }
+        if server.is_some() {
+            self.inbox.server.send_replace(server.clone());
+        }
+        self.served_by = server;
     }
 
     /// Drops the connection after a failure, and fails or postpones the affected jobs.
@@ -334,35 +398,42 @@ impl Worker {
     /// get one more attempt on a new one. So does a renewal that may have been applied. After silence,
     /// a renewal is repeated until its deadline.
     fn recover(&mut self, failure: Failure, jobs: impl IntoIterator<Item = Job<Work>>) {
-        let (may_be_stale, was_connected) = (self.served_by.is_some(), self.session.is_some());
+        let may_be_stale = self.served_by.is_some();
+        let was_connected = self.session.is_some();
         let may_renew_again = match failure {
             Failure::Silence(_) => true,
             Failure::Driver(_) => may_be_stale,
             _ => false,
         };
         let error = self.inbox.settings.error(failure);
+
         let mut failed = Vec::new();
         for job in jobs {
             let repeats = may_renew_again && matches!(*job.responder.call, Call::Renew(_));
             if repeats && job.responder.status.is_claimed() {
                 job.responder.status.repeat();
             }
-            if repeats || may_be_stale && !job.responder.status.is_claimed() {
+            if repeats || (may_be_stale && !job.responder.status.is_claimed()) {
                 self.postponed.push(job);
             } else {
                 failed.push(job);
             }
         }
+
         if !was_connected {
             if crate::error::is_crowded(&error) && !self.has_held {
                 self.inbox.backoff().pause(true);
             }
             // The waiting jobs share the failed attempt to connect, instead of each repeating it.
             failed.append(&mut self.postponed);
-            failed.extend(std::iter::from_fn(|| self.inbox.pop()));
+            while let Some(job) = self.inbox.pop() {
+                failed.push(job);
+            }
         }
+
         self.inbox.note_failure();
         self.disconnect();
+
         // This comes last, so that a caller who tries again at once gets a new attempt.
         for job in failed {
             job.responder.fail(&error);
@@ -372,6 +443,7 @@ impl Worker {
     fn disconnect(&mut self) {
         let Some(session) = self.session.take() else { return };
         self.abandoned = session.committing.get();
+
         // The next connection may reach a promoted replica, so holders must confirm their leases.
         if self.served_by.take().is_some() {
             self.failovers.record(self.inbox.settings.clock.now());
@@ -382,19 +454,14 @@ impl Worker {
 
 /// Opens a session. If a renewal has to wait for a silent login, a second one starts beside it.
 async fn connect(inbox: &Inbox, running: &[Deadline]) -> Result<Session, StoreError> {
-    let second = async {
+    let renewal_is_waiting = async {
         rt::sleep(MIN_SILENCE).await;
-        while running.iter().all(|it| it.renews.is_none()) && inbox.renewals().is_empty() {
+        while running.iter().all(|deadline| deadline.renews.is_none())
+            && inbox.renewals().is_empty()
+        {
             rt::sleep(SILENCE_CHECK).await;
         }
-        match Box::pin(Session::open(&inbox.settings)).await {
-            Ok(session) => session,
-            Err(_) => std::future::pending().await,
-        }
     };
-    rt::select! {
-        biased;
-        first = Session::open(&inbox.settings) => first,
-        second = second => Ok(second),
-    }
+
+    rt::with_second_attempt(|| Session::open(&inbox.settings), renewal_is_waiting).await
 }
