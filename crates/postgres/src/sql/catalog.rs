@@ -54,29 +54,38 @@ impl Session {
     }
 
     async fn read_catalog(&mut self, row: Row) -> Result<Catalog, Failure> {
-        let (relation, key): (Option<u32>, Option<&str>) =
-            (row.try_get("relation")?, row.try_get("key")?);
+        let relation: Option<u32> = row.try_get("relation")?;
+        let key: Option<&str> = row.try_get("key")?;
         let layout = key.and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse::<u32>().ok());
-        if let Some(relation) = relation.filter(|_| layout != Some(LAYOUT)) {
+
+        if let Some(relation) = relation
+            && layout != Some(LAYOUT)
+        {
             let parameters = [(&relation as _, Type::OID), (&COLUMNS as _, Type::TEXT)];
             let compared = self.client().query_typed_one(HAS_COLUMNS, &parameters).await?;
             let has_columns = compared.try_get::<_, Option<bool>>(0)? == Some(true);
-            return Err(
-                wrong_layout(&self.settings.sql, layout, key.filter(|_| has_columns)).into()
-            );
+            let renamed_key = if has_columns { key } else { None };
+            return Err(wrong_layout(&self.settings.sql, layout, renamed_key).into());
         }
+
         self.has_table = relation.is_some();
         self.note_boot(&row)?;
-        let (has_schema, others) = (row.try_get("has_schema")?, row.try_get("others")?);
+
+        let has_schema = row.try_get("has_schema")?;
+        let others = row.try_get("others")?;
         Ok(Catalog { has_schema, has_table: self.has_table, others, row })
     }
 
     /// Logs that a reply describes no real locks. The command line puts this in place of "free".
     pub(crate) fn note_missing_table(&self, catalog: &Catalog) {
-        let others = catalog.others.as_ref().map(|others| {
-            format!(", but there is one in the schema {others}; check `?schema=` in the URL")
-        });
-        let (schema, others) = (&self.settings.sql.schema, others.unwrap_or_default());
+        let schema = &self.settings.sql.schema;
+        let others = match &catalog.others {
+            Some(others) => {
+                format!(", but there is one in the schema {others}; check `?schema=` in the URL")
+            }
+            None => String::new(),
+        };
+
         tracing::debug!(
             target: "fencelock_postgres::no_table",
             "there is no table {schema}.{TABLE}{others}"
@@ -91,15 +100,30 @@ impl Session {
             format!("{}; SELECT pg_advisory_xact_lock({CREATION_LOCK})", self.begin_patient());
         self.client().batch_execute(&begin).await?;
         let row = self.look_up().await?;
-        let (catalog, sql) = (self.read_catalog(row).await?, &self.settings.sql);
-        let statements = [
-            (!catalog.has_schema).then(|| sql.create_schema()),
-            (!catalog.has_table).then(|| sql.create_table()),
-            // The durable commit of the first row covers this one.
-            Some("SET LOCAL synchronous_commit = off; COMMIT".to_owned()),
-        ];
-        let statements: Vec<_> = statements.into_iter().flatten().collect();
+        let catalog = self.read_catalog(row).await?;
+
+        self.create_and_commit(&catalog).await?;
+        self.has_table = true;
+
+        self.warn_about_new_table(&catalog).await;
+        Ok(!catalog.has_table)
+    }
+
+    /// Creates what `catalog` lacks, and ends the transaction.
+    async fn create_and_commit(&self, catalog: &Catalog) -> Result<(), Failure> {
+        let sql = &self.settings.sql;
+        let mut statements = Vec::new();
+        if !catalog.has_schema {
+            statements.push(sql.create_schema());
+        }
+        if !catalog.has_table {
+            statements.push(sql.create_table());
+        }
+        // The durable commit of the first row covers this one.
+        statements.push("SET LOCAL synchronous_commit = off; COMMIT".to_owned());
+
         match self.client().batch_execute(&statements.join("; ")).await {
+            Ok(()) => Ok(()),
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 let message = format!(
                     "the table {} does not exist, and this role may not create it; check that \
@@ -107,14 +131,15 @@ impl Session {
                      that may",
                     sql.table
                 );
-                return Err(
-                    StoreError::new(StoreErrorKind::Denied, Outcome::NotDone, message).into()
-                );
+                Err(StoreError::new(StoreErrorKind::Denied, Outcome::NotDone, message).into())
             }
-            result => result?,
+            Err(error) => Err(error.into()),
         }
-        self.has_table = true;
-        if let Some(others) = catalog.others {
+    }
+
+    /// Warns of other schemas and of publications, if the table was missing from `catalog`.
+    async fn warn_about_new_table(&self, catalog: &Catalog) {
+        if let Some(others) = &catalog.others {
             // The command line shows this target even with `--quiet`.
             tracing::warn!(
                 target: "fencelock_postgres::schemas",
@@ -124,6 +149,7 @@ impl Session {
                 self.settings.sql.schema
             );
         }
+
         if !catalog.has_table
             && let Ok(Some(names)) = self.publications().await
         {
@@ -132,25 +158,26 @@ impl Session {
                  subscriber that lacks it; {PUBLISHED_FIX}"
             ));
         }
-        Ok(!catalog.has_table)
     }
 
     /// Creates the table for a lock, whose user may not expect that.
     pub(crate) async fn create_table_for_lock(&mut self) -> Result<(), Failure> {
-        if self.create_table().await? {
-            let schema = &self.settings.sql.schema;
-            let advice = match &**schema {
-                "public" => {
-                    ", which migration tools may reject or drop; exclude it in the tool, or add \
-                     ?schema=fencelock to the URL of every client while no lock is held"
-                }
-                _ => "",
-            };
-            self.warn(&format!(
-                "created the table {schema}.{TABLE}{advice}. If it existed before, its locks are \
-                 lost and their holders may still be running"
-            ));
+        let is_new = self.create_table().await?;
+        if !is_new {
+            return Ok(());
         }
+
+        let schema = &self.settings.sql.schema;
+        let advice = if schema == "public" {
+            ", which migration tools may reject or drop; exclude it in the tool, or add \
+             ?schema=fencelock to the URL of every client while no lock is held"
+        } else {
+            ""
+        };
+        self.warn(&format!(
+            "created the table {schema}.{TABLE}{advice}. If it existed before, its locks are \
+             lost and their holders may still be running"
+        ));
         Ok(())
     }
 
@@ -158,7 +185,8 @@ impl Session {
     pub(crate) async fn publications(&self) -> Result<Option<String>, Failure> {
         let parameters = [(&self.settings.sql.schema as _, Type::TEXT), (&TABLE as _, Type::TEXT)];
         let query = self.client().query_typed_one(PUBLICATIONS, &parameters);
-        Ok(self.without_flush(query).await?.try_get(0)?)
+        let row = self.without_flush(query).await?;
+        Ok(row.try_get(0)?)
     }
 
     fn warn(&self, message: &str) {

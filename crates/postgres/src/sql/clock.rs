@@ -16,10 +16,14 @@ pub(crate) struct ServerClock(Option<(StoreTime, Moment)>);
 impl ServerClock {
     pub(crate) fn note(&mut self, time: StoreTime, received: Moment) {
         // A reply that was delayed on its way, or a clock that has stepped back, shows less.
-        let is_worse = |(earliest, _)| time < earliest && earliest.saturating_since(time) < JITTER;
-        if !self.range(received, Duration::ZERO).is_some_and(is_worse) {
-            self.0 = Some((time, received));
+        if let Some((earliest, _)) = self.range(received, Duration::ZERO)
+            && time < earliest
+            && earliest.saturating_since(time) < JITTER
+        {
+            return;
         }
+
+        self.0 = Some((time, received));
     }
 
     pub(crate) fn forget(&mut self) {
@@ -32,8 +36,13 @@ impl ServerClock {
         let (time, received) = self.0?;
         let elapsed = now.saturating_since(received);
         let drift = elapsed / SLEW;
+        if drift > JITTER {
+            return None;
+        }
+
+        let earliest = time.saturating_add(elapsed - drift);
         let slack = JITTER + round_trip * 2 + drift * 2;
-        (drift <= JITTER).then(|| (time.saturating_add(elapsed - drift), slack))
+        Some((earliest, slack))
     }
 }
 

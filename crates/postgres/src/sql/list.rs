@@ -15,14 +15,18 @@ pub(crate) async fn page(
         let catalog = session.catalog().await?;
         if !catalog.has_table {
             session.note_missing_table(&catalog);
-            return Ok(session.reply(Page::default(), &session.rows(&catalog.row)?));
+            let rows = session.rows(&catalog.row)?;
+            return Ok(session.reply(Page::default(), &rows));
         }
     }
+
     let limit = request.limit.clamp(1, ListRequest::MAX_LIMIT);
     let after_cursor = request.cursor.map(|cursor| [cursor.as_bytes(), &[0]].concat());
     let highest = [&request.prefix[..], &[u8::MAX; LockName::MAX_BYTES]].concat();
     let lowest = after_cursor.unwrap_or_default().max(request.prefix);
-    let (count, now) = (i64::try_from(limit).unwrap_or(1), session.settings.manual_time());
+    let count = i64::try_from(limit).unwrap_or(1);
+    let now = session.settings.manual_time();
+
     let parameters = [
         (&lowest as _, Type::BYTEA),
         (&highest as _, Type::BYTEA),
@@ -32,7 +36,9 @@ pub(crate) async fn page(
     let query = session.client().query_typed(&session.settings.sql.list, &parameters);
     let results = session.without_flush(query).await?;
     let Some(last) = results.last() else { return Ok(Reply::new(Page::default())) };
-    let (mut rows, mut locks) = (session.rows(last)?, Vec::new());
+
+    let mut rows = session.rows(last)?;
+    let mut locks = Vec::new();
     for row in &results {
         let Some(name) = rows.load(row, Vec::new())? else { continue };
         match rows.table.inspect(&InspectRequest::new(name.clone()), rows.now) {
@@ -40,8 +46,10 @@ pub(crate) async fn page(
             state => locks.push((name, state)),
         }
     }
+
     let has_more = results.len() == limit
         || last.try_get::<_, Option<i64>>("position")? == Some(SCANNED_PER_PAGE);
-    let next = last.try_get::<_, Option<&[u8]>>("name")?.filter(|_| has_more).map(Cursor::new);
+    let last_name: Option<&[u8]> = last.try_get("name")?;
+    let next = if has_more { last_name.map(Cursor::new) } else { None };
     Ok(session.reply(Page::new(locks, next), &rows))
 }

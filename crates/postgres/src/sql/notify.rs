@@ -37,7 +37,9 @@ pub(crate) async fn subscribe(
     listener: ListenerId,
     payloads: mpsc::UnboundedSender<String>,
 ) -> Result<(), Error> {
-    let (channel, key) = (channel(listener), advisory_key(listener));
+    let channel = channel(listener);
+    let key = advisory_key(listener);
+
     // The server would otherwise end a waiter's idle connection, and with it its place in the queue.
     let sql = format!(
         "SET LOCAL statement_timeout = 0; SELECT pg_advisory_lock('{key}'::bigint), \
@@ -53,10 +55,12 @@ pub(crate) async fn unsubscribe(
     connection: &Connection,
     listener: ListenerId,
 ) -> Result<(), Error> {
-    let (channel, key) = (channel(listener), advisory_key(listener));
+    let channel = channel(listener);
     if connection.channels().remove(&channel).is_none() {
         return Ok(());
     }
+
+    let key = advisory_key(listener);
     let sql = format!("SELECT pg_advisory_unlock('{key}'::bigint); UNLISTEN {channel}");
     connection.client.batch_execute(&sql).await
 }
@@ -70,7 +74,9 @@ pub(crate) async fn wake(session: &mut Session, wakeups: &[(ListenerId, Wakeup)]
     for (listener, wakeup) in wakeups {
         messages.entry(*listener).or_default().extend(encode(wakeup));
     }
-    let (mut channels, mut payloads) = (Vec::new(), Vec::new());
+
+    let mut channels = Vec::new();
+    let mut payloads = Vec::new();
     for (listener, messages) in messages {
         if let Some(own) = session.connection.channels().get(&channel(listener)) {
             let _ = own.send(messages.join(" "));
@@ -81,6 +87,7 @@ pub(crate) async fn wake(session: &mut Session, wakeups: &[(ListenerId, Wakeup)]
             payloads.push(chunk.join(" "));
         }
     }
+
     if !channels.is_empty()
         && let Err(error) = send(session, &channels, &payloads).await
     {
@@ -97,12 +104,14 @@ pub(crate) async fn send(
     if rt::monotonic_now() < session.muted_until {
         return Ok(false);
     }
+
     let timeout = LOCK_TIMEOUT.as_millis().to_string();
     let parameters = [
         (&channels as _, Type::TEXT_ARRAY),
         (&payloads as _, Type::TEXT_ARRAY),
         (&timeout as _, Type::TEXT),
     ];
+
     match session.client().execute_typed(NOTIFY, &parameters).await {
         Ok(_) => Ok(true),
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
@@ -116,16 +125,24 @@ pub(crate) async fn send(
 
 fn encode(wakeup: &Wakeup) -> Option<String> {
     let mut text = String::new();
-    message::encode(wakeup)?.iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
+    for byte in message::encode(wakeup)?.iter() {
+        write!(text, "{byte:02x}").ok()?;
+    }
     Some(text)
 }
 
 /// Returns the wakeups in a payload, ignoring anything else.
 pub(crate) fn decode(payload: &str) -> impl Iterator<Item = Wakeup> {
-    payload.split(' ').filter_map(|text| {
-        let byte = |start| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
-        message::decode(&(0..text.len()).step_by(2).map(byte).collect::<Option<Vec<_>>>()?)
-    })
+    payload.split(' ').filter_map(decode_one)
+}
+
+fn decode_one(text: &str) -> Option<Wakeup> {
+    let mut bytes = Vec::new();
+    for start in (0..text.len()).step_by(2) {
+        let digits = text.get(start..start + 2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+    }
+    message::decode(&bytes)
 }
 
 #[cfg(test)]

@@ -50,15 +50,19 @@ impl Session {
         sql: &str,
         parameters: &Parameters<'_>,
     ) -> Result<Vec<Row>, Error> {
-        let prepared = async |it| {
-            self.client().query_raw(&it, redacted(parameters)).await?.try_collect().await
+        let prepared = async |statement| {
+            let rows = self.client().query_raw(&statement, redacted(parameters)).await?;
+            rows.try_collect().await
         };
         self.run(sql, parameters, prepared, self.client().query_typed(sql, parameters)).await
     }
 
     /// Returns the process in which the prepared statements exist, if there are any.
     pub(crate) fn prepared_in(&self) -> Option<i32> {
-        self.connection.announced_pid.filter(|_| !self.prepared.by_text.borrow().is_empty())
+        if self.prepared.by_text.borrow().is_empty() {
+            return None;
+        }
+        self.connection.announced_pid
     }
 
     /// Works like [`query`](Self::query), but returns the number of affected rows.
@@ -67,7 +71,8 @@ impl Session {
         sql: &str,
         parameters: &Parameters<'_>,
     ) -> Result<u64, Error> {
-        let prepared = async |it| self.client().execute_raw(&it, redacted(parameters)).await;
+        let prepared =
+            async |statement| self.client().execute_raw(&statement, redacted(parameters)).await;
         self.run(sql, parameters, prepared, self.client().execute_typed(sql, parameters)).await
     }
 
@@ -81,15 +86,18 @@ impl Session {
             self.connection.first_pid = None;
             self.connection.channels().clear();
         }
+
         let Prepared { by_text, direct_transactions } = &mut self.prepared;
         if self.connection.announced_pid == Some(pid) {
             *direct_transactions = direct_transactions.saturating_add(1);
             return Ok(());
         }
+
         self.settings.is_pooled.store(true, Relaxed);
         if by_text.get_mut().is_empty() {
             return Ok(());
         }
+
         let message = "a connection pooler moved the session to another server process";
         Err(StoreError::unavailable(message).reachable().into())
     }
@@ -114,6 +122,7 @@ impl Session {
             }
             None => unprepared.await,
         };
+
         if result.as_ref().is_err_and(shows_shared_session) {
             self.settings.is_pooled.store(true, Relaxed);
         }

@@ -66,13 +66,17 @@ impl Settings {
 
     /// Returns the time that replaces the server's if a test controls the clock.
     pub(crate) fn manual_time(&self) -> Option<SystemTime> {
-        let time = || StoreTime::from_micros(self.clock.now().as_nanos() / 1_000);
-        matches!(self.clock, Clock::Manual(_)).then(|| rows::timestamp(time()))
+        if !matches!(self.clock, Clock::Manual(_)) {
+            return None;
+        }
+
+        let time = StoreTime::from_micros(self.clock.now().as_nanos() / 1_000);
+        Some(rows::timestamp(time))
     }
 
     pub(crate) fn error(&self, failure: Failure) -> StoreError {
         match failure {
-            Failure::Driver(it) => error::from_statement(self.connector.config(), it),
+            Failure::Driver(error) => error::from_statement(self.connector.config(), error),
             Failure::Store(error) | Failure::Silence(error) => error,
         }
     }
@@ -139,7 +143,10 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) async fn open(settings: &Arc<Settings>) -> Result<Self, StoreError> {
         let connection = settings.connector.connect().await?;
-        settings.is_pooled.fetch_or(!connection.seems_direct(), Relaxed);
+        if !connection.seems_direct() {
+            settings.is_pooled.store(true, Relaxed);
+        }
+
         Ok(Self {
             connection,
             settings: Arc::clone(settings),
@@ -178,8 +185,9 @@ impl Session {
     /// On a slow route, a new one can take longer than the client's leases have left.
     pub(crate) async fn keeping_alive<T>(&self, reply: impl Future<Output = T>) -> T {
         rt::pin!(reply);
-        let end =
-            rt::monotonic_now().saturating_add(KEEP_ALIVE.saturating_sub(self.idle_timeout()));
+        let span = KEEP_ALIVE.saturating_sub(self.idle_timeout());
+        let end = rt::monotonic_now().saturating_add(span);
+
         while rt::monotonic_now() < end {
             if let Some(reply) = rt::timeout(MIN_IDLE_TIMEOUT / 2, reply.as_mut()).await {
                 return reply;
@@ -187,6 +195,7 @@ impl Session {
             // The driver sends a statement when it is first polled, and discards an unwanted reply.
             let _sent = self.client().batch_execute("").now_or_never();
         }
+
         reply.await
     }
 
@@ -215,16 +224,23 @@ impl Session {
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Failure> {
         let begin = format!("{}; SET LOCAL synchronous_commit = off", self.begin());
-        let (begin, commit) =
-            (self.client().batch_execute(&begin), self.client().batch_execute("COMMIT"));
+        let begin = self.client().batch_execute(&begin);
+        let commit = self.client().batch_execute("COMMIT");
+
         // Each must be sent even if another fails, or the transaction would stay open.
         let (begun, result, committed) = join3(begin, statement, commit).await;
-        Ok(begun.and(result).and_then(|value| committed.map(|()| value))?)
+        begun?;
+        let value = result?;
+        committed?;
+        Ok(value)
     }
 
     /// Returns an empty set of rows at the time in the `clock` column of `row`.
     pub(crate) fn rows(&self, row: &Row) -> Result<Rows, Failure> {
-        let now = self.settings.manual_time().map_or_else(|| row.try_get("clock"), Ok)?;
+        let now = match self.settings.manual_time() {
+            Some(time) => time,
+            None => row.try_get("clock")?,
+        };
         Ok(self.rows_at(rows::store_time(now)))
     }
 
@@ -254,6 +270,7 @@ impl Session {
         if self.settings.is_pooled() {
             return false;
         }
+
         let row = self.without_flush(self.client().query_typed_one(IS_AMONG_LAST, &[])).await;
         row.is_ok_and(|row| row.try_get(0).unwrap_or(false))
     }
@@ -265,6 +282,7 @@ impl Session {
     pub(crate) async fn cancel(&self, backend: Backend) {
         const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity \
              WHERE pid = $1 AND xact_start = $2";
+
         let Backend { pid, started } = backend;
         let parameters = [(&pid as _, Type::INT4), (&started as _, Type::TIMESTAMPTZ)];
         if let Err(error) = self.client().execute_typed(CANCEL, &parameters).await {
@@ -275,5 +293,6 @@ impl Session {
 
 /// Identifies the run of a server by the `boot` column of `row`.
 pub(crate) fn incarnation(row: &Row) -> Result<Incarnation, Failure> {
-    Ok(Incarnation::new(&rows::store_time(row.try_get("boot")?).as_micros().to_string()))
+    let boot = rows::store_time(row.try_get("boot")?);
+    Ok(Incarnation::new(&boot.as_micros().to_string()))
 }

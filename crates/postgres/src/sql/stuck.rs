@@ -51,29 +51,38 @@ impl StuckRows {
         self.checked_at = rt::monotonic_now();
         let before = std::mem::take(&mut self.blockers);
         let mut lockers = lockers(session, before.keys().chain(suspects)).await?;
-        let (now, mut untested) = (rt::monotonic_now(), Vec::new());
+        let now = rt::monotonic_now();
+
+        let known = before.into_iter().map(|(name, blocker)| (name, Some(blocker)));
         let suspects = suspects.iter().map(|name| (name.clone(), None));
-        for (name, blocker) in before.into_iter().map(|(name, it)| (name, Some(it))).chain(suspects)
-        {
-            let blocker = match (blocker, lockers.remove(name.as_bytes())) {
-                (None, Some(Some(locker))) => Blocker::Locker(locker),
-                (Some(Blocker::Locker(old)), Some(Some(new))) if old == new => Blocker::Locker(new),
-                (Some(Blocker::Inserter { tested_at }), None)
-                    if now.saturating_since(tested_at) < INSERT_TEST_INTERVAL =>
-                {
-                    Blocker::Inserter { tested_at }
+        let mut untested = Vec::new();
+        for (name, blocker) in known.chain(suspects) {
+            if let Some(visible_row) = lockers.remove(name.as_bytes()) {
+                let Some(locker) = visible_row else { continue };
+                let is_stuck = match blocker {
+                    None => true,
+                    Some(Blocker::Locker(previous)) => previous == locker,
+                    Some(Blocker::Inserter { .. }) => false,
+                };
+                if is_stuck {
+                    self.blockers.insert(name, Blocker::Locker(locker));
                 }
-                (_, None) => {
-                    untested.push(name);
-                    continue;
-                }
-                (_, Some(_)) => continue,
-            };
-            self.blockers.insert(name, blocker);
+            } else if let Some(Blocker::Inserter { tested_at }) = blocker
+                && now.saturating_since(tested_at) < INSERT_TEST_INTERVAL
+            {
+                self.blockers.insert(name, Blocker::Inserter { tested_at });
+            } else {
+                untested.push(name);
+            }
         }
-        let tests = try_join_all(untested.iter().map(|it| is_being_inserted(session, it))).await?;
-        let blocked = untested.into_iter().zip(tests).filter(|(_, is_blocked)| *is_blocked);
-        self.blockers.extend(blocked.map(|(name, _)| (name, Blocker::Inserter { tested_at: now })));
+
+        let tests = untested.iter().map(|name| is_being_inserted(session, name));
+        let results = try_join_all(tests).await?;
+        for (name, is_blocked) in untested.into_iter().zip(results) {
+            if is_blocked {
+                self.blockers.insert(name, Blocker::Inserter { tested_at: now });
+            }
+        }
         Ok(())
     }
 }
@@ -92,14 +101,17 @@ async fn lockers(
 
 /// Tries to create the row, because only a conflicting insert can detect an uncommitted one.
 async fn is_being_inserted(session: &Session, name: &LockName) -> Result<bool, Failure> {
-    let (client, names) = (session.client(), vec![name.as_bytes()]);
+    let client = session.client();
+    let names = vec![name.as_bytes()];
     let parameters = [(&names as _, Type::BYTEA_ARRAY)];
     let insert = try_join(
         client.batch_execute("SET LOCAL lock_timeout = 1"),
         client.execute_typed(&session.settings.sql.lock, &parameters),
     );
+
     match session.without_flush(insert).await {
+        Ok(_) => Ok(false),
         Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => Ok(true),
-        result => result.map(|_| false),
+        Err(failure) => Err(failure),
     }
 }

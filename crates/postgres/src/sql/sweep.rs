@@ -34,14 +34,23 @@ impl Sweeper {
 
     /// Returns the number of pages to examine now, if a sweep is due.
     pub(crate) fn take_due(&mut self) -> Option<u32> {
-        (self.credit >= THRESHOLD).then(|| std::mem::take(&mut self.credit) / PER_PAGE)
+        if self.credit < THRESHOLD {
+            return None;
+        }
+
+        let pages = self.credit / PER_PAGE;
+        self.credit = 0;
+        Some(pages)
     }
 }
 
 pub(crate) async fn run(session: &Session, pages: u32) -> Result<(), Failure> {
-    let (sql, pages, now) =
-        (&session.settings.sql, i64::from(pages), session.settings.manual_time());
+    let sql = &session.settings.sql;
+    let pages = i64::from(pages);
+    let now = session.settings.manual_time();
     let parameters =
         [(&pages as _, Type::INT8), (&now as _, Type::TIMESTAMPTZ), (&sql.table as _, Type::TEXT)];
-    session.without_flush(session.client().execute_typed(&sql.sweep, &parameters)).await.map(drop)
+
+    session.without_flush(session.client().execute_typed(&sql.sweep, &parameters)).await?;
+    Ok(())
 }
