@@ -25,9 +25,12 @@ pub(crate) fn encode_queue<'a>(queue: impl Iterator<Item = &'a QueueEntry>) -> V
     if queue.is_empty() {
         return Vec::new();
     }
+
     let mut out = vec![VERSION];
     write_length(queue.len(), &mut out);
-    queue.into_iter().for_each(|place| place.write(&mut out));
+    for entry in queue {
+        entry.write(&mut out);
+    }
     out
 }
 
@@ -40,13 +43,14 @@ pub(crate) fn decode_queue(column: &[u8]) -> Result<Vec<QueueEntry>, ForeignKind
 }
 
 fn decode<T: Field>(column: &[u8]) -> Result<Option<T>, ForeignKind> {
-    match column.split_first() {
-        None => Ok(None),
-        Some((&VERSION, mut rest)) => match T::read(&mut rest) {
-            Some(value) if rest.is_empty() => Ok(Some(value)),
-            _ => Err(ForeignKind::Unreadable),
-        },
-        Some((version, _)) => Err(ForeignKind::Version(version.to_string().into())),
+    let Some((&version, mut rest)) = column.split_first() else { return Ok(None) };
+    if version != VERSION {
+        return Err(ForeignKind::Version(version.to_string().into()));
+    }
+
+    match T::read(&mut rest) {
+        Some(value) if rest.is_empty() => Ok(Some(value)),
+        _ => Err(ForeignKind::Unreadable),
     }
 }
 
@@ -79,18 +83,22 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        if bool::read(input)? { T::read(input).map(Some) } else { Some(None) }
+        let is_present = bool::read(input)?;
+        if is_present { T::read(input).map(Some) } else { Some(None) }
     }
 }
 
 impl<T: Field> Field for Vec<T> {
     fn write(&self, out: &mut Vec<u8>) {
         write_length(self.len(), out);
-        self.iter().for_each(|item| item.write(out));
+        for item in self {
+            item.write(out);
+        }
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        (0..u32::read(input)?).map(|_| T::read(input)).collect()
+        let length = u32::read(input)?;
+        (0..length).map(|_| T::read(input)).collect()
     }
 }
 
@@ -135,21 +143,22 @@ macro_rules! conversions {
 }
 
 conversions! {
-    u8 as [u8; 1]: |it| [*it], |[byte]| Some(byte);
-    u32 as [u8; 4]: |it| it.to_be_bytes(), |bytes| Some(Self::from_be_bytes(bytes));
-    u64 as [u8; 8]: |it| it.to_be_bytes(), |bytes| Some(Self::from_be_bytes(bytes));
-    bool as u8: |it| u8::from(*it), |byte| (byte <= 1).then_some(byte == 1);
-    Token as [u8; Token::BYTES]: |it| *it.as_bytes(), |bytes| Some(Self::from_bytes(bytes));
-    FencingToken as u64: |it| it.as_u64(), |number| Self::new(number).ok();
-    ListenerId as u64: |it| it.as_u64(), |bits| Some(Self::from_u64(bits));
-    StoreTime as u64: |it| it.as_micros(), |micros| Some(Self::from_micros(micros));
-    Duration as u64: |it| u64::try_from(it.as_micros()).unwrap_or(u64::MAX),
+    u8 as [u8; 1]: |byte| [*byte], |[byte]| Some(byte);
+    u32 as [u8; 4]: |number| number.to_be_bytes(), |bytes| Some(Self::from_be_bytes(bytes));
+    u64 as [u8; 8]: |number| number.to_be_bytes(), |bytes| Some(Self::from_be_bytes(bytes));
+    bool as u8: |flag| u8::from(*flag), |byte| if byte <= 1 { Some(byte == 1) } else { None };
+    Token as [u8; Token::BYTES]: |token| *token.as_bytes(), |bytes| Some(Self::from_bytes(bytes));
+    FencingToken as u64: |token| token.as_u64(), |number| Self::new(number).ok();
+    ListenerId as u64: |listener| listener.as_u64(), |bits| Some(Self::from_u64(bits));
+    StoreTime as u64: |time| time.as_micros(), |micros| Some(Self::from_micros(micros));
+    Duration as u64: |span| u64::try_from(span.as_micros()).unwrap_or(u64::MAX),
         |micros| Some(Self::from_micros(micros));
-    Ttl as Duration: |it| it.as_duration(), |span| Self::new(span).ok();
-    Retain as Duration: |it| it.as_duration(), |span| Some(Self::new(span));
-    Kind as u8: |it| u8::try_from(it.letter()).unwrap_or(0), |byte| Self::from_letter(byte.into());
+    Ttl as Duration: |ttl| ttl.as_duration(), |span| Self::new(span).ok();
+    Retain as Duration: |retain| retain.as_duration(), |span| Some(Self::new(span));
+    Kind as u8: |kind| u8::try_from(kind.letter()).unwrap_or(0),
+        |byte| Self::from_letter(byte.into());
     // This store cannot observe processes, so it drops bindings.
-    Binding as [u8; 0]: |_it| [], |_| Some(Self::Unbound);
+    Binding as [u8; 0]: |_binding| [], |_| Some(Self::Unbound);
 }
 
 /// Encodes each enum as a tag followed by the fields of its variant.

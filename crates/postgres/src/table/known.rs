@@ -33,12 +33,14 @@ impl KnownRows {
         if self.0.len() >= MAX_NAMES {
             self.0.clear();
         }
+
         let names = changes.names.iter().map(Vec::as_slice);
         let records: HashMap<_, _> = names.zip(&changes.records).collect();
         for (name, row) in &rows.loaded {
             let record = records.get(name.as_bytes()).and_then(|new| new.as_ref());
             let record = record.unwrap_or(&row.record);
             let version = written.get(name.as_bytes()).copied().unwrap_or(&row.version);
+
             let has_stored_queue = !row.queue.is_empty() && !written.contains_key(name.as_bytes());
             let is_quiet = rows.table.waiting(name) == 0 && !has_stored_queue && !row.is_foreign;
             let known = if is_quiet && record.len() <= MAX_RECORD_BYTES {
@@ -65,7 +67,9 @@ impl KnownRows {
 
     /// Returns whether `token` was waiting for one of `names` without notifications.
     pub(crate) fn is_polling(&self, names: &[LockName], token: Token) -> bool {
-        let is_there = |known: &Known| matches!(known, Known::Polled(all) if all.contains(&token));
-        names.iter().filter_map(|name| self.0.get(name)).any(is_there)
+        names.iter().any(|name| match self.0.get(name) {
+            Some(Known::Polled(waiters)) => waiters.contains(&token),
+            _ => false,
+        })
     }
 }

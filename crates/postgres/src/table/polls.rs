@@ -23,18 +23,18 @@ impl Polls {
         table: &LockTable,
         now: StoreTime,
     ) {
-        let (Some(mut place), None) = (request.place, request.listener) else { return };
+        let Some(mut place) = request.place else { return };
+        if request.listener.is_some() {
+            return;
+        }
         // The last poll of a wait ends the entry, so that no later hand-off is wasted.
         if place.live.is_zero() {
             return;
         }
-        let is_own = |entry: &QueueEntry| entry.token == request.token;
-        let names = || request.names.iter();
-        let ahead = match names().find_map(|name| table.wait_queue(name).position(is_own)) {
-            Some(index) => u32::try_from(index).unwrap_or(u32::MAX),
-            None => names().map(|name| table.waiting(name)).max().unwrap_or_default(),
-        };
+
         self.0.insert(request.token, now.saturating_add(place.live));
+
+        let ahead = waiters_ahead(request, table);
         let extra = EXTRA_PER_POSITION.saturating_mul(ahead.saturating_add(1));
         place.live = place.live.saturating_add(extra.min(EnqueueRequest::LIVE));
         request.to_mut().place = Some(place);
@@ -46,21 +46,41 @@ impl Polls {
         stored: &[QueueEntry],
         mut new: impl Iterator<Item = &'a QueueEntry>,
     ) -> bool {
-        let covers = |old: &QueueEntry, new: &QueueEntry| {
-            let Some(&needed) = self.0.get(&new.token) else { return old == new };
-            // The claim follows the round trip, so it differs a little in each request.
-            let (old_claim, claim) = (old.claim.as_duration(), new.claim.as_duration());
-            old.seen.saturating_add(old.live) >= needed
-                && old_claim >= claim - claim / 4
-                && *old
-                    == QueueEntry {
-                        seen: old.seen,
-                        live: old.live,
-                        claim: old.claim,
-                        ..new.clone()
-                    }
-        };
-        stored.iter().all(|old| new.next().is_some_and(|new| covers(old, new)))
-            && new.next().is_none()
+        for old in stored {
+            let Some(entry) = new.next() else { return false };
+            if !self.covers(old, entry) {
+                return false;
+            }
+        }
+        new.next().is_none()
     }
+
+    /// Returns whether the `old` entry serves its waiter as well as the `new` one.
+    fn covers(&self, old: &QueueEntry, new: &QueueEntry) -> bool {
+        let Some(&needed) = self.0.get(&new.token) else { return old == new };
+        if old.seen.saturating_add(old.live) < needed {
+            return false;
+        }
+
+        // The claim follows the round trip, so it differs a little in each request.
+        let claim = new.claim.as_duration();
+        if old.claim.as_duration() < claim - claim / 4 {
+            return false;
+        }
+
+        let with_old_times =
+            QueueEntry { seen: old.seen, live: old.live, claim: old.claim, ..new.clone() };
+        *old == with_old_times
+    }
+}
+
+/// Counts the entries before that of `request`, or those of its longest queue if it has none yet.
+fn waiters_ahead(request: &AcquireRequest, table: &LockTable) -> u32 {
+    for name in request.names.iter() {
+        if let Some(index) = table.wait_queue(name).position(|entry| entry.token == request.token) {
+            return u32::try_from(index).unwrap_or(u32::MAX);
+        }
+    }
+
+    request.names.iter().map(|name| table.waiting(name)).max().unwrap_or_default()
 }

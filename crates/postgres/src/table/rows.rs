@@ -7,7 +7,7 @@ use std::{
 };
 
 use fencelock_core::{
-    AcquireRequest, Acquired, EnqueueRequest, ListenerId, LockName, LockTable, Record, RecordState,
+    AcquireRequest, Acquired, EnqueueRequest, ListenerId, LockName, LockTable, RecordState,
     ReleaseRequest, Released, Rules, StoreNow, StoreTime, Wakeup,
 };
 use tokio_postgres::{
@@ -104,8 +104,10 @@ impl Rows {
     pub(crate) fn load(&mut self, row: &Row, version: Vec<u8>) -> Result<Option<LockName>, Error> {
         let name = row.try_get::<_, Option<&[u8]>>("name")?;
         let Some(name) = name.and_then(|name| LockName::new(name).ok()) else { return Ok(None) };
-        let column = |name| row.try_get::<_, Option<Vec<u8>>>(name).map(Option::unwrap_or_default);
-        self.insert(&name, column("record")?, column("queue")?, version);
+
+        let record: Option<Vec<u8>> = row.try_get("record")?;
+        let queue: Option<Vec<u8>> = row.try_get("queue")?;
+        self.insert(&name, record.unwrap_or_default(), queue.unwrap_or_default(), version);
         Ok(Some(name))
     }
 
@@ -116,12 +118,14 @@ impl Rows {
         queue: Vec<u8>,
         version: Vec<u8>,
     ) {
-        let decoded = (codec::decode_record(&record), codec::decode_queue(&queue));
-        let is_foreign = decoded.0.is_err() || decoded.1.is_err();
-        match decoded {
+        let decoded_record = codec::decode_record(&record);
+        let decoded_queue = codec::decode_queue(&queue);
+        let is_foreign = decoded_record.is_err() || decoded_queue.is_err();
+        match (decoded_record, decoded_queue) {
             (Ok(record), Ok(queue)) => self.table.load(name, record, queue),
             (Err(kind), _) | (_, Err(kind)) => self.table.insert_foreign(name.clone(), kind),
         }
+
         let row =
             Loaded { record, queue, version, is_foreign, is_confirmed: false, is_released: false };
         self.loaded.insert(name.clone(), row);
@@ -129,20 +133,24 @@ impl Rows {
 
     pub(crate) fn acquire(&mut self, request: &AcquireRequest, waited: Duration) -> Acquired {
         let mut request = Cow::Borrowed(request);
+
         // An entry that ends with its caller's wait must not outlive it by the wait for the row.
-        if let (Some(mut place), Some(_)) = (request.place, request.listener)
+        if let Some(mut place) = request.place
+            && request.listener.is_some()
             && place.live < EnqueueRequest::LIVE
         {
             let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
             place.live = place.live.saturating_sub(Duration::from_millis(waited));
             request.to_mut().place = Some(place);
         }
+
         if self.is_crowded {
             request.to_mut().place = None;
         }
         if let Some(polls) = &mut self.polls {
             polls.prolong(&mut request, &self.table, self.now.lease);
         }
+
         let answer = self.table.acquire(&request, self.now);
         self.confirm_if(matches!(answer, Acquired::Granted(_)), request.names.as_slice());
         answer
@@ -151,26 +159,29 @@ impl Rows {
     pub(crate) fn release(&mut self, request: &ReleaseRequest) -> Released {
         let latest = self.now.lease.saturating_add(LONGEST_RESTORED_LEASE);
         for name in request.names.as_slice() {
-            if let (Some(record), Some(row)) = (self.table.record(name), self.loaded.get_mut(name))
-            {
-                row.is_released |= record.state == RecordState::Held
-                    && record.token == Some(request.token)
-                    && record.end <= latest;
+            let Some(record) = self.table.record(name) else { continue };
+            let Some(row) = self.loaded.get_mut(name) else { continue };
+
+            let is_holder =
+                record.state == RecordState::Held && record.token == Some(request.token);
+            if is_holder && record.end <= latest {
+                row.is_released = true;
             }
         }
+
         self.table.release(request, self.now)
     }
 
     /// Returns whether a lease, or the memory of one, ends after `now` and no later than `until`.
     pub(crate) fn has_expiry_by(&self, until: StoreTime) -> bool {
+        let is_in_range = |end: StoreTime| self.now.lease < end && end <= until;
+
         let mut records = self.loaded.keys().filter_map(|name| self.table.record(name));
         records.any(|record| {
-            let shares = record.crowd.iter().flat_map(|crowd| &crowd.shares).map(|share| share.end);
-            let end = (record.state != RecordState::Free).then_some(record.end);
-            shares
-                .chain(end)
-                .chain([record.forget_at])
-                .any(|end| self.now.lease < end && end <= until)
+            let mut shares = record.crowd.iter().flat_map(|crowd| &crowd.shares);
+            let share_ends = shares.any(|share| is_in_range(share.end));
+            let lease_ends = record.state != RecordState::Free && is_in_range(record.end);
+            share_ends || lease_ends || is_in_range(record.forget_at)
         })
     }
 
@@ -192,7 +203,9 @@ impl Rows {
 
     /// Returns whether no locked name has a record or a waiter.
     pub(crate) fn is_empty(&self) -> bool {
-        self.locked.iter().all(|it| self.table.record(it).is_none() && self.table.waiting(it) == 0)
+        self.locked
+            .iter()
+            .all(|name| self.table.record(name).is_none() && self.table.waiting(name) == 0)
     }
 
     /// If `is_held`, writes the rows of `names` even if they are unchanged.
@@ -210,57 +223,87 @@ impl Rows {
     /// Returns the changes to the locked rows.
     pub(crate) fn changes(&self) -> Changes {
         let mut changes = Changes::default();
-        let writable =
-            |(name, row): &(&LockName, &Loaded)| self.locked.contains(*name) && !row.is_foreign;
-        for (name, before) in self.loaded.iter().filter(writable) {
-            let record = codec::encode_record(self.table.record(name));
-            let record = Some(record).filter(|record| *record != before.record);
-            let queue = codec::encode_queue(self.table.wait_queue(name));
-            let queue = Some(queue).filter(|queue| *queue != before.queue);
-            let is_free = self.table.record(name).is_none_or(|it| it.state == RecordState::Free);
-            let is_only_polled = |polls: &Polls| {
-                let stored = codec::decode_queue(&before.queue).unwrap_or_default();
-                polls.are_covered_by(&stored, self.table.wait_queue(name))
-            };
-            let needs_queue =
-                || queue.is_some() && !self.polls.as_ref().is_some_and(is_only_polled);
-            if record.is_some() || before.is_confirmed || needs_queue() {
-                changes.must_be_durable |=
-                    before.is_confirmed || record.is_some() && !(before.is_released && is_free);
-                changes.versions.push(before.version.clone());
-                changes.records.push(record);
-                changes.queues.push(queue);
-                self.describe(name, &mut changes);
+        for (name, before) in &self.loaded {
+            if !self.locked.contains(name) || before.is_foreign {
+                continue;
             }
+
+            let record = codec::encode_record(self.table.record(name));
+            let queue = codec::encode_queue(self.table.wait_queue(name));
+            let record_changed = record != before.record;
+            let queue_changed = queue != before.queue;
+            let must_write = record_changed
+                || before.is_confirmed
+                || (queue_changed && !self.is_only_polled(name, before));
+            if !must_write {
+                continue;
+            }
+
+            let is_free =
+                self.table.record(name).is_none_or(|record| record.state == RecordState::Free);
+            let is_only_released = before.is_released && is_free;
+            if before.is_confirmed || (record_changed && !is_only_released) {
+                changes.must_be_durable = true;
+            }
+
+            changes.versions.push(before.version.clone());
+            changes.records.push(record_changed.then_some(record));
+            changes.queues.push(queue_changed.then_some(queue));
+            self.describe(name, &mut changes);
         }
         changes
+    }
+
+    /// Returns whether the queue of `name` has changed only by polls that need no write.
+    fn is_only_polled(&self, name: &LockName, before: &Loaded) -> bool {
+        let Some(polls) = &self.polls else { return false };
+        let stored = codec::decode_queue(&before.queue).unwrap_or_default();
+        polls.are_covered_by(&stored, self.table.wait_queue(name))
     }
 
     /// Adds the columns that are derived from the record and the queue.
     fn describe(&self, name: &LockName, changes: &mut Changes) {
         let record = self.table.record(name);
         let held = record.filter(|record| record.state != RecordState::Free);
-        let holder = |record: &Record| record.holder_for_contender(self.now).metadata;
+        let holder = held.map(|record| record.holder_for_contender(self.now));
         let fencing_token = record.and_then(|record| record.fencing_token);
-        let needed_until = (self.table.wait_queue(name))
-            .map(|place| place.seen.saturating_add(place.live))
-            .chain(record.into_iter().flat_map(|record| [record.end, record.forget_at]))
-            .max();
-        let mut listeners = Vec::new();
-        for listener in self.table.wait_queue(name).filter_map(|place| place.listener) {
-            let key = advisory_key(listener).to_string();
-            if listeners.len() == CHECKED_LISTENERS {
+        let expiry = record.map(|record| record.end).unwrap_or_default();
+
+        changes.names.push(name.as_bytes().to_vec());
+        changes.holders.push(holder.map(|holder| holder.metadata.as_bytes().to_vec()));
+        changes.fencing_tokens.push(fencing_token.map(|token| token.as_u64().cast_signed()));
+        changes.expiries.push(timestamp(expiry));
+        changes.deletions.push(timestamp(self.needed_until(name)));
+        changes.listeners.push(self.checked_listeners(name));
+    }
+
+    /// Returns the time after which the row of `name` may be deleted.
+    fn needed_until(&self, name: &LockName) -> StoreTime {
+        let mut until = match self.table.record(name) {
+            Some(record) => record.end.max(record.forget_at),
+            None => StoreTime::default(),
+        };
+        for entry in self.table.wait_queue(name) {
+            until = until.max(entry.seen.saturating_add(entry.live));
+        }
+        until
+    }
+
+    /// Returns the advisory keys of the first listeners in the queue, as an array literal.
+    fn checked_listeners(&self, name: &LockName) -> String {
+        let mut keys = Vec::new();
+        for listener in self.table.wait_queue(name).filter_map(|entry| entry.listener) {
+            if keys.len() == CHECKED_LISTENERS {
                 break;
-            } else if !listeners.contains(&key) {
-                listeners.push(key);
+            }
+
+            let key = advisory_key(listener).to_string();
+            if !keys.contains(&key) {
+                keys.push(key);
             }
         }
-        changes.names.push(name.as_bytes().to_vec());
-        changes.holders.push(held.map(|record| holder(record).as_bytes().to_vec()));
-        changes.fencing_tokens.push(fencing_token.map(|token| token.as_u64().cast_signed()));
-        changes.expiries.push(timestamp(record.map(|record| record.end).unwrap_or_default()));
-        changes.deletions.push(timestamp(needed_until.unwrap_or_default()));
-        changes.listeners.push(format!("{{{}}}", listeners.join(",")));
+
+        format!("{{{}}}", keys.join(","))
     }
 
     /// Removes and returns the wakeups to send after the commit.

@@ -53,6 +53,7 @@ impl Sql {
         let lock = format!(
             "INSERT INTO {table} (name) SELECT unnest($1) {on_conflict} SET holder = NULL WHERE false"
         );
+
         // `now()` is the start of the transaction, which predates the wait for the rows.
         let read = format!(
             "SELECT clock_timestamp() AS clock, now() AS started, pg_backend_pid() AS pid, \
@@ -61,6 +62,7 @@ impl Sql {
              ARRAY(SELECT id FROM unnest(listeners) id WHERE pg_try_advisory_xact_lock_shared(id)) AS gone \
              FROM (SELECT) one LEFT JOIN {table} stored ON name = ANY($1)"
         );
+
         // Unlike an update with a join, an upsert always uses the index.
         let insert = format!(
             "INSERT INTO {table} AS stored \
@@ -72,6 +74,7 @@ impl Sql {
              record = coalesce(excluded.record, stored.record), \
              queue = coalesce(excluded.queue, stored.queue), listeners = excluded.listeners"
         );
+
         // `COMMIT` is already on its way, so only an error can undo a partial write.
         let write = format!(
             "WITH written AS ({insert} \
@@ -81,6 +84,7 @@ impl Sql {
              SELECT array_agg(name) AS names, array_agg(version) AS versions, \
              1 / (count(*) = cardinality($1))::int FROM written"
         );
+
         // The version is checked twice, because a row that has gone would cause no conflict.
         let is_unchanged = format!("{VERSION} = $9 AND clock_timestamp() BETWEEN $10 AND $11");
         let write_one = format!(
@@ -91,11 +95,13 @@ impl Sql {
              RETURNING {VERSION} AS version, clock_timestamp() AS clock, now() AS started, \
              pg_backend_pid() AS pid, pg_postmaster_start_time() AS boot"
         );
+
         let lockers = format!(
             "SELECT name, CASE WHEN name <> ALL(ARRAY(\
              SELECT name FROM {table} WHERE name = ANY($1) FOR UPDATE SKIP LOCKED)) \
              THEN xmax::text END AS locker FROM {table} WHERE name = ANY($1)"
         );
+
         let list = format!(
             "SELECT clock, name, record, queue, position \
              FROM (SELECT coalesce($4, clock_timestamp()) AS clock) one LEFT JOIN LATERAL (\
@@ -106,6 +112,7 @@ impl Sql {
              OR {IS_FOREIGN} \
              ORDER BY name LIMIT $3) page ON true ORDER BY name"
         );
+
         let sweep = format!(
             "DELETE FROM {table} WHERE name = ANY(ARRAY(SELECT name FROM {table} \
              TABLESAMPLE SYSTEM (least(100, 100.0 * $1 * current_setting('block_size')::int \
@@ -113,6 +120,7 @@ impl Sql {
              WHERE delete_after < coalesce($2, now()) AND ({IS_FOREIGN}) IS NOT TRUE \
              FOR UPDATE SKIP LOCKED))"
         );
+
         Self {
             schema: schema.to_owned(),
             table,
