@@ -88,24 +88,30 @@ impl Listener {
                     None => std::future::pending().await,
                 }
             };
+
             rt::select! {
                 () = disconnected => self.connection = None,
                 // After a failover, a former primary that hangs can keep the connection open. Its
                 // subscribers would receive nothing, and the new primary would skip their waiters.
                 Ok(()) = workers_server.changed() => {
-                    self.connection.take_if(|(_, own)| workers_server.borrow().as_ref() != Some(own));
+                    if let Some((_, server)) = &self.connection
+                        && workers_server.borrow().as_ref() != Some(server)
+                    {
+                        self.connection = None;
+                    }
                 }
                 command = commands.recv() => match command {
                     Some(Command::Subscribe { done, .. }) if done.is_closed() => {}
                     Some(Command::Subscribe { listener, payloads, done }) => {
                         let result = self.subscribe(listener, payloads).await;
-                        let _ = done.send(result.map_err(|it| self.inbox.settings.error(it)));
+                        let _ = done.send(result.map_err(|why| self.inbox.settings.error(why)));
                     }
                     Some(Command::Unsubscribe(listener)) => self.unsubscribe(listener).await,
                     Some(Command::Close) | None => break,
                 },
             }
         }
+
         if let Some((connection, _)) = self.connection {
             connection.close().await;
         }
@@ -119,11 +125,16 @@ impl Listener {
         if self.own_address.is_none() {
             return self.subscribe_shared(listener, payloads).await;
         }
+
         let (connection, server) = match self.connection.take() {
             Some(open) => open,
-            None => unless_crowded(self.open_tested().await?).await?,
+            None => {
+                let tested = self.open_tested().await?;
+                unless_crowded(tested).await?
+            }
         };
-        bounded(async { Ok(notify::subscribe(&connection, listener, payloads).await?) }).await?;
+
+        bounded(notify::subscribe(&connection, listener, payloads)).await?;
         self.connection = Some((connection, server));
         Ok(())
     }
@@ -134,8 +145,10 @@ impl Listener {
         payloads: mpsc::UnboundedSender<String>,
     ) -> Result<(), Failure> {
         self.shared.insert(listener, payloads.downgrade());
+
         loop {
-            let (payloads, keeps_sessions) = (payloads.clone(), self.keeps_sessions);
+            let payloads = payloads.clone();
+            let keeps_sessions = self.keeps_sessions;
             let subscribe = job::query(move |session| {
                 let payloads = payloads.clone();
                 Box::pin(async move {
@@ -146,10 +159,13 @@ impl Listener {
                     Ok(Reply::new(is_own))
                 })
             });
-            if on_worker(&self.inbox, WORKER_TIMEOUT, subscribe).await? {
+            let is_subscribed = on_worker(&self.inbox, WORKER_TIMEOUT, subscribe).await?;
+            if is_subscribed {
                 return Ok(());
             }
-            self.open_tested().await?.0.close().await;
+
+            let (tested, _) = self.open_tested().await?;
+            tested.close().await;
             self.keeps_sessions = true;
         }
     }
@@ -157,17 +173,26 @@ impl Listener {
     async fn unsubscribe(&mut self, listener: ListenerId) {
         // A failure ends the connection, which has the same effect.
         if let Some((connection, _)) = &self.connection {
-            let ended =
-                bounded(async { Ok(notify::unsubscribe(connection, listener).await?) }).await;
-            self.connection.take_if(|_| ended.is_err());
-        } else if self.shared.remove(&listener).is_some_and(|it| it.strong_count() > 0) {
-            let unsubscribe = job::query(move |session| {
-                Box::pin(async move {
-                    Ok(Reply::new(notify::unsubscribe(&session.connection, listener).await?))
-                })
-            });
-            let _ = on_worker::<()>(&self.inbox, RETEST_AFTER, unsubscribe).await;
+            let ended = bounded(notify::unsubscribe(connection, listener)).await;
+            if ended.is_err() {
+                self.connection = None;
+            }
+            return;
         }
+
+        let is_active =
+            self.shared.remove(&listener).is_some_and(|payloads| payloads.strong_count() > 0);
+        if !is_active {
+            return;
+        }
+
+        let unsubscribe = job::query(move |session| {
+            Box::pin(async move {
+                notify::unsubscribe(&session.connection, listener).await?;
+                Ok(Reply::new(()))
+            })
+        });
+        let _ = on_worker::<()>(&self.inbox, RETEST_AFTER, unsubscribe).await;
     }
 
     /// Opens a connection that receives notifications from the request connection.
@@ -176,18 +201,20 @@ impl Listener {
             let connector = self.own_address.as_ref().unwrap_or(&self.inbox.settings.connector);
             let mut connection = connector.connect().await?;
             if bounded(receives_notifications(&self.inbox, &mut connection)).await? {
-                let boot = connection.client.query_typed_one(BOOT, &[]);
-                let server = bounded(async { session::incarnation(&boot.await?) }).await?;
+                let boot = bounded(connection.client.query_typed_one(BOOT, &[])).await?;
+                let server = session::incarnation(&boot)?;
                 return Ok((connection, server));
             }
+
             connection.close().await;
             self.failed_until = rt::monotonic_now().saturating_add(RETEST_AFTER);
         }
-        Err(StoreError::unsupported(match self.own_address {
+
+        let message = match self.own_address {
             Some(_) => "notify_host and notify_port do not lead directly to the same server",
             None => "notifications do not arrive through this connection pooler",
-        })
-        .into())
+        };
+        Err(StoreError::unsupported(message).into())
     }
 }
 
@@ -195,10 +222,12 @@ impl Listener {
 async fn unless_crowded(
     (connection, server): (Connection, Incarnation),
 ) -> Result<(Connection, Incarnation), Failure> {
-    let row = connection.client.query_typed_one(session::IS_AMONG_LAST, &[]);
-    if bounded(async { Ok(row.await?.try_get::<_, Option<bool>>(0)?) }).await? != Some(true) {
+    let row = bounded(connection.client.query_typed_one(session::IS_AMONG_LAST, &[])).await?;
+    let is_among_last: Option<bool> = row.try_get(0)?;
+    if is_among_last != Some(true) {
         return Ok((connection, server));
     }
+
     connection.close().await;
     Err(StoreError::unsupported("the server has no connection to spare for notifications").into())
 }
@@ -210,43 +239,62 @@ async fn receives_notifications(
     // Two clients that share a backend, or one client with two, prove transaction pooling without
     // leaving any state behind.
     let own = backend_pid(&connection.client).await?;
-    let other = job::query(|session| {
-        Box::pin(async { Ok(Reply::new(backend_pid(session.client()).await?)) })
+    let read_pid = job::query(|session| {
+        Box::pin(async { backend_pid(session.client()).await.map(Reply::new) })
     });
-    if own == on_worker::<i32>(inbox, WORKER_TIMEOUT, other).await?
-        || own != backend_pid(&connection.client).await?
-    {
+    let other: i32 = on_worker(inbox, WORKER_TIMEOUT, read_pid).await?;
+    if own == other || own != backend_pid(&connection.client).await? {
         return Ok(false);
     }
+
     // A pooler delivers a client's own notification, so it must come from the other connection.
     let channel = notify::channel(rt::fresh_listener());
     connection.client.batch_execute(&format!("LISTEN {channel}")).await?;
     let channels = [channel.clone()];
     let notify = job::query(move |session| {
-        let (channels, payloads) = (channels.clone(), [String::new()]);
-        Box::pin(async move { Ok(Reply::new(notify::send(session, &channels, &payloads).await?)) })
+        let channels = channels.clone();
+        Box::pin(async move {
+            let is_sent = notify::send(session, &channels, &[String::new()]).await?;
+            Ok(Reply::new(is_sent))
+        })
     });
-    if !on_worker::<bool>(inbox, WORKER_TIMEOUT, notify).await? {
+    let is_sent: bool = on_worker(inbox, WORKER_TIMEOUT, notify).await?;
+    if !is_sent {
         return Err(StoreError::unavailable("another transaction blocks notifications").into());
     }
+
     let first = rt::timeout(TEST_TIMEOUT, connection.messages.recv()).await.flatten();
     // A slow server sends the notification before it replies to the next statement.
     connection.client.batch_execute(&format!("UNLISTEN {channel}")).await?;
+
     let later = std::iter::from_fn(|| connection.messages.try_recv().ok());
-    let mut messages = first.into_iter().chain(later);
-    Ok(messages.any(|it| matches!(it, AsyncMessage::Notification(it) if it.channel() == channel)))
+    for message in first.into_iter().chain(later) {
+        if let AsyncMessage::Notification(notification) = message
+            && notification.channel() == channel
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn backend_pid(client: &Client) -> Result<i32, Failure> {
-    Ok(client.query_typed_one("SELECT pg_backend_pid()", &[]).await?.try_get(0)?)
+    let row = client.query_typed_one("SELECT pg_backend_pid()", &[]).await?;
+    Ok(row.try_get(0)?)
 }
 
 async fn on_worker<A: 'static>(inbox: &Inbox, limit: Duration, query: Work) -> Result<A, Failure> {
     let by = inbox.settings.clock.now().saturating_add(limit);
-    Ok(inbox.submit(Call::Read, by, query).await?.answer)
+    let reply = inbox.submit(Call::Read, by, query).await?;
+    Ok(reply.answer)
 }
 
-async fn bounded<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let timed_out = || StoreError::unavailable("subscribing to PostgreSQL notifications timed out");
-    rt::timeout(STATEMENT_TIMEOUT, work).await.ok_or_else(timed_out)?
+async fn bounded<T, E: Into<Failure>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, Failure> {
+    let Some(result) = rt::timeout(STATEMENT_TIMEOUT, work).await else {
+        let message = "subscribing to PostgreSQL notifications timed out";
+        return Err(StoreError::unavailable(message).into());
+    };
+    result.map_err(Into::into)
 }

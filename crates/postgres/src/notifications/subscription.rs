@@ -1,12 +1,12 @@
 //! Delivers one subscription's wakeups on the runtime that subscribed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fencelock_core::ListenerId;
 use fencelock_store::{
     StoreError, Subscription, WakeupSink,
     rt::{
-        self,
+        self, IgnorePoison,
         sync::{mpsc, oneshot},
     },
 };
@@ -18,18 +18,21 @@ pub(crate) async fn open(
     commands: &mpsc::UnboundedSender<Command>,
     sink: Arc<dyn WakeupSink>,
 ) -> Result<Subscription, StoreError> {
-    let (listener, (payloads, received)) = (rt::fresh_listener(), mpsc::unbounded_channel());
+    let listener = rt::fresh_listener();
+    let (payloads, received) = mpsc::unbounded_channel();
     let route = Arc::new(Route {
         listener,
         commands: commands.clone(),
         sink: Mutex::new(Some(sink)),
         process: rt::process_id(),
     });
+
     // Created first, so that a cancelled call also unsubscribes.
     let cancel = Cancel(Arc::clone(&route));
     let (done, result) = oneshot::channel();
     commands.send(Command::Subscribe { listener, payloads, done }).map_err(|_| inbox::closed())?;
     result.await.map_err(|_| inbox::closed())??;
+
     if !rt::try_spawn(Delivery(route).run(received)) {
         return Err(StoreError::unsupported("wakeups need a Tokio runtime"));
     }
@@ -51,7 +54,8 @@ impl Route {
         if self.process != rt::process_id() {
             return None;
         }
-        let sink = self.sink.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+
+        let sink = self.sink.lock().ignore_poison().take()?;
         let _ = self.commands.send(Command::Unsubscribe(self.listener));
         Some(sink)
     }
@@ -72,9 +76,11 @@ struct Delivery(Arc<Route>);
 impl Delivery {
     async fn run(self, mut payloads: mpsc::UnboundedReceiver<String>) {
         while let Some(payload) = payloads.recv().await {
-            let sink = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let sink = self.0.sink.lock().ignore_poison().clone();
             if let Some(sink) = sink {
-                notify::decode(&payload).for_each(|wakeup| sink.wake(wakeup));
+                for wakeup in notify::decode(&payload) {
+                    sink.wake(wakeup);
+                }
             }
         }
     }

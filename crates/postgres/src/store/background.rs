@@ -1,7 +1,7 @@
 //! Starts and stops the thread that runs a store's worker and listener.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -9,7 +9,7 @@ use fencelock_core::Moment;
 use fencelock_store::{
     Failovers, Outcome, StoreError, StoreErrorKind,
     rt::{
-        self,
+        self, IgnorePoison,
         sync::{mpsc, watch},
     },
 };
@@ -44,8 +44,12 @@ pub(crate) struct Thread {
 
 impl Background {
     pub(crate) fn new(settings: Settings) -> Self {
-        let (inbox, process) = (Arc::new(Inbox::new(settings)), rt::process_id());
-        Self { inbox, failovers: Arc::default(), thread: Mutex::default(), process }
+        Self {
+            inbox: Arc::new(Inbox::new(settings)),
+            failovers: Arc::default(),
+            thread: Mutex::default(),
+            process: rt::process_id(),
+        }
     }
 
     /// Checks that a request with the deadline `by` can be sent, and starts the thread if necessary.
@@ -54,23 +58,29 @@ impl Background {
             let message = "the PostgreSQL store belongs to the parent process; connect again";
             return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, message));
         }
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let mut thread = self.thread.lock().ignore_poison();
         if self.inbox.is_closed() {
             return Err(inbox::closed());
         }
         if self.inbox.settings.clock.now() >= by {
             return Err(self.inbox.timed_out(Outcome::NotDone));
         }
-        match &*thread {
-            Some(thread) => Ok(thread.clone()),
-            None => Ok(thread.insert(self.spawn()?).clone()),
+        if let Some(running) = &*thread {
+            return Ok(running.clone());
         }
+
+        let started = self.spawn()?;
+        *thread = Some(started.clone());
+        Ok(started)
     }
 
     fn spawn(&self) -> Result<Thread, StoreError> {
-        let (inbox, failovers) = (Arc::clone(&self.inbox), Arc::clone(&self.failovers));
-        let ((listener, commands), (alive, running)) =
-            (mpsc::unbounded_channel(), watch::channel(()));
+        let inbox = Arc::clone(&self.inbox);
+        let failovers = Arc::clone(&self.failovers);
+        let (listener, commands) = mpsc::unbounded_channel();
+        let (alive, running) = watch::channel(());
+
         let spawned = rt::spawn_thread("fencelock-postgres", move || {
             Box::pin(async move {
                 let worker = Worker::new(Arc::clone(&inbox), failovers).run();
@@ -78,6 +88,7 @@ impl Background {
                 drop(alive);
             })
         });
+
         match spawned {
             Ok(_detached) => Ok(Thread { listener, running }),
             Err(error) => {
@@ -102,9 +113,13 @@ impl Background {
         if self.is_forked() {
             return None;
         }
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let thread = self.thread.lock().ignore_poison();
         self.inbox.close();
-        thread.clone().inspect(|thread| _ = thread.listener.send(Command::Close))
+        if let Some(thread) = &*thread {
+            let _ = thread.listener.send(Command::Close);
+        }
+        thread.clone()
     }
 
     fn is_forked(&self) -> bool {

@@ -60,8 +60,9 @@ impl PostgresStore {
     /// another layout.
     pub async fn create_table(&self, by: Moment) -> Result<bool, StoreError> {
         let create =
-            job::query(|session| Box::pin(async { Ok(Reply::new(session.create_table().await?)) }));
+            job::query(|session| Box::pin(async { session.create_table().await.map(Reply::new) }));
         let is_new = self.submit(Call::Admin, by, create).await?.answer;
+
         if is_new {
             // The table becomes durable with its first row. A later sweep deletes this empty one.
             // Its name is random, or a subscriber's row would conflict with its publisher's.
@@ -93,12 +94,10 @@ impl PostgresStore {
     /// Runs the acquire of a waiter, unless it has to stay away from a crowded server.
     async fn poll(&self, token: Token, by: Moment, work: Work) -> StoreResult<Acquired> {
         self.0.start(by)?;
-        let (inbox, clock) = (&self.0.inbox, &self.settings().clock);
-        let replay = |busy| {
-            let mut reply = Reply::new(Acquired::Busy(busy));
-            reply.once = true;
-            Ok(reply)
-        };
+        let inbox = &self.0.inbox;
+        let clock = &self.settings().clock;
+        let replay = |busy| Ok(Reply::new(Acquired::Busy(busy)).once(true));
+
         let admission = inbox.backoff().admit(token, by.saturating_since(clock.now()));
         let last = match admission {
             Admission::Send => None,
@@ -109,19 +108,23 @@ impl PostgresStore {
                 return Err(error::crowded(self.settings().connector.config(), cause));
             }
         };
-        match (inbox.submit(Call::Acquire(token), by, work).await, last) {
-            (Ok(reply), _) => {
+
+        match inbox.submit(Call::Acquire(token), by, work).await {
+            Ok(reply) => {
                 if let Acquired::Busy(busy) = &reply.answer {
                     inbox.backoff().note_busy(token, busy);
                 }
                 Ok(reply)
             }
-            (Err(error), Some(busy))
-                if error.outcome() == Outcome::NotDone && clock.now() >= by =>
-            {
-                replay(busy)
+            Err(error) => {
+                if let Some(busy) = last
+                    && error.outcome() == Outcome::NotDone
+                    && clock.now() >= by
+                {
+                    return replay(busy);
+                }
+                Err(error)
             }
-            (Err(error), _) => Err(error),
         }
     }
 
@@ -170,15 +173,21 @@ impl Store for PostgresStore {
         request: &'a AcquireRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Acquired>> {
-        let (call, own) = (Call::Acquire(request.token), request.clone());
-        let (clock, submitted) = (self.clock(), self.clock().now());
-        let acquire =
-            move |rows: &mut Rows| rows.acquire(&own, clock.now().saturating_since(submitted));
+        let call = Call::Acquire(request.token);
+        let own = request.clone();
+        let clock = self.clock();
+        let submitted = clock.now();
+        let acquire = move |rows: &mut Rows| {
+            let waited = clock.now().saturating_since(submitted);
+            rows.acquire(&own, waited)
+        };
+
         let mut operation = Operation::new(request.names.as_slice(), acquire);
         operation.exact_from = request.deadline;
         // A barrier opens only if all of its parties are in the queue.
         operation.may_wait =
             request.place.is_some() && !matches!(request.mode, Mode::Meeting { .. });
+
         if operation.may_wait {
             return Box::pin(self.poll(request.token, by, Work::Operation(operation)));
         }
@@ -194,15 +203,22 @@ impl Store for PostgresStore {
             if batch.len() > RenewRequest::MAX_BATCH {
                 return Err(StoreError::unsupported("too many leases in one renewal batch"));
             }
+
             let call = Call::Renew(batch.iter().map(|request| request.token).collect());
-            let names: Vec<_> = batch.iter().flat_map(|it| it.names.iter().cloned()).collect();
+            let names: Vec<_> =
+                batch.iter().flat_map(|request| request.names.iter().cloned()).collect();
             let own = batch.to_vec();
-            let renew_all =
-                move |rows: &mut Rows| own.iter().flat_map(|it| renew(rows, it)).collect();
+            let renew_all = move |rows: &mut Rows| {
+                own.iter().flat_map(|request| renew(rows, request)).collect()
+            };
+
             let mut operation = Operation::new::<Vec<Renewed>>(&names, renew_all);
             operation.renews = batch.iter().map(|request| request.ttl.as_duration()).min();
             // No later renewal makes up for an early estimate, so a minimum hold would end too soon.
-            operation.exact_from = batch.iter().any(|it| it.unattended).then(StoreTime::default);
+            if batch.iter().any(|request| request.unattended) {
+                operation.exact_from = Some(StoreTime::default());
+            }
+
             self.submit(call, by, Work::Operation(operation)).await
         })
     }
@@ -212,7 +228,8 @@ impl Store for PostgresStore {
         request: &'a ShortenRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Shortened>> {
-        let (call, own) = (Call::Update(request.token), request.clone());
+        let call = Call::Update(request.token);
+        let own = request.clone();
         self.operate(call, request.names.as_slice(), by, move |rows| {
             let answer = rows.table.shorten(&own, rows.now);
             rows.confirm_if(matches!(answer, Shortened::Shortened { .. }), own.names.as_slice());
@@ -225,7 +242,8 @@ impl Store for PostgresStore {
         request: &'a ReleaseRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Released>> {
-        let (call, own) = (Call::Release(request.token), request.clone());
+        let call = Call::Release(request.token);
+        let own = request.clone();
         self.operate(call, request.names.as_slice(), by, move |rows| rows.release(&own))
     }
 
@@ -234,7 +252,8 @@ impl Store for PostgresStore {
         request: &'a ExchangeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Exchanged>> {
-        let (call, own) = (Call::Exchange([request.from, request.to]), request.clone());
+        let call = Call::Exchange([request.from, request.to]);
+        let own = request.clone();
         self.operate(call, request.names.as_slice(), by, move |rows| {
             let answer = rows.table.exchange_token(&own, rows.now);
             rows.confirm_if(matches!(answer, Exchanged::Granted(_)), own.names.as_slice());
@@ -247,7 +266,8 @@ impl Store for PostgresStore {
         request: &'a DowngradeRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Downgraded>> {
-        let (call, own) = (Call::Update(request.token), request.clone());
+        let call = Call::Update(request.token);
+        let own = request.clone();
         self.operate(call, from_ref(&request.name), by, move |rows| {
             let answer = rows.table.downgrade(&own, rows.now);
             let is_held = matches!(answer, Downgraded::Shared { .. });
@@ -274,7 +294,8 @@ impl Store for PostgresStore {
         request: &'a RaiseFenceRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Raised>> {
-        let (call, own) = (Call::Update(request.token), request.clone());
+        let call = Call::Update(request.token);
+        let own = request.clone();
         self.operate(call, request.names.as_slice(), by, move |rows| {
             let answer = rows.table.raise_fence(&own, rows.now);
             rows.confirm_if(answer == Raised::Raised, own.names.as_slice());
@@ -287,7 +308,8 @@ impl Store for PostgresStore {
         request: &'a HealRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Healed>> {
-        let (call, own) = (Call::Update(request.token), request.clone());
+        let call = Call::Update(request.token);
+        let own = request.clone();
         self.operate(call, request.names.as_slice(), by, move |rows| {
             let answer = rows.table.heal(&own, rows.now);
             rows.confirm_if(answer == Healed::Healed, own.names.as_slice());
@@ -300,7 +322,8 @@ impl Store for PostgresStore {
         request: &'a InspectRequest,
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Inspection>> {
-        let (call, own) = (if request.confirm { Call::Admin } else { Call::Read }, request.clone());
+        let call = if request.confirm { Call::Admin } else { Call::Read };
+        let own = request.clone();
         self.operate(call, from_ref(&request.name), by, move |rows| {
             let answer = rows.table.inspect(&own, rows.now);
             let is_held = matches!(answer, Inspection::Held(_));
@@ -315,7 +338,8 @@ impl Store for PostgresStore {
         by: Moment,
     ) -> BoxFuture<'a, StoreResult<Page>> {
         let own = request.clone();
-        self.submit(Call::Read, by, job::query(move |it| Box::pin(list::page(it, own.clone()))))
+        let page = job::query(move |session| Box::pin(list::page(session, own.clone())));
+        self.submit(Call::Read, by, page)
     }
 
     fn force_release<'a>(
@@ -380,6 +404,7 @@ impl Store for PostgresStore {
                 Ok(reply) => reply.answer,
                 Err(error) => return doctor::failed(&error),
             };
+
             let subscribed = self.listen(Arc::new(Discard), by).await;
             diagnosis.checks.push(doctor::notifications(subscribed.map(drop)));
             diagnosis
@@ -393,9 +418,11 @@ impl Store for PostgresStore {
     ) -> BoxFuture<'_, Result<Subscription, StoreError>> {
         Box::pin(async move {
             let thread = self.0.start(by)?;
-            let opened =
-                self.settings().clock.timeout_at(by, subscription::open(&thread.listener, sink));
-            opened.await.unwrap_or_else(|| Err(self.0.inbox.timed_out(Outcome::NotDone)))
+            let open = subscription::open(&thread.listener, sink);
+            match self.settings().clock.timeout_at(by, open).await {
+                Some(result) => result,
+                None => Err(self.0.inbox.timed_out(Outcome::NotDone)),
+            }
         })
     }
 
@@ -409,6 +436,7 @@ fn renew(rows: &mut Rows, request: &RenewRequest) -> Vec<Renewed> {
     if !request.names.iter().all(|name| rows.locked.contains(name)) {
         return vec![Renewed::Unknown];
     }
+
     let answers = rows.table.renew(from_ref(request), rows.now);
     rows.confirm_if(matches!(answers[..], [Renewed::Extended { .. }]), request.names.as_slice());
     answers
