@@ -5,12 +5,15 @@
 //! Even then only a few run at once, or their backlog would make the node time out again.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::{Clock, rt};
+use fencelock_store::{
+    Clock,
+    rt::{self, IgnorePoison},
+};
 
 /// The retry state of one node.
 #[derive(Debug)]
@@ -51,11 +54,16 @@ impl Backoff {
         if self.state().is_none() {
             return Some((slot, None));
         }
+
         let turn = clock.timeout_at(until, self.turns.lock()).await?;
         // An earlier retry may have succeeded.
         let Some(Failing { again_at, .. }) = *self.state() else { return Some((slot, None)) };
+
         clock.sleep_until(again_at.min(until)).await;
-        (clock.now() < until).then_some((slot, Some(turn)))
+        if clock.now() >= until {
+            return None;
+        }
+        Some((slot, Some(turn)))
     }
 
     /// Resets the pause after a reply.
@@ -66,16 +74,19 @@ impl Backoff {
     /// Lengthens the pause after a failure.
     pub(crate) fn failed(&self, now: Moment) {
         let mut state = self.state();
-        let longer = |failing: Failing| failing.pause.saturating_mul(2).min(Self::LONGEST_PAUSE);
-        let pause = state.map_or(Self::FIRST_PAUSE, longer);
-        let chance = f64::from(rt::chance()) / f64::from(u32::MAX);
-        let again_at = now.saturating_add(pause - pause.mul_f64(chance / 4.0));
+        let pause = match *state {
+            Some(failing) => failing.pause.saturating_mul(2).min(Self::LONGEST_PAUSE),
+            None => Self::FIRST_PAUSE,
+        };
+
+        let jitter = rt::jitter(pause / 4);
+        let again_at = now.saturating_add(pause - jitter);
         *state = Some(Failing { pause, again_at });
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can panic partway through an update.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 }
 

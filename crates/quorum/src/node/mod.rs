@@ -5,12 +5,14 @@ pub(crate) mod timeout;
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fencelock_core::{Incarnation, Moment, StoreOffset, StoreTime};
-use fencelock_store::{Clock, Reply, RestartState, Store, StoreError, StoreResult};
+use fencelock_store::{
+    Clock, Reply, RestartState, Store, StoreError, StoreResult, rt::IgnorePoison,
+};
 
 use crate::node::backoff::Backoff;
 
@@ -42,7 +44,8 @@ struct Known {
 
 impl Node {
     pub(crate) fn new(store: Arc<dyn Store>, quarantine: Duration) -> Self {
-        let (at, clock) = (store.to_string(), store.clock());
+        let at = store.to_string();
+        let clock = store.clock();
         Self { store, at, clock, quarantine, known: Mutex::default(), backoff: Backoff::default() }
     }
 
@@ -64,27 +67,37 @@ impl Node {
         let now = self.clock.now();
         let mut known = self.known();
         known.is_failing = false;
+
         if let Some(at) = reply.at
             && let Some(step) = known.offset.handle_reply(at, sent, now)
         {
             tracing::warn!(node = %self.at, ?step, "the clock of a node stepped");
         }
+
         let Some(incarnation) = &reply.incarnation else { return };
         let previous_reply = std::mem::replace(&mut known.last_reply, now);
         if known.incarnation.as_ref() == Some(incarnation) {
             return;
         }
+
         // The first incarnation seen is no evidence of a restart.
-        if known.incarnation.replace(incarnation.clone()).is_some() && !self.quarantine.is_zero() {
-            // A server that was already running while its predecessor replied may have taken over
-            // the address just now, so its uptime proves nothing.
-            let started = reply.started.filter(|started| *started > previous_reply);
-            let since =
-                started.map_or(now, |at| at.saturating_add(Duration::from_secs(1)).min(now));
-            known.restarted = Some(since);
-            let out_for = self.quarantine.saturating_sub(now.saturating_since(since));
-            tracing::warn!(node = %self.at, ?out_for, "a node was restarted");
+        let previous = known.incarnation.replace(incarnation.clone());
+        if previous.is_none() || self.quarantine.is_zero() {
+            return;
         }
+
+        // A server that was already running while its predecessor replied may have taken over
+        // the address just now, so its uptime proves nothing.
+        let since = match reply.started {
+            Some(started) if started > previous_reply => {
+                started.saturating_add(Duration::from_secs(1)).min(now)
+            }
+            _ => now,
+        };
+        known.restarted = Some(since);
+
+        let out_for = self.quarantine.saturating_sub(now.saturating_since(since));
+        tracing::warn!(node = %self.at, ?out_for, "a node was restarted");
     }
 
     /// Reads the restart guard's state, unless a recent one of this incarnation is cached.
@@ -92,19 +105,28 @@ impl Node {
         if !self.needs_restart_state() {
             return Ok(());
         }
+
         let reply = self.store.restart_state(by).await?;
         self.known().restart_state = Some((reply, self.clock.now()));
         Ok(())
     }
 
     fn needs_restart_state(&self) -> bool {
+        if self.quarantine.is_zero() {
+            return false;
+        }
+
         let known = self.known();
+        let Some((reply, read)) = &known.restart_state else { return true };
+        if reply.answer.is_none() {
+            return false;
+        }
+        if reply.incarnation != known.incarnation {
+            return true;
+        }
+
         // A raised maximum must be seen before the client's own quarantine could end.
-        let is_old = |read| self.clock.now().saturating_since(read) > self.quarantine / 2;
-        !self.quarantine.is_zero()
-            && known.restart_state.as_ref().is_none_or(|(reply, read)| {
-                reply.answer.is_some() && (reply.incarnation != known.incarnation || is_old(*read))
-            })
+        self.clock.now().saturating_since(*read) > self.quarantine / 2
     }
 
     /// Returns the cached state of the restart guard, with the uptime as of now.
@@ -112,7 +134,9 @@ impl Node {
         let known = self.known();
         let (reply, read) = known.restart_state.as_ref()?;
         let mut state = reply.answer?;
-        state.uptime = state.uptime.saturating_add(self.clock.now().saturating_since(*read));
+
+        let age = self.clock.now().saturating_since(*read);
+        state.uptime = state.uptime.saturating_add(age);
         Some(state)
     }
 
@@ -139,13 +163,16 @@ impl Node {
     /// Returns an error if the node may have lost live leases, and so must not grant new ones.
     pub(crate) fn quarantined(&self, now: Moment) -> Option<StoreError> {
         let since = now.saturating_since(self.known().restarted?);
-        let left = self.quarantine.checked_sub(since).filter(|left| !left.is_zero())?;
+        let left = self.quarantine.saturating_sub(since);
+        if left.is_zero() {
+            return None;
+        }
         Some(StoreError::unavailable(restarted(since, left)).partial())
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
         // No critical section can panic partway through an update.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().ignore_poison()
     }
 }
 

@@ -10,12 +10,13 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use fencelock_core::Token;
+use fencelock_store::rt::IgnorePoison;
 
 /// The in-flight requests, by token.
 #[derive(Debug, Default)]
@@ -62,17 +63,22 @@ impl ReleaseState {
             nodes.insert(node, AtNode::Freed);
             return false;
         }
-        match nodes.get(&node) {
-            Some(AtNode::Freed) => false,
-            _ => nodes.remove(&node) == Some(AtNode::Granted),
+        if nodes.get(&node) == Some(&AtNode::Freed) {
+            return false;
         }
+
+        let previous = nodes.remove(&node);
+        previous == Some(AtNode::Granted)
     }
 
     /// Records a grant for a request that was sent once, and returns whether to release it.
     fn granted(&self, node: usize) -> bool {
         let mut nodes = self.nodes();
+        if self.is_shared.load(Ordering::SeqCst) {
+            return true;
+        }
+
         match nodes.get_mut(&node) {
-            _ if self.is_shared.load(Ordering::SeqCst) => true,
             None => true,
             Some(AtNode::Freed) => false,
             Some(stage) => {
@@ -84,7 +90,7 @@ impl ReleaseState {
 
     fn nodes(&self) -> MutexGuard<'_, HashMap<usize, AtNode>> {
         // No critical section can panic partway through an update.
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock().ignore_poison()
     }
 }
 
@@ -98,6 +104,7 @@ impl InFlightRequests {
         if entry.count > 1 {
             entry.back.is_shared.store(true, Ordering::SeqCst);
         }
+
         InFlight { in_flight: Arc::clone(self), token, back: Arc::clone(&entry.back) }
     }
 
@@ -111,7 +118,7 @@ impl InFlightRequests {
 
     fn entries(&self) -> MutexGuard<'_, HashMap<Token, Entry>> {
         // No critical section can panic partway through an update.
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().ignore_poison()
     }
 
     #[cfg(test)]

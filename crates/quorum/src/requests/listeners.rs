@@ -2,10 +2,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use fencelock_core::ListenerId;
+use fencelock_store::rt::IgnorePoison;
 
 /// Maps the listener of each subscription to its listener on each node.
 #[derive(Debug, Default)]
@@ -16,7 +17,10 @@ pub(crate) struct Listeners {
 impl Listeners {
     /// Returns the listener on `node`, or `None` if that node is not subscribed.
     pub(crate) fn at(&self, listener: Option<ListenerId>, node: usize) -> Option<ListenerId> {
-        self.at_nodes().get(&listener?)?.get(node).copied().flatten()
+        let listener = listener?;
+        let at_nodes = self.at_nodes();
+        let by_node = at_nodes.get(&listener)?;
+        by_node.get(node).copied().flatten()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -25,6 +29,6 @@ impl Listeners {
 
     pub(crate) fn at_nodes(&self) -> MutexGuard<'_, HashMap<ListenerId, Vec<Option<ListenerId>>>> {
         // No critical section can panic partway through an update.
-        self.at_nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.at_nodes.lock().ignore_poison()
     }
 }

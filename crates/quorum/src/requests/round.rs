@@ -79,6 +79,7 @@ impl<A: Send + 'static> Round<A> {
                     *call = None;
                 }
             }
+
             if enough(&self.results) || self.calls.iter().all(Option::is_none) {
                 return Poll::Ready(());
             }
@@ -95,7 +96,9 @@ impl<A: Send + 'static> Round<A> {
         &'a mut self,
         start: impl FnOnce(&'a [Option<NodeResult<A>>]) -> F,
     ) -> F::Output {
-        let (calls, mut requests) = (&mut self.calls, pin!(start(&self.results)));
+        let calls = &mut self.calls;
+        let mut requests = pin!(start(&self.results));
+
         poll_fn(|context| {
             let output = requests.as_mut().poll(context);
             if output.is_pending() {
@@ -119,8 +122,13 @@ impl<A: Send + 'static> Round<A> {
 
 impl<A: Send + 'static> Drop for Round<A> {
     fn drop(&mut self) {
-        let calls = std::mem::take(&mut self.calls).into_iter().enumerate();
-        let calls: Vec<_> = calls.filter_map(|(node, call)| Some((node, call?))).collect();
+        let mut calls = Vec::new();
+        for (node, call) in self.calls.drain(..).enumerate() {
+            if let Some(call) = call {
+                calls.push((node, call));
+            }
+        }
+
         if !calls.is_empty() {
             let detached = Detached { calls, late: Arc::clone(&self.late) };
             // Outside a runtime the remaining calls are dropped, which notifies `late`.

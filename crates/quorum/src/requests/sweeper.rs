@@ -8,11 +8,14 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use fencelock_core::{Moment, ReleaseRequest, Released, StoreTime, Token};
-use fencelock_store::{Clock, Reply, StoreErrorKind, rt};
+use fencelock_store::{
+    Clock, Reply, StoreErrorKind,
+    rt::{self, IgnorePoison},
+};
 
 use crate::node::{Node, backoff::Backoff, timeout::NodeTimeout};
 
@@ -33,15 +36,12 @@ impl Sweep {
     }
 
     /// Queues this release behind the running one. One follow-up covers all earlier pushes.
-    fn follow(self, place: &mut Option<Self>) {
-        *place = Some(match place.take() {
-            Some(other) => Self {
-                after: self.after.and(other.after),
-                give_up: self.give_up.max(other.give_up),
-                ..self
-            },
-            None => self,
-        });
+    fn follow(mut self, place: &mut Option<Self>) {
+        if let Some(earlier) = place.take() {
+            self.after = self.after.and(earlier.after);
+            self.give_up = self.give_up.max(earlier.give_up);
+        }
+        *place = Some(self);
     }
 }
 
@@ -60,9 +60,8 @@ impl After {
     fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Anything, other) | (other, Self::Anything) => other,
-            (Self::Stray(one), Self::Stray(other)) => {
-                Self::Stray(one.zip(other).map(|(one, other)| one.max(other)))
-            }
+            (Self::Stray(Some(one)), Self::Stray(Some(other))) => Self::Stray(Some(one.max(other))),
+            (Self::Stray(_), Self::Stray(_)) => Self::Stray(None),
         }
     }
 
@@ -111,11 +110,17 @@ impl Sweeper {
             let mut waiting = self.state.waiting();
             let is_full = waiting.len() >= Self::MOST;
             match waiting.entry(key) {
-                Entry::Occupied(mut running) => return sweep.follow(running.get_mut()),
+                Entry::Occupied(mut running) => {
+                    sweep.follow(running.get_mut());
+                    return;
+                }
                 Entry::Vacant(_) if is_full => return,
-                Entry::Vacant(place) => drop(place.insert(None)),
+                Entry::Vacant(place) => {
+                    place.insert(None);
+                }
             }
         }
+
         if self.send(sweep).is_none() {
             self.state.end(key);
             tracing::warn!(
@@ -126,18 +131,23 @@ impl Sweeper {
     }
 
     fn send(&self, sweep: Sweep) -> Option<()> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock().ignore_poison();
         if queue.is_none() {
             let (sender, receiver) = rt::sync::mpsc::unbounded_channel();
-            let (state, limit) = (Arc::clone(&self.state), Arc::clone(&self.node_timeout));
+            let state = Arc::clone(&self.state);
+            let limit = Arc::clone(&self.node_timeout);
             let work = work(receiver, state, limit);
+
             match sweep.node.store.clock() {
                 // A paused runtime would outrun a thread.
                 Clock::Tokio(clock) if clock.is_paused() => clock.spawn(work),
-                _ => drop(rt::spawn_thread("fencelock-quorum", move || Box::pin(work)).ok()?),
+                _ => {
+                    rt::spawn_thread("fencelock-quorum", move || Box::pin(work)).ok()?;
+                }
             }
             *queue = Some(sender);
         }
+
         queue.as_ref()?.send(sweep).ok()
     }
 
@@ -155,7 +165,7 @@ impl Sweeper {
 impl State {
     fn waiting(&self) -> MutexGuard<'_, HashMap<Key, Option<Sweep>>> {
         // No critical section can panic partway through an update.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().ignore_poison()
     }
 
     /// Waits until no release is pending.
@@ -174,6 +184,7 @@ impl State {
     fn next(&self, key: Key) -> Option<Sweep> {
         let mut waiting = self.waiting();
         let next = waiting.get_mut(&key).and_then(Option::take);
+
         if next.is_none() {
             waiting.remove(&key);
             drop(waiting);
@@ -195,7 +206,8 @@ async fn work(
     limit: Arc<NodeTimeout>,
 ) {
     while let Some(sweep) = queue.recv().await {
-        let (state, limit) = (Arc::clone(&state), Arc::clone(&limit));
+        let state = Arc::clone(&state);
+        let limit = Arc::clone(&limit);
         rt::try_spawn(async move {
             let mut running = Running { state: Some(state), key: sweep.key() };
             let mut next = Some(sweep);
@@ -205,6 +217,7 @@ async fn work(
             }
         });
     }
+
     state.emptied().await;
 }
 
@@ -237,6 +250,7 @@ async fn release(sweep: Sweep, limit: &NodeTimeout) {
     let Sweep { node, request, after, give_up, .. } = sweep;
     let clock = node.store.clock();
     let mut pause = Backoff::FIRST_PAUSE;
+
     loop {
         let Some(turn) = node.backoff.turn(&clock, give_up).await else { return };
         let by = clock.now().saturating_add(limit.current());
@@ -257,13 +271,16 @@ async fn release(sweep: Sweep, limit: &NodeTimeout) {
             }
         }
         drop(turn);
+
         // Only this release waits for the delayed request.
         let now = clock.now();
         if now >= give_up {
             return;
         }
-        let jitter = pause.mul_f64(f64::from(rt::chance()) / f64::from(u32::MAX) / 4.0);
-        clock.sleep_until(now.saturating_add(pause - jitter).min(give_up)).await;
+        let jitter = rt::jitter(pause / 4);
+        let again_at = now.saturating_add(pause - jitter);
+        clock.sleep_until(again_at.min(give_up)).await;
+
         // The node has confirmed the release, and a delayed request is rare.
         pause = pause.saturating_mul(4);
     }
