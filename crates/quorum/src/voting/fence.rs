@@ -18,7 +18,7 @@ use crate::{
     node::Node,
     quorum::Quorum,
     requests::round::{Ignored, NodeResult},
-    voting::tally::{answers, count, grants, most_common, no_quorum},
+    voting::tally::{answers, count, grants, is_granted, most_common, no_quorum},
 };
 
 /// The fencing token that a ballot proposes.
@@ -51,15 +51,18 @@ pub(crate) fn propose(quorum: &Quorum, request: &AcquireRequest, now: Moment) ->
     if request.proposed.is_some() {
         return Some(Proposal { token: request.proposed, is_guess: false });
     }
-    let time = time_of_nodes(quorum, now, Node::latest_at);
+
+    let known_time = time_of_nodes(quorum, now, Node::latest_at);
     // Nodes refuse a token that is ahead of their clocks, and this machine's clock may be. If their
     // replies will carry their time, propose the smallest token and raise it afterwards.
-    let guess = || match nodes_report_time(quorum) {
-        true => PLACEHOLDER,
-        false => rt::wall_now(),
+    let time = match known_time {
+        Some(time) => time,
+        None if nodes_report_time(quorum) => PLACEHOLDER,
+        None => rt::wall_now(),
     };
-    let token = FencingToken::mint(None, request.floor, time.unwrap_or_else(guess))?;
-    Some(Proposal { token: Some(token), is_guess: time.is_none() })
+
+    let token = FencingToken::mint(None, request.floor, time)?;
+    Some(Proposal { token: Some(token), is_guess: known_time.is_none() })
 }
 
 fn nodes_report_time(quorum: &Quorum) -> bool {
@@ -86,8 +89,12 @@ fn time_of_nodes(
         _ => {
             let mut known: Vec<_> =
                 quorum.nodes.iter().filter_map(|node| bound(node, now)).collect();
+            if known.len() < quorum.needed {
+                return None;
+            }
+
             known.sort_unstable();
-            (known.len() >= quorum.needed).then(|| known[known.len() / 2])
+            Some(known[known.len() / 2])
         }
     }
 }
@@ -103,6 +110,7 @@ pub(crate) async fn agree(
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
+
     let fences = grants(results).map(|grant| grant.fence);
     let highest = fences.clone().filter_map(number).max();
     let agreed = agreed(quorum, fences);
@@ -114,35 +122,39 @@ pub(crate) async fn agree(
             (None, None) => Fence::None,
         });
     }
-    // While the request was in flight, the nodes may have granted a higher token and forgotten it,
-    // unless their records outlast that delay.
-    let is_outdated = |time: &StoreTime| {
-        let proposed = proposal.token.map_or(0, FencingToken::as_u64);
-        proposal.is_guess
-            || time.saturating_since(StoreTime::from_micros(proposed))
-                > request.retain.as_duration()
+
+    let least = least_time(quorum, request, proposal);
+    if let Some(agreed) = agreed
+        && least.is_none_or(|time| agreed.as_u64() >= time.as_micros())
+    {
+        return Ok(Fence::Token(agreed));
+    }
+
+    let is_excluded = |node: usize| match &results[node] {
+        Some(Ok(reply)) if !is_granted(&reply.answer) => true,
+        Some(Err(_)) => true,
+        _ => quorum.nodes[node].quarantined(quorum.clock.now()).is_some(),
     };
+
+    // Raise it to at least the nodes' time: they may have forgotten a higher token.
+    let time = least.unwrap_or(StoreTime::from_micros(1));
+    let raised =
+        raise(quorum, &request.names, request.token, highest, time, by, is_excluded).await?;
+    Ok(Fence::Token(raised))
+}
+
+/// Returns the nodes' time if the token must reach it, because the proposal may be too low.
+fn least_time(quorum: &Quorum, request: &AcquireRequest, proposal: &Proposal) -> Option<StoreTime> {
     // The lower bound is at least the time of the grant. After a slow connection, the upper one
     // would put the token ahead of the nodes' clocks.
-    let time = time_of_nodes(quorum, quorum.clock.now(), Node::earliest_at).filter(is_outdated);
-    let too_low =
-        |agreed: FencingToken| time.is_some_and(|time| agreed.as_u64() < time.as_micros());
-    match agreed {
-        Some(agreed) if !too_low(agreed) => Ok(Fence::Token(agreed)),
-        // Raise it to at least the nodes' time: they may have forgotten a higher token.
-        _ => {
-            let out = |node: usize| {
-                let no = results[node].as_ref().is_some_and(|result| {
-                    !matches!(result, Ok(reply) if matches!(reply.answer, fencelock_core::Acquired::Granted(_)))
-                });
-                no || quorum.nodes[node].quarantined(quorum.clock.now()).is_some()
-            };
-            let time = time.unwrap_or(StoreTime::from_micros(1));
-            raise(quorum, &request.names, request.token, highest, time, by, out)
-                .await
-                .map(Fence::Token)
-        }
-    }
+    let time = time_of_nodes(quorum, quorum.clock.now(), Node::earliest_at)?;
+
+    // While the request was in flight, the nodes may have granted a higher token and forgotten it,
+    // unless their records outlast that delay.
+    let proposed = proposal.token.map_or(0, FencingToken::as_u64);
+    let delay = time.saturating_since(StoreTime::from_micros(proposed));
+    let is_outdated = proposal.is_guess || delay > request.retain.as_duration();
+    if is_outdated { Some(time) } else { None }
 }
 
 /// Returns the fencing token that a majority accepted, if any.
@@ -152,7 +164,8 @@ pub(crate) fn agreed(
 ) -> Option<FencingToken> {
     let tokens = fences.filter_map(Fence::token);
     let common = most_common(tokens.clone())?;
-    (tokens.filter(|token| *token == common).count() >= quorum.needed).then_some(common)
+    let votes = tokens.filter(|token| *token == common).count();
+    if votes >= quorum.needed { Some(common) } else { None }
 }
 
 /// Returns the fencing token in a reply, whether or not the proposal was accepted.
@@ -180,36 +193,40 @@ pub(crate) async fn raise(
     mut highest: Option<FencingToken>,
     time: StoreTime,
     by: Moment,
-    out: impl Fn(usize) -> bool,
+    is_excluded: impl Fn(usize) -> bool,
 ) -> Result<FencingToken, Disagreement> {
     let mut tries = 0;
     loop {
         tries += 1;
         quorum.begin(by).map_err(Disagreement::Failed)?;
-        let ahead = Disagreement::Refused(Refusal::FenceAhead);
-        let number = FencingToken::mint(highest, None, time).ok_or(ahead)?;
+        let Some(number) = FencingToken::mint(highest, None, time) else {
+            return Err(Disagreement::Refused(Refusal::FenceAhead));
+        };
+
         let request = Arc::new(RaiseFenceRequest::new(names.clone(), token, number));
         let mut round = quorum.ask_some(
             &request,
             by,
             Arc::new(Ignored),
             |store, request, by| store.raise_fence(request, by),
-            |node| !out(node),
+            |node| !is_excluded(node),
         );
         let raised = |results: &[_]| count(results, |answer| *answer == Raised::Raised);
         round.until(|results| raised(results) >= quorum.needed).await;
+
         let results = round.results();
         if raised(results) >= quorum.needed {
             return Ok(number);
         }
+        if count(results, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {
+            return Err(Disagreement::Refused(Refusal::FenceAhead));
+        }
+
         let behind = answers(results).filter_map(|(_, answer)| match answer {
             Raised::Behind(highest) => Some(*highest),
             _ => None,
         });
         let seen = behind.max();
-        if count(results, |answer| *answer == Raised::Refused(Refusal::FenceAhead)) > 0 {
-            return Err(Disagreement::Refused(Refusal::FenceAhead));
-        }
         if seen.is_none() || tries == RAISES_MAX {
             let error = no_quorum(quorum, results, Outcome::NotDone, describe);
             return Err(Disagreement::Failed(error));

@@ -29,23 +29,24 @@ pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError
     if !quorum.policy.unverified.load(Ordering::Relaxed) {
         return Ok(());
     }
+
     let own = quorum.max_ttl.as_duration();
-    let highest = |replies: &[Option<NodeResult<Option<RestartState>>>]| {
-        answers(replies).filter_map(|(_, state)| state.as_ref()?.max_ttl).max()
-    };
     let mut round = quorum.ask((), by, Arc::new(Ignored), |store, (), by| store.restart_state(by));
-    round
-        .until(|replies| answered(replies) >= quorum.needed && highest(replies) == Some(own))
-        .await;
+    let is_confirmed =
+        |replies: &[_]| answered(replies) >= quorum.needed && highest(replies) == Some(own);
+    round.until(is_confirmed).await;
+
     let replies = round.results();
     if answered(replies) < quorum.needed {
         return Err(no_quorum(quorum, replies, Outcome::NotDone, |_| "reached"));
     }
+
     let has_guard = answers(replies).any(|(_, state)| state.is_some());
     if !has_guard || highest(replies).unwrap_or(DEFAULT) == own {
         quorum.policy.unverified.store(false, Ordering::Relaxed);
         return Ok(());
     }
+
     let (recorded, advice) = match highest(replies) {
         Some(recorded) if recorded > own => (format!("{recorded:?}"), "use the recorded value"),
         Some(recorded) => (format!("{recorded:?}"), "raise it with `fencelock init --max-ttl`"),
@@ -57,6 +58,11 @@ pub(crate) async fn verify(quorum: &Quorum, by: Moment) -> Result<(), StoreError
     Err(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message))
 }
 
+/// Returns the highest maximum ttl that any node has recorded.
+fn highest(replies: &[Option<NodeResult<Option<RestartState>>>]) -> Option<Duration> {
+    answers(replies).filter_map(|(_, state)| state.as_ref()?.max_ttl).max()
+}
+
 /// Sends an acquire to one node. After a grant, the node's restart state is up to date.
 pub(crate) async fn acquire(
     node: &Node,
@@ -66,6 +72,7 @@ pub(crate) async fn acquire(
     let acquire = node.ask(node.store.acquire(request, by));
     // Both requests share a round trip. The acquire is polled first to keep its place in the order.
     let reply = alongside(acquire, node.refresh_restart_state(by)).await?;
+
     // The reply may have revealed a restart, which outdates the state.
     if is_granted(&reply.answer)
         && let Err(error) = node.refresh_restart_state(by).await
@@ -77,14 +84,20 @@ pub(crate) async fn acquire(
 
 /// Polls `main` and then `side` until both are done, and returns the output of `main`.
 async fn alongside<T>(main: impl Future<Output = T>, side: impl Future) -> T {
-    let (mut main, mut side, mut is_done) = (pin!(main), pin!(side), false);
+    let mut main = pin!(main);
+    let mut side = pin!(side);
+    let mut is_side_done = false;
+
     let output = poll_fn(|context| {
         let poll = main.as_mut().poll(context);
-        is_done = is_done || side.as_mut().poll(context).is_ready();
+        if !is_side_done {
+            is_side_done = side.as_mut().poll(context).is_ready();
+        }
         poll
     })
     .await;
-    if !is_done {
+
+    if !is_side_done {
         side.await;
     }
     output
@@ -95,19 +108,31 @@ async fn alongside<T>(main: impl Future<Output = T>, side: impl Future) -> T {
 pub(crate) fn discard_early_votes(quorum: &Quorum, round: &mut Round<Acquired>) -> bool {
     let own = quorum.max_ttl.as_duration();
     let recorded = quorum.nodes.iter().filter_map(|node| node.restart_state()?.max_ttl).max();
-    let Some(recorded) = recorded.filter(|recorded| *recorded != own) else { return false };
+    let Some(recorded) = recorded else { return false };
+    if recorded == own {
+        return false;
+    }
+
     notice::max_ttl_differs(quorum, own, recorded);
     if recorded < own {
         return false;
     }
+
     // The uptime may be a second too high.
     let quarantine = quorum.policy.drift.longest(recorded.saturating_add(Duration::from_secs(1)));
-    let early: Vec<_> = answers(round.results())
-        .filter(|(_, vote)| is_granted(vote))
-        .filter_map(|(node, _)| Some((node, quorum.nodes[node].restart_state()?)))
-        .filter(|(_, state)| !(state.is_current && state.max_ttl == Some(recorded)))
-        .filter(|(_, state)| state.uptime < quarantine)
-        .collect();
+    let mut early = Vec::new();
+    for (node, vote) in answers(round.results()) {
+        if !is_granted(vote) {
+            continue;
+        }
+
+        let Some(state) = quorum.nodes[node].restart_state() else { continue };
+        let has_current_record = state.is_current && state.max_ttl == Some(recorded);
+        if !has_current_record && state.uptime < quarantine {
+            early.push((node, state));
+        }
+    }
+
     for (node, state) in &early {
         let message = node::restarted(state.uptime, quarantine - state.uptime);
         // With an unknown outcome, a lost ballot releases the grant.

@@ -27,9 +27,14 @@ type Views = [Option<NodeResult<Inspection>>];
 pub(crate) fn is_decided(quorum: &Quorum, views: &Views) -> bool {
     let leading = leading(views);
     let state = |holder: &Holder| (holds(holder), token(quorum, holder), holder.fence_inherited);
-    let agreeing = |one: &Holder| leading.iter().filter(|it| state(it) == state(one)).count();
-    leading.iter().any(|holder| agreeing(holder) >= quorum.needed)
-        || free(quorum, views) >= quorum.needed
+    for holder in &leading {
+        let agreeing = leading.iter().filter(|other| state(other) == state(holder)).count();
+        if agreeing >= quorum.needed {
+            return true;
+        }
+    }
+
+    free(quorum, views) >= quorum.needed
         || foreign(views).count() > quorum.spare()
         || failed(views) > quorum.spare()
 }
@@ -43,15 +48,19 @@ pub(crate) fn merge(quorum: &Quorum, views: &Views) -> Inspection {
         {
             return Inspection::Foreign(kind.clone());
         }
-        let silent = quorum.nodes.len() - answered(views);
-        match leading.len() {
-            0 => {}
-            votes if votes + silent >= quorum.needed => {
-                return Inspection::Held(identified(quorum, leading));
-            }
-            _ => return Inspection::Held(unidentified(quorum, views)),
+
+        if !leading.is_empty() {
+            let silent = quorum.nodes.len() - answered(views);
+            let may_have_majority = leading.len() + silent >= quorum.needed;
+            let holder = if may_have_majority {
+                identified(quorum, leading)
+            } else {
+                unidentified(quorum, views)
+            };
+            return Inspection::Held(holder);
         }
     }
+
     let fences = answers(views).filter_map(|(_, view)| match view {
         Inspection::Free { fencing_token } => *fencing_token,
         Inspection::Held(holder) => holder.last_fence.max(holder.fencing_token),
@@ -98,7 +107,10 @@ fn foreign(views: &Views) -> impl Iterator<Item = &ForeignKind> {
 /// which may differ between nodes, so the owner is used instead.
 fn identity(holder: &Holder) -> (Option<&Owner>, Option<&Proof>) {
     let owner = holder.sharing.as_ref().and_then(|sharing| sharing.owner.as_ref());
-    (owner, holder.proof.as_ref().filter(|_| owner.is_none()))
+    match owner {
+        Some(owner) => (Some(owner), None),
+        None => (None, holder.proof.as_ref()),
+    }
 }
 
 fn holds(holder: &Holder) -> u32 {
@@ -107,13 +119,16 @@ fn holds(holder: &Holder) -> u32 {
 
 /// Returns an exclusive holder's fencing token on one node, unless it is a placeholder.
 fn token(quorum: &Quorum, holder: &Holder) -> Option<FencingToken> {
-    let is_exclusive = holder.sharing.is_none();
-    holder.fencing_token.filter(|&token| is_exclusive && !fence::is_placeholder(quorum, token))
+    if holder.sharing.is_some() {
+        return None;
+    }
+    holder.fencing_token.filter(|&token| !fence::is_placeholder(quorum, token))
 }
 
 /// Returns the fencing token that a majority of the nodes show.
 fn majority_token(quorum: &Quorum, views: &[&Holder]) -> Option<FencingToken> {
-    fence::agreed(quorum, views.iter().filter_map(|view| token(quorum, view)).map(Fence::Token))
+    let tokens = views.iter().filter_map(|view| token(quorum, view));
+    fence::agreed(quorum, tokens.map(Fence::Token))
 }
 
 /// Returns every view of the holder that has the most nodes.
@@ -127,8 +142,10 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
     let last_needed = quorum.needed.min(views.len()) - 1;
     views.sort_by_key(|view| Reverse(holds(view)));
     let mut holder = views[last_needed].clone();
+
     views.sort_by_key(|view| Reverse(view.remaining.unwrap_or(Duration::MAX)));
     holder.remaining = views[last_needed].remaining;
+
     if holder.sharing.is_none() && quorum.can.fencing {
         let accepted: Vec<_> = views.iter().copied().filter(|view| !view.fence_inherited).collect();
         holder.fencing_token = majority_token(quorum, &views);
@@ -138,9 +155,11 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
         views.sort_by_key(|view| Reverse(view.fencing_token));
         holder.fencing_token = most_common(views.iter().map(|view| view.fencing_token)).flatten();
     }
+
     // A healed node must get the highest token that any node has.
     holder.last_fence =
         views.iter().filter_map(|view| view.last_fence.max(view.fencing_token)).max();
+
     // A node that has yet to accept the holder's fencing token cannot tell it from a waiter.
     holder.reserved = false;
     holder.waiting = 0;
@@ -153,6 +172,8 @@ fn identified(quorum: &Quorum, mut views: Vec<&Holder>) -> Holder {
 fn unidentified(quorum: &Quorum, views: &Views) -> Holder {
     let mut ends: Vec<_> = holders(views).map(|holder| holder.remaining).collect();
     ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
+
     let last_needed = quorum.needed.saturating_sub(free(quorum, views) + 1);
-    Holder::new(ends.get(last_needed).or(ends.last()).copied().flatten())
+    let remaining = ends.get(last_needed).or(ends.last()).copied().flatten();
+    Holder::new(remaining)
 }

@@ -37,14 +37,17 @@ pub(crate) async fn agree(
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
+
     let agreed = |votes: &Votes| fence::agreed(quorum, grants(votes).map(|grant| grant.fence));
     // An outstanding reply may carry the owner's token. Wait for it, unless that node is known to
     // be down, but keep most of the call's time and of the lease.
     let is_complete = |votes: &Votes| {
         quorum.nodes.iter().zip(votes).all(|(node, vote)| vote.is_some() || node.is_failing())
     };
+
     let now = quorum.clock.now();
-    let limit = now.saturating_add(by.saturating_since(now).min(request.ttl.into()) / 4);
+    let available = by.saturating_since(now).min(request.ttl.into());
+    let limit = now.saturating_add(available / 4);
     let remaining = round.until(|votes| agreed(votes).is_some() || is_complete(votes));
     quorum.clock.timeout_at(limit, remaining).await;
 
@@ -52,8 +55,10 @@ pub(crate) async fn agree(
     if let Some(token) = agreed(votes) {
         return Ok(Fence::Token(token));
     }
+
     let mut tokens: Vec<_> = grants(votes).filter_map(|grant| grant.fence.token()).collect();
     tokens.sort_unstable();
+
     // The other nodes refuse a token from a node whose clock is far ahead. Fall back to the next
     // one, as long as that is still the highest of a majority.
     for &token in tokens.iter().skip(quorum.needed - 1).rev() {
@@ -75,6 +80,7 @@ async fn write(
 ) -> Result<FencingToken, Disagreement> {
     let granted = |node: usize| matches!(&votes[node], Some(Ok(vote)) if is_granted(&vote.answer));
     let mut tries = 0;
+
     loop {
         tries += 1;
         let raise = Arc::new(RaiseFenceRequest::new(request.names.clone(), request.token, fence));
@@ -85,9 +91,11 @@ async fn write(
             |store, raise, by| store.raise_fence(raise, by),
             granted,
         );
+
         // `Behind` with the same token means that another hold of this owner wrote it first.
         let has_it = |reply: &Raised| [Raised::Raised, Raised::Behind(fence)].contains(reply);
         round.until(|replies| count(replies, has_it) >= quorum.needed).await;
+
         let replies = round.results();
         if count(replies, has_it) >= quorum.needed {
             return Ok(fence);
@@ -95,14 +103,17 @@ async fn write(
         if count(replies, |reply| *reply == Raised::Refused(Refusal::FenceAhead)) > 0 {
             return Err(Disagreement::Refused(Refusal::FenceAhead));
         }
+
         let larger = answers(replies).filter_map(|(_, reply)| match reply {
             Raised::Behind(current) if *current > fence => Some(*current),
             _ => None,
         });
-        let Some(larger) = larger.max().filter(|_| tries < RAISES_MAX) else {
-            let error = no_quorum(quorum, replies, Outcome::NotDone, fence::describe);
-            return Err(Disagreement::Failed(error));
-        };
-        fence = larger;
+        match larger.max() {
+            Some(larger) if tries < RAISES_MAX => fence = larger,
+            _ => {
+                let error = no_quorum(quorum, replies, Outcome::NotDone, fence::describe);
+                return Err(Disagreement::Failed(error));
+            }
+        }
     }
 }

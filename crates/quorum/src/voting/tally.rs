@@ -11,8 +11,15 @@ use crate::{quorum::Quorum, requests::round::NodeResult};
 pub(crate) fn answers<A>(
     results: &[Option<NodeResult<A>>],
 ) -> impl Iterator<Item = (usize, &A)> + Clone {
-    let each = results.iter().enumerate();
-    each.filter_map(|(node, result)| Some((node, &result.as_ref()?.as_ref().ok()?.answer)))
+    results.iter().enumerate().filter_map(|(node, result)| match result {
+        Some(Ok(reply)) => Some((node, &reply.answer)),
+        _ => None,
+    })
+}
+
+/// Returns the errors of the nodes whose request failed.
+fn errors<A>(results: &[Option<NodeResult<A>>]) -> impl Iterator<Item = &StoreError> + Clone {
+    results.iter().flatten().filter_map(|result| result.as_ref().err())
 }
 
 /// Counts the replies that match `kind`.
@@ -27,7 +34,7 @@ pub(crate) fn answered<A>(results: &[Option<NodeResult<A>>]) -> usize {
 
 /// Counts the nodes whose request failed.
 pub(crate) fn failed<A>(results: &[Option<NodeResult<A>>]) -> usize {
-    results.iter().flatten().filter(|result| result.is_err()).count()
+    errors(results).count()
 }
 
 /// Returns whether a node voted to grant the lock.
@@ -48,7 +55,8 @@ pub(crate) fn grants(
 /// Returns how long at least `needed` of the leases last.
 pub(crate) fn majority(mut durations: Vec<Duration>, needed: usize) -> Duration {
     durations.sort_unstable_by(|a, b| b.cmp(a));
-    durations.get(needed.saturating_sub(1)).or(durations.last()).copied().unwrap_or_default()
+    let last_needed = durations.get(needed.saturating_sub(1));
+    last_needed.or(durations.last()).copied().unwrap_or_default()
 }
 
 /// Returns the most common value, or the first of them in a tie.
@@ -61,6 +69,7 @@ pub(crate) fn most_common<T: PartialEq>(values: impl Iterator<Item = T>) -> Opti
             None => counts.push((1, value)),
         }
     }
+
     let most = counts.iter().map(|(count, _)| *count).max()?;
     counts.into_iter().find(|(count, _)| *count == most).map(|(_, value)| value)
 }
@@ -74,7 +83,7 @@ pub(crate) fn no_quorum<A>(
 ) -> StoreError {
     let mut details = Vec::with_capacity(results.len());
     for (node, result) in quorum.nodes.iter().zip(results) {
-        details.push(match result {
+        let detail = match result {
             // The other replies decided the round.
             None => format!("{}: not waited for", node.at),
             Some(Ok(reply)) => format!("{}: {}", node.at, describe(&reply.answer)),
@@ -84,48 +93,47 @@ pub(crate) fn no_quorum<A>(
                 let address = node.at.split(' ').next().unwrap_or_default();
                 if text.contains(address) { text } else { format!("{}: {text}", node.at) }
             }
-        });
+        };
+        details.push(detail);
     }
-    let is_silent = |result: &&NodeResult<A>| {
-        result.as_ref().is_err_and(|error| {
-            let has_cause = error.is_reachable() || error.is_partial() || error.source().is_some();
-            error.kind() == StoreErrorKind::Unavailable && !has_cause
-        })
-    };
-    if results.iter().flatten().filter(is_silent).count() > quorum.spare() {
+
+    let silent = errors(results).filter(|error| {
+        let has_cause = error.is_reachable() || error.is_partial() || error.source().is_some();
+        error.kind() == StoreErrorKind::Unavailable && !has_cause
+    });
+    if silent.count() > quorum.spare() {
         let limit = quorum.node_timeout.least;
         details
             .push(format!("if the servers need over {limit:?}, set request_timeout in their URLs"));
     }
-    let (count, needed) = (quorum.nodes.len(), quorum.needed);
+
+    let count = quorum.nodes.len();
+    let needed = quorum.needed;
     let answered = answered(results);
     // A node that was not waited for may be healthy.
-    let answered = match results.iter().filter(|result| result.is_none()).count() {
+    let available = match results.iter().filter(|result| result.is_none()).count() {
         0 => answered.to_string(),
         pending => format!("at most {}", answered + pending),
     };
     let message = format!(
-        "no quorum: {answered} of {count} servers are available ({needed} needed): {}",
+        "no quorum: {available} of {count} servers are available ({needed} needed): {}",
         details.join("; ")
     );
+
     let mut error = StoreError::new(kind(quorum, results), outcome, message);
-    let mut errors = results.iter().flatten().filter_map(|result| result.as_ref().err());
-    if errors.clone().any(StoreError::is_pending) {
+    if errors(results).any(StoreError::is_pending) {
         error = error.pending();
     }
-    if errors.clone().filter(|error| error.is_login_rejected()).count() > quorum.spare() {
+    if errors(results).filter(|error| error.is_login_rejected()).count() > quorum.spare() {
         error = error.login_rejected();
     }
-    if let Some(advice) = errors.find_map(StoreError::init_advice) {
+    if let Some(advice) = errors(results).find_map(StoreError::init_advice) {
         error = error.with_init_advice(advice);
     }
-    if results
-        .iter()
-        .flatten()
-        .any(|result| result.as_ref().err().is_none_or(StoreError::is_reachable))
-    {
+    if answered > 0 || errors(results).any(StoreError::is_reachable) {
         error = error.reachable();
     }
+
     // A majority is reachable, so the addresses are correct.
     if reached(results) >= needed { error.partial() } else { error }
 }
@@ -141,8 +149,7 @@ fn reached<A>(results: &[Option<NodeResult<A>>]) -> usize {
 
 /// Returns the error kind that alone prevents a majority, or else `NoQuorum`.
 fn kind<A>(quorum: &Quorum, results: &[Option<NodeResult<A>>]) -> StoreErrorKind {
-    let kinds =
-        results.iter().flatten().filter_map(|result| result.as_ref().err()).map(|e| e.kind());
+    let kinds = errors(results).map(StoreError::kind);
     let common = most_common(kinds.clone());
     match common {
         None | Some(StoreErrorKind::Unavailable) => StoreErrorKind::NoQuorum,
@@ -153,10 +160,9 @@ fn kind<A>(quorum: &Quorum, results: &[Option<NodeResult<A>>]) -> StoreErrorKind
 
 /// Returns whether any node may have executed a request that got too few replies.
 pub(crate) fn outcome<A>(results: &[Option<NodeResult<A>>]) -> Outcome {
-    let untouched = |result: &Option<NodeResult<A>>| {
-        result.as_ref().is_some_and(|result| {
-            result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone)
-        })
+    let untouched = |result: &Option<NodeResult<A>>| match result {
+        Some(Err(error)) => error.outcome() == Outcome::NotDone,
+        _ => false,
     };
     if results.iter().all(untouched) { Outcome::NotDone } else { Outcome::Unknown }
 }
