@@ -53,6 +53,7 @@ pub(crate) async fn acquire(
     let Some(proposal) = fence::propose(quorum, request, now) else {
         return Ok(Reply::new(Acquired::Refused(Refusal::FenceAhead)));
     };
+
     // A reply that arrives after the lease has expired is useless.
     let node_by = quorum.ballot_by(now, by).min(now.saturating_add(request.ttl.into()));
     let mut asked = request.clone();
@@ -60,19 +61,25 @@ pub(crate) async fn acquire(
     asked.binding = Binding::Unbound;
     asked.reserve = 0;
     // A fair queue entry would be handed the lock on individual nodes.
-    asked.place = request.place.filter(|_| request.barging);
+    if !request.barging {
+        asked.place = None;
+    }
+
     let ballot = Arc::new(Ballot::new(quorum, &asked, node_by));
     let mut round = ballot.ask(&asked, now, node_by);
 
     // Measure before the last votes, because a split vote waits for a silent minority.
     round.until(|results| ballot.is_explained(results) || ballot.is_lost(results)).await;
     quorum.measure_ballot(round.results(), now);
+
     loop {
         round.until(|results| ballot.is_won(results) || ballot.is_lost(results)).await;
-        if !max_ttl::discard_early_votes(quorum, &mut round) {
+        let discarded_any = max_ttl::discard_early_votes(quorum, &mut round);
+        if !discarded_any {
             break;
         }
     }
+
     if !ballot.is_won(round.results()) {
         return ballot.lose(round).await.map(Reply::new);
     }
@@ -80,8 +87,12 @@ pub(crate) async fn acquire(
         ballot.roll_back(&mut round, QueueEntries::Removed).await;
         return Err(error);
     }
+
     match choose_fence(quorum, request, &proposal, &mut round, by).await {
-        Ok(fence) => Ok(Reply::new(Acquired::Granted(ballot.grant(fence, round.results())))),
+        Ok(fence) => {
+            let grant = ballot.grant(fence, round.results());
+            Ok(Reply::new(Acquired::Granted(grant)))
+        }
         Err(why) => {
             ballot.roll_back(&mut round, QueueEntries::Removed).await;
             match why {
@@ -103,6 +114,7 @@ async fn choose_fence(
     if !request.mode.is_exclusive() {
         return reentrant::agree(quorum, request, round, by).await;
     }
+
     match round.follow_up(|votes| fence::agree(quorum, request, proposal, votes, by)).await {
         // One of the first nodes to reply may have a clock that is far ahead. The rest outvote it.
         Err(Disagreement::Refused(Refusal::FenceAhead))
@@ -158,13 +170,14 @@ impl Ballot {
         // The offset may be wrong by up to the threshold for a clock step.
         let latest = node_by.saturating_add(StoreOffset::STEP);
         let deadlines = quorum.nodes.iter().map(|node| {
-            let known = node.store.capabilities().store_time;
-            node.latest_at(latest).filter(|_| known)
+            if node.store.capabilities().store_time { node.latest_at(latest) } else { None }
         });
+
         let mut release = ReleaseRequest::new(asked.names.clone(), asked.token);
         release.retain = asked.retain;
         let give_up = node_by.saturating_add(asked.ttl.into());
         let after = vec![After::Anything; quorum.nodes.len()];
+
         Self {
             quorum: Arc::clone(quorum),
             open: quorum.in_flight.begin(asked.token),
@@ -177,26 +190,36 @@ impl Ballot {
     }
 
     fn ask(self: &Arc<Self>, asked: &AcquireRequest, now: Moment, by: Moment) -> Round<Acquired> {
-        let nodes = self.quorum.nodes.iter();
-        let out: Vec<_> = nodes.clone().map(|node| node.quarantined(now)).collect();
-        let calls = nodes.enumerate().map(|(index, node)| {
-            let mut asked = asked.clone();
-            asked.deadline = self.deadlines[index];
-            asked.listener = self.quorum.listeners.at(asked.listener, index);
-            // An entry without a listener would block those that have one.
-            asked.place = asked.place.filter(|_| asked.listener.is_some());
-            let call = ask_one(Arc::clone(node), asked, by);
-            out[index]
-                .is_none()
-                .then_some(Box::pin(call) as BoxFuture<'static, NodeResult<Acquired>>)
+        let nodes = &self.quorum.nodes;
+        let quarantines: Vec<_> = nodes.iter().map(|node| node.quarantined(now)).collect();
+        let calls = nodes.iter().enumerate().map(|(index, node)| {
+            if quarantines[index].is_some() {
+                return None;
+            }
+            let call = ask_one(Arc::clone(node), self.request_for(index, asked), by);
+            Some(Box::pin(call) as BoxFuture<'static, NodeResult<Acquired>>)
         });
+
         let mut round = Round::new(calls, Arc::clone(self) as Arc<dyn Late<Acquired>>);
-        for (index, why) in out.into_iter().enumerate() {
+        for (index, why) in quarantines.into_iter().enumerate() {
             if let Some(why) = why {
                 round.note(index, why);
             }
         }
         round
+    }
+
+    /// Returns the request with the deadline and the listener of one node.
+    fn request_for(&self, index: usize, asked: &AcquireRequest) -> AcquireRequest {
+        let mut asked = asked.clone();
+        asked.deadline = self.deadlines[index];
+        asked.listener = self.quorum.listeners.at(asked.listener, index);
+
+        // An entry without a listener would block those that have one.
+        if asked.listener.is_none() {
+            asked.place = None;
+        }
+        asked
     }
 
     fn is_won(&self, results: &[Option<NodeResult<Acquired>>]) -> bool {
@@ -216,6 +239,7 @@ impl Ballot {
     async fn lose(&self, mut round: Round<Acquired>) -> Result<Acquired, StoreError> {
         let entries = if self.waits { QueueEntries::Kept } else { QueueEntries::Removed };
         self.roll_back(&mut round, entries).await;
+
         round.until(|results| self.is_explained(results)).await;
         let explained = self.explain(round.results());
         let is_queued = matches!(explained, Ok(Acquired::Queued(_)));
@@ -231,22 +255,25 @@ impl Ballot {
             // No grant will be counted, and any that exist are being released.
             return Err(no_quorum(quorum, results, Outcome::NotDone, describe));
         }
+
         let foreign = answers(results).find_map(|(_, answer)| match answer {
             Acquired::Foreign(foreign) => Some(Acquired::Foreign(foreign.clone())),
             _ => None,
         });
         let blocking = count(results, |answer| matches!(answer, Acquired::Foreign(_)));
-        if let Some(foreign) = foreign.clone().filter(|_| blocking > quorum.spare()) {
+        if blocking > quorum.spare()
+            && let Some(foreign) = foreign
+        {
             return Ok(foreign);
         }
+
         if let Some(busy) = self.busy(results) {
             return Ok(match best_position(results) {
                 Some(position) => Acquired::Queued(Queued::new(busy, position)),
                 None => Acquired::Busy(busy),
             });
         }
-        let refused =
-            |kind: Refusal| answers(results).any(|(_, answer)| *answer == Acquired::Refused(kind));
+
         let refusals = [
             Refusal::TokenRetired,
             Refusal::FenceAhead,
@@ -254,9 +281,12 @@ impl Ballot {
             Refusal::QueueFull,
             Refusal::CrowdFull,
         ];
-        if let Some(why) = refusals.into_iter().find(|why| refused(*why)) {
-            return Ok(Acquired::Refused(why));
+        for why in refusals {
+            if answers(results).any(|(_, answer)| *answer == Acquired::Refused(why)) {
+                return Ok(Acquired::Refused(why));
+            }
         }
+
         foreign.ok_or_else(|| no_quorum(quorum, results, Outcome::NotDone, describe))
     }
 
@@ -267,20 +297,25 @@ impl Ballot {
             Acquired::Queued(queued) => Some(&queued.busy),
             _ => None,
         });
-        let same = |busy: &&Busy| (busy.name.clone(), busy.holder.fencing_token);
-        let common = most_common(busy.clone().map(|busy| same(&busy)))?;
-        let mut shown = busy.clone().find(|busy| same(busy) == common)?.clone();
-        let is_shown =
-            |busy: &&Busy| same(busy) == common && busy.holder.metadata == shown.holder.metadata;
+
+        let identity = |busy: &Busy| (busy.name.clone(), busy.holder.fencing_token);
+        let common = most_common(busy.clone().map(identity))?;
+        let with_common = busy.clone().filter(|busy| identity(busy) == common);
+        let mut shown = with_common.clone().next()?.clone();
+
+        let agreeing =
+            with_common.filter(|busy| busy.holder.metadata == shown.holder.metadata).count();
         // A failed node may have that holder too.
-        shown.is_split =
-            busy.clone().filter(is_shown).count() + failed(results) < self.quorum.needed;
+        shown.is_split = agreeing + failed(results) < self.quorum.needed;
+
         let mut ends: Vec<_> = busy.map(|busy| busy.holder.remaining).collect();
         // Sort leases that never expire last.
         ends.sort_by_key(|end| end.unwrap_or(Duration::MAX));
         let missing = self.quorum.needed.saturating_sub(count(results, is_granted)).max(1);
         shown.holder.remaining = ends.get(missing - 1).or(ends.last()).copied().flatten();
-        (shown.holder.waiting, shown.holder.reserved) = (0, false);
+
+        shown.holder.waiting = 0;
+        shown.holder.reserved = false;
         Some(shown)
     }
 
@@ -305,6 +340,7 @@ impl Ballot {
     async fn roll_back(&self, round: &mut Round<Acquired>, entries: QueueEntries) {
         let quorum = &self.quorum;
         let back = quorum.in_flight.begin_release(self.sweeping.request().token);
+
         // If no node granted it, the pending ones probably will not. Keep their queue entries, and
         // sweep any late grant.
         let leaves_pending =
@@ -312,11 +348,15 @@ impl Ballot {
         let suspects: Vec<_> = round
             .results()
             .iter()
-            .map(|result| suspicion(result, entries))
-            .map(|found| found.filter(|it| !(leaves_pending && *it == Suspicion::Pending)))
+            .map(|result| match suspicion(result, entries) {
+                Some(Suspicion::Pending) if leaves_pending => None,
+                found => found,
+            })
             .collect();
+
         // Pending replies go to `ended`.
         round.forward_results();
+
         let after = suspects.iter().enumerate().map(|(node, suspicion)| match suspicion {
             Some(Suspicion::Unknown) => After::Stray(self.deadlines[node]),
             _ => After::Anything,
@@ -324,11 +364,13 @@ impl Ballot {
         let give_up = self.node_by.saturating_add(self.ttl);
         let request = self.sweeping.request().clone();
         let sweeping = Sweeping::new(quorum, request.clone(), after.collect(), give_up);
+
         let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
         let request = Arc::new(request);
         let asked = |node: usize| suspects[node].is_some();
         let nodes = (0..suspects.len()).filter(|node| asked(*node));
         let late = Arc::new(Releasing::new(quorum, sweeping, back, nodes));
+
         quorum
             .ask_some(&request, by, late, |store, request, by| store.release(request, by), asked)
             .send_off()
@@ -341,19 +383,19 @@ impl Late<Acquired> for Ballot {
         if !self.open.is_releasing() {
             return;
         }
+
         // The release may have overtaken this acquire.
-        let again = match result {
-            Ok(reply) => {
-                let granted = is_granted(&reply.answer);
-                (granted && self.open.was_granted(node, reply.once)).then_some(After::Anything)
+        match result {
+            Ok(reply) if is_granted(&reply.answer) => {
+                let must_release = self.open.was_granted(node, reply.once);
+                if must_release {
+                    self.sweeping.sweep(node, After::Anything);
+                }
             }
             Err(error) if error.outcome() == Outcome::Unknown => {
-                Some(After::Stray(self.deadlines[node]))
+                self.sweeping.sweep(node, After::Stray(self.deadlines[node]));
             }
-            Err(_) => None,
-        };
-        if let Some(after) = again {
-            self.sweeping.sweep(node, after);
+            _ => {}
         }
     }
 }
@@ -361,6 +403,7 @@ impl Late<Acquired> for Ballot {
 async fn ask_one(node: Arc<Node>, asked: AcquireRequest, by: Moment) -> NodeResult<Acquired> {
     let result = max_ttl::acquire(&node, &asked, by).await;
     let granted = result.as_ref().is_ok_and(|reply| is_granted(&reply.answer));
+
     match node.quarantined(node.store.clock().now()) {
         // This reply revealed a restart, so its grant does not count.
         Some(why) if granted => {
@@ -388,10 +431,11 @@ fn suspicion(result: &Option<NodeResult<Acquired>>, entries: QueueEntries) -> Op
         None => Some(Suspicion::Pending),
         Some(Ok(reply)) => match &reply.answer {
             Acquired::Granted(_) => Some(Suspicion::Granted),
-            Acquired::Queued(_) => (entries == QueueEntries::Removed).then_some(Suspicion::Queued),
+            Acquired::Queued(_) if entries == QueueEntries::Removed => Some(Suspicion::Queued),
             _ => None,
         },
-        Some(Err(error)) => (error.outcome() == Outcome::Unknown).then_some(Suspicion::Unknown),
+        Some(Err(error)) if error.outcome() == Outcome::Unknown => Some(Suspicion::Unknown),
+        Some(Err(_)) => None,
     }
 }
 

@@ -20,10 +20,12 @@ pub(crate) async fn if_held(
     if !quorum.can.conditional {
         return Err(StoreError::unsupported("some nodes do not support conditional actions"));
     }
+
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.if_held(request, by));
     round.until(|replies| failed(replies) > quorum.spare()).await;
+
     let replies = round.results();
     let nodes_with = |result| count(replies, |reply| *reply == result);
     let applied = nodes_with(Conditional::Applied);
@@ -31,11 +33,13 @@ pub(crate) async fn if_held(
         let outcome = if applied > 0 { Outcome::Unknown } else { outcome(replies) };
         return Err(no_quorum(quorum, replies, outcome, |_| "replied"));
     }
-    Ok(Reply::new(if nodes_with(Conditional::HolderChanged) > quorum.spare() {
+
+    let answer = if nodes_with(Conditional::HolderChanged) > quorum.spare() {
         Conditional::HolderChanged
     } else if nodes_with(Conditional::Unattended) > applied {
         Conditional::Unattended
     } else {
         Conditional::Applied
-    }))
+    };
+    Ok(Reply::new(answer))
 }

@@ -13,19 +13,23 @@ use crate::{node::Node, quorum::Quorum};
 pub(crate) async fn diagnose(quorum: &Quorum, request: &DiagnoseRequest, by: Moment) -> Diagnosis {
     let mut request = request.clone();
     request.in_quorum = true;
-    let nodes = || quorum.nodes.iter();
-    let votes = join_all(nodes().map(|node| vote(quorum, node, &request, by))).await;
-    let mut checks: Vec<_> = join_all(nodes().map(|node| node.store.diagnose(&request, by)))
-        .await
-        .into_iter()
-        .zip(&votes)
-        .flat_map(|(diagnosis, vote)| {
-            diagnosis.checks.into_iter().map(|it| weigh(it, vote.is_ok()))
-        })
-        .collect();
-    let is_durable = checks.iter().all(|it| it.name != "persistence" || it.status == Status::Ok);
+
+    let nodes = &quorum.nodes;
+    let votes = join_all(nodes.iter().map(|node| vote(quorum, node, &request, by))).await;
+    let diagnoses = join_all(nodes.iter().map(|node| node.store.diagnose(&request, by))).await;
+
+    let mut checks = Vec::new();
+    for (diagnosis, vote) in diagnoses.into_iter().zip(&votes) {
+        for check in diagnosis.checks {
+            checks.push(weigh(check, vote.is_ok()));
+        }
+    }
+
+    let is_durable =
+        checks.iter().all(|check| check.name != "persistence" || check.status == Status::Ok);
     checks.extend([distinct(quorum), majority(quorum, &votes)]);
     checks.extend(max_ttl(quorum));
+
     let condition = format!(
         "and available while {} of {} nodes are up, unless a node {}is flushed or its clock jumps",
         quorum.needed,
@@ -54,16 +58,20 @@ async fn vote(
     by: Moment,
 ) -> Result<(), StoreError> {
     let by = || quorum.node_by(quorum.clock.now(), by);
+
     // This reveals the server's identity even if it refuses to vote.
     let _ = node.ask(node.store.connect(by())).await?;
     node.refresh_restart_state(by()).await?;
     if let Some(error) = node.quarantined(quorum.clock.now()) {
         return Err(error);
     }
+
     let token = rt::fresh_token();
     let mut acquire = AcquireRequest::new(request.scratch.clone(), token, quorum.max_ttl);
+    acquire.retain = Retain::NOTHING;
     let mut release = ReleaseRequest::new(request.scratch.clone(), token);
-    (acquire.retain, release.retain) = (Retain::NOTHING, Retain::NOTHING);
+    release.retain = Retain::NOTHING;
+
     let acquired = node.ask(node.store.acquire(&acquire, by())).await;
     let released = node.ask(node.store.release(&release, by())).await;
     match acquired?.answer {
@@ -75,6 +83,7 @@ async fn vote(
 fn distinct(quorum: &Quorum) -> Check {
     const NAME: &str = "quorum-nodes";
     let count = quorum.nodes.len();
+
     if let Some(error) = quorum.duplicate_server() {
         Check::fail(NAME, error.to_string(), "replace one of them with a separate server")
     } else if quorum.spare() == 0 {
@@ -95,15 +104,19 @@ fn majority(quorum: &Quorum, votes: &[Result<(), StoreError>]) -> Check {
     if voters == votes.len() {
         return Check::ok(NAME, detail);
     }
+
     let mut fix = "repair these nodes, or wait if they have just restarted".to_owned();
     for (node, vote) in quorum.nodes.iter().zip(votes) {
         let Err(error) = vote else { continue };
         detail.push_str(&format!("; {}: {}", node.at, error.message()));
         // Beside a node that votes, a new-looking node may have lost locks.
-        if let (0, Some(advice)) = (voters, error.init_advice()) {
+        if voters == 0
+            && let Some(advice) = error.init_advice()
+        {
             fix = format!("wait, or {advice}");
         }
     }
+
     let check = Check::fail(NAME, detail, fix);
     if voters >= quorum.needed { check.tolerated() } else { check }
 }
@@ -112,8 +125,10 @@ fn max_ttl(quorum: &Quorum) -> Option<Check> {
     let own = quorum.max_ttl.as_duration();
     let recorded = quorum.nodes.iter().filter_map(|node| node.restart_state()?.max_ttl).max()?;
     let detail = format!("this client's maximum TTL is {own:?}; the nodes have {recorded:?}");
-    Some(match own == recorded {
-        true => Check::ok("max-ttl", detail),
-        false => Check::warn("max-ttl", detail, format!("use --max-ttl {recorded:?} everywhere")),
-    })
+
+    if own == recorded {
+        Some(Check::ok("max-ttl", detail))
+    } else {
+        Some(Check::warn("max-ttl", detail, format!("use --max-ttl {recorded:?} everywhere")))
+    }
 }

@@ -15,7 +15,7 @@ use crate::{
     quorum::Quorum,
     requests::{
         in_flight::InFlight,
-        round::{Late, NodeResult},
+        round::{Late, NodeResult, Round},
         sweeper::After,
     },
     voting::{
@@ -40,33 +40,26 @@ pub(crate) async fn exchange_token(
     if request.floor.is_some() && !quorum.can.fencing {
         return Err(StoreError::unsupported("not all nodes of the quorum have fencing tokens"));
     }
+
     // The old token is void from here on, so its lease must not be healed.
     let _back = quorum.in_flight.begin_release(request.from);
     let mut asked = request.clone();
-    (asked.binding, asked.listener) = (Binding::Unbound, None);
+    asked.binding = Binding::Unbound;
+    asked.listener = None;
+
     let lost = Arc::new(Lost::new(quorum, request, quorum.node_by(now, by)));
     let late = Arc::clone(&lost) as Arc<dyn Late<Exchanged>>;
     let mut round =
         quorum.ask(asked, by, late, |store, request, by| store.exchange_token(request, by));
+
     let spare = quorum.spare();
     let refused = |results: &[_]| count(results, |answer| !is_granted(answer));
-    round
-        .until(|results| {
-            count(results, is_granted) >= quorum.needed
-                || refused(results) + failed(results) > spare
-        })
-        .await;
-    if count(round.results(), is_granted) >= quorum.needed {
-        let results = round.results();
-        let durations = grants(results).map(|grant| grant.remaining).collect();
-        let repeated = grants(results).filter(|grant| grant.novelty == Novelty::Repeated).count();
-        let novelty = if repeated >= quorum.needed { Novelty::Repeated } else { Novelty::Fresh };
-        let fence = round.follow_up(|results| fence_of(quorum, request, results, by)).await;
-        return match fence {
-            Ok(fence) => {
-                let grant = Grant::new(fence, majority(durations, quorum.needed), novelty);
-                Ok(Reply::new(Exchanged::Granted(grant)))
-            }
+    let is_won = |results: &[_]| count(results, is_granted) >= quorum.needed;
+    round.until(|results| is_won(results) || refused(results) + failed(results) > spare).await;
+
+    if is_won(round.results()) {
+        return match grant(quorum, request, &mut round, by).await {
+            Ok(grant) => Ok(Reply::new(Exchanged::Granted(grant))),
             Err(why) => {
                 lost.roll_back(quorum).await;
                 match why {
@@ -76,6 +69,7 @@ pub(crate) async fn exchange_token(
             }
         };
     }
+
     round.until(|results| refused(results) > spare).await;
     let results = round.results();
     if refused(results) <= spare {
@@ -84,15 +78,32 @@ pub(crate) async fn exchange_token(
             |answer: &Exchanged| if is_granted(answer) { "exchanged" } else { "not held" };
         return Err(no_quorum(quorum, results, outcome(results), describe));
     }
+
     let answer = refusal(results);
     round.forward_results();
     lost.roll_back(quorum).await;
     Ok(Reply::new(answer))
 }
 
+/// Combines the grants of a majority into one, with a fencing token on which they agree.
+async fn grant(
+    quorum: &Arc<Quorum>,
+    request: &ExchangeRequest,
+    round: &mut Round<Exchanged>,
+    by: Moment,
+) -> Result<Grant, Disagreement> {
+    let results = round.results();
+    let durations = grants(results).map(|grant| grant.remaining).collect();
+    let repeated = grants(results).filter(|grant| grant.novelty == Novelty::Repeated).count();
+    let novelty = if repeated >= quorum.needed { Novelty::Repeated } else { Novelty::Fresh };
+
+    let fence = round.follow_up(|results| fence_of(quorum, request, results, by)).await?;
+    Ok(Grant::new(fence, majority(durations, quorum.needed), novelty))
+}
+
 /// Returns why the exchange failed, which is usually that the lease is not held.
 fn refusal(results: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
-    let why = answers(results).filter_map(|(_, answer)| match answer {
+    let not_held = answers(results).filter_map(|(_, answer)| match answer {
         Exchanged::NotHeld(why) => Some(why),
         _ => None,
     });
@@ -100,18 +111,19 @@ fn refusal(results: &[Option<NodeResult<Exchanged>>]) -> Exchanged {
         Exchanged::Refused(why) => Some(*why),
         _ => None,
     });
+
     match refused {
-        Some(why) if why == Refusal::FenceAhead || reason_count(why, results) => {
+        Some(why) if why == Refusal::FenceAhead || outnumbers_not_held(why, results) => {
             Exchanged::Refused(why)
         }
-        _ if why.clone().count() > 0 => Exchanged::NotHeld(reason(why)),
+        _ if not_held.clone().count() > 0 => Exchanged::NotHeld(reason(not_held)),
         Some(why) => Exchanged::Refused(why),
         None => Exchanged::NotHeld(NotHeld::Absent),
     }
 }
 
 /// Returns whether more nodes refused with `why` than replied `NotHeld`.
-fn reason_count(why: Refusal, results: &[Option<NodeResult<Exchanged>>]) -> bool {
+fn outnumbers_not_held(why: Refusal, results: &[Option<NodeResult<Exchanged>>]) -> bool {
     let not_held = count(results, |answer| matches!(answer, Exchanged::NotHeld(_)));
     count(results, |answer| *answer == Exchanged::Refused(why)) > not_held
 }
@@ -125,20 +137,22 @@ async fn fence_of(
     if !quorum.can.fencing {
         return Ok(Fence::None);
     }
+
     let fences = grants(results).map(|grant| grant.fence);
     if let Some(agreed) = fence::agreed(quorum, fences.clone()) {
         return Ok(Fence::Token(agreed));
     }
+
     let highest = fences.filter_map(fence::number).max();
-    let out = |node: usize| {
-        let granted = |result: &NodeResult<Exchanged>| {
-            result.as_ref().is_ok_and(|reply| is_granted(&reply.answer))
-        };
-        results[node].as_ref().is_some_and(|result| !granted(result))
+    let is_excluded = |node: usize| match &results[node] {
+        Some(Ok(reply)) => !is_granted(&reply.answer),
+        Some(Err(_)) => true,
+        None => false,
     };
     let start = StoreTime::from_micros(1);
     let names = &request.names;
-    fence::raise(quorum, names, request.to, highest, start, by, out).await.map(Fence::Token)
+    let raised = fence::raise(quorum, names, request.to, highest, start, by, is_excluded).await?;
+    Ok(Fence::Token(raised))
 }
 
 fn is_granted(answer: &Exchanged) -> bool {
@@ -146,8 +160,7 @@ fn is_granted(answer: &Exchanged) -> bool {
 }
 
 fn grants(results: &[Option<NodeResult<Exchanged>>]) -> impl Iterator<Item = &Grant> + Clone {
-    let each = results.iter().flatten().filter_map(|result| result.as_ref().ok());
-    each.filter_map(|reply| match &reply.answer {
+    answers(results).filter_map(|(_, answer)| match answer {
         Exchanged::Granted(grant) => Some(grant),
         _ => None,
     })
@@ -164,6 +177,7 @@ impl Lost {
         let mut release = ReleaseRequest::new(request.names.clone(), request.to);
         release.retain = request.retain;
         let after = vec![After::Anything; quorum.nodes.len()];
+
         // An exchange never shortens a lease, so it may outlast the new TTL.
         let give_up = node_by.saturating_add(quorum.max_ttl.into());
         let sweeping = Sweeping::new(quorum, release, after, give_up);
@@ -175,6 +189,7 @@ impl Lost {
         let _back = quorum.in_flight.begin_release(request.token);
         let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
         let sweeping = Arc::new(self.sweeping.clone());
+
         quorum
             .ask(request, by, sweeping, |store, request, by| store.release(request, by))
             .send_off()
@@ -184,8 +199,8 @@ impl Lost {
 
 impl Late<Exchanged> for Lost {
     fn ended(&self, node: usize, result: &NodeResult<Exchanged>) {
-        let certain = result.as_ref().is_ok_and(|reply| !is_granted(&reply.answer));
-        if self.open.is_releasing() && !certain {
+        let was_refused = result.as_ref().is_ok_and(|reply| !is_granted(&reply.answer));
+        if self.open.is_releasing() && !was_refused {
             self.sweeping.sweep(node, After::Anything);
         }
     }

@@ -46,11 +46,13 @@ struct Healing {
 
 impl Healing {
     async fn run(self) {
-        let (quorum, renewed) = (&self.quorum, &self.renewed);
+        let Self { quorum, renewed, .. } = &self;
+
         // Use half of the majority's lease. The rest allows for clock error and delays.
         let stands = self.sent.saturating_add(renewed.ttl.as_duration() / 2);
         let by = quorum.node_by(quorum.clock.now(), stands);
         let Some(mut request) = self.request(by).await else { return };
+
         let node = &quorum.nodes[self.node];
         if node.store.capabilities().store_time {
             request.deadline = node.latest_at(stands);
@@ -58,6 +60,7 @@ impl Healing {
         if self.open.is_releasing() || quorum.is_closed() {
             return;
         }
+
         let by = quorum.node_by(quorum.clock.now(), stands);
         let healed = node.ask(node.store.heal(&request, by)).await;
         match &healed {
@@ -74,6 +77,7 @@ impl Healing {
             }
             Err(error) => tracing::debug!(node = %node.at, %error, "a node was not healed"),
         }
+
         if self.open.is_releasing() {
             self.roll_back(&healed);
         }
@@ -81,25 +85,35 @@ impl Healing {
 
     /// Builds the request from the majority's view of the lease.
     async fn request(&self, by: Moment) -> Option<HealRequest> {
-        let (quorum, renewed) = (&self.quorum, &self.renewed);
+        let Self { quorum, renewed, .. } = self;
         let first = renewed.names.iter().next()?;
         let inspect_request = InspectRequest::new(first.clone());
         let seen = inspect::inspect(quorum, &inspect_request, by).await.ok()?;
         let Inspection::Held(holder) = seen.answer else { return None };
-        let (owner, others) = holder.sharing.map_or((None, Vec::new()), |it| (it.owner, it.others));
+
+        let (owner, others) = match holder.sharing {
+            Some(sharing) => (sharing.owner, sharing.others),
+            None => (None, Vec::new()),
+        };
         let proof = Some(Proof::from(renewed.token));
         // An inspection does not list every hold of an owner, but the renewal proved this one.
         if owner.is_none() && holder.proof != proof {
             return None;
         }
+
         let mut request = HealRequest::new(renewed.names.clone(), renewed.token, renewed.ttl);
         request.retain = renewed.retain;
         let own = others.into_iter().find(|hold| hold.proof == proof);
         request.metadata = own.map_or(holder.metadata, |hold| hold.metadata);
-        // Later holds of an owner inherit this token, so it must be the one that they share.
-        let highest = holder.last_fence.filter(|_| owner.is_none()).max(holder.fencing_token);
+
+        if quorum.can.fencing {
+            request.fencing_token = match owner {
+                // Later holds of an owner inherit this token, so it must be the one they share.
+                Some(_) => holder.fencing_token,
+                None => holder.last_fence.max(holder.fencing_token),
+            };
+        }
         request.owner = owner;
-        request.fencing_token = highest.filter(|_| quorum.can.fencing);
         Some(request)
     }
 
@@ -109,10 +123,12 @@ impl Healing {
             Err(error) if error.outcome() == Outcome::Unknown => After::Stray(None),
             _ => return,
         };
-        let (quorum, renewed) = (&self.quorum, &self.renewed);
+
+        let Self { quorum, renewed, .. } = self;
         let mut request = ReleaseRequest::new(renewed.names.clone(), renewed.token);
         request.value.clone_from(&renewed.value);
         request.retain = renewed.retain;
+
         let give_up = quorum.clock.now().saturating_add(renewed.ttl.into());
         let each = vec![after; quorum.nodes.len()];
         Sweeping::new(quorum, request, each, give_up).sweep(self.node, after);
@@ -133,6 +149,7 @@ pub(crate) async fn heal(
     if request.fencing_token.is_some() && !quorum.can.fencing {
         return Err(StoreError::unsupported("not all nodes of the quorum have fencing tokens"));
     }
+
     let mut release = ReleaseRequest::new(request.names.clone(), request.token);
     release.retain = request.retain;
     let give_up = quorum.node_by(now, by).saturating_add(request.ttl.into());
@@ -141,6 +158,7 @@ pub(crate) async fn heal(
         open: quorum.in_flight.begin(request.token),
         sweeping: Sweeping::new(quorum, release.clone(), after.clone(), give_up),
     });
+
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.heal(request, by));
     let healed = |results: &[_]| count(results, |answer| *answer == Healed::Healed);
@@ -148,6 +166,7 @@ pub(crate) async fn heal(
     round
         .until(|results| healed(results) >= quorum.needed || refused(results) > quorum.spare())
         .await;
+
     if healed(round.results()) >= quorum.needed {
         return Ok(Reply::new(Healed::Healed));
     }
@@ -156,10 +175,12 @@ pub(crate) async fn heal(
         debug_assert!(failed(results) > 0, "every call has completed");
         return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
     }
+
     let why = answers(round.results()).find_map(|(_, answer)| match answer {
         Healed::Healed => None,
         other => Some(other.clone()),
     });
+
     let _back = quorum.in_flight.begin_release(request.token);
     let sweeping = Arc::new(Sweeping::new(quorum, release.clone(), after, give_up));
     round.forward_results();
@@ -168,6 +189,7 @@ pub(crate) async fn heal(
         .ask(release, by, sweeping, |store, request, by| store.release(request, by))
         .send_off()
         .await;
+
     why.map(Reply::new).ok_or_else(|| StoreError::unknown("the nodes refused to restore the lease"))
 }
 
@@ -179,8 +201,8 @@ struct Lost {
 
 impl Late<Healed> for Lost {
     fn ended(&self, node: usize, result: &NodeResult<Healed>) {
-        let certain = result.as_ref().is_ok_and(|reply| reply.answer != Healed::Healed);
-        if self.open.is_releasing() && !certain {
+        let was_refused = result.as_ref().is_ok_and(|reply| reply.answer != Healed::Healed);
+        if self.open.is_releasing() && !was_refused {
             self.sweeping.sweep(node, After::Anything);
         }
     }

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use fencelock_core::{
-    Cursor, ForceReleaseRequest, Forced, InspectRequest, Inspection, ListRequest, Moment, Page,
-    RevokeRequest, Revoked,
+    Cursor, ForceReleaseRequest, Forced, InspectRequest, Inspection, ListRequest, LockName, Moment,
+    Page, RevokeRequest, Revoked,
 };
 use fencelock_store::{Reply, StoreError, StoreResult};
 use futures_util::future::join_all;
@@ -27,10 +27,12 @@ pub(crate) async fn inspect(
     by: Moment,
 ) -> StoreResult<Inspection> {
     quorum.begin(by)?;
+
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.inspect(request, by));
     round.until(|results| is_decided(quorum, results)).await;
+
     let results = round.results();
     if answered(results) < quorum.needed {
         let describe = |answer: &Inspection| match answer {
@@ -40,8 +42,10 @@ pub(crate) async fn inspect(
         };
         return Err(no_quorum(quorum, results, fencelock_store::Outcome::NotDone, describe));
     }
-    let combine = if request.confirm { merge_confirmed } else { merge };
-    Ok(Reply::new(combine(quorum, results)))
+
+    let state =
+        if request.confirm { merge_confirmed(quorum, results) } else { merge(quorum, results) };
+    Ok(Reply::new(state))
 }
 
 /// Lists the locks that are not free. Scans one node after another and inspects each name on all
@@ -54,6 +58,7 @@ pub(crate) async fn list(
     quorum.begin(by)?;
     let mut at = ListCursor::read(request.cursor.as_ref())?;
     let Some(node) = quorum.nodes.get(at.node) else { return Ok(Reply::new(Page::default())) };
+
     let mut asked = request.clone();
     asked.cursor = at.cursor.take();
     let node_by = quorum.node_by(quorum.clock.now(), by);
@@ -68,12 +73,32 @@ pub(crate) async fn list(
             Page::default()
         }
     };
+
+    let locks = inspect_page(quorum, &page, by).await?;
+    let next = match page.next {
+        Some(cursor) => Some(ListCursor { cursor: Some(cursor), ..at }),
+        // A lock that none of `needed` nodes listed is free.
+        None if at.node + 1 >= quorum.needed + at.missing => None,
+        None => Some(ListCursor { node: at.node + 1, ..at }),
+    };
+    let cursor = next.map(|next| next.write());
+    Ok(Reply::new(Page::new(locks, cursor)))
+}
+
+/// Inspects the names of one node's page on all nodes, and returns those that are not free.
+async fn inspect_page(
+    quorum: &Arc<Quorum>,
+    page: &Page,
+    by: Moment,
+) -> Result<Vec<(LockName, Inspection)>, StoreError> {
     let mut locks = BTreeMap::new();
+
     // One round trip per name would not fit a full page into the deadline.
     for batch in page.locks.chunks(CONCURRENT_INSPECTIONS) {
         let requests: Vec<_> =
             batch.iter().map(|(name, _)| InspectRequest::new(name.clone())).collect();
         let replies = join_all(requests.iter().map(|request| inspect(quorum, request, by))).await;
+
         for (request, reply) in requests.into_iter().zip(replies) {
             let state = reply?.answer;
             if !matches!(state, Inspection::Free { .. }) {
@@ -81,13 +106,8 @@ pub(crate) async fn list(
             }
         }
     }
-    let next = match page.next {
-        Some(cursor) => Some(ListCursor { cursor: Some(cursor), ..at }),
-        // A lock that none of `needed` nodes listed is free.
-        None if at.node + 1 >= quorum.needed + at.missing => None,
-        None => Some(ListCursor { node: at.node + 1, ..at }),
-    };
-    Ok(Reply::new(Page::new(locks.into_iter().collect(), next.map(|next| next.write()))))
+
+    Ok(locks.into_iter().collect())
 }
 
 /// Builds the error for a failed listing, with each node's result if there is no quorum.
@@ -102,6 +122,7 @@ async fn too_few(
     let late = Arc::new(Ignored);
     let mut round = quorum.ask(asked, by, late, |store, request, by| store.list(request, by));
     round.until(|_| false).await;
+
     let results = round.results();
     if answered(results) >= quorum.needed {
         return last;
@@ -151,15 +172,18 @@ pub(crate) async fn force_release(
     by: Moment,
 ) -> StoreResult<Forced> {
     quorum.begin(by)?;
+
     let late = Arc::new(Ignored);
-    let mut round =
-        quorum.ask(request.clone(), by, late, |s, request, by| s.force_release(request, by));
+    let mut round = quorum
+        .ask(request.clone(), by, late, |store, request, by| store.force_release(request, by));
     // Wait for every node, because a lease left on a minority delays the next holder.
     round.until(|results| failed(results) > quorum.spare()).await;
+
     let results = round.results();
     if answered(results) < quorum.needed {
         return Err(no_quorum(quorum, results, outcome(results), |_| "done"));
     }
+
     let merged = merge_as(quorum, results, |answer| match answer {
         Forced::Removed(holder) => Inspection::Held(holder.clone()),
         Forced::Foreign(kind) => Inspection::Foreign(kind.clone()),
@@ -195,6 +219,7 @@ pub(crate) async fn revoke(
     if !quorum.can.revoke {
         return Err(StoreError::unsupported("some nodes of the quorum do not support revoking"));
     }
+
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.revoke(request, by));
@@ -202,10 +227,12 @@ pub(crate) async fn revoke(
     round
         .until(|results| requested(results) >= quorum.needed || failed(results) > quorum.spare())
         .await;
+
     let results = round.results();
     if answered(results) < quorum.needed {
         return Err(no_quorum(quorum, results, outcome(results), |_| "answered"));
     }
+
     let unattended = count(results, |reply| matches!(reply, Revoked::Unattended(_)));
     let merged = merge_as(quorum, results, |answer| match answer {
         Revoked::Requested(holder) | Revoked::Unattended(holder) => {
@@ -214,6 +241,7 @@ pub(crate) async fn revoke(
         Revoked::Foreign(kind) => Inspection::Foreign(kind.clone()),
         _ => Inspection::Free { fencing_token: None },
     });
+
     Ok(Reply::new(match merged {
         Inspection::Held(holder) if unattended > requested(results) => Revoked::Unattended(holder),
         Inspection::Held(holder) => Revoked::Requested(holder),

@@ -22,19 +22,20 @@ pub(crate) async fn shorten(
     by: Moment,
 ) -> StoreResult<Shortened> {
     quorum.begin(by)?;
+
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.shorten(request, by));
     let done = |answer: &Shortened| matches!(answer, Shortened::Shortened { .. });
-    let enough = quorum.needed;
-    round.until(|results| count(results, |a| !done(a)) > quorum.spare()).await;
+    round.until(|results| count(results, |answer| !done(answer)) > quorum.spare()).await;
+
     let results = round.results();
-    if count(results, done) >= enough {
+    if count(results, done) >= quorum.needed {
         let durations = answers(results).filter_map(|(_, answer)| match answer {
             Shortened::Shortened { remaining } => Some(*remaining),
             _ => None,
         });
-        let remaining = majority(durations.collect(), enough);
+        let remaining = majority(durations.collect(), quorum.needed);
         let once = results.iter().all(|node| match node {
             Some(Ok(reply)) => reply.once,
             Some(Err(error)) => error.outcome() == Outcome::NotDone,
@@ -42,6 +43,7 @@ pub(crate) async fn shorten(
         });
         return Ok(Reply::new(Shortened::Shortened { remaining }).once(once));
     }
+
     let why = answers(results).filter_map(|(_, answer)| match answer {
         Shortened::NotHeld(why) => Some(why),
         _ => None,
@@ -49,6 +51,7 @@ pub(crate) async fn shorten(
     if why.clone().count() > quorum.spare() {
         return Ok(Reply::new(Shortened::NotHeld(reason(why))));
     }
+
     let describe = |answer: &Shortened| if done(answer) { "shortened" } else { "not held" };
     Err(no_quorum(quorum, results, outcome(results), describe))
 }
@@ -63,24 +66,25 @@ pub(crate) async fn raise_fence(
     if !quorum.can.fencing {
         return Err(StoreError::unsupported("not all nodes of the quorum have fencing tokens"));
     }
+
     let late = Arc::new(Ignored);
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.raise_fence(request, by));
+
     let raised = |answer: &Raised| *answer == Raised::Raised;
-    round
-        .until(|results| {
-            count(results, raised) >= quorum.needed
-                || count(results, |answer| !raised(answer)) > quorum.spare()
-        })
-        .await;
+    let is_won = |results: &[_]| count(results, raised) >= quorum.needed;
+    let is_lost = |results: &[_]| count(results, |answer| !raised(answer)) > quorum.spare();
+    round.until(|results| is_won(results) || is_lost(results)).await;
+
     let results = round.results();
-    if count(results, raised) >= quorum.needed {
+    if is_won(results) {
         return Ok(Reply::new(Raised::Raised));
     }
-    if count(results, |answer| !raised(answer)) <= quorum.spare() {
+    if !is_lost(results) {
         let describe = |answer: &Raised| if raised(answer) { "written" } else { "not written" };
         return Err(no_quorum(quorum, results, outcome(results), describe));
     }
+
     let why = answers(results).filter_map(|(_, answer)| match answer {
         Raised::NotHeld(why) => Some(why),
         _ => None,
@@ -88,15 +92,17 @@ pub(crate) async fn raise_fence(
     if why.clone().count() > quorum.spare() {
         return Ok(Reply::new(Raised::NotHeld(reason(why))));
     }
+
     let behind = answers(results).filter_map(|(_, answer)| match answer {
         Raised::Behind(highest) => Some(*highest),
         _ => None,
     });
-    Ok(Reply::new(match behind.max() {
-        Some(highest) => Raised::Behind(highest),
-        None if count(results, |answer| matches!(answer, Raised::Refused(_))) > 0 => {
-            Raised::Refused(Refusal::FenceAhead)
-        }
-        None => Raised::NotHeld(NotHeld::Absent),
-    }))
+    let answer = if let Some(highest) = behind.max() {
+        Raised::Behind(highest)
+    } else if count(results, |answer| matches!(answer, Raised::Refused(_))) > 0 {
+        Raised::Refused(Refusal::FenceAhead)
+    } else {
+        Raised::NotHeld(NotHeld::Absent)
+    };
+    Ok(Reply::new(answer))
 }

@@ -45,6 +45,7 @@ impl Sweeping {
         if self.quorum.is_closed() {
             return;
         }
+
         self.quorum.sweeper.push(Sweep {
             index,
             node: Arc::clone(&self.quorum.nodes[index]),
@@ -82,7 +83,9 @@ impl Releasing {
         nodes: impl Iterator<Item = usize>,
     ) -> Self {
         if let Some(back) = &back {
-            nodes.for_each(|node| back.ask(node));
+            for node in nodes {
+                back.ask(node);
+            }
         }
         Self { sweeping, back, _pending: quorum.pending_releases.subscribe() }
     }
@@ -91,7 +94,12 @@ impl Releasing {
 impl Late<Released> for Releasing {
     fn ended(&self, node: usize, result: &NodeResult<Released>) {
         let found = result.as_ref().is_ok_and(|reply| reply.answer == Released::Held);
-        if self.back.as_ref().is_some_and(|back| back.released(node, found)) {
+        let must_repeat = match &self.back {
+            Some(back) => back.released(node, found),
+            None => false,
+        };
+
+        if must_repeat {
             self.sweeping.sweep(node, After::Anything);
         } else {
             self.sweeping.ended(node, result);
@@ -106,39 +114,45 @@ pub(crate) async fn release(
     by: Moment,
 ) -> StoreResult<Released> {
     let now = quorum.begin(by)?;
+
     // Mark the release first, so that the sender of a delayed request sees it.
     let back = quorum.in_flight.begin_release(request.token);
+
     // No client's lease is longer than `max_ttl`.
     let give_up = now.saturating_add(quorum.max_ttl.into());
     let after = vec![After::Anything; quorum.nodes.len()];
     let sweeping = Sweeping::new(quorum, request.clone(), after, give_up);
     let late = Arc::new(Releasing::new(quorum, sweeping, back, 0..quorum.nodes.len()));
+
     let mut round =
         quorum.ask(request.clone(), by, late, |store, request, by| store.release(request, by));
     round.forward_results();
+
     let is_decided = |results: &[_]| verdict(quorum, results).is_some();
     round.until(|results| answered(results) >= quorum.needed || is_decided(results)).await;
     quorum.measure(round.results(), now);
     round.until(is_decided).await;
-    match verdict(quorum, round.results()) {
-        Some(answer) => Ok(Reply::new(answer)),
-        None => {
-            let results = round.results();
-            let describe = |answer: &Released| match answer {
-                Released::Held => "released",
-                Released::Taken => "held by another client",
-                _ => "not held",
-            };
-            // The sweeper retries on the nodes that did not reply.
-            Err(no_quorum(quorum, results, Outcome::Unknown, describe))
-        }
+
+    let results = round.results();
+    if let Some(answer) = verdict(quorum, results) {
+        return Ok(Reply::new(answer));
     }
+
+    let describe = |answer: &Released| match answer {
+        Released::Held => "released",
+        Released::Taken => "held by another client",
+        _ => "not held",
+    };
+    // The sweeper retries on the nodes that did not reply.
+    Err(no_quorum(quorum, results, Outcome::Unknown, describe))
 }
 
 fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Released>>]) -> Option<Released> {
-    let of = |kind: Released| count(results, |answer| *answer == kind);
-    let (held, taken) = (of(Released::Held), of(Released::Taken));
+    let nodes_with = |kind: Released| count(results, |answer| *answer == kind);
+    let held = nodes_with(Released::Held);
+    let taken = nodes_with(Released::Taken);
     let silent = quorum.nodes.len() - answered(results);
+
     if held >= quorum.needed {
         return Some(Released::Held);
     }
@@ -146,14 +160,17 @@ fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Released>>]) -> Option<
     if held + silent >= quorum.needed {
         return None;
     }
+
     // Pending replies may still show that the lock was taken.
-    let all_said = silent == failed(results);
-    if taken >= quorum.needed || (all_said && taken > 0 && taken + silent >= quorum.needed) {
+    let all_ended = silent == failed(results);
+    let may_be_taken = taken > 0 && taken + silent >= quorum.needed;
+    if taken >= quorum.needed || (all_ended && may_be_taken) {
         return Some(Released::Taken);
     }
-    if !all_said {
+    if !all_ended {
         return None;
     }
-    let withdrawn = of(Released::Withdrawn) >= quorum.needed;
+
+    let withdrawn = nodes_with(Released::Withdrawn) >= quorum.needed;
     Some(if withdrawn { Released::Withdrawn } else { Released::Expired })
 }

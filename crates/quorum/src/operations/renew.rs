@@ -48,23 +48,29 @@ pub(crate) async fn renew(
     if batch.len() > RenewRequest::MAX_BATCH {
         return Err(StoreError::unsupported("too many leases in one renewal batch"));
     }
-    let is_bearable = |request: &RenewRequest| request.ttl <= quorum.max_ttl;
-    let bearable: Vec<_> = batch.iter().filter(|request| is_bearable(request)).cloned().collect();
-    if let (true, Some(refused)) = (bearable.is_empty(), batch.first()) {
+
+    let is_allowed = |request: &RenewRequest| request.ttl <= quorum.max_ttl;
+    let allowed: Vec<_> = batch.iter().filter(|request| is_allowed(request)).cloned().collect();
+    if allowed.is_empty()
+        && let Some(refused) = batch.first()
+    {
         quorum.check_ttl(refused.ttl)?;
     }
-    let is_whole = bearable.len() == batch.len();
-    let reply = ask(quorum, bearable, by).await?;
+
+    let is_whole = allowed.len() == batch.len();
+    let reply = ask(quorum, allowed, by).await?;
     if is_whole {
         return Ok(reply);
     }
+
     Ok(reply.map(|answers| {
         let mut answers = answers.into_iter();
-        let mut answer = |request: &RenewRequest| {
-            let asked = is_bearable(request).then(|| answers.next()).flatten();
-            asked.unwrap_or(Renewed::Unknown)
-        };
-        batch.iter().map(&mut answer).collect()
+        let mut results = Vec::with_capacity(batch.len());
+        for request in batch {
+            let answer = if is_allowed(request) { answers.next() } else { None };
+            results.push(answer.unwrap_or(Renewed::Unknown));
+        }
+        results
     }))
 }
 
@@ -75,8 +81,10 @@ async fn ask(
 ) -> StoreResult<Vec<Renewed>> {
     let sent = quorum.begin(by)?;
     for request in &mut batch {
-        (request.listener, request.reserve) = (None, 0);
+        request.listener = None;
+        request.reserve = 0;
     }
+
     let in_flight = batch.iter().map(|request| Arc::new(quorum.in_flight.begin(request.token)));
     let renewal = Arc::new(Renewal {
         quorum: Arc::clone(quorum),
@@ -85,44 +93,37 @@ async fn ask(
         sent,
         standing: OnceLock::new(),
     });
+
     let late = Arc::clone(&renewal) as Arc<dyn Late<Vec<Renewed>>>;
     // The node timeout does not apply, because a late majority still extends the leases.
     let renew: Operation<Vec<_>, _> = |store, batch, by| store.renew(batch, by);
     let mut round = quorum.round(&Arc::new(batch), by, late, renew, |_| true);
     round.until(|results| answered(results) >= quorum.needed).await;
     quorum.measure(round.results(), sent);
+
     let count = renewal.batch.len();
     let decided = |results: &[_]| {
         (0..count).filter(|lease| verdict(quorum, results, *lease) != Renewed::Unknown).count()
     };
     round.until(|results| decided(results) >= count.min(1)).await;
+
     // A lease that depends on a silent node must not hold up the results of the others.
     let limit = quorum.node_by(quorum.clock.now(), by);
     quorum.clock.timeout_at(limit, round.until(|results| decided(results) == count)).await;
+
     let results = round.results();
     if answered(results) < quorum.needed {
         let describe = |_: &Vec<Renewed>| "answered";
         return Err(no_quorum(quorum, results, outcome(results), describe));
     }
+
     let verdicts: Vec<_> = (0..count).map(|lease| verdict(quorum, results, lease)).collect();
     // A late result does not prove that the lease is still held.
     let in_time = quorum.clock.now() < by;
     let stands = |verdict: &Renewed| in_time && matches!(verdict, Renewed::Extended { .. });
     let _first = renewal.standing.set(verdicts.iter().map(stands).collect());
-    for (lease, verdict) in verdicts.iter().enumerate() {
-        // A second release could overtake the holder's, which would then report a lost lease.
-        if matches!(verdict, Renewed::NotHeld(_))
-            && !renewal.in_flight[lease].is_releasing()
-            && !renewal.remains_exclude(lease, results)
-        {
-            renewal.release_remains(lease, results).await;
-        }
-    }
-    for (node, result) in results.iter().enumerate() {
-        if let Some(result) = result {
-            renewal.ended(node, result);
-        }
-    }
+
+    renewal.release_or_heal(&verdicts, results).await;
     Ok(Reply::new(verdicts))
 }
 
@@ -138,6 +139,7 @@ fn verdict(quorum: &Quorum, results: &[Option<NodeResult<Vec<Renewed>>>], lease:
         }
         return extended;
     }
+
     let not_held = replies().filter_map(|reply| match reply {
         Renewed::NotHeld(why) => Some(why),
         _ => None,
@@ -154,6 +156,29 @@ pub(crate) fn reason<'a>(replies: impl Iterator<Item = &'a NotHeld> + Clone) -> 
 }
 
 impl Renewal {
+    /// Releases what is left of the lost leases, and heals the others on the nodes that lack them.
+    async fn release_or_heal(
+        &self,
+        verdicts: &[Renewed],
+        results: &[Option<NodeResult<Vec<Renewed>>>],
+    ) {
+        for (lease, verdict) in verdicts.iter().enumerate() {
+            // A second release could overtake the holder's, which would then report a lost lease.
+            if matches!(verdict, Renewed::NotHeld(_))
+                && !self.in_flight[lease].is_releasing()
+                && !self.remains_exclude(lease, results)
+            {
+                self.release_remains(lease, results).await;
+            }
+        }
+
+        for (node, result) in results.iter().enumerate() {
+            if let Some(result) = result {
+                self.ended(node, result);
+            }
+        }
+    }
+
     /// Returns `true` if the copies of a lost lease may still keep another client out: those of a
     /// set's other names, or those on half of an even number of nodes.
     fn remains_exclude(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) -> bool {
@@ -164,25 +189,28 @@ impl Renewal {
 
     /// Releases the remaining copies of a lost lease.
     async fn release_remains(&self, lease: usize, results: &[Option<NodeResult<Vec<Renewed>>>]) {
-        let (quorum, renewed) = (&self.quorum, &self.batch[lease]);
+        let quorum = &self.quorum;
+        let renewed = &self.batch[lease];
         let _back = quorum.in_flight.begin_release(renewed.token);
         let suspect = |node: usize| match &results[node] {
             Some(Ok(reply)) => !matches!(reply.answer.get(lease), Some(Renewed::NotHeld(_))),
             Some(Err(_)) | None => true,
         };
+
         let mut request = ReleaseRequest::new(renewed.names.clone(), renewed.token);
         request.value.clone_from(&renewed.value);
         request.retain = renewed.retain;
         let give_up = self.sent.saturating_add(quorum.max_ttl.into());
         let after = vec![After::Anything; quorum.nodes.len()];
         let sweeping = Arc::new(Sweeping::new(quorum, request.clone(), after, give_up));
+
         let by = quorum.node_by(quorum.clock.now(), Moment::NEVER);
         let request = Arc::new(request);
         let round = quorum.ask_some(
             &request,
             by,
             sweeping,
-            |s, request, by| s.release(request, by),
+            |store, request, by| store.release(request, by),
             suspect,
         );
         round.send_off().await;
@@ -192,7 +220,9 @@ impl Renewal {
 impl Late<Vec<Renewed>> for Renewal {
     /// Heals the renewed leases that this node lacks.
     fn ended(&self, node: usize, result: &NodeResult<Vec<Renewed>>) {
-        let (Ok(reply), Some(standing)) = (result, self.standing.get()) else { return };
+        let Ok(reply) = result else { return };
+        let Some(standing) = self.standing.get() else { return };
+
         for (lease, answer) in reply.answer.iter().enumerate() {
             let missing = matches!(answer, Renewed::NotHeld(why) if heal::is_missing(why));
             if missing && standing.get(lease) == Some(&true) {

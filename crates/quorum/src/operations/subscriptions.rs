@@ -12,13 +12,16 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use fencelock_core::{ListenerId, Moment, Token, Wakeup};
-use fencelock_store::{BoxFuture, Outcome, Reply, StoreError, Subscription, WakeupSink, rt};
+use fencelock_store::{
+    BoxFuture, Outcome, Reply, StoreError, Subscription, WakeupSink,
+    rt::{self, IgnorePoison},
+};
 
 use crate::{
     node::Node,
@@ -40,6 +43,7 @@ pub(crate) async fn listen(
     if !quorum.can.wakeups {
         return Err(StoreError::unsupported("too few nodes of the quorum support notifications"));
     }
+
     let subscriber = Arc::new(Subscriber::new(quorum, sink));
     let end = End(Arc::clone(&subscriber));
     let by = quorum.node_by(now, by);
@@ -48,6 +52,7 @@ pub(crate) async fn listen(
         Some(Box::pin(call) as BoxFuture<'static, NodeResult<()>>)
     });
     let mut round = Round::new(calls, Arc::new(Ignored));
+
     let enough = |results: &[_]| answered(results) >= quorum.needed;
     round.until(|results| enough(results) || failed(results) > quorum.spare()).await;
     if !enough(round.results()) {
@@ -57,6 +62,7 @@ pub(crate) async fn listen(
         // It broke before the caller could receive it.
         return Err(StoreError::unavailable("a node closed the subscription"));
     }
+
     Ok(Subscription::new(subscriber.listener, end))
 }
 
@@ -67,7 +73,8 @@ async fn listen_at(
     by: Moment,
 ) -> NodeResult<()> {
     let sink = Arc::new(AtNode { subscriber: Arc::clone(&subscriber), node: index });
-    subscriber.keep(index, node.store.listen(sink, by).await?);
+    let subscription = node.store.listen(sink, by).await?;
+    subscriber.keep(index, subscription);
     Ok(Reply::new(()))
 }
 
@@ -86,13 +93,15 @@ impl WakeupSink for AtNode {
             Wakeup::Granted(_) => false,
             _ => true,
         };
+
         if should_forward && !subscriber.is_over() {
             subscriber.sink.wake(wakeup);
         }
     }
 
     fn broken(&self) {
-        if self.subscriber.end() {
+        let was_active = self.subscriber.end();
+        if was_active {
             self.subscriber.sink.broken();
         }
     }
@@ -113,8 +122,10 @@ struct Subscriber {
 
 impl Subscriber {
     fn new(quorum: &Quorum, sink: Arc<dyn WakeupSink>) -> Self {
-        let (listener, listeners) = (rt::fresh_listener(), Arc::clone(&quorum.listeners));
+        let listener = rt::fresh_listener();
+        let listeners = Arc::clone(&quorum.listeners);
         listeners.at_nodes().insert(listener, vec![None; quorum.nodes.len()]);
+
         Self {
             listener,
             listeners,
@@ -131,16 +142,23 @@ impl Subscriber {
 
     /// Records that `node` reported this token's turn, and returns whether to forward it.
     fn should_forward(&self, token: Token, node: usize) -> bool {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock().ignore_poison();
         if turns.len() >= Self::MOST_TURNS {
             turns.clear();
         }
+
         let nodes = turns.entry(token).or_default();
         let before = nodes.count_ones();
         // The builder limits the number of nodes to the number of bits.
         *nodes |= 1 << node;
-        let now = nodes.count_ones();
-        now > before && (before == 0 || usize::try_from(now) == Ok(self.needed))
+        let after = nodes.count_ones();
+        if after == before {
+            return false;
+        }
+
+        let is_first = before == 0;
+        let completes_majority = usize::try_from(after) == Ok(self.needed);
+        is_first || completes_majority
     }
 
     /// Keeps a node's subscription, unless the combined one has ended.
@@ -151,6 +169,7 @@ impl Subscriber {
             drop(subscriptions);
             return;
         }
+
         if let Some(at_nodes) = self.listeners.at_nodes().get_mut(&self.listener) {
             at_nodes[node] = Some(subscription.listener);
         }
@@ -159,7 +178,7 @@ impl Subscriber {
 
     fn subscriptions(&self) -> MutexGuard<'_, Vec<Subscription>> {
         // No critical section can panic partway through an update.
-        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscriptions.lock().ignore_poison()
     }
 
     fn is_over(&self) -> bool {
