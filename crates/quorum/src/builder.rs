@@ -106,37 +106,8 @@ impl QuorumStoreBuilder {
     /// `max_ttl` or the quarantine is out of range; or if the nodes differ in clock type or dialect.
     pub fn build(self) -> Result<QuorumStore, StoreError> {
         let count = self.nodes.len();
-        let Some(first) = self.nodes.first() else {
-            return Err(config("a quorum needs at least one node"));
-        };
-        if count > Self::MAX_NODES {
-            return Err(config(format!(
-                "a quorum has at most {} nodes, not {count}; three or five are usual",
-                Self::MAX_NODES
-            )));
-        }
-        for (index, node) in self.nodes.iter().enumerate() {
-            let address = node.to_string();
-            // Distinct memory stores have the same address, even when wrapped in another store.
-            let is_memory = address.trim_end_matches(')').ends_with("memory:");
-            let same = |other: &Arc<dyn Store>| {
-                Arc::ptr_eq(other, node) || (!is_memory && other.to_string() == address)
-            };
-            if self.nodes[..index].iter().any(same) {
-                return Err(config(format!(
-                    "the node {node} is named twice: list each server once"
-                )));
-            }
-            if kind(&node.clock()) != kind(&first.clock()) {
-                return Err(config(format!(
-                    "the nodes {first} and {node} use clocks of different kinds: do not mix \
-                     local stores and servers"
-                )));
-            }
-            if node.capabilities().dialect != first.capabilities().dialect {
-                return Err(config(format!("the nodes {first} and {node} have different formats")));
-            }
-        }
+        check_nodes(&self.nodes)?;
+
         let majority = count / 2 + 1;
         let quorum = self.quorum.unwrap_or(majority);
         if quorum < majority || quorum > count {
@@ -145,9 +116,11 @@ impl QuorumStoreBuilder {
                  than a majority would allow two holders"
             )));
         }
+
         if self.node_timeout < Duration::from_millis(1) {
             return Err(config("the node timeout must be at least 1ms"));
         }
+
         let max_ttl = Ttl::new(self.max_ttl)
             .map_err(|error| config(format!("max_ttl can't be {:?}: {error}", self.max_ttl)))?;
         let quarantine = self.quarantine.unwrap_or_else(|| quarantine(self.max_ttl, self.drift));
@@ -158,16 +131,56 @@ impl QuorumStoreBuilder {
                 self.max_ttl
             )));
         }
-        let chosen = self.quorum.is_some();
+
+        let is_size_chosen = self.quorum.is_some();
         let policy = Policy { unverified: self.verify_max_ttl.into(), drift: self.drift };
         let quorum =
             Quorum::new(self.nodes, quorum, self.node_timeout, max_ttl, quarantine, policy);
+
         // Do not warn if the user chose the quorum size explicitly.
-        if count == 2 && !chosen {
+        if count == 2 && !is_size_chosen {
             notice::no_spare(&quorum);
         }
         Ok(QuorumStore::assemble(quorum))
     }
+}
+
+/// Checks the number of nodes, and that they are distinct and alike.
+fn check_nodes(nodes: &[Arc<dyn Store>]) -> Result<(), StoreError> {
+    let count = nodes.len();
+    let Some(first) = nodes.first() else {
+        return Err(config("a quorum needs at least one node"));
+    };
+    if count > QuorumStoreBuilder::MAX_NODES {
+        return Err(config(format!(
+            "a quorum has at most {} nodes, not {count}; three or five are usual",
+            QuorumStoreBuilder::MAX_NODES
+        )));
+    }
+
+    for (index, node) in nodes.iter().enumerate() {
+        let address = node.to_string();
+        // Distinct memory stores have the same address, even when wrapped in another store.
+        let is_memory = address.trim_end_matches(')').ends_with("memory:");
+        let same = |other: &Arc<dyn Store>| {
+            Arc::ptr_eq(other, node) || (!is_memory && other.to_string() == address)
+        };
+        if nodes[..index].iter().any(same) {
+            return Err(config(format!("the node {node} is named twice: list each server once")));
+        }
+
+        if kind(&node.clock()) != kind(&first.clock()) {
+            return Err(config(format!(
+                "the nodes {first} and {node} use clocks of different kinds: do not mix \
+                 local stores and servers"
+            )));
+        }
+        if node.capabilities().dialect != first.capabilities().dialect {
+            return Err(config(format!("the nodes {first} and {node} have different formats")));
+        }
+    }
+
+    Ok(())
 }
 
 /// Returns the local duration after which a lease of `max_ttl` has expired on any node.

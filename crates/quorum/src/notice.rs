@@ -2,13 +2,9 @@
 //!
 //! The command line selects them by their `tracing` targets.
 
-use std::{
-    fmt::Display,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt::Display, sync::Mutex, time::Duration};
 
-use fencelock_store::fork::PerProcess;
+use fencelock_store::{fork::PerProcess, rt::IgnorePoison};
 
 /// Warns that a quorum of two nodes tolerates no failure.
 pub(crate) fn no_spare(store: &impl Display) {
@@ -34,11 +30,13 @@ fn first_time(warning: &'static str, store: &impl Display) -> Option<String> {
     /// Bounds the memory of a process that opens many stores.
     const MAX: usize = 64;
     static LOGGED: PerProcess<Mutex<Vec<(&str, String)>>> = PerProcess::new();
+
     let entry = (warning, store.to_string());
-    let mut logged = LOGGED.get().lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = LOGGED.get().lock().ignore_poison();
     if logged.len() >= MAX || logged.contains(&entry) {
         return None;
     }
+
     logged.push(entry.clone());
     Some(entry.1)
 }

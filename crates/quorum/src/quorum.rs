@@ -12,7 +12,7 @@ use std::{
 use fencelock_core::{Acquired, Drift, Moment, Ttl};
 use fencelock_store::{
     BoxFuture, Capabilities, Clock, Hints, Outcome, Store, StoreError, StoreErrorKind, StoreResult,
-    rt::{self, sync::watch},
+    rt::sync::watch,
 };
 
 use crate::{
@@ -74,20 +74,14 @@ impl Quorum {
     ) -> Self {
         debug_assert!(needed > stores.len() / 2, "two quorums share a node");
         let can = capabilities(&stores, needed);
-        // The builder refuses an empty list and different kinds of clocks.
-        let is_shared = |clock: &rt::TokioClock| {
-            stores.iter().all(|it| matches!(it.clock(), Clock::Tokio(own) if own.is_same(clock)))
-        };
-        let clock = match stores.first().map_or(Clock::Boottime, |store| store.clock()) {
-            // The quorum can follow a paused runtime only if all its nodes do.
-            Clock::Tokio(clock) if !is_shared(&clock) => Clock::Monotonic,
-            clock => clock,
-        };
+        let clock = common_clock(&stores);
+
         let nodes: Vec<_> =
             stores.into_iter().map(|store| Arc::new(Node::new(store, quarantine))).collect();
         let names: Vec<_> = nodes.iter().map(|node| node.at.as_str()).collect();
         let display = format!("quorum({}: {})", nodes.len(), names.join(", "));
         let node_timeout = Arc::new(NodeTimeout::new(node_timeout));
+
         Self {
             nodes,
             needed,
@@ -112,6 +106,7 @@ impl Quorum {
             let message = format!("{self} was closed");
             return Err(StoreError::new(StoreErrorKind::Closed, Outcome::NotDone, message));
         }
+
         let now = self.clock.now();
         if now >= by {
             return Err(StoreError::unavailable(format!(
@@ -126,6 +121,7 @@ impl Quorum {
         if ttl <= self.max_ttl {
             return Ok(());
         }
+
         let message = format!(
             "a ttl of {:?} is longer than the maximum of {:?} on {self}; shorten it, or raise \
              `max_ttl` in all clients",
@@ -173,14 +169,25 @@ impl Quorum {
     /// Returns an error if two nodes are the same server. Only their replies reveal this, since
     /// addresses can differ by host alias, database or Sentinel.
     pub(crate) fn duplicate_server(&self) -> Option<StoreError> {
-        let lives: Vec<_> = self.nodes.iter().map(|node| node.incarnation()).collect();
-        let twin = |index: usize| lives[..index].iter().position(|other| *other == lives[index]);
-        let pair = |index: usize| lives[index].as_ref().and_then(|_| Some((twin(index)?, index)));
-        let (first, second) = (0..lives.len()).find_map(pair)?;
-        let (first, second) = (&self.nodes[first].at, &self.nodes[second].at);
-        let message =
-            format!("{first} and {second} are one server; a quorum needs independent servers");
-        Some(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message))
+        let incarnations: Vec<_> = self.nodes.iter().map(|node| node.incarnation()).collect();
+
+        for (index, incarnation) in incarnations.iter().enumerate() {
+            if incarnation.is_none() {
+                continue;
+            }
+
+            let earlier = &incarnations[..index];
+            let Some(twin) = earlier.iter().position(|other| other == incarnation) else {
+                continue;
+            };
+
+            let first = &self.nodes[twin].at;
+            let second = &self.nodes[index].at;
+            let message =
+                format!("{first} and {second} are one server; a quorum needs independent servers");
+            return Some(StoreError::new(StoreErrorKind::Config, Outcome::NotDone, message));
+        }
+        None
     }
 
     /// Returns how many nodes can refuse while a majority remains possible.
@@ -216,7 +223,8 @@ impl Quorum {
         R: Send + Sync + 'static,
         A: Send + 'static,
     {
-        self.round(request, self.node_by(self.clock.now(), by), late, operation, asked)
+        let by = self.node_by(self.clock.now(), by);
+        self.round(request, by, late, operation, asked)
     }
 
     /// Connects to all nodes. That takes several round trips, so the node timeout does not apply.
@@ -234,8 +242,11 @@ impl Quorum {
         asked: impl Fn(usize) -> bool,
     ) -> Round<A> {
         let calls = self.nodes.iter().enumerate().map(|(index, node)| {
+            if !asked(index) {
+                return None;
+            }
             let call = call(Arc::clone(node), Arc::clone(request), by, operation);
-            asked(index).then_some(Box::pin(call) as BoxFuture<'static, NodeResult<A>>)
+            Some(Box::pin(call) as BoxFuture<'static, NodeResult<A>>)
         });
         Round::new(calls, late)
     }
@@ -249,6 +260,7 @@ impl Quorum {
         self.closed.store(true, Ordering::Release);
         let _in_time = self.clock.timeout(FLUSH_WITHIN, self.pending_releases.closed()).await;
         let _in_time = self.clock.timeout(self.node_timeout.least, self.sweeper.drained()).await;
+
         for node in &self.nodes {
             node.store.close().await;
         }
@@ -264,12 +276,25 @@ async fn call<R, A>(
     node.ask(operation(&*node.store, &request, by)).await
 }
 
+/// Returns the clock by which the quorum measures time.
+fn common_clock(stores: &[Arc<dyn Store>]) -> Clock {
+    // The builder refuses an empty list and different kinds of clocks.
+    let clock = stores.first().map_or(Clock::Boottime, |store| store.clock());
+    let Clock::Tokio(first) = &clock else { return clock };
+
+    // The quorum can follow a paused runtime only if all its nodes do.
+    let is_shared =
+        stores.iter().all(|store| matches!(store.clock(), Clock::Tokio(own) if own.is_same(first)));
+    if is_shared { clock } else { Clock::Monotonic }
+}
+
 /// Returns the capabilities common to all nodes, except those that need a single store: queues,
 /// bindings and store time. Wakeups need only a majority; see [`Listeners`].
 fn capabilities(stores: &[Arc<dyn Store>], needed: usize) -> Capabilities {
     let each = || stores.iter().map(|store| store.capabilities());
     let dialect = each().next().map_or("native", |can| can.dialect);
     let mut can = Capabilities::full(dialect);
+
     can.fencing = each().all(|can| can.fencing && can.writes_fences);
     can.writes_fences = can.fencing;
     can.metadata = each().all(|can| can.metadata);
@@ -280,11 +305,13 @@ fn capabilities(stores: &[Arc<dyn Store>], needed: usize) -> Capabilities {
     can.conditional = each().all(|can| can.conditional);
     can.revoke = each().all(|can| can.revoke);
     can.modes.owned = each().all(|can| can.modes.owned);
+
     // A waiter sleeps until it is notified, so every holder must publish its release. Redisson's
     // fair lock is left out because each node would queue the waiters in a different order.
     let publishes = matches!(dialect, "redisson" | "redisson-fenced" | "redisson-rw");
     let notifies = |can: &Capabilities| can.wakeups && (can.hints == Hints::None || publishes);
     can.wakeups = each().filter(notifies).count() >= needed;
+
     can.store_time = false;
     can.acknowledgement = each().map(|can| can.acknowledgement).max().unwrap_or_default();
     can.max_names = each().map(|can| can.max_names).min().unwrap_or(1);

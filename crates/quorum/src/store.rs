@@ -91,9 +91,11 @@ impl Store for QuorumStore {
         Box::pin(async move {
             let quorum = &self.quorum;
             quorum.begin(by)?;
+
             let mut round = quorum.connect(by, Arc::new(Ignored));
             let enough = |results: &[_]| answered(results) >= quorum.needed;
             round.until(|results| enough(results) || failed(results) > quorum.spare()).await;
+
             let results = round.results();
             if enough(results) {
                 return Ok(Reply::new(()));
@@ -114,6 +116,7 @@ impl Store for QuorumStore {
             };
             return Box::pin(async move { Err(StoreError::unsupported(message)) });
         }
+
         Box::pin(ballot::acquire(&self.quorum, request, by))
     }
 
