@@ -5,13 +5,13 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr, ToSocketAddrs},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fencelock_store::{
     fork::{self, PerProcess},
-    rt,
+    rt::{self, IgnorePoison},
 };
 
 use crate::{
@@ -48,6 +48,7 @@ impl Resolved {
                 Err(_) => rt::sleep(RETRY).await,
             }
         }
+
         std::future::pending::<()>().await;
     }
 }
@@ -62,6 +63,7 @@ pub(crate) async fn resolve(
         message: format!("{at} can't be reached: the DNS lookup of {host} failed"),
         ..error::unreachable(at, &format!("DNS: {cause}"))
     };
+
     let (mut addresses, unconfirmed) = match host.parse::<IpAddr>() {
         Ok(address) => (vec![SocketAddr::new(address, 0)], None),
         Err(_) => {
@@ -72,11 +74,15 @@ pub(crate) async fn resolve(
             }
         }
     };
+
     addresses.retain(|address| network.family.allows(address.ip()));
     if addresses.is_empty() {
         return Err(error::unreachable(at, "the host has no address in the URL's `family`"));
     }
-    addresses.iter_mut().for_each(|address| address.set_port(*port));
+
+    for address in &mut addresses {
+        address.set_port(*port);
+    }
     Ok(Resolved { addresses, unconfirmed })
 }
 
@@ -87,9 +93,14 @@ pub(crate) fn unresolved<'e>(endpoint: &'e Endpoint, network: &Network) -> Optio
     if let Some((host, _)) = names.iter().find(|(_, lookup)| lookup.is_starting()) {
         return Some((host, true));
     }
-    let has_address = names.len() < hosts(endpoint).len()
-        || names.iter().any(|(_, lookup)| lookup.last_good().is_some());
-    names.first().filter(|_| !has_address).map(|(host, _)| (*host, false))
+
+    let has_ip_address = names.len() < hosts(endpoint).len();
+    if has_ip_address || names.iter().any(|(_, lookup)| lookup.last_good().is_some()) {
+        return None;
+    }
+
+    let (host, _) = names.first()?;
+    Some((host, false))
 }
 
 /// Returns the hosts of a server or its Sentinels that need a lookup.
@@ -111,19 +122,22 @@ fn hosts(endpoint: &Endpoint) -> Vec<&str> {
 
 fn lookup(host: &str, network: &Network) -> HostLookup {
     static HOSTS: PerProcess<Mutex<BTreeMap<(String, Duration), HostLookup>>> = PerProcess::new();
-    let mut hosts = HOSTS.get().lock().unwrap_or_else(PoisonError::into_inner);
+
+    let mut hosts = HOSTS.get().lock().ignore_poison();
     if hosts.len() > HOSTS_MAX {
         hosts.clear();
     }
+
     let host = host.to_owned();
     let entry = hosts.entry((host.clone(), network.dns_timeout));
-    Arc::clone(entry.or_insert_with(|| {
+    let lookup = entry.or_insert_with(|| {
         Lookup::new(network.dns_timeout, move || {
             let _delay = fork::delay_for_lookup();
             let found = (host.as_str(), 0).to_socket_addrs();
             Box::pin(async { found.map(Iterator::collect).map_err(|error| error.to_string()) })
         })
-    }))
+    });
+    Arc::clone(lookup)
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ pub(crate) async fn connect(
     at: &str,
 ) -> Result<Opened, Failure> {
     let resolved = dns::resolve(endpoint, &url.network, at).await?;
+
     let no_credentials = |cause: String| Failure {
         message: format!("cannot get the credentials for {at}"),
         ..error::unreachable(at, &cause)
@@ -61,24 +62,31 @@ pub(crate) async fn connect(
         Some(provider) => Some(provider.get().await.map_err(no_credentials)?),
         None => None,
     };
+
     let mut refetch = url.provider.as_ref();
     loop {
-        let (url, start) = (with_credentials(url, provided.as_ref()), rt::boottime_now());
-        match (dial(&url, endpoint, &resolved, scripts, within, at).await, refetch.take()) {
-            (Ok((stream, greeting)), _) => {
-                url.provider.iter().for_each(CredentialsProvider::mark_accepted);
+        let url = with_credentials(url, provided.as_ref());
+        let start = rt::boottime_now();
+        let failure = match dial(&url, endpoint, &resolved, scripts, within, at).await {
+            Ok((stream, greeting)) => {
+                if let Some(provider) = &url.provider {
+                    provider.mark_accepted();
+                }
                 let refresh_at = provided.and_then(|provided| provided.refresh_at);
                 let took = rt::boottime_now().saturating_since(start);
                 return Ok(Opened { stream, greeting, resolved, refresh_at, took });
             }
-            // The credentials may have been rotated since they were fetched.
-            (Err(failure), Some(provider)) if failure.kind == StoreErrorKind::Denied => {
-                provided = Some(provider.lookup().fresh().await.map_err(no_credentials)?);
-                if with_credentials(&url, provided.as_ref()) == url {
-                    return Err(allow_for_rotation(failure, &url));
-                }
-            }
-            (Err(failure), _) => return Err(allow_for_rotation(failure, &url)),
+            Err(failure) => failure,
+        };
+
+        // The credentials may have been rotated since they were fetched.
+        let provider = match refetch.take() {
+            Some(provider) if failure.kind == StoreErrorKind::Denied => provider,
+            _ => return Err(allow_for_rotation(failure, &url)),
+        };
+        provided = Some(provider.lookup().fresh().await.map_err(no_credentials)?);
+        if with_credentials(&url, provided.as_ref()) == url {
+            return Err(allow_for_rotation(failure, &url));
         }
     }
 }
@@ -89,6 +97,7 @@ fn allow_for_rotation(failure: Failure, url: &RedisUrl) -> Failure {
     if !has_worked || !failure.cause.starts_with("WRONGPASS") {
         return failure;
     }
+
     let message = format!(
         "{}; an earlier login worked, so check that the password file, command or provider has \
          the current password",
@@ -115,12 +124,13 @@ async fn dial(
     at: &str,
 ) -> Result<(Stream, Greeting), Failure> {
     let security = security(url, endpoint, at)?;
-    let result = async {
+    let opening = async {
         let mut stream = Stream::connect(endpoint, &resolved.addresses, security).await?;
         let greeting = setup::run(&mut stream, url, scripts).await?;
         Ok::<_, RedisError>((stream, greeting))
     };
-    let result = match rt::timeout(within, rt::first(result, resolved.moved())).await {
+
+    let result = match rt::timeout(within, rt::first(opening, resolved.moved())).await {
         Some(Some(result)) => result,
         Some(None) => {
             let failure = error::unreachable(at, "its address changed while connecting");
@@ -128,13 +138,17 @@ async fn dial(
         }
         None => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
     };
+
     if result.is_ok() && url.user.is_some() && !url.has_password() {
         notice::once(at, notice::LONE_USER);
     }
+
     result.map_err(|error| {
+        if let Some(failure) = tls::explain(url, endpoint, &error, at) {
+            return failure;
+        }
         let given = if url.has_password() { Credentials::Given } else { Credentials::None };
-        let plain = || error::from_connect(&error, at, given);
-        tls::explain(url, endpoint, &error, at).unwrap_or_else(plain)
+        error::from_connect(&error, at, given)
     })
 }
 
@@ -149,5 +163,6 @@ fn security(
     if url.has_password() && url.tls.is_none() && !endpoint.is_local() {
         notice::once(at, notice::CLEAR_PASSWORD);
     }
+
     url.tls.as_ref().map(|tls| tls.settings(at)).transpose()
 }

@@ -27,10 +27,14 @@ impl Probe {
     /// Connects to the single endpoint of `url`. No call lasts beyond `by`.
     pub(crate) async fn open(url: &RedisUrl, by: Moment) -> Result<Self, Failure> {
         let step = url.request_timeout().unwrap_or_default().max(STEP);
-        let (at, limit) = (url.to_string(), url.network.dial_timeout.unwrap_or(step));
+        let at = url.to_string();
+        let limit = url.network.dial_timeout.unwrap_or(step);
+
         let opening = Box::pin(handshake::connect(url, &url.endpoint, &[], limit, &at));
         let opened = rt::timeout(by.saturating_since(rt::boottime_now()), opening).await;
-        let stream = opened.ok_or_else(|| error::unreachable(&at, "timed out"))??.stream;
+        let Some(opened) = opened else { return Err(error::unreachable(&at, "timed out")) };
+
+        let stream = opened?.stream;
         Ok(Self { pipeline: Pipeline::new(stream, Arc::default()), by, step })
     }
 
@@ -40,12 +44,14 @@ impl Probe {
         for word in words {
             command.arg(*word);
         }
+
         let limit = self.by.saturating_since(rt::boottime_now()).min(self.step);
         match rt::timeout(limit, self.pipeline.send(&command)).await {
             Some(Ok(Value::ServerError(error))) => {
                 Err(error::cut(error.code(), error.details().unwrap_or_default()))
             }
-            Some(reply) => reply.map_err(|it| error::from_transport(&it, "the server").message),
+            Some(Ok(value)) => Ok(value),
+            Some(Err(broken)) => Err(error::from_transport(&broken, "the server").message),
             None => Err("the request timed out".to_owned()),
         }
     }

@@ -14,7 +14,7 @@ use crate::{
 /// Returns whether a reply to `HELLO` reports the replica role. Unlike `INFO`, `HELLO` needs no
 /// permission.
 pub(crate) fn is_in_hello(hello: &Value) -> bool {
-    let mut fields = hello.as_map_iter().into_iter().flatten();
+    let Some(mut fields) = hello.as_map_iter() else { return false };
     fields
         .any(|(key, role)| reply::bytes(key) == Ok(b"role") && reply::bytes(role) == Ok(b"replica"))
 }
@@ -50,9 +50,11 @@ impl Replica {
         if field("role") != Some("slave") {
             return None;
         }
-        let of = |name| field(name).unwrap_or("?");
+
+        let host = field("master_host").unwrap_or("?");
+        let port = field("master_port").unwrap_or("?");
         Some(Self {
-            primary: format!("{}:{}", of("master_host"), of("master_port")),
+            primary: format!("{host}:{port}"),
             read_only: field("slave_read_only") == Some("1"),
             history: field("master_replid").unwrap_or_default().to_owned(),
         })

@@ -32,16 +32,20 @@ pub(super) async fn run(
     let mut hello = Command::new("HELLO");
     hello.arg("3");
     if let Some(password) = &url.password {
-        hello.arg("AUTH").arg(url.user.as_deref().unwrap_or("default")).arg(password.reveal());
+        let user = url.user.as_deref().unwrap_or("default");
+        hello.arg("AUTH").arg(user).arg(password.reveal());
     }
     hello.write(&mut out);
+
     if url.database != 0 {
         Command::new("SELECT").arg(u64::from(url.database)).write(&mut out);
     }
+
     let library = [("LIB-NAME", "fencelock"), ("LIB-VER", env!("CARGO_PKG_VERSION"))];
     for (attribute, value) in library {
         Command::new("CLIENT").arg("SETINFO").arg(attribute).arg(value).write(&mut out);
     }
+
     for script in scripts {
         Command::new("EVALSHA").arg(script.hash()).arg("0").write(&mut out);
     }
@@ -56,6 +60,7 @@ pub(super) async fn run(
         // Servers before 7.2 reject `CLIENT SETINFO`, and an ACL may deny it.
         replies.read().await?;
     }
+
     let cached = LoadedScripts::default();
     for script in scripts {
         if replies.read().await? == Value::Int(1) {
@@ -94,17 +99,20 @@ impl Replies<'_> {
         let invalid = || RedisError::from((ErrorKind::Parse, "the reply is not valid RESP"));
         let mut decoder = Decoder::default();
         let mut chunk = vec![0; 1024];
+
         loop {
             // Every RESP type marker is punctuation. A binary protocol may never end its line.
             if self.buffer.first().is_some_and(|marker| !marker.is_ascii_punctuation()) {
                 return Err(invalid());
             }
+
             if let Some((value, length)) =
                 decoder.read(&self.buffer).map_err(|Malformed| invalid())?
             {
                 self.buffer.drain(..length);
                 return Ok(value);
             }
+
             let mut room = ReadBuf::new(&mut chunk);
             poll_fn(|context| Pin::new(&mut *self.stream).poll_read(context, &mut room)).await?;
             if room.filled().is_empty() {

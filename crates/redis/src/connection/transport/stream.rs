@@ -48,6 +48,7 @@ impl Stream {
                 ));
             }
         };
+
         // Try all addresses concurrently, because some may be unreachable.
         let attempts: Vec<_> =
             addresses.iter().map(|to| Box::pin(fork::connect_tcp(*to))).collect();
@@ -55,10 +56,12 @@ impl Stream {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
         let (stream, _others) = select_ok(attempts).await?;
+
         // Nagle's algorithm would only delay these small requests.
         stream.set_nodelay(true)?;
         // The connection works without it, and some sandboxes lack these options.
         let _ = keep_alive(&stream);
+
         let Some(tls) = tls else { return Ok(Self::Tcp(stream)) };
         let name = ServerName::try_from(host.clone())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;

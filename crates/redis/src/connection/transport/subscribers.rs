@@ -7,9 +7,10 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
+use fencelock_store::rt::IgnorePoison;
 use redis::{PushKind, Value};
 
 /// The two kinds of channels.
@@ -81,13 +82,16 @@ impl Subscribers {
 
     /// Removes a subscriber and returns whether it existed.
     pub(crate) fn remove(&self, channel: &[u8]) -> bool {
-        self.listening().as_mut().is_some_and(|listening| listening.remove(channel).is_some())
+        match &mut *self.listening() {
+            Some(listening) => listening.remove(channel).is_some(),
+            None => false,
+        }
     }
 
     /// Reports every subscription as broken, once.
     pub(crate) fn end(&self) {
-        let listening = self.listening().take();
-        for subscriber in listening.into_iter().flat_map(HashMap::into_values) {
+        let Some(listening) = self.listening().take() else { return };
+        for subscriber in listening.into_values() {
             subscriber.broken();
         }
     }
@@ -120,7 +124,7 @@ impl Subscribers {
 
     fn listening(&self) -> MutexGuard<'_, Option<Listening>> {
         // No critical section can panic and leave the state inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().ignore_poison()
     }
 }
 

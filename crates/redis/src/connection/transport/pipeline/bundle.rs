@@ -118,8 +118,13 @@ impl Bundle {
         let parts = request.write_parts(entry, &mut self.bytes);
         // All operations have fewer than ten arguments.
         let count = b'0' + u8::try_from(parts.count).unwrap_or_default();
+
         self.script = Some(entry.script);
-        self.arguments += parts.count + usize::from(entry.operation.is_some());
+        self.arguments += parts.count;
+        if entry.operation.is_some() {
+            self.arguments += 1;
+        }
+
         self.members.push(Member {
             slot,
             whole: start..self.bytes.len(),
@@ -133,19 +138,23 @@ impl Bundle {
     /// Writes the call.
     pub(super) fn write(&self, tag: &Tag, bundling: &mut Bundling, out: &mut Vec<u8>) {
         let Some(script) = self.script else { return };
+
         command::head(out, 4 + self.members.len() + self.arguments);
-        let (name, what) = match bundling.is_loaded {
-            true => ("EVALSHA", script.hash()),
-            false => ("EVAL", script.text()),
-        };
-        command::word(out, name.as_bytes());
-        command::word(out, what.as_bytes());
+        if bundling.is_loaded {
+            command::word(out, b"EVALSHA");
+            command::word(out, script.hash().as_bytes());
+        } else {
+            command::word(out, b"EVAL");
+            command::word(out, script.text().as_bytes());
+        }
         // The server loads the script before it reads any later call.
         bundling.is_loaded = true;
+
         command::word(out, self.members.len().to_string().as_bytes());
         for member in &self.members {
             out.extend_from_slice(&self.bytes[member.key.clone()]);
         }
+
         for member in &self.members {
             if let Some(operation) = &member.operation {
                 command::word(out, operation);

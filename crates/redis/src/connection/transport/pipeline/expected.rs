@@ -30,10 +30,14 @@ impl Expected {
         if let Some(tag) = request.tag {
             return Self::Script(tag);
         }
+
         let mut words = request.words();
         let name = words.next().unwrap_or_default();
-        let mut confirmation =
-            |kind| Self::Confirmation(Box::new((kind, words.next().unwrap_or_default().to_vec())));
+        let mut confirmation = |kind| {
+            let channel = words.next().unwrap_or_default().to_vec();
+            Self::Confirmation(Box::new((kind, channel)))
+        };
+
         match name {
             b"SUBSCRIBE" => confirmation(PushKind::Subscribe),
             b"SSUBSCRIBE" => confirmation(PushKind::SSubscribe),
@@ -71,6 +75,7 @@ impl Expected {
             (Self::Type(fits), reply) => fits(reply),
             (Self::Confirmation(_), reply) => matches!(reply, Value::Push { .. }),
         };
+
         if is_expected { Ok(Some(reply)) } else { Err(Broken::Malformed) }
     }
 }

@@ -85,6 +85,7 @@ impl IoTask {
             return Poll::Ready(Broken::Ended(error.to_string()));
         }
         self.poll_timer(context);
+
         // Everything that could be written without blocking has been written.
         if self.shared.is_dropped.load(Ordering::Acquire) {
             return Poll::Ready(Broken::Ended("the connection is no longer in use".to_owned()));
@@ -100,6 +101,7 @@ impl IoTask {
                 self.alarm = None;
                 return;
             };
+
             let mut alarm = match self.alarm.take() {
                 Some(alarm) if alarm.at == wanted => alarm,
                 _ => {
@@ -111,6 +113,7 @@ impl IoTask {
                 self.alarm = Some(alarm);
                 return;
             }
+
             self.shared.expire(rt::boottime_now().max(wanted));
         }
     }
@@ -128,14 +131,14 @@ impl IoTask {
                 }
                 Err(broken) => return Poll::Ready(broken),
             }
+
             let mut room = ReadBuf::new(&mut self.received[self.filled..]);
             let read = ready!(self.reader.as_mut().poll_read(context, &mut room));
             let count = room.filled().len();
             match read {
                 Ok(()) if count == 0 => {
-                    return Poll::Ready(Broken::Ended(
-                        "the server closed the connection".to_owned(),
-                    ));
+                    let cause = "the server closed the connection".to_owned();
+                    return Poll::Ready(Broken::Ended(cause));
                 }
                 Ok(()) => {
                     self.filled += count;
@@ -156,6 +159,7 @@ impl IoTask {
                 return Ok(true);
             };
             self.taken += length;
+
             match value {
                 Value::Push { kind, data } if !self.shared.confirms(&kind, &data) => {
                     self.subscribers.push(&kind, &data);
@@ -164,6 +168,7 @@ impl IoTask {
                 value => answered += self.shared.deliver(value)?,
             }
         }
+
         if self.taken < self.filled {
             return Ok(false);
         }
@@ -177,6 +182,7 @@ impl IoTask {
         }
         self.filled -= self.taken;
         self.taken = 0;
+
         if self.filled == self.received.len() {
             self.received.resize(self.received.len() * 2, 0);
         } else if self.filled == 0 && self.received.len() > Self::KEEP_BYTES {
@@ -195,6 +201,7 @@ impl IoTask {
                     return Poll::Pending;
                 }
             }
+
             let mut state = self.shared.state();
             if let Some(writer) = self.writer.take() {
                 state.writer = Some(writer);
@@ -204,6 +211,7 @@ impl IoTask {
                 state.park(context.waker());
                 return Poll::Pending;
             }
+
             mem::swap(&mut state.out, &mut self.sending);
             self.writer = state.writer.take();
         }
@@ -219,6 +227,7 @@ impl IoTask {
             }
         }
         ready!(writer.poll_flush(context))?;
+
         self.sending.clear();
         self.sent = 0;
         if self.sending.capacity() > Self::KEEP_BYTES {

@@ -61,6 +61,7 @@ impl Pipeline {
         let shared = Arc::<Shared>::default();
         shared.state().writer = Some(writer);
         shared.mark_read();
+
         // Outside a runtime the task is dropped, which marks the pipeline as broken.
         rt::try_spawn(IoTask::new(Arc::clone(&shared), subscribers, reader).run());
         Self(shared)
@@ -90,13 +91,17 @@ impl Pipeline {
             let broken = Broken::Ended("too many requests are awaiting a reply".to_owned());
             return PendingReply { pipeline: self, stage: Stage::Not(broken) };
         }
+
         let is_first = state.is_idle();
         let alarm = state.alarm;
         let slot = state.add(request, due, asking);
+
         // On an idle connection, writing directly is faster than waking the task.
         let is_alone = is_first && !asking && state.alarm == alarm;
-        let idle = if is_alone && state.write_at_once() { None } else { state.idle.take() };
+        let is_written = is_alone && state.write_at_once();
+        let idle = if is_written { None } else { state.idle.take() };
         drop(state);
+
         if let Some(idle) = idle {
             idle.wake();
         }
@@ -155,27 +160,27 @@ impl Future for PendingReply<'_> {
             // The future was polled after completion.
             Stage::Over => return Poll::Ready(Err(Broken::Malformed)),
         };
+
         let mut state = this.pipeline.0.state();
         let state = &mut *state;
         let output = match state.requests.get_mut(slot) {
             Some(InFlight { interest: Interest::Answered(value), .. }) => Ok(mem::take(value)),
             Some(request @ InFlight { interest: Interest::Open(_), .. }) => {
-                match (&state.broken, request.is_overdue) {
-                    (Some(broken), _) => Err(broken.clone()),
-                    (None, true) => {
-                        request.interest = Interest::Forgotten;
-                        return Poll::Ready(Err(Broken::Overdue));
-                    }
-                    (None, false) => {
-                        request.wakes(context.waker());
-                        this.stage = Stage::Sent(slot);
-                        return Poll::Pending;
-                    }
+                if let Some(broken) = &state.broken {
+                    Err(broken.clone())
+                } else if request.is_overdue {
+                    request.interest = Interest::Forgotten;
+                    return Poll::Ready(Err(Broken::Overdue));
+                } else {
+                    request.wakes(context.waker());
+                    this.stage = Stage::Sent(slot);
+                    return Poll::Pending;
                 }
             }
             // Unreachable, because the index is reserved until this future ends.
             Some(InFlight { interest: Interest::Forgotten, .. }) | None => Err(Broken::Malformed),
         };
+
         state.requests.try_remove(slot);
         Poll::Ready(output)
     }
@@ -186,9 +191,14 @@ impl Drop for PendingReply<'_> {
         let Stage::Sent(slot) = self.stage else { return };
         let mut state = self.pipeline.0.state();
         let is_over = state.broken.is_some();
-        match state.requests.get_mut(slot).map(|request| &mut request.interest) {
-            Some(interest @ Interest::Open(_)) if !is_over => *interest = Interest::Forgotten,
-            _ => drop(state.requests.try_remove(slot)),
+
+        if !is_over
+            && let Some(request) = state.requests.get_mut(slot)
+            && matches!(request.interest, Interest::Open(_))
+        {
+            request.interest = Interest::Forgotten;
+        } else {
+            state.requests.try_remove(slot);
         }
     }
 }
@@ -196,8 +206,10 @@ impl Drop for PendingReply<'_> {
 impl fmt::Debug for Pipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.0.state();
-        let (unanswered, broken) = (state.unanswered.len(), &state.broken);
-        f.debug_struct("Pipeline").field("unanswered", &unanswered).field("broken", broken).finish()
+        f.debug_struct("Pipeline")
+            .field("unanswered", &state.unanswered.len())
+            .field("broken", &state.broken)
+            .finish()
     }
 }
 

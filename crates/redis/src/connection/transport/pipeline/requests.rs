@@ -100,8 +100,11 @@ impl State {
 
     /// Queues a request according to its batching rule and returns its index.
     pub(super) fn add(&mut self, request: &Command, due: Option<Moment>, asking: bool) -> usize {
+        if asking {
+            return self.expect_alone(request, due, asking);
+        }
+
         match request.batching() {
-            _ if asking => self.expect_alone(request, due, asking),
             Batching::Shared(entry) if !self.is_idle() && self.bundling.is_possible() => {
                 self.add_to_bundle(request, &entry, due)
             }
@@ -120,6 +123,7 @@ impl State {
             asking.write(&mut self.out);
             self.expect(InFlight::new(Expected::of(&asking), None, Interest::Forgotten));
         }
+
         request.write(&mut self.out);
         let expected = Expected::of(request);
         if matches!(expected, Expected::Marker { .. }) {
@@ -144,6 +148,7 @@ impl State {
         if !self.bundle.has_room(entry) {
             self.close_bundle();
         }
+
         let slot = self.insert(InFlight::new(Expected::of(request), due, Interest::Open(None)));
         self.bundle.add(request, entry, slot);
         slot
@@ -159,9 +164,12 @@ impl State {
             self.bundle.clear();
             return;
         }
+
         let tag = Tag::new().without_role_check();
         self.bundle.write(&tag, &mut self.bundling, &mut self.out);
-        let full = mem::replace(&mut self.bundle, self.spare.take().unwrap_or_default());
+
+        let empty = self.spare.take().unwrap_or_default();
+        let full = mem::replace(&mut self.bundle, empty);
         self.expect(InFlight::new(Expected::Bundle(tag, full), None, Interest::Forgotten));
     }
 
@@ -169,7 +177,9 @@ impl State {
     /// could arrive after its own release.
     pub(super) fn repeat(&mut self, single: &Single<'_>) {
         let interest = self.requests.get(single.slot).map(|request| &request.interest);
-        if single.survives_cancel || matches!(interest, Some(Interest::Open(_))) {
+        let is_awaited = matches!(interest, Some(Interest::Open(_)));
+
+        if single.survives_cancel || is_awaited {
             self.close_bundle();
             self.out.extend_from_slice(single.bytes);
             self.unanswered.push_back(single.slot);
@@ -197,8 +207,10 @@ impl State {
     }
 
     fn insert(&mut self, request: InFlight) -> usize {
-        if let Some(due) = request.due {
-            self.alarm = Some(self.alarm.map_or(due, |alarm| alarm.min(due)));
+        if let Some(due) = request.due
+            && self.alarm.is_none_or(|alarm| due < alarm)
+        {
+            self.alarm = Some(due);
         }
         self.requests.insert(request)
     }

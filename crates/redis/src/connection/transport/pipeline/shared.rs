@@ -2,14 +2,14 @@
 
 use std::{
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::Waker,
 };
 
 use fencelock_core::Moment;
-use fencelock_store::rt;
+use fencelock_store::rt::{self, IgnorePoison};
 use redis::{PushKind, Value};
 
 use super::{
@@ -32,7 +32,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         // No critical section can panic and leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ignore_poison()
     }
 
     pub(super) fn mark_read(&self) {
@@ -49,9 +49,11 @@ impl Shared {
         if matches!(expected, Expected::Bundle(..)) {
             return self.deliver_bundle(state, value);
         }
+
         state.unanswered.pop_front();
         let waker = state.complete(slot, value);
         drop(state);
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -68,19 +70,26 @@ impl Shared {
         let Expected::Bundle(_, mut bundle) = state.requests.remove(slot).expected else {
             return Err(Broken::Malformed);
         };
+
         let mut answers = state.bundling.open(&bundle, value)?.into_iter();
         let mut wakers = Vec::with_capacity(bundle.len());
         for single in bundle.requests() {
             match answers.next() {
                 None | Some(Value::Int(0)) => state.repeat(&single),
-                Some(response) => wakers.extend(state.complete(single.slot, response)),
+                Some(response) => {
+                    if let Some(waker) = state.complete(single.slot, response) {
+                        wakers.push(waker);
+                    }
+                }
             }
         }
+
         bundle.clear();
         state.spare = Some(bundle);
         drop(state);
+
         let count = wakers.len();
-        wakers.into_iter().for_each(Waker::wake);
+        wake_all(wakers);
         Ok(count)
     }
 
@@ -90,7 +99,8 @@ impl Shared {
         let oldest = state.unanswered.front().and_then(|slot| state.requests.get(*slot));
         match (oldest.map(|request| &request.expected), data.first()) {
             (Some(Expected::Confirmation(awaited)), Some(Value::BulkString(channel))) => {
-                awaited.0 == *kind && awaited.1 == *channel
+                let (awaited_kind, awaited_channel) = &**awaited;
+                awaited_kind == kind && awaited_channel == channel
             }
             _ => false,
         }
@@ -101,6 +111,7 @@ impl Shared {
         let mut state = self.state();
         let mut wakers = Vec::new();
         let mut next = None::<Moment>;
+
         for (_, request) in &mut state.requests {
             let (Some(due), Interest::Open(waker)) = (request.due, &mut request.interest) else {
                 continue;
@@ -108,13 +119,14 @@ impl Shared {
             if due <= now {
                 request.is_overdue = true;
                 wakers.extend(waker.take());
-            } else {
-                next = Some(next.map_or(due, |next| next.min(due)));
+            } else if next.is_none_or(|next| due < next) {
+                next = Some(due);
             }
         }
         state.alarm = next;
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+
+        wake_all(wakers);
     }
 
     /// Fails all pending requests.
@@ -124,11 +136,13 @@ impl Shared {
         if state.broken.is_some() {
             return;
         }
+
         state.broken = Some(why);
         state.writer = None;
         state.out.clear();
         state.unanswered.clear();
         state.bundle.clear();
+
         let mut wakers = Vec::new();
         state.requests.retain(|_, request| {
             if let Interest::Open(waker) = &mut request.interest {
@@ -137,6 +151,13 @@ impl Shared {
             !matches!(request.interest, Interest::Forgotten)
         });
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+
+        wake_all(wakers);
+    }
+}
+
+fn wake_all(wakers: Vec<Waker>) {
+    for waker in wakers {
+        waker.wake();
     }
 }
