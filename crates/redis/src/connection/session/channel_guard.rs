@@ -26,8 +26,12 @@ impl ChannelGuard {
         subscriber: Arc<dyn Subscriber>,
     ) -> Option<Self> {
         session.start_heartbeat();
+
         let added = session.subscribers().add(channel.to_vec(), subscriber);
-        added.then(|| Self { kind, session: Arc::downgrade(session), channel: channel.to_vec() })
+        if !added {
+            return None;
+        }
+        Some(Self { kind, session: Arc::downgrade(session), channel: channel.to_vec() })
     }
 
     /// Unsubscribes and waits for confirmation, so that the channel can be subscribed again.
@@ -51,6 +55,7 @@ impl Drop for ChannelGuard {
         if !session.subscribers().remove(&self.channel) {
             return;
         }
+
         // The command is submitted even though its reply is discarded.
         drop(session.send(&self.unsubscribe()));
     }

@@ -31,18 +31,14 @@ impl CompareAndDelete {
             Value::SimpleString(text) | Value::VerbatimString { text, .. } => text,
             _ => return,
         };
-        let version = |name: &str| {
-            let rest = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-            let mut parts = rest.trim().split('.').map_while(|part| part.parse::<u32>().ok());
-            Some((parts.next()?, parts.next()?))
-        };
+
         // Valkey also reports Redis version 7.2.
-        let has = match (version("valkey_version"), version("redis_version")) {
+        let command = match (version(text, "valkey_version"), version(text, "redis_version")) {
             (Some(version), _) if version >= (9, 0) => DELIFEQ,
             (None, Some(version)) if version >= (8, 4) => DELEX,
             _ => return,
         };
-        self.0.store(has, Ordering::Relaxed);
+        self.0.store(command, Ordering::Relaxed);
     }
 
     /// Returns whether the server is known to have the command.
@@ -53,6 +49,7 @@ impl CompareAndDelete {
     /// Builds the command, if the server has one.
     pub(crate) fn delete(&self, key: &[u8], value: &[u8]) -> Option<Command> {
         const OVERHEAD_BYTES: usize = 64;
+
         let mut command = Command::with_capacity(4, key.len() + value.len() + OVERHEAD_BYTES);
         match self.0.load(Ordering::Relaxed) {
             DELEX => command.arg("DELEX").arg(key).arg("IFEQ").arg(value),
@@ -61,6 +58,15 @@ impl CompareAndDelete {
         };
         Some(command)
     }
+}
+
+/// Returns the major and minor version in the field `name` of `INFO`.
+fn version(info: &str, name: &str) -> Option<(u32, u32)> {
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    let mut parts = value.trim().split('.');
+    let major = parts.next()?.parse().ok()?;
+    let minor = parts.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ impl Session {
         if self.known_server_info().is_some() {
             return;
         }
+
         let server_info = self.fetch_info().await;
         let _ = self.server_info.set(Arc::new(server_info));
         self.info_loaded.notify_waiters();
@@ -34,19 +35,30 @@ impl Session {
     /// its ACL may have been repaired.
     pub(crate) fn retry_failed_info(self: &Arc<Self>) {
         let Some(failed) = self.known_server_info().filter(|info| info.has_failed) else { return };
+
         let age = failed.age().as_secs();
-        let postpone = |at| (age >= at).then(|| age + age.min(MAX_PAUSE_SECS));
-        if self.retry_info_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_err()
-        {
+        let claimed =
+            self.retry_info_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |due| {
+                if age < due {
+                    return None;
+                }
+                Some(age + age.min(MAX_PAUSE_SECS))
+            });
+        if claimed.is_err() {
             return;
         }
+
         let session = Arc::clone(self);
         rt::try_spawn(async move {
-            match rt::timeout(Self::DIAL_WITHIN, session.fetch_info()).await {
+            let Some(info) = rt::timeout(Self::DIAL_WITHIN, session.fetch_info()).await else {
+                return;
+            };
+
+            if !info.is_usable() {
                 // A refusal relies on an `INFO` that preceded the request, so reconnect.
-                Some(info) if !info.is_usable() => session.retire(),
-                Some(info) if !info.has_failed => drop(session.retried_info.set(Arc::new(info))),
-                _ => {}
+                session.retire();
+            } else if !info.has_failed {
+                let _ = session.retried_info.set(Arc::new(info));
             }
         });
     }
@@ -62,10 +74,13 @@ impl Session {
             info.arg("INFO").arg("server");
             reply = self.send(&info).await;
         }
+
         if let Ok(info) = &reply {
             self.compare_and_delete.learn(info);
         }
-        let is_denied = matches!(&reply, Ok(Value::ServerError(no)) if no.code() == "NOPERM");
+
+        let is_denied =
+            matches!(&reply, Ok(Value::ServerError(refused)) if refused.code() == "NOPERM");
         let has_failed = matches!(&reply, Ok(Value::ServerError(_)) | Err(_));
         let server_info = reply.ok().and_then(|value| ServerInfo::read(&value)).unwrap_or_default();
         let is_misplaced = server_info.is_misplaced && self.role == Role::Standalone;
@@ -84,9 +99,11 @@ impl Session {
     pub(crate) fn replica_refusal(&self, at: &str) -> Option<Failure> {
         let refusal = match self.known_server_info() {
             Some(server_info) if server_info.is_primary => return None,
-            server_info => server_info.and_then(|server_info| server_info.refusal(at)),
+            Some(server_info) => server_info.refusal(at),
+            None => None,
         };
         let refusal = refusal.unwrap_or_else(|| replica::refusal(at, "another server"));
+
         // The connection is new, so an immediate retry would reach the same server.
         Some(Failure { retire: false, ..refusal })
     }
@@ -101,24 +118,24 @@ impl Session {
         if server_info.is_primary {
             return Ok(());
         }
+
         // The ACL may deny `INFO`.
         let mut role = Command::with_capacity(1, 8);
         role.arg("ROLE");
-        match self.send(&role).await {
+        let failure = match self.send(&role).await {
             Ok(Value::ServerError(refused)) => {
                 let text = refused.details().unwrap_or_default();
-                Err(error::from_server(refused.code(), text, at))
+                error::from_server(refused.code(), text, at)
             }
-            Ok(value) => match reply::list(&value).ok().and_then(<[Value]>::first) {
-                Some(role) if reply::bytes(role) == Ok(b"master") => Ok(()),
-                _ => Err(error::unreachable(
-                    at,
-                    "the server reported by the sentinels is not a primary",
-                )),
+            Ok(value) => match reply::list(&value) {
+                Ok([role, ..]) if reply::bytes(role) == Ok(b"master") => return Ok(()),
+                _ => {
+                    error::unreachable(at, "the server reported by the sentinels is not a primary")
+                }
             },
-            Err(error) => Err(error::from_transport(&error, at)),
-        }
-        .map_err(|failure| Failure { outcome: Outcome::NotDone, ..failure })
+            Err(error) => error::from_transport(&error, at),
+        };
+        Err(Failure { outcome: Outcome::NotDone, ..failure })
     }
 
     /// Returns the server information. `INFO` is sent first, so after any reply this waits only for

@@ -91,9 +91,11 @@ impl Session {
     ) -> Result<(Arc<Self>, bool), Failure> {
         let handshake::Opened { stream, greeting, resolved, refresh_at, took } =
             handshake::connect(&server.url, endpoint, &server.scripts, limit, &server.at).await?;
+
         // The server or the user's permissions may have changed.
         server.allowed.forget();
         server.compare_and_delete.forget();
+
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
         let subscribers = Arc::<Subscribers>::default();
         let session = Arc::new(Self {
@@ -116,6 +118,7 @@ impl Session {
             heartbeat: Once::new(),
             alive: rt::sync::watch::Sender::new(()),
         });
+
         let weak = Arc::downgrade(&session);
         if let Some(due) = refresh_at {
             session.spawn(upkeep::reauthenticate(weak.clone(), server.url.clone(), due));
@@ -126,6 +129,7 @@ impl Session {
                 session.retire();
             }
         });
+
         Ok((session, greeting.is_replica))
     }
 
@@ -133,16 +137,18 @@ impl Session {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut alive = self.alive.subscribe();
         rt::try_spawn(async move {
-            rt::first(task, async {
-                let _dropped = alive.changed().await;
-            })
-            .await;
+            let dropped = async {
+                let _ = alive.changed().await;
+            };
+            rt::first(task, dropped).await;
         });
     }
 
     fn start_heartbeat(self: &Arc<Self>) {
-        self.heartbeat
-            .call_once(|| self.spawn(upkeep::heartbeat(Arc::downgrade(self), self.network)));
+        self.heartbeat.call_once(|| {
+            let heartbeat = upkeep::heartbeat(Arc::downgrade(self), self.network);
+            self.spawn(heartbeat);
+        });
     }
 
     /// Returns the time since data last arrived.
@@ -170,8 +176,8 @@ impl Session {
     ///
     /// Replacing such a connection is safe, because it has no request that could be overtaken.
     pub(super) fn needs_check(&self) -> bool {
-        if self.quiet_for() >= self.network.health_check_interval * 3 / 2 && self.pipeline.is_idle()
-        {
+        let is_quiet = self.quiet_for() >= self.network.health_check_interval * 3 / 2;
+        if is_quiet && self.pipeline.is_idle() {
             self.needs_check.store(true, Ordering::Relaxed);
         }
         self.needs_check.load(Ordering::Relaxed)
@@ -191,14 +197,21 @@ impl Session {
             }
             new
         };
+
         let is_alive = rt::select! {
             biased;
             is_alive = self.ping() => is_alive,
-            new = replacement => return new.inspect(|_| self.retire()),
+            new = replacement => {
+                if new.is_ok() {
+                    self.retire();
+                }
+                return new;
+            }
         };
         if !is_alive || self.has_ended() {
             return dial().await;
         }
+
         self.needs_check.store(false, Ordering::Relaxed);
         self.mark_responsive();
         Ok(self)

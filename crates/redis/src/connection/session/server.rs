@@ -41,6 +41,7 @@ impl Server {
         scripts: &[&'static Script],
     ) -> Result<Self, StoreError> {
         let at = url.to_string();
+
         // Report invalid settings before the first call.
         match &url.endpoint {
             Endpoint::Sentinels(service) => {
@@ -49,6 +50,7 @@ impl Server {
             }
             endpoint => handshake::check(url, endpoint, &at)?,
         }
+
         Ok(Self {
             url: url.clone(),
             role,

@@ -65,31 +65,33 @@ impl ServerInfo {
         let field = |name: &str| {
             text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
         };
+
         // Valkey reports `server_mode` unless its Redis compatibility option is on.
         let mode = field("server_mode").or_else(|| field("redis_mode"));
-        let major =
-            |version: &str| version.split('.').next().and_then(|part| part.parse::<u32>().ok());
-        let old = |name: &str, version: &str, least: u32| {
-            let too_old = major(version).is_some_and(|major| major < least);
-            too_old.then(|| format!("{name} {version}"))
-        };
-        let too_old = match (field("valkey_version"), field("redis_version")) {
-            (Some(version), _) => old("valkey", version, Self::LEAST_VALKEY),
-            (None, Some(version)) => old("redis", version, Self::LEAST_REDIS),
+        let valkey_version = field("valkey_version");
+        let redis_version = field("redis_version");
+        let too_old = match (valkey_version, redis_version) {
+            (Some(version), _) => describe_if_older("valkey", version, Self::LEAST_VALKEY),
+            (None, Some(version)) => describe_if_older("redis", version, Self::LEAST_REDIS),
             (None, None) => None,
         };
-        let confirms_before_sync = match (field("valkey_version"), field("redis_version")) {
-            (Some(version), _) => major(version) >= Some(8),
-            (None, version) => matches!(version, Some("7.4.0" | "7.4.1" | "7.4.2")),
+        let confirms_before_sync = match valkey_version {
+            Some(version) => major(version).is_some_and(|major| major >= 8),
+            None => matches!(redis_version, Some("7.4.0" | "7.4.1" | "7.4.2")),
         };
+
         // An invalid uptime means that the clock was set back. Assume that the server just started.
         let uptime = field("uptime_in_seconds").map(|text| text.parse().unwrap_or_default());
         // The server subtracts two times in whole seconds; add the fraction of the current one.
         let micros = field("server_time_usec").and_then(|text| text.parse::<u64>().ok());
-        let max_uptime = uptime.zip(micros).filter(|_| field("second_repl_offset") == Some("-1"));
-        let max_uptime = max_uptime.map(|(seconds, micros)| {
-            Duration::from_secs(seconds) + Duration::from_micros(micros % 1_000_000)
-        });
+        let was_never_replica = field("second_repl_offset") == Some("-1");
+        let max_uptime = match (uptime, micros) {
+            (Some(seconds), Some(micros)) if was_never_replica => {
+                Some(Duration::from_secs(seconds) + Duration::from_micros(micros % 1_000_000))
+            }
+            _ => None,
+        };
+
         Some(Self {
             incarnation: field("run_id").map(Incarnation::new),
             too_old,
@@ -130,9 +132,13 @@ impl ServerInfo {
     /// queries, and the release of a lock acquired before the server was known to be a cluster
     /// node.
     pub(crate) fn is_enough_for(&self, request: &Request) -> bool {
+        if self.too_old.is_some() {
+            return false;
+        }
+
         let is_release = self.is_misplaced && request.order == Order::Behind;
         let is_trusted = request.trust == Trust::AnyRole;
-        self.too_old.is_none() && (is_trusted || is_release && self.replica.is_none())
+        is_trusted || (is_release && self.replica.is_none())
     }
 
     /// Returns whether the server is a cluster replica, which redirects every request with a key.
@@ -144,7 +150,10 @@ impl ServerInfo {
     /// Returns the replication state if the server is a replica whose reply must be discarded.
     pub(crate) fn untrusted_replica(&self, request: &Request) -> Option<&Replica> {
         let replica = self.replica.as_ref()?;
-        (!self.is_misplaced && !self.is_enough_for(request)).then_some(replica)
+        if self.is_misplaced || self.is_enough_for(request) {
+            return None;
+        }
+        Some(replica)
     }
 
     /// Returns the error for an unusable server.
@@ -152,20 +161,35 @@ impl ServerInfo {
         if self.is_misplaced {
             return Some(error::in_a_cluster(at));
         }
+
         if self.is_sentinel {
             let message =
                 format!("{at} is a Sentinel; connect with redis+sentinel://HOST:PORT/SERVICE");
             let kind = StoreErrorKind::Config;
             return Some(Failure { kind, message, ..error::unreachable(at, "") });
         }
+
         if let Some(replica) = &self.replica {
             return Some(replica.refusal(at));
         }
+
         let version = self.too_old.as_ref()?;
         let message =
             format!("{at} runs {version}; fencelock requires at least Redis 7.0 or Valkey 7.2");
         Some(Failure { kind: StoreErrorKind::Config, message, ..error::unreachable(at, "") })
     }
+}
+
+fn major(version: &str) -> Option<u32> {
+    version.split('.').next()?.parse().ok()
+}
+
+/// Returns the product and its version if the major version is below `least`.
+fn describe_if_older(product: &str, version: &str, least: u32) -> Option<String> {
+    if major(version)? >= least {
+        return None;
+    }
+    Some(format!("{product} {version}"))
 }
 
 #[cfg(test)]

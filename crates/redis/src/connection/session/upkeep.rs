@@ -30,21 +30,25 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
     let interval = network.health_check_interval;
     let mut pause = interval;
+
     loop {
         rt::sleep(pause).await;
         let Some(session) = session.upgrade().filter(|session| !session.has_ended()) else {
             return;
         };
+
         let quiet = session.quiet_for();
         pause = interval.checked_sub(quiet).unwrap_or(interval);
         if quiet < interval || session.subscribers().is_empty() {
             continue;
         }
+
         let timeout = reply_timeout(&network);
         if rt::timeout(timeout, session.ping()).await.is_none() {
             rt::sleep(CATCH_UP).await;
             if session.quiet_for() >= timeout {
-                return session.retire();
+                session.retire();
+                return;
             }
         }
     }
@@ -53,19 +57,30 @@ pub(super) async fn heartbeat(session: Weak<Session>, network: Network) {
 /// Sends new credentials whenever the current ones are due, starting at `due`.
 pub(super) async fn reauthenticate(session: Weak<Session>, url: RedisUrl, mut due: Moment) {
     let Some(provider) = &url.provider else { return };
-    let (mut pause, mut has_failed) = (PAUSE_MIN, false);
+    let mut pause = PAUSE_MIN;
+    let mut has_failed = false;
+
     loop {
         let left = due.saturating_since(rt::boottime_now());
         pause = if left > PAUSE_MIN { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
         rt::sleep(left.max(pause)).await;
-        let fetched = match provider.cached().filter(|_| !has_failed) {
+
+        let mut cached = provider.cached();
+        if has_failed {
+            cached = None;
+        }
+        let fetched = match cached {
             Some(cached) => Ok(cached),
             None => provider.lookup().fresh().await,
         };
         let Some(session) = session.upgrade().filter(|session| !session.has_ended()) else {
             return;
         };
-        let result = async { authenticate(&session, &url, fetched?).await }.await;
+
+        let result = match fetched {
+            Ok(credentials) => authenticate(&session, &url, credentials).await,
+            Err(error) => Err(error),
+        };
         has_failed = result.is_err();
         match result {
             Ok(Some(next)) => due = next,
@@ -84,6 +99,7 @@ async fn authenticate(
 ) -> Result<Option<Moment>, String> {
     let user = credentials.user.as_deref().or(url.user.as_deref()).unwrap_or("default");
     let reply = session.send(Command::new("AUTH").arg(user).arg(credentials.password.reveal()));
+
     match rt::timeout(reply_timeout(&url.network), reply).await {
         Some(Ok(Value::ServerError(refused))) => {
             Err(error::from_server(refused.code(), "", "the server").message)
