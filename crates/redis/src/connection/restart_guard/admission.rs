@@ -44,9 +44,10 @@ impl RestartGuard {
         if session.has_ended() {
             return Err(error::unreachable(at, "the connection was lost"));
         }
-        if matches!(verdict(self, session, request), Verdict::Admitted) {
+        if self.admits_now(session, request) {
             return Ok(());
         }
+
         let (Form::Uptime, Some(run_id), Some(uptime)) =
             (self.form, &server_info.incarnation, server_info.uptime)
         else {
@@ -57,10 +58,12 @@ impl RestartGuard {
             session.retire();
             return Err(error::unreachable(at, "the server did not report its run ID"));
         };
+
         if let Some(replica) = &server_info.replica {
             on_replica();
             return Err(replica.refusal(at));
         }
+
         let left = left(self, uptime, &server_info);
         let value = self.read_marker(session, left, at).await?;
         if is_initialised(self, session, &value, run_id.as_str()).await {
@@ -97,13 +100,14 @@ impl RestartGuard {
 }
 
 fn verdict(guard: &RestartGuard, session: &Session, request: &mut Request) -> Verdict {
-    if guard.form == Form::Durable || guard.form == Form::Uptime && session.is_admitted() {
+    if guard.form == Form::Durable || (guard.form == Form::Uptime && session.is_admitted()) {
         return Verdict::Admitted;
     }
     // Strict scripts check the marker themselves, so they publish no invalid hand-off.
     if guard.form == Form::Scripts && !request.is_script() {
         return Verdict::Admitted;
     }
+
     let Some(server_info) = session.known_server_info() else { return Verdict::Open };
     match (guard.form, &server_info.incarnation, server_info.uptime) {
         (Form::Scripts, Some(run_id), _) => {
@@ -138,9 +142,12 @@ async fn is_initialised(
     if marker.run_id != run_id || !marker.is_good_for(guard) {
         return false;
     }
+
     let Ok(Value::Array(time)) = session.send(&Command::new("TIME")).await else { return false };
-    let number = |index: usize| time.get(index).and_then(|part| reply::number(part).ok());
-    let (Some(seconds), Some(micros)) = (number(0), number(1)) else { return false };
+    let [seconds, micros, ..] = &time[..] else { return false };
+    let Ok(seconds) = reply::number(seconds) else { return false };
+    let Ok(micros) = reply::number(micros) else { return false };
+
     let now = seconds.saturating_mul(1_000_000).saturating_add(micros);
     u64::try_from(now).is_ok_and(|now| marker.since.as_micros() <= now)
 }

@@ -55,6 +55,7 @@ impl RestartGuard {
 pub(crate) fn restart_state(server: &ServerInfo, value: &Value) -> Reply<Option<RestartState>> {
     let marker = reply::bytes(value).ok().and_then(Marker::read);
     let run_id = server.incarnation.as_ref().map(|id| id.as_str());
+
     let mut state = RestartState::default();
     state.max_ttl = marker.map(|marker| marker.max_ttl);
     state.is_current = marker.is_some_and(|marker| Some(marker.run_id) == run_id);

@@ -69,10 +69,9 @@ impl RestartGuard {
     /// The error for a server that restarted.
     fn restarted(&self, at: &str, uptime: Duration, left: Duration) -> Failure {
         let ago = uptime.as_secs();
-        self.quarantined(
-            at,
-            &format!("{at} restarted {ago} s ago and can grant locks in {} s", round_up(left)),
-        )
+        let what =
+            format!("{at} restarted {ago} s ago and can grant locks in {} s", round_up(left));
+        self.quarantined(at, &what)
     }
 
     /// Builds the error for a quarantined server with a foreign value at the marker's key.
@@ -88,14 +87,18 @@ impl RestartGuard {
     fn quarantined(&self, at: &str, what: &str) -> Failure {
         // Initialising one server of a quorum alone could allow a second holder: only the other
         // servers can show that it lost data.
-        let advice = match self.is_one_of_many {
-            true => {
-                "if these servers are all new, run `fencelock init` with all of them".to_owned()
-            }
-            false => format!("if it was never used before, run `fencelock init --store {at}`"),
+        let advice = if self.is_one_of_many {
+            "if these servers are all new, run `fencelock init` with all of them".to_owned()
+        } else {
+            format!("if it was never used before, run `fencelock init --store {at}`")
         };
-        let (message, init_advice) = (what.to_owned(), Some(advice.into()));
-        Failure { message, init_advice, is_too_soon: true, ..error::unreachable(at, "") }
+
+        Failure {
+            message: what.to_owned(),
+            init_advice: Some(advice.into()),
+            is_too_soon: true,
+            ..error::unreachable(at, "")
+        }
     }
 
     /// Builds the error for a server that does not report its uptime or run ID.
@@ -117,11 +120,10 @@ impl RestartGuard {
         if longest <= self.max_ttl {
             return Ok(None);
         }
-        let within_max_ttl = batch.iter().filter(|request| request.ttl <= self.max_ttl);
-        match within_max_ttl.cloned().collect::<Vec<_>>() {
-            none if none.is_empty() => Err(longest),
-            some => Ok(Some(some)),
-        }
+
+        let allowed: Vec<_> =
+            batch.iter().filter(|request| request.ttl <= self.max_ttl).cloned().collect();
+        if allowed.is_empty() { Err(longest) } else { Ok(Some(allowed)) }
     }
 
     /// Builds the error for a TTL above the maximum.
@@ -136,7 +138,7 @@ impl RestartGuard {
 }
 
 fn round_up(span: Duration) -> u64 {
-    span.as_secs() + u64::from(span.subsec_nanos() > 0)
+    if span.subsec_nanos() > 0 { span.as_secs() + 1 } else { span.as_secs() }
 }
 
 #[cfg(test)]

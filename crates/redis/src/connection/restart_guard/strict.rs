@@ -21,7 +21,9 @@ impl RestartGuard {
         sizes: (usize, usize),
     ) -> Request {
         let keys = names.clone().count() + 1;
-        let mut request = Request::script(script, keys, (keys + sizes.0 + 2, sizes.1));
+        let (count, bytes) = sizes;
+        let mut request = Request::script(script, keys, (keys + count + 2, bytes));
+
         let mut key = Vec::new();
         for name in names {
             mapping.write(name, &mut key);
@@ -39,7 +41,9 @@ impl RestartGuard {
     /// Returns the error if a strict script refused the call.
     pub(crate) fn refusal(&self, response: &Response, at: &str) -> Option<StoreError> {
         let mut fields = Fields::new(&response.value).ok()?;
-        let (now, letter) = (fields.time().ok()?, fields.letter().ok()?);
+        let now = fields.time().ok()?;
+        let letter = fields.letter().ok()?;
+
         match letter {
             b'z' => {
                 let left = fields.time().ok()?.saturating_since(now);
